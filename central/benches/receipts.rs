@@ -1,5 +1,6 @@
-//! Receipts per second through the log and into the usage stores of one node, and of three in one process: sessions of edges that send batch after batch, until all
-//! is on the disk. Prints the best and the worst of three rounds, each with new nodes.
+//! Measures receipts per second through the Raft log and into the usage stores, for one node and for three nodes in one
+//! process. Edge sessions send batches until everything is on disk. Prints the best and the worst of three rounds, each
+//! with new nodes.
 
 #![expect(
     clippy::unwrap_used,
@@ -93,7 +94,7 @@ async fn group(host: &Host, dir: &Path, nodes: u64) -> Vec<(Consensus, UsageServ
         group.push((consensus.clone(), usage));
         let spawner = host.clone();
         drop(host.spawn("accept", async move {
-            // The store is written for as long as this lives.
+            // The usage writer runs until this handle is dropped.
             let _writing = writing;
             while let Some(connection) = endpoint.accept().await {
                 drop(spawner.spawn("peer", serve(spawner.clone(), consensus.clone(), connection)));
@@ -132,7 +133,7 @@ async fn endpoint(host: &Host, dir: &Path, authority: &pki::IssuedCertificate, n
     MeshEndpoint::bind(host, LOOPBACK, NodeCredentials::load(host, dir).await.unwrap()).unwrap()
 }
 
-/// An edge's session: one batch after the other.
+/// Simulates an edge's session, which sends one batch at a time.
 async fn session(consensus: Consensus, edge: Name) {
     let incarnation = register(&consensus, &edge).await;
     for first in (0..BATCHES).map(|batch| batch * OF_ONE) {

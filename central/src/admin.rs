@@ -1,8 +1,8 @@
-//! The operators' door: JSON over HTTPS, let in by a certificate of the mesh with the operator role.
+//! The admin API server: JSON over HTTPS, authenticated by a mesh certificate with the operator role (mTLS).
 //!
-//! Any node answers. Changes are proposed to the log wherever they arrive, and each leaves one audit line (target
-//! `audit`) with who asked, what, and what came of it. Reads of configuration and money miss nothing that was
-//! acknowledged; the status shows what this node can see, even without a majority. Nothing here holds state.
+//! Any node serves it. The receiving node proposes a change to the log and writes one audit line (target `audit`) with
+//! the operator, the action and the outcome. Reads of configuration and budgets include every acknowledged write. The
+//! status shows this node's own view, even without a quorum. This module holds no state.
 
 mod catalog;
 mod credit;
@@ -38,16 +38,16 @@ use crate::status::StatusCollector;
 use crate::usage::UsageService;
 use error::AdminError;
 
-/// Largest request with files, in bytes. `portolan get` prints about 140 bytes for a key or a budget.
+/// Maximum size of a request with configuration files, in bytes. `portolan get` prints about 140 bytes per key or
+/// budget.
 const MAX_FILES_BODY_BYTES: usize = 256 * 1024 * 1024;
 
-/// Largest other request, in bytes.
+/// Maximum size of any other request, in bytes.
 const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
 
-/// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the handlers need.
+/// State shared by the admin handlers.
 #[derive(Debug)]
 pub(crate) struct AdminState {
     pub(crate) host: Host,
@@ -57,11 +57,11 @@ pub(crate) struct AdminState {
     pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) usage: UsageService,
     pub(crate) regions: Arc<RegionScheduler>,
-    /// Held while large files are read, which takes about thirty times their size in memory.
+    /// Held while large files are parsed, which takes about thirty times their size in memory.
     pub(crate) large_files: tokio::sync::Mutex<()>,
 }
 
-/// Who asks, as the certificate names them.
+/// The name of the requesting operator, from the client certificate.
 #[derive(Clone, Debug)]
 pub(crate) struct OperatorName(pub(crate) String);
 
@@ -110,7 +110,7 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .with_state(admin)
 }
 
-/// Serves operators until `stop`; requests that came in are answered.
+/// Serves the admin API until `stop`, then finishes the requests in progress.
 pub(crate) async fn serve(
     admin: Arc<AdminState>,
     listener: Box<dyn StreamListener>,
@@ -138,8 +138,8 @@ async fn serve_operator(
 ) {
     let stream = match host.timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return tracing::warn!(%error, "an operator's connection was refused"),
-        Err(Elapsed) => return tracing::debug!("an operator's handshake took too long"),
+        Ok(Err(error)) => return tracing::warn!(%error, "admin connection rejected: TLS handshake failed"),
+        Err(Elapsed) => return tracing::debug!("admin TLS handshake timed out"),
     };
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let Some(Ok(operator)) = certificate.map(|der| NodeIdentity::from_certificate(der)) else {
@@ -151,5 +151,5 @@ async fn serve_operator(
 
 fn parse_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {
     serde_json::from_slice(body)
-        .map_err(|error| AdminError::bad_request(format!("the body does not fit: {error}")))
+        .map_err(|error| AdminError::bad_request(format!("invalid request body: {error}")))
 }

@@ -1,4 +1,5 @@
-//! The admin API's messages, as JSON. Clients use these types too. Fields are added, never changed or taken away.
+//! The admin API's JSON request and response types, shared with clients. Fields may be added, but never changed or
+//! removed.
 
 mod credit;
 mod refusal;
@@ -29,92 +30,90 @@ use serde::{Deserialize, Serialize};
 use settings::SettingError;
 use wire::catalog::Window;
 
-/// `POST /v1/plan` and `POST /v1/apply`.
+/// Request body of `POST /v1/plan` and `POST /v1/apply`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ApplyRequest {
-    /// The files' texts.
+    /// The contents of the configuration files.
     pub files: Vec<SourceFile>,
-    /// Whether objects that no file mentions go.
+    /// Whether to delete objects that no file mentions.
     #[serde(default)]
     pub prune: bool,
-    /// Why, in the operator's words; kept with the epoch.
+    /// The operator's reason, stored with the epoch.
     #[serde(default)]
     pub note: String,
-    /// The epoch that the operator planned on; at another one the change is refused.
+    /// The epoch that the operator planned against. The change is rejected at any other epoch.
     #[serde(default)]
     pub base: Option<Epoch>,
 }
 
-/// Answer to `POST /v1/plan`: what would change, and why it cannot be applied, when it cannot.
+/// Response to `POST /v1/plan`: the changes, and any errors that prevent applying them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanResponse {
-    /// What would change.
     pub plan: ChangePlan,
-    /// The same for people.
+    /// The plan in human-readable form.
     pub text: String,
-    /// Why it cannot be applied; empty when it can.
+    /// Errors that prevent applying the plan; empty if there are none.
     pub faults: Vec<SettingError>,
 }
 
-/// Answer to whatever changed the configuration.
+/// Response to any request that changes the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeResponse {
-    /// The epoch now in force.
+    /// The current epoch after the request.
     pub epoch: Epoch,
-    /// Whether it is a new one.
+    /// Whether the request created a new epoch.
     pub changed: bool,
-    /// What changed, for people.
+    /// Human-readable description of the change.
     pub text: String,
 }
 
-/// `POST /v1/rollback`.
+/// Request body of `POST /v1/rollback`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
-    /// The epoch whose content shall be in force again.
+    /// The epoch whose configuration is restored.
     pub to: Epoch,
 }
 
-/// Every answer that is not a success.
+/// Body of every error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorResponse {
-    /// A stable word: `invalid`, `conflict`, `not_found`, `unavailable`, `bad_request`, `internal`.
+    /// Stable error code: `invalid`, `conflict`, `not_found`, `unavailable`, `bad_request` or `internal`.
     pub code: String,
-    /// What happened and what to do.
+    /// The cause and the fix.
     pub message: String,
-    /// Faults of files.
+    /// Errors in configuration files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<SettingError>,
 }
 
-/// Answer to `GET /v1/catalog`.
+/// Response to `GET /v1/catalog`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogResponse {
-    /// The epoch in force.
+    /// The current epoch.
     pub epoch: Epoch,
-    /// Every object in the form of the files, so that it can be applied again.
+    /// Every object in the configuration file format, so that it can be applied again.
     pub catalog: serde_json::Value,
-    /// Providers' keys that have a credential.
+    /// The provider keys that have a credential.
     pub credentials: Vec<CredentialId>,
 }
 
-/// One of `GET /v1/epochs`, newest first.
+/// One row of `GET /v1/epochs`, which lists the newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochRow {
-    /// Which.
     pub epoch: Epoch,
-    /// When it was made.
+    /// Creation time.
     pub at: WallMs,
-    /// By whom.
+    /// The author of the change.
     pub by: String,
-    /// Why.
+    /// The author's reason.
     pub note: String,
-    /// How many objects it put or removed.
+    /// Number of objects written or removed.
     pub changes: usize,
 }
 
-/// Answer to `GET /v1/ledger`.
+/// Response to `GET /v1/ledger`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerResponse {
     /// Whether every row balances.
@@ -123,224 +122,202 @@ pub struct LedgerResponse {
     pub rows: Vec<LedgerRow>,
 }
 
-/// One budget's window.
+/// Ledger totals of one budget window.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerRow {
-    /// The budget's number.
     pub id: BudgetId,
-    /// Its name.
     pub budget: Name,
-    /// What it counts.
     pub unit: Unit,
-    /// The window's start; 0 for a total.
+    /// The window's start; 0 for a lifetime budget.
     pub window: WindowId,
-    /// Accounts that are summed here: one, or one per end user who was seen.
+    /// Number of accounts summed in this row: one, or one per end user seen.
     #[serde(default)]
     pub accounts: u64,
-    /// Whether it may be granted from.
+    /// Whether credit may be granted from this window.
     pub open: bool,
-    /// Its limit.
     pub limit: Amount,
-    /// Everything ever granted.
+    /// Cumulative credit granted.
     pub granted: u128,
-    /// Everything ever returned.
+    /// Cumulative credit returned.
     pub returned: u128,
     /// Sum of receipts.
     pub receipts: Amount,
-    /// Crash charges that stand.
+    /// Crash charges that were not refunded.
     pub crash: Amount,
-    /// Reported as spent, receipts on their way.
+    /// Reported as spent, but the receipts have not arrived yet.
     pub settling: Amount,
     /// Held or available at edges.
     pub outstanding: Amount,
-    /// Of it, at edges' incarnations that ended without a last word.
+    /// The part of `outstanding` at incarnations that ended without a final report.
     pub orphaned: Amount,
-    /// What lost lives of edges may have spent; counts as spent.
+    /// Credit that lost incarnations may have spent; counts as spent.
     #[serde(default)]
     pub written_off: Amount,
-    /// What calls cost beyond their holds, and what refunded edges spent all the same.
+    /// Cost of calls beyond their holds, plus spending by edges whose credit was refunded.
     pub overrun: Amount,
-    /// What operators charged, less what they credited.
+    /// Operators' charges minus their credits.
     #[serde(default)]
     pub corrected: i128,
-    /// What may still be granted.
+    /// Credit that may still be granted.
     pub left: Amount,
-    /// Whether granted less returned equals the sum of the rest.
+    /// Whether `granted` minus `returned` equals the sum of the rest.
     pub balanced: bool,
 }
 
-/// Answer to `GET /v1/leases`.
+/// Response to `GET /v1/leases`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasesResponse {
-    /// One row per budget, window and life of an edge.
+    /// One row per budget, window and edge incarnation.
     pub rows: Vec<LeaseRow>,
 }
 
-/// Credit of one budget's window at one life of an edge, in the budget's unit.
+/// The credit of one budget window at one edge incarnation, in the budget's unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRow {
-    /// The budget.
     pub budget: Name,
-    /// The end user's hash, where each has an account.
+    /// The end user's hash, for a per-user budget.
     #[serde(default)]
     pub user: Option<String>,
-    /// What it counts.
     pub unit: Unit,
-    /// The window's start; 0 for a total.
+    /// The window's start; 0 for a lifetime budget.
     pub window: WindowId,
-    /// The edge.
     pub edge: Name,
-    /// Which life of it.
     pub incarnation: Incarnation,
-    /// Whether that life may still get credit; one that may not keeps what it holds charged until the window ends.
+    /// Whether the incarnation may still receive credit. If not, its credit stays charged until the window ends.
     pub lives: bool,
-    /// Whether an operator said that it is lost: what is unspent counts as spent.
+    /// Whether an operator declared the incarnation lost, so that its unspent credit counts as spent.
     #[serde(default)]
     pub lost: bool,
-    /// What came back by an operator's word; part of `returned`.
+    /// Credit refunded by an operator; part of `returned`.
     #[serde(default)]
     pub refunded: Amount,
-    /// Everything granted to it.
+    /// Cumulative credit granted.
     pub granted: Amount,
-    /// What it said it spent.
+    /// Spending that the edge has reported.
     pub spent: Amount,
-    /// What it gave back.
+    /// Credit that the edge has returned.
     pub returned: Amount,
-    /// Held by its calls or available to them, as far as it said.
+    /// Held by calls or available to them, as of the edge's last report.
     pub unspent: Amount,
-    /// What it would like to have unspent.
+    /// The edge's demand: the unspent credit that it wants to have.
     pub want: Amount,
-    /// What its waiting call lacks.
+    /// The shortfall of the edge's waiting call.
     pub waiting: Amount,
-    /// When it last asked, by the ledger's time, in milliseconds since 1970; 0: never.
+    /// Time of the last credit request on the ledger's clock, in Unix milliseconds; 0 if there was none.
     pub heard: WallMs,
 }
 
-/// Answer to `GET /v1/status`.
+/// Response to `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusResponse {
-    /// The mesh's name.
     pub mesh: Name,
-    /// The node that answers.
+    /// The responding node.
     pub node: Name,
-    /// Raised by each restore.
+    /// Incremented by each restore.
     pub era: Era,
-    /// Level of messages and entries.
+    /// The protocol and storage version in use.
     pub level: u16,
-    /// The configuration's version.
+    /// The configuration version.
     pub epoch: Epoch,
-    /// The leader, when there is one.
     pub leader: Option<Name>,
     /// Raft term.
     pub term: u64,
     /// Central nodes.
     pub members: Vec<MemberRow>,
-    /// Edges.
     pub edges: Vec<EdgeRow>,
-    /// Models.
     pub models: Vec<ModelRow>,
-    /// Budgets.
     pub budgets: Vec<BudgetRow>,
-    /// Providers' keys, at each central node: what a node learns of a key it learns from its own calls.
+    /// Provider key state per central node. Each node learns a key's state from its own calls.
     #[serde(default)]
     pub keys: Vec<KeyRow>,
 }
 
-/// A provider's key at a central node. Its credential is told nowhere.
+/// The state of a provider key at one central node. It never includes the credential.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRow {
     /// The central node.
     pub node: Name,
-    /// The provider.
     pub provider: Name,
-    /// The key.
     pub key: Name,
-    /// Its share of calls, against the provider's other keys.
+    /// The key's share of calls, relative to the provider's other keys.
     pub weight: u32,
-    /// Calls it serves.
+    /// Calls in progress.
     pub outstanding: u32,
-    /// The provider refused it: milliseconds until a call probes it, 0 when the next one does.
+    /// Set if the provider rejected the key: milliseconds until a call probes it, or 0 if the next call does.
     pub suspended_ms: Option<u64>,
-    /// The provider asked it to wait: milliseconds.
+    /// Set if the provider asked for a delay: milliseconds remaining.
     pub paced_ms: Option<u64>,
-    /// What is known of it for single models.
+    /// Per-model state of the key.
     #[serde(default)]
     pub models: Vec<KeyModelRow>,
 }
 
-/// A provider's key at a central node, for one model.
+/// The state of a provider key for one model at one central node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyModelRow {
-    /// The model.
     pub model: ModelName,
-    /// The provider refused it to the key: milliseconds until a call probes it, 0 when the next one does.
+    /// Set if the provider denied the key this model: milliseconds until a call probes it, or 0 if the next call does.
     pub suspended_ms: Option<u64>,
-    /// Nothing is left of a limit: for how many milliseconds.
+    /// Set if a rate limit is exhausted: milliseconds until it resets.
     pub spent_ms: Option<u64>,
-    /// Calls that are left until then, as the provider said last.
+    /// Requests remaining until the reset, as last reported by the provider.
     pub requests_left: Option<u64>,
-    /// Tokens that are left, as the provider said last.
+    /// Tokens remaining, as last reported by the provider.
     pub tokens_left: Option<u64>,
 }
 
-/// A central node.
+/// The status of a central node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRow {
-    /// Its number.
     pub id: NodeId,
-    /// Its name.
     pub name: Name,
-    /// Its region.
     pub region: RegionName,
-    /// Where its mesh endpoint listens.
+    /// Address of the node's mesh listener.
     pub mesh: SocketAddr,
-    /// Whether it votes.
     pub voter: bool,
-    /// Whether it answered the node that answers this.
+    /// Whether the responding node reached this node.
     pub reachable: bool,
-    /// Version of the configuration it has applied.
+    /// The configuration version that the node has applied.
     pub epoch: Option<Epoch>,
-    /// Index of the last entry it has applied.
+    /// Index of the last applied log entry.
     pub applied: Option<u64>,
-    /// Edges attached to it.
+    /// Number of attached edges.
     pub sessions: Option<usize>,
-    /// Round trips it measured, in microseconds.
+    /// Round-trip times that the node measured.
     pub links: Vec<LinkRow>,
 }
 
-/// A round trip.
+/// A measured round-trip time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkRow {
-    /// To which node.
+    /// The remote node.
     pub to: Name,
-    /// In microseconds.
+    /// Microseconds.
     pub rtt_us: u32,
 }
 
-/// An edge.
+/// The status of an edge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EdgeRow {
-    /// Its name.
     pub name: Name,
-    /// Its region.
     pub region: RegionName,
-    /// Where its mesh endpoint listens.
+    /// Address of the edge's mesh listener.
     pub mesh: SocketAddr,
-    /// The central node it is attached to; `None`: none that answered.
+    /// The central node that the edge is attached to; `None` if it is attached to no reachable node.
     pub attached_to: Option<Name>,
-    /// Version of the configuration in force there.
+    /// The configuration version that the edge uses.
     pub epoch: Option<Epoch>,
     /// Calls in progress.
     pub in_flight: Option<u32>,
-    /// Whether it is leaving.
+    /// Whether the edge is shutting down.
     pub draining: bool,
-    /// Whether it left in good order.
+    /// Whether the edge has shut down gracefully.
     pub left: bool,
-    /// Its build's version.
+    /// The software version.
     pub build: String,
-    /// Round trips it measured.
+    /// Round-trip times that the edge measured.
     pub links: Vec<LinkRow>,
-    /// Tokenizers that models name and it does not have: bytes bound the calls of those models there.
+    /// Configured tokenizers that the edge lacks. It bounds the tokens of those models' calls by their bytes instead.
     #[serde(default)]
     pub missing_tokenizers: Vec<TokenizerRow>,
 }
@@ -348,88 +325,83 @@ pub struct EdgeRow {
 /// A tokenizer that an edge lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenizerRow {
-    /// As models name it.
+    /// The name in the model configuration.
     pub name: String,
-    /// What is wrong.
+    /// The error.
     pub why: String,
-    /// What mends it.
+    /// A hint for fixing the error.
     pub mend: String,
 }
 
-/// A model.
+/// The status of a model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelRow {
-    /// Its name.
     pub name: ModelName,
-    /// Regions with replicas, and how many.
+    /// Replica count per region.
     pub replicas: Vec<(RegionName, usize)>,
-    /// The provider that serves it through central.
+    /// The provider that serves the model through central.
     pub provider: Option<Name>,
-    /// Tokens that fit.
+    /// Size of the context window.
     pub context: Option<Tokens>,
-    /// Whether its price is known.
+    /// Whether the model has a known price.
     pub priced: bool,
 }
 
-/// A budget's open window.
+/// The status of a budget's open window.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetRow {
-    /// Its name.
     pub name: Name,
-    /// Whose calls it pays for, in words.
+    /// Human-readable description of the calls that the budget covers.
     pub scope: String,
-    /// What it counts.
     pub unit: Unit,
-    /// When it starts anew.
+    /// When the budget resets.
     pub window: Window,
-    /// Its limit.
     pub limit: Amount,
-    /// Settled, crash charges and overruns included.
+    /// Settled spending, including crash charges and overruns.
     pub spent: Amount,
     /// Granted to edges and not spent.
     pub held: Amount,
-    /// What may still be granted.
+    /// Credit that may still be granted.
     pub left: Amount,
 }
 
-/// `POST /v1/members`: adds a node, first as a learner, then as a voter once it has caught up.
+/// Request body of `POST /v1/members`. The node joins as a learner and becomes a voter once it has caught up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AddMemberRequest {
-    /// A number that no member ever had.
+    /// An id that no member has ever had.
     pub id: NodeId,
-    /// The name in its certificate.
+    /// The name in the node's certificate.
     pub name: Name,
-    /// The region in its certificate.
+    /// The region in the node's certificate.
     pub region: RegionName,
-    /// Where its mesh endpoint listens.
+    /// Address of the node's mesh listener.
     pub mesh: SocketAddr,
-    /// A member that goes in the same step.
+    /// A member to remove in the same membership change.
     #[serde(default)]
     pub replaces: Option<NodeId>,
 }
 
-/// Answer to `GET /v1/members` and to changes of them.
+/// Response to `GET /v1/members` and to membership changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembersResponse {
-    /// The leader, when there is one.
     pub leader: Option<NodeId>,
-    /// Members, voters and learners.
+    /// Voters and learners.
     pub members: Vec<MemberRow>,
 }
 
-/// `POST /v1/members/transfer`.
+/// Request body of `POST /v1/members/transfer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
-    /// The voter that shall lead.
+    /// The voter that becomes the leader.
     pub to: NodeId,
 }
 
-/// `POST /v1/level`.
+/// Request body of `POST /v1/level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LevelRequest {
-    /// The level that all nodes shall use.
+    /// The protocol and storage version for all nodes.
     pub to: u16,
 }

@@ -1,7 +1,7 @@
-//! A central node's configuration file, `central.toml`, as usable values.
+//! Parses and validates a central node's configuration file, `central.toml`.
 //!
-//! The whole file is read before anything is reported, so that every mistake shows at once, each with its place and
-//! mend; an unknown key is a mistake. Who the node is stands in its certificate. What the mesh serves is not here: it is
+//! The whole file is checked before reporting, so all errors show at once, each with its location and a hint. An
+//! unknown key is an error. The node's identity comes from its certificate. The catalog is not in this file: it is
 //! applied through the admin API and replicated.
 
 use std::collections::BTreeSet;
@@ -20,49 +20,49 @@ use wire::control::NodeAddr;
 use crate::consensus::timing::MAX_RTT_MS;
 use crate::usage::{ClickHouseConfig, UsageRetention};
 
-/// Round trip that a node assumes which was told none and has measured none: that of neighbouring continents.
+/// Round-trip time assumed until one is configured or measured: that between neighbouring continents.
 const DEFAULT_RTT_MS: u32 = 100;
 
-/// Longest time that a stopping node may wait for calls in progress: an hour.
+/// Maximum time that a stopping node may wait for calls in progress: one hour.
 const MAX_DRAIN_S: u32 = 3_600;
 
 const DAY_S: u64 = 24 * 3_600;
 
-/// Longest that usage can be kept: ten years.
+/// Maximum retention of usage data: ten years.
 const MAX_RETENTION_DAYS: u32 = 3_660;
 
-/// Everything a central node is told by its operator.
+/// The configuration of a central node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CentralConfig {
-    /// Where the log and the snapshots are kept.
+    /// Directory of the log and the snapshots.
     pub data: PathBuf,
-    /// This node's number in the group; given once, never reused.
+    /// This node's member id, which is never reused.
     pub id: NodeId,
-    /// This node's end of the mesh.
     pub mesh: CentralMeshConfig,
-    /// Where operators reach this node.
+    /// Listen address of the admin API.
     pub admin: SocketAddr,
-    /// Where scrapers reach `/metrics`, `/healthz` and `/readyz`, in cleartext; `None`: nowhere.
+    /// Cleartext listen address for `/metrics`, `/healthz` and `/readyz`; `None` disables it.
     pub metrics: Option<SocketAddr>,
-    /// File of the keys that seal providers' credentials; `None`: this node neither seals nor opens any.
+    /// File with the keys that encrypt provider credentials. Without it, this node neither encrypts nor decrypts any.
     pub seal_keys: Option<PathBuf>,
-    /// PEM file of authorities to trust among providers, beside the public ones.
+    /// PEM file of CAs to trust for providers, in addition to the public ones.
     pub upstream_authorities: Option<PathBuf>,
-    /// Root of an OTLP/HTTP collector for the spans of relayed calls; `None`: not sent.
+    /// Base URL of an OTLP/HTTP collector for the spans of relayed calls; `None` disables export.
     pub traces: Option<String>,
-    /// Members that form the group on its first start; empty on a node that is added later.
+    /// The members that bootstrap the cluster on its first start; empty on a node that is added later.
     pub members: Vec<InitialMember>,
-    /// The longest round trip between two members until this node has measured it; the group's timing follows from it.
+    /// The longest round-trip time between two members, used until this node has measured it. Raft's timeouts derive
+    /// from it.
     pub round_trip: Duration,
-    /// How long relayed calls may take to end once the node was asked to stop.
+    /// How long relayed calls may take to finish during a graceful shutdown.
     pub drain: Duration,
-    /// How long usage is kept.
+    /// Retention of usage data.
     pub retention: UsageRetention,
-    /// Where receipts go besides; `None`: nowhere.
+    /// An optional additional sink for receipts.
     pub clickhouse: Option<ClickHouseConfig>,
 }
 
-/// This node's end of the mesh.
+/// This node's mesh listener and credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CentralMeshConfig {
     /// Address to bind.
@@ -71,25 +71,23 @@ pub struct CentralMeshConfig {
     pub credentials: PathBuf,
 }
 
-/// A member of the group that forms first.
+/// An initial member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMember {
-    /// Its number.
     pub id: NodeId,
-    /// Where it is.
     pub addr: NodeAddr,
 }
 
-/// Every mistake of a configuration file.
+/// All errors of a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the configuration cannot be used:\n{}", list_faults(.0))]
 pub struct ConfigError(pub Vec<SettingError>);
 
 impl CentralConfig {
-    /// Reads the text of a configuration file; `file` stands in front of its mistakes.
+    /// Parses the text of a configuration file. Errors are prefixed with `file`.
     ///
     /// # Errors
-    /// [`ConfigError`] with every mistake.
+    /// [`ConfigError`] with every error in the file.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigError> {
         let value = settings::toml(text).map_err(|broken| {
             let fault = |one: settings::SyntaxError| SettingError {
@@ -189,24 +187,24 @@ fn clickhouse(fields: &mut FieldReader<'_, '_>) -> Option<ClickHouseConfig> {
     check_range(fields, "keep_untaken_days", days, 0, MAX_RETENTION_DAYS);
     let (url, password_file, user) = (url?, password_file?, user?);
     if password_file.is_some() && user.is_none() {
-        fields.invalid("password_file", "is the password of nobody; name the user, too");
+        fields.invalid("password_file", "requires `user` to be set");
     }
     let keep_longer = Duration::from_secs(u64::from(days?) * DAY_S);
     let (database, table, authorities) = (database?, table?, authorities?);
     Some(ClickHouseConfig { url, database, table, user, password_file, authorities, keep_longer })
 }
 
-/// A database's or table's name.
+/// Parses a database or table name.
 fn identifier(value: &SettingValue) -> Result<String, String> {
     let name = text(value)?;
     let plain = name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_');
     if plain && (1..=63).contains(&name.len()) {
         return Ok(name);
     }
-    Err(format!("{name:?} is no name; use 1 to 63 letters, digits and '_'"))
+    Err(format!("{name:?} is not a valid name; use 1 to 63 letters, digits and '_'"))
 }
 
-/// A section that must be there.
+/// Reads a required section.
 fn section<T>(
     fields: &mut FieldReader<'_, '_>,
     name: &'static str,
@@ -237,19 +235,21 @@ fn check_members(fields: &mut FieldReader<'_, '_>, members: &[InitialMember]) {
             ("mesh", addresses.insert(member.addr.mesh)),
         ];
         for (field, _taken) in fresh.into_iter().filter(|(_field, fresh)| !fresh) {
-            fields.invalid(&format!("members[{at}].{field}"), "another member has it already");
+            fields.invalid(&format!("members[{at}].{field}"), "is already used by another member");
         }
     }
     if !members.is_empty() && members.len().is_multiple_of(2) {
-        let what =
-            format!("a group of {} bears no more failures than one fewer; use 1, 3 or 5", members.len());
+        let what = format!(
+            "{} members tolerate no more failures than one member fewer; use 1, 3 or 5",
+            members.len()
+        );
         fields.invalid("members", what);
     }
 }
 
 fn check_range(fields: &mut FieldReader<'_, '_>, name: &str, value: Option<u32>, min: u32, max: u32) {
     if value.is_some_and(|value| !(min..=max).contains(&value)) {
-        fields.invalid(name, format!("must lie between {min} and {max}"));
+        fields.invalid(name, format!("must be between {min} and {max}"));
     }
 }
 
@@ -304,13 +304,13 @@ mesh = "127.0.0.1:7001"
         let told: Vec<_> = faults.iter().map(ToString::to_string).collect();
         for expected in [
             "usage.clickhouse.url: \"rows:8123\" is not the URL",
-            "usage.clickhouse.table: \"a`b\" is no name",
-            "keep_untaken_days: must lie between 0",
+            "usage.clickhouse.table: \"a`b\" is not a valid name",
+            "keep_untaken_days: must be between 0",
         ] {
             assert!(told.iter().any(|fault| fault.contains(expected)), "{expected}\n{told:#?}");
         }
         let ConfigError(faults) = read("url = \"http://rows\"\npassword_file = \"/p\"").unwrap_err();
-        assert!(faults[0].to_string().contains("the password of nobody"), "{faults:?}");
+        assert!(faults[0].to_string().contains("requires `user` to be set"), "{faults:?}");
     }
 
     #[test]
@@ -329,11 +329,11 @@ mesh = "127.0.0.1:7001"
             "central.toml:6:1: mesh.listen: is required",
             "central.toml:7:1: mesh.listne: no such field; did you mean \"listen\"?",
             "central.toml:10:10: admin.listen: \"localhost\" is not an address and a port",
-            "central.toml:17:6: members[1].id: another member has it already",
-            "central.toml:20:8: members[1].mesh: another member has it already",
-            "members: a group of 2 bears no more failures",
-            "central.toml:5:17: round_trip_ms: must lie between 1 and 2000",
-            "central.toml:22:12: traces.endpoint: is no collector's address; give the root of its OTLP/HTTP endpoint",
+            "central.toml:17:6: members[1].id: is already used by another member",
+            "central.toml:20:8: members[1].mesh: is already used by another member",
+            "members: 2 members tolerate no more failures",
+            "central.toml:5:17: round_trip_ms: must be between 1 and 2000",
+            "central.toml:22:12: traces.endpoint: is not a collector URL; give the root of its OTLP/HTTP endpoint",
         ] {
             assert!(got.iter().any(|fault| fault.contains(expected)), "{expected}\n{got:#?}");
         }

@@ -1,9 +1,9 @@
-//! Central's agreement: one replicated log over openraft, behind an API of our own.
+//! Central's consensus layer: one replicated Raft log, wrapping openraft in an API of our own.
 //!
-//! Decided here: how a command gets into the log from any node ([`Consensus::propose`]), when a read misses nothing
-//! ([`Consensus::read_index`]), who is a member ([`Consensus::change_members`]), and what a node does when its disk is
-//! full (it says so, takes no proposals, acknowledges nothing, and recovers) or fails (it stops). What commands mean is
-//! `central-core`'s. openraft's types end at this module.
+//! This module decides how a command enters the log from any node ([`Consensus::propose`]), how reads become
+//! linearizable ([`Consensus::read_index`]) and how membership changes ([`Consensus::change_members`]). A node whose
+//! disk is full reports it, rejects proposals, acknowledges nothing, and recovers when space is free. A node whose disk
+//! fails stops. `central-core` defines what commands mean. No openraft type leaves this module.
 
 mod bootstrap;
 mod candidacy;
@@ -67,52 +67,51 @@ use store::LogStore;
 use types::Raft;
 use wall_clock::ClusterClock;
 
-/// Between two looks for a leader.
+/// Delay between attempts to find a leader.
 const LEADER_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Events that may wait for their reader; then applying waits too.
+/// Capacity of the event channel. Applying blocks when it is full.
 const MAX_EVENTS: usize = 65_536;
 
-/// How a member starts.
+/// Startup options of a member.
 #[derive(Clone, Debug)]
 pub struct ConsensusOptions {
-    /// This member's number, given once and never reused.
+    /// This member's id, which is never reused.
     pub id: NodeId,
-    /// Where its log and snapshot are.
+    /// Directory of the log and the snapshot.
     pub dir: PathBuf,
     /// The longest round trip between two members, until this member has measured it.
     pub round_trip: Duration,
-    /// The first members of a new group, the same at each of them; a member that has a log ignores them. A member that
-    /// joins later has none: it waits to be added.
+    /// The initial members of a new cluster, identical on each of them and ignored by a member that has a log. Empty on
+    /// a member that joins later, which waits to be added.
     pub initial_members: BTreeMap<NodeId, NodeAddr>,
-    /// How long a proposal or read looks for a leader and waits for its answer.
+    /// How long a proposal or read may take to find a leader and receive its response.
     pub request_timeout: Duration,
-    /// Where receipts go that were applied.
+    /// Receives the receipts of applied entries.
     pub feed: ReceiptFeed,
 }
 
-/// Why a member cannot start.
+/// A member failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum ConsensusStartError {
-    /// Its log.
+    /// The log cannot be opened.
     #[error(transparent)]
     Log(#[from] LogStoreError),
-    /// Its snapshot.
+    /// The snapshot cannot be read.
     #[error("cannot read the snapshot of central's state in {}", dir.display())]
     Snapshot {
         /// The data directory.
         dir: PathBuf,
-        /// Why.
         source: io::Error,
     },
-    /// Its settings.
-    #[error("the timing does not work: {0}")]
+    /// The timing settings are invalid.
+    #[error("invalid Raft timing: {0}")]
     Timing(String),
-    /// openraft.
-    #[error("cannot start the consensus: {0}")]
+    /// openraft failed to start.
+    #[error("cannot start Raft: {0}")]
     Raft(String),
 }
 
-/// A running member. Cheap to clone.
+/// Handle to a running member. Cheap to clone.
 #[derive(Clone)]
 pub struct Consensus {
     shared: Arc<ConsensusInner>,
@@ -122,7 +121,7 @@ struct ConsensusInner {
     host: Host,
     options: ConsensusOptions,
     timing: RaftTiming,
-    /// The longest round trip, as an earlier life of this member measured it.
+    /// The longest round-trip time that this member measured in an earlier run.
     measured: Option<Duration>,
     raft: Raft,
     log: LogStore,
@@ -132,14 +131,13 @@ struct ConsensusInner {
     applied: channel::Receiver<Revision>,
     storage: channel::Receiver<StorageState>,
     participation: channel::Sender<Participation>,
-    /// Why this member stopped, once it did.
+    /// Set to the reason when this member stops.
     stop_reason: channel::Sender<Option<String>>,
     candidacy: Lock<Candidacy>,
     contact: Lock<QuorumContact>,
-    /// The candidacy is due earlier than it was.
+    /// Wakes the election task when the candidacy deadline moves earlier.
     election_wakeup: Notify,
     proposals: mpsc::Sender<PendingProposal>,
-    /// What the members' wall clocks show together.
     cluster_clock: Arc<Lock<ClusterClock>>,
 }
 
@@ -150,11 +148,12 @@ impl std::fmt::Debug for Consensus {
 }
 
 impl Consensus {
-    /// Starts a member; `state` is where a new group begins, equal at all its first members. Events come in the order
-    /// of the log and must be read without pause: applying waits for their reader, and a proposal waits for applying.
+    /// Starts a member. `state` is the initial state of a new cluster and must be equal on all initial members. Events
+    /// arrive in log order and must be consumed promptly: applying waits for their reader, and proposals wait for
+    /// applying.
     ///
     /// # Errors
-    /// [`ConsensusStartError`]; a damaged or foreign log or snapshot is never started from.
+    /// [`ConsensusStartError`]. A member never starts from a corrupt or foreign log or snapshot.
     pub async fn start(
         host: &Host,
         options: ConsensusOptions,
@@ -178,7 +177,7 @@ impl Consensus {
             is_measured = measured.is_some(),
             heartbeat_ms = timing.heartbeat.as_millis(),
             lease_ms = timing.lease().as_millis(),
-            "the members' clockwork"
+            "Raft timing configured"
         );
         let config =
             timing.config("central").map_err(|error| ConsensusStartError::Timing(error.to_string()))?;
@@ -242,36 +241,36 @@ impl Consensus {
         Ok((member, read_events))
     }
 
-    /// Answers the other members' questions of Raft on a connection for consensus, until it ends.
+    /// Serves other members' Raft requests on a consensus connection until it closes.
     pub async fn serve(&self, connection: MeshConnection) {
         self.shared.host.scope(serve::raft(self.clone(), connection)).await;
     }
 
-    /// Reads the state as this node has it; call [`Consensus::read_index`] first when it must miss nothing. `read` runs
-    /// under the state's lock and must be short.
+    /// Reads this node's local state. For a linearizable read, call [`Consensus::read_index`] first. `read` runs under
+    /// the state's lock and must be short.
     pub fn read<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> T {
         read(&self.shared.current.lock().state)
     }
 
-    /// The time that entries get: the middle of the members' wall clocks.
+    /// The cluster clock, which stamps entries: the median of the members' wall clocks.
     #[must_use]
     pub fn wall(&self) -> base::WallMs {
         self.shared.cluster_clock.lock().at(self.host().now(), self.host().wall())
     }
 
-    /// How far this node's state is.
+    /// Watches the last applied revision.
     #[must_use]
     pub fn applied(&self) -> channel::Receiver<Revision> {
         self.shared.applied.clone()
     }
 
-    /// What the disk under this node's log does.
+    /// Watches the state of the disk that holds the log.
     #[must_use]
     pub fn storage(&self) -> channel::Receiver<StorageState> {
         self.shared.storage.clone()
     }
 
-    /// Ends this member in good order.
+    /// Shuts this member down gracefully.
     pub async fn shutdown(&self) {
         let ending = async { drop(self.shared.raft.shutdown().await) };
         self.shared.host.scope(ending).await;

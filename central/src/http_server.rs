@@ -10,16 +10,16 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use runtime::{ByteStream, Host, StopToken, StreamListener};
 
-/// How long a request's headers may take; also how long a connection may be silent between two requests.
+/// Timeout for reading a request's headers, and also the idle timeout between requests.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Connections served at once.
+/// Maximum number of concurrent connections.
 const MAX_CONNECTIONS: usize = 256;
 
-/// How long to wait after accepting failed, as when no descriptor is free.
+/// Delay after a failed accept, for example when no file descriptor is free.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Gives each connection its own task until `stop`, then waits for them.
+/// Spawns a task per connection until `stop`, then waits for the tasks.
 pub(crate) async fn accept_loop<F>(
     host: &Host,
     listener: Box<dyn StreamListener>,
@@ -45,17 +45,17 @@ pub(crate) async fn accept_loop<F>(
                 }));
             }
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "failed to accept a connection");
                 host.sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
     drop(listener);
-    // All slots are back when all connections have ended.
+    // All permits are available once every connection has ended.
     drop(slots.acquire_many(u32::try_from(MAX_CONNECTIONS).unwrap_or(u32::MAX)).await);
 }
 
-/// Serves HTTP/1.1 on one stream; on `stop`, ends after the request under way.
+/// Serves HTTP/1.1 on one stream. On `stop`, closes it after the current request.
 pub(crate) async fn serve_http1<S>(router: Router, stream: S, stop: StopToken)
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
@@ -73,7 +73,7 @@ where
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "an admin connection broke off");
+        tracing::debug!(%error, "admin connection failed");
     }
 }
 

@@ -1,8 +1,9 @@
-//! A central node: one replicated state, and what it does for edges and operators.
+//! A central node, the mesh's control plane: one Raft-replicated state, and the services that it provides to edges and
+//! operators.
 //!
-//! [`node::run`] builds the parts in the order in which they depend on each other: the mesh endpoint, the log
-//! ([`consensus`]), what calls providers ([`relay`]), the edges attached here ([`sessions`]), what carries decisions to
-//! them ([`publish`]), and the operators' door ([`admin`]).
+//! [`node::run`] builds the components in dependency order: the mesh endpoint, the log ([`consensus`]), the provider
+//! relay ([`relay`]), the sessions of attached edges ([`sessions`]), the publisher of committed changes ([`publish`]),
+//! and the admin API ([`admin`]).
 
 pub mod admin;
 pub mod api;

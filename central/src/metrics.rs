@@ -1,4 +1,4 @@
-//! What a central node counts, in the handles of `telemetry`.
+//! Updates a central node's metrics, which `telemetry` defines.
 
 mod recalls;
 
@@ -26,16 +26,16 @@ use crate::sessions::EdgeSessions;
 use crate::usage::UsageService;
 use crate::usage::clickhouse::ExportStatus;
 
-/// Between two looks at what changes by itself.
+/// Interval at which gauges are sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The gauges of budgets are refreshed at this many budgets a second, so that their share of a processor stays small.
+/// Budget gauges are refreshed at this many budgets per second, to keep their CPU cost small.
 const BUDGETS_PER_SAMPLE: usize = 5_000;
 
-/// Gauges of this many budgets are set before other tasks get a turn.
+/// Number of budgets whose gauges are set before yielding to other tasks.
 const BUDGETS_PER_YIELD: usize = 500;
 
-/// What is looked at.
+/// The components that gauges are sampled from.
 #[derive(Debug)]
 pub(crate) struct MetricSources {
     pub(crate) consensus: Consensus,
@@ -43,7 +43,7 @@ pub(crate) struct MetricSources {
     pub(crate) links: PeerLinks,
     pub(crate) usage: UsageService,
     pub(crate) egress: Egress,
-    /// How the store outside stands that takes receipts, where there is one.
+    /// Status of the ClickHouse export, if it is configured.
     pub(crate) shipped: Option<watch::Receiver<ExportStatus>>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct MetricSources {
 pub(crate) struct NodeMetrics {
     handles: CentralMetrics,
     budgets: Lock<BTreeSet<Name>>,
-    /// Providers and their keys.
+    /// The (provider, key) pairs that have gauges.
     keys: Lock<BTreeSet<(Name, Name)>>,
     recalls: Lock<RecallTracker>,
     leader: Lock<Option<(u64, NodeId)>>,
@@ -63,7 +63,7 @@ impl NodeMetrics {
         self.handles.exporter()
     }
 
-    /// Counts spans that the collector was too slow for.
+    /// The counter of spans dropped because the collector was too slow.
     pub(crate) fn spans_dropped(&self) -> Counter {
         self.handles.spans_dropped.clone()
     }
@@ -72,7 +72,7 @@ impl NodeMetrics {
         self.handles.plan.clone()
     }
 
-    /// Counts providers' keys.
+    /// The metrics of provider keys.
     pub(crate) fn keys(&self) -> KeyMetrics {
         self.handles.keys.clone()
     }
@@ -92,7 +92,7 @@ impl NodeMetrics {
         self.handles.receipts_applied.inc_by(u64::try_from(applied).unwrap_or(u64::MAX));
     }
 
-    /// An edge attached here is told of its credit.
+    /// Records the grants sent to an edge that is attached to this node.
     pub(crate) fn granted(&self, edge: &Name, grants: &CreditGrants, consensus: &Consensus) {
         let recalled = self.recalls.lock().record_grants(edge, &grants.rows);
         for row in recalled {
@@ -105,7 +105,7 @@ impl NodeMetrics {
         }
     }
 
-    /// An edge attaches, here or elsewhere.
+    /// Records that an edge attached to any central node.
     pub(crate) fn attached(&self, edge: &Name) {
         self.recalls.lock().forget(edge);
     }
@@ -118,7 +118,7 @@ impl NodeMetrics {
         self.handles.record_proposal(after);
     }
 
-    /// Looks at the log, the links, the ledger and the usage store until `stop`.
+    /// Samples the log, the links, the ledger and the usage store until `stop`.
     pub(crate) async fn watch(self: Arc<Self>, host: Host, sources: MetricSources, stop: StopToken) {
         let mut skipped = 0;
         while !stop.is_requested() {
@@ -136,7 +136,7 @@ impl NodeMetrics {
         }
     }
 
-    /// Tells when another node leads.
+    /// Logs a change of leader.
     fn leader(&self, status: &RaftStatus) {
         let Some(leader) = status.leader else { return };
         let now = Some((status.term, leader));
@@ -223,7 +223,7 @@ fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// The metrics as a scraper reads them.
+/// Renders the metrics in the format that the scraper accepts.
 pub(crate) fn exposition(metrics: &NodeMetrics, headers: &HeaderMap) -> Response {
     let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
     match metrics.exposition().render(accept) {

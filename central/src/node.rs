@@ -1,4 +1,5 @@
-//! A central node, whole: built in dependency order, bound early, stopped without breaking what is under way.
+//! Startup and graceful shutdown of a central node. Components are built in dependency order, and listeners are bound
+//! early.
 
 mod accept;
 mod probes;
@@ -30,31 +31,31 @@ use crate::seal::{SealError, SealKeys};
 use crate::usage::{ClickHouseConfig, UsageService};
 use tasks::NodeTasks;
 
-/// How long a proposal or a read looks for a leader: an election at the longest round trips, and some more.
+/// How long a proposal or read waits for a leader: one election at the longest round-trip time, plus a margin.
 const CONSENSUS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long handing leadership over may take before the node stops anyway.
+/// How long shutdown waits for the leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a node cannot start or had to stop.
+/// A node failed to start or had to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum CentralNodeError {
-    /// Its credentials.
+    /// The mTLS credentials cannot be loaded.
     #[error("cannot use the credentials")]
     Credentials(#[from] CredentialsError),
-    /// Its certificate names another role.
+    /// The certificate has another role.
     #[error(
         "the certificate is of {0}, whose role is not central; issue one with `portolan pki issue --role central`"
     )]
     Role(NodeIdentity),
-    /// Its certificate does not fit the file.
+    /// The certificate does not match the configuration.
     #[error("the certificate is of {found}, but member {id} of the configuration is {expected}")]
     Member {
-        /// The node's number.
+        /// The node's member id.
         id: NodeId,
-        /// Whom the certificate names.
+        /// The identity in the certificate.
         found: Box<NodeIdentity>,
-        /// Whom the configuration names.
+        /// The identity in the configuration.
         expected: String,
     },
     /// The configuration lists members, but not this one.
@@ -62,46 +63,39 @@ pub enum CentralNodeError {
         "the configuration lists members, but none with this node's id {0}; add it, or leave the list empty"
     )]
     NotListed(NodeId),
-    /// Its sealing keys.
+    /// The sealing keys cannot be loaded.
     #[error(transparent)]
     Seal(#[from] SealError),
-    /// Its data directory.
-    #[error("cannot make the data directory {path}")]
-    Data {
-        /// Which.
-        path: String,
-        /// Why.
-        source: io::Error,
-    },
-    /// An address.
+    /// The data directory cannot be created.
+    #[error("cannot create the data directory {path}")]
+    Data { path: String, source: io::Error },
+    /// An address cannot be bound.
     #[error("cannot listen at {at} for {what}")]
     Listen {
-        /// Where.
         at: SocketAddr,
-        /// For what.
+        /// The listener's purpose.
         what: &'static str,
-        /// Why.
         source: io::Error,
     },
-    /// Its end of the mesh.
+    /// The mesh endpoint failed.
     #[error(transparent)]
     Mesh(#[from] MeshError),
-    /// Its log.
+    /// The replicated log failed to start.
     #[error("cannot start the replicated log")]
     Log(#[from] ConsensusStartError),
-    /// Traces cannot be sent.
+    /// Trace export cannot be set up.
     #[error("traces cannot be sent")]
     Traces(#[from] TraceError),
-    /// TLS.
+    /// TLS cannot be set up.
     #[error("TLS cannot be set up: {0}")]
     Tls(String),
-    /// It stopped by itself.
+    /// The node stopped by itself.
     #[error("the node had to stop: {0}")]
     Stopped(String),
 }
 
 impl CentralNodeError {
-    /// What to do about it, where that does not follow from its words.
+    /// A hint for fixing the error, where the message does not make it obvious.
     #[must_use]
     pub const fn hint(&self) -> Option<&'static str> {
         match self {
@@ -109,14 +103,14 @@ impl CentralNodeError {
                 ConsensusStartError::Log(LogStoreError::Wal(WalError::Corrupt { .. }))
                 | ConsensusStartError::Snapshot { .. },
             ) => Some(
-                "once the disk is good, replace this member with a new one: `portolan members add … --replaces ID`",
+                "once the disk is repaired, replace this member with a new one: `portolan members add … --replaces ID`",
             ),
             _other => None,
         }
     }
 }
 
-/// Runs a node until `stop` or until it cannot go on.
+/// Runs a node until `stop` or a fatal error.
 ///
 /// # Errors
 /// [`CentralNodeError`].
@@ -128,7 +122,7 @@ pub async fn run(host: Host, config: CentralConfig, stop: StopToken) -> Result<(
     Box::pin(host.scope(running)).await
 }
 
-/// A node that listens.
+/// A started node whose listeners are bound.
 #[derive(Debug)]
 pub struct CentralNode {
     host: Host,
@@ -143,11 +137,11 @@ pub struct CentralNode {
     probes: Option<Box<dyn StreamListener>>,
     metrics: Arc<NodeMetrics>,
     usage: UsageService,
-    /// Who takes receipts besides.
+    /// The optional ClickHouse sink for receipts.
     sink: Option<(ClickHouseConfig, Option<UpstreamTls>)>,
-    /// Writes the usage store.
+    /// The task that writes the usage store.
     usage_writer: AbortOnDrop<()>,
-    /// Ends the sending of traces.
+    /// Stops the trace exporter.
     trace_stopper: StopHandle,
 }
 
@@ -210,27 +204,27 @@ impl CentralNode {
         })
     }
 
-    /// Where the mesh endpoint listens.
+    /// The address of the mesh listener.
     ///
     /// # Errors
-    /// When the socket is gone.
+    /// If the socket is closed.
     pub fn mesh_addr(&self) -> Result<SocketAddr, CentralNodeError> {
         Ok(self.endpoint.local_addr()?)
     }
 
-    /// Where operators reach it.
+    /// The address of the admin listener.
     ///
     /// # Errors
-    /// When the socket is gone.
+    /// If the socket is closed.
     pub fn admin_addr(&self) -> Result<SocketAddr, CentralNodeError> {
         let gone = |source| CentralNodeError::Listen { at: self.config.admin, what: "operators", source };
         self.admin.local_addr().map_err(gone)
     }
 
-    /// Serves until `stop` or until the node cannot go on.
+    /// Serves until `stop` or a fatal error.
     ///
     /// # Errors
-    /// [`CentralNodeError::Stopped`] with the reason, when it did not end by `stop`.
+    /// [`CentralNodeError::Stopped`] with the reason, if the node stopped for any reason other than `stop`.
     pub async fn run_until(self, stop: StopToken) -> Result<(), CentralNodeError> {
         let (host, consensus, endpoint) = (self.host.clone(), self.consensus.clone(), self.endpoint.clone());
         let drain = self.config.drain;
@@ -318,7 +312,7 @@ async fn egress_options(
     Ok(egress::EgressOptions { tls: Some(tls), ..egress::EgressOptions::new(credentials.identity().node) })
 }
 
-/// Trusts the public authorities and those in a file.
+/// Builds a TLS configuration that trusts the public CAs and those in a file.
 async fn tls_with_cas(host: &Host, authorities: Option<&Path>) -> Result<UpstreamTls, CentralNodeError> {
     let extra = match authorities {
         Some(path) => {
@@ -330,7 +324,7 @@ async fn tls_with_cas(host: &Host, authorities: Option<&Path>) -> Result<Upstrea
     UpstreamTls::with_authorities(&extra).map_err(|error| CentralNodeError::Tls(error.to_string()))
 }
 
-/// Where receipts go, and whom to trust there.
+/// The ClickHouse sink's configuration, with its TLS configuration if it uses TLS.
 pub(crate) async fn sink(
     host: &Host,
     clickhouse: Option<&ClickHouseConfig>,
@@ -343,7 +337,7 @@ pub(crate) async fn sink(
     Ok(Some((sink.clone(), tls)))
 }
 
-/// A leader that stops gives the others no reason to wait for an election.
+/// Transfers leadership before shutdown, so that the others need not wait for an election.
 async fn transfer_leadership(host: &Host, consensus: &Consensus) {
     let status = consensus.status();
     if status.leader != Some(status.id) {
@@ -353,13 +347,13 @@ async fn transfer_leadership(host: &Host, consensus: &Consensus) {
     let Some(next) = others.max_by_key(|member| (member.matched, member.id)) else { return };
     let transfer = async {
         if let Err(error) = consensus.change_members(MemberChange::Transfer(next.id)).await {
-            return tracing::debug!(%error, "leadership was not handed over");
+            return tracing::debug!(%error, "leadership transfer failed");
         }
         while consensus.is_leader() {
             host.sleep(Duration::from_millis(20)).await;
         }
     };
     if host.timeout(TRANSFER_TIMEOUT, transfer).await.is_err() {
-        tracing::debug!(to = %next.id, "leadership was not handed over in time");
+        tracing::debug!(to = %next.id, "leadership transfer timed out");
     }
 }

@@ -1,8 +1,8 @@
-//! Carries what the log decides to those it concerns: edges attached here, the relay, metrics; and tells edges, several
-//! times a second, that they are up to date.
+//! Delivers the effects of committed entries to attached edges, the relay and the metrics. Also sends edges a heartbeat
+//! several times per second, which confirms that they are up to date.
 //!
-//! A node may say "up to date" only while a majority confirmed a moment ago that nothing newer was acknowledged; a node
-//! cut off from the majority sends its edges elsewhere.
+//! A node sends heartbeats only while a quorum has recently confirmed that nothing newer was acknowledged. A node that
+//! is cut off from the quorum sends its edges to other nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,32 +19,29 @@ use crate::metrics::NodeMetrics;
 use crate::relay::ProviderRelay;
 use crate::sessions::EdgeSessions;
 
-/// Between two proofs of life; an edge that misses three looks for another node, and shall have it within a second.
+/// Interval between heartbeats. An edge that misses three looks for another node, and should have one within a second.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Between two questions whether this node is up to date.
+/// Interval between quorum checks that this node is up to date.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a majority's word counts, from when it was asked for. Edges are bound to configuration for a minute or more.
+/// How long a quorum confirmation is valid, from when it was requested. Edges are bound to a configuration for a minute
+/// or more.
 const CONFIRMATION_TTL: Duration = Duration::from_millis(2_500);
 
-/// Carries effects.
+/// Delivers the effects of applied entries.
 #[derive(Debug)]
 pub(crate) struct EffectPublisher {
-    /// The log's state.
     pub(crate) consensus: Consensus,
-    /// The edges attached here.
     pub(crate) sessions: EdgeSessions,
-    /// What relays to providers.
     pub(crate) relay: ProviderRelay,
-    /// What is counted.
     pub(crate) metrics: Arc<NodeMetrics>,
-    /// The level of messages and entries in force.
+    /// Publishes the format level in force.
     pub(crate) level: watch::Sender<u16>,
 }
 
 impl EffectPublisher {
-    /// Carries effects until the log ends; `published` tells how far.
+    /// Delivers effects until the log stops. `published` receives the last delivered stamp.
     pub(crate) async fn run(self, mut events: mpsc::Receiver<ApplyEvent>, published: watch::Sender<Stamp>) {
         self.sessions.level_raised(self.consensus.read(central_core::ReplicatedState::level));
         self.relay.refresh();
@@ -71,7 +68,7 @@ impl EffectPublisher {
         }
     }
 
-    /// Acts on one effect; gives back the stamp that is published by it.
+    /// Delivers one effect, and returns the stamp that it publishes, if any.
     fn deliver(&self, effect: StateEffect) -> Option<Stamp> {
         match effect {
             StateEffect::Welcome { edge, boot, welcome } => {
@@ -127,10 +124,10 @@ const fn affects_upstreams(change: &Change) -> bool {
     )
 }
 
-/// When a majority last confirmed the state, and what was newest in it.
+/// The time of the last quorum confirmation, and the newest stamp that it covers.
 type LastConfirmation = Arc<Lock<Option<(Mono, Stamp)>>>;
 
-/// Tells edges that they are up to date, while that is so.
+/// Sends heartbeats to the edges while this node is confirmed to be up to date.
 pub(crate) async fn send_heartbeats(
     host: Host,
     consensus: Consensus,
@@ -146,7 +143,7 @@ pub(crate) async fn send_heartbeats(
         let trusted = |at| host.now().since(at) <= CONFIRMATION_TTL || base::mutant!(CutOffKeepsEdges);
         let last = confirmed.lock().filter(|(at, _stamp)| trusted(*at));
         let why = match last {
-            // What it heard last may be current still, but it can get no edge anything new.
+            // A departing node's state may still be current, but it can deliver no further updates.
             Some(_) | None if consensus.is_leaving() => "this node is removed from central",
             None => "this central node has no contact with a majority",
             Some((_at, stamp)) => {
@@ -157,7 +154,7 @@ pub(crate) async fn send_heartbeats(
             }
         };
         if std::mem::take(&mut serves) {
-            tracing::warn!(why, "edges are sent to other central nodes");
+            tracing::warn!(why, "redirecting edges to other central nodes");
         }
         sessions.stop_serving(why);
         wait(&host, &stop).await;
@@ -189,8 +186,9 @@ async fn confirm_loop(
     }
 }
 
-/// The newest stamp, once a majority confirmed the state and everything in it was handed on. A new group's state names its
-/// members a moment after the first election; an edge that attached before would know no way to any provider.
+/// Returns the newest stamp once a quorum has confirmed the state and all its effects are delivered. A new cluster's
+/// state lists its members shortly after the first election; an edge that attached earlier would have no route to any
+/// provider.
 async fn confirm(consensus: &Consensus, published: &mut watch::Receiver<Stamp>) -> Option<Stamp> {
     consensus.read_index().await.ok()?;
     let newest =

@@ -1,7 +1,8 @@
-//! The way from the state machine to the usage store: a queue with a bound in receipts.
+//! The queue from the state machine to the usage store, bounded by the number of receipts.
 //!
-//! While the store works, applying waits for room, so that a slow disk slows the log and loses nothing. While the store
-//! fails, applying does not wait: what finds no room is passed over, and the store fetches it from other nodes later.
+//! While the store works, applying waits for capacity, so a slow disk slows the log and loses nothing. While the store
+//! fails, applying does not wait: receipts that do not fit are skipped, and the store later backfills them from other
+//! nodes.
 
 use std::sync::Arc;
 
@@ -11,21 +12,21 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use usage_store::{BackfillCursor, BackfillPage, EntryReceipts, PrunePolicy, RevisionRange, UsageStoreError};
 use wire::ledger::Receipt;
 
-/// Receipts that may wait for the store: some 40 MB.
+/// Maximum number of queued receipts: about 40 MB.
 pub(crate) const MAX_QUEUED_RECEIPTS: usize = 65_536;
 
 type ReplySender<T> = oneshot::Sender<Result<T, FeedError>>;
 
-/// How a store stands.
+/// The status of a usage store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct UsageStoreStatus {
-    /// The last entry of the log it knows of.
+    /// The last log entry that the store knows of.
     pub(crate) head: Revision,
-    /// Entries up to there whose receipts it lacks.
+    /// The ranges up to `head` whose receipts the store lacks.
     pub(crate) missing: Vec<RevisionRange>,
-    /// Why it cannot be written.
+    /// The error, while the store cannot be written.
     pub(crate) failing: Option<String>,
-    /// Receipts written since the start.
+    /// Receipts written since the node started.
     pub(crate) written: u64,
 }
 
@@ -43,22 +44,22 @@ pub(crate) enum FeedError {
     Stopping,
 }
 
-/// What the store's writer is told, in the order of the log.
+/// A command for the store's writer. Commands arrive in log order.
 #[derive(Debug)]
 pub(crate) enum WriterCommand {
-    /// An entry made these receipts count. The room is free again once they are written.
+    /// The receipts of one entry. The queue capacity is released once they are written.
     Receipts { batch: EntryReceipts, capacity: OwnedSemaphorePermit },
-    /// Receipts of entries up to here that were not told before never will be.
+    /// Receipts of entries up to this one that have not been sent never will be.
     SkippedTo(Revision),
-    /// Everything told before shall be written. With `upto`, nothing but that was applied up to there.
+    /// Writes everything sent before. With `upto`, asserts that there are no other receipts up to that entry.
     Flush { upto: Option<Revision>, done: ReplySender<()> },
-    /// Another node's store gave this.
+    /// Imports a page from another node's store.
     Import { page: Box<BackfillPage>, done: ReplySender<Option<BackfillCursor>> },
-    /// Old receipts and totals may go, one step of them.
+    /// Prunes one step of old receipts and totals.
     Prune { policy: PrunePolicy, done: ReplySender<bool> },
 }
 
-/// The queue's near end.
+/// The sending side of the queue.
 #[derive(Debug)]
 pub(crate) struct FeedQueue {
     pub(crate) items: mpsc::UnboundedSender<WriterCommand>,
@@ -66,7 +67,7 @@ pub(crate) struct FeedQueue {
     pub(crate) status: watch::Receiver<UsageStoreStatus>,
 }
 
-/// Where applied receipts go; by default nowhere. Cheap to clone.
+/// The sink for applied receipts. The default discards them. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct ReceiptFeed(Option<Arc<FeedQueue>>);
 
@@ -75,7 +76,7 @@ impl ReceiptFeed {
         Self(Some(queue))
     }
 
-    /// Takes the receipts among the effects of the entry `revision`, proposed at `taken`.
+    /// Queues the receipts among the effects of the entry `revision`, which was proposed at `taken`.
     pub(crate) async fn effects(&self, revision: Revision, taken: WallMs, effects: &[StateEffect]) {
         let Some(queue) = &self.0 else { return };
         let Some(receipts) = receipts(effects) else { return };
@@ -94,27 +95,26 @@ impl ReceiptFeed {
         queue.send(item);
     }
 
-    /// The state was replaced by a snapshot of `revision`.
+    /// Reports that the state was replaced by a snapshot at `revision`.
     pub(crate) fn skip_to(&self, revision: Revision) {
         if let Some(queue) = &self.0 {
             queue.send(WriterCommand::SkippedTo(revision));
         }
     }
 
-    /// Waits until the receipts of all entries up to `revision`, which were applied, are on the disk, or the store
-    /// fails.
+    /// Waits until the receipts of all applied entries up to `revision` are on disk, or the store fails.
     pub(crate) async fn flush(&self, revision: Revision) {
         let Some(queue) = &self.0 else { return };
         let (done, outcome) = oneshot::channel();
         queue.send(WriterCommand::Flush { upto: Some(revision), done });
         if let Ok(Err(error)) = outcome.await {
-            tracing::warn!(%error, "a snapshot is written whose receipts are not all in this node's usage store");
+            tracing::warn!(%error, "writing a snapshot although this node's usage store lacks some of its receipts");
         }
     }
 }
 
 impl FeedQueue {
-    /// The writer may be gone, in a node that stops.
+    /// Sends a command. The writer may be gone if the node is stopping.
     fn send(&self, item: WriterCommand) {
         drop(self.items.send(item));
     }
@@ -122,12 +122,12 @@ impl FeedQueue {
     async fn wait_for_failure(&self) {
         let mut status = self.status.clone();
         if status.wait_for(|status| status.failing.is_some()).await.is_err() {
-            tracing::debug!("receipts are applied that no usage store takes: the node stops");
+            tracing::debug!("dropping applied receipts because the node is stopping");
         }
     }
 }
 
-/// One list of all receipts among `effects`; `None` when there are none.
+/// Concatenates the receipts among `effects`; `None` if there are none.
 fn receipts(effects: &[StateEffect]) -> Option<Arc<Vec<(Name, Receipt)>>> {
     let mut lists = effects.iter().filter_map(|effect| match effect {
         StateEffect::Receipts(receipts) => Some(receipts),

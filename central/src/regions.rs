@@ -1,7 +1,8 @@
-//! Central's part in scheduling across regions (`docs/regions.md`). The deciding is the package `scheduler`'s.
+//! Central's part of cross-region scheduling (`docs/regions.md`). The algorithms are in the `scheduler` package.
 //!
-//! Every node hears every edge (`survey`) and pushes what the log has agreed on. The leader alone concludes something of it: plans
-//! and verdicts here, what waits for a human in `latches`, where replicas run in `placer`. What operators are shown is `views`.
+//! Every node receives every edge's digests (`observations`) and pushes the committed plan to edges. Only the leader
+//! acts on the digests: it computes plans and down regions here, latches in `latches`, and replica placement in
+//! `placer`. `views` renders the state for operators.
 
 mod latches;
 mod observations;
@@ -29,7 +30,7 @@ use crate::sessions::EdgeSessions;
 use observations::MeshObservations;
 
 const TICK: Duration = Duration::from_millis(250);
-/// Between two plans, and between two confirmations of one.
+/// Interval between plans, and between confirmations of an unchanged plan.
 const PLAN_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -39,7 +40,7 @@ pub(crate) struct RegionScheduler {
     sessions: EdgeSessions,
     metrics: PlanMetrics,
     observations: Lock<MeshObservations>,
-    /// What edges are told.
+    /// The committed state that is pushed to edges.
     agreed: watch::Sender<Arc<Agreed>>,
 }
 
@@ -72,7 +73,7 @@ impl RegionScheduler {
         ]
     }
 
-    /// Hears an edge's digests and sends it the plan, until its stream ends.
+    /// Receives an edge's digests and sends it the plan until its stream ends.
     pub(crate) async fn serve(
         &self,
         edge: &NodeIdentity,
@@ -93,7 +94,7 @@ impl RegionScheduler {
         }
     }
 
-    /// Only a node in contact with a majority speaks, so whatever it says is also a confirmation.
+    /// Pushes plan updates. Only a node in contact with a quorum sends any, so each one also confirms the plan.
     async fn push(&self, edge: &NodeIdentity, mut sender: FrameSender) -> Result<(), MeshError> {
         sender.set_priority(1);
         let (mut updates, mut last_table, mut last_notice) =
@@ -117,7 +118,7 @@ impl RegionScheduler {
         }
     }
 
-    /// Keeps the survey and what edges are told up with the log.
+    /// Keeps the observations and the pushed state in step with the log.
     async fn follow(self: Arc<Self>) {
         loop {
             let (catalog, agreed) = self.consensus.read(|state| (state.shared_catalog(), state.regions()));
@@ -138,7 +139,7 @@ impl RegionScheduler {
     }
 
     async fn planning_loop(self: Arc<Self>) {
-        // A node that has just started has heard too little.
+        // A node that has just started has too few reports.
         self.host.sleep(PLAN_INTERVAL).await;
         let mut due = self.host.now();
         loop {
@@ -183,18 +184,19 @@ impl RegionScheduler {
         events.into_iter().for_each(|event| log_event(event, &agreed));
     }
 
-    /// Whether the log took what the leader concluded. What it did not is concluded again.
+    /// Proposes a decision of the leader and returns whether it was committed. If not, it is computed again later.
     async fn propose(&self, command: Command) -> bool {
         let why = match self.consensus.propose(command).await {
             Ok(CommandReply::Refused(refusal)) => refusal.to_string(),
             Ok(_taken) => return true,
             Err(error) => error.to_string(),
         };
-        tracing::info!(why, "a conclusion about regions was not taken");
+        tracing::info!(why, "failed to commit a region scheduling decision");
         false
     }
 
-    /// Each node learns the pattern of demand for itself, and keeps it over restarts. A file that is lost is learned again.
+    /// Updates the demand forecasts, which each node learns independently and persists across restarts. If the file is
+    /// lost, they are learned again.
     async fn forecast_loop(self: Arc<Self>, path: PathBuf) {
         if let Some(known) =
             self.host.disk().read(&path).await.ok().and_then(|bytes| codec::decode_state(&bytes).ok())
@@ -211,7 +213,7 @@ impl RegionScheduler {
                 continue;
             };
             if let Err(error) = runtime::write_atomic(self.host.disk().as_ref(), &path, bytes.into()).await {
-                tracing::warn!(%error, "cannot write the forecasts down");
+                tracing::warn!(%error, "failed to save the demand forecasts");
             }
         }
     }
@@ -228,11 +230,13 @@ fn log_event(event: PlannerEvent, agreed: &Agreed) {
         PlannerEvent::Deficit(pool, spare) => tracing::warn!(
             model = model(pool),
             tokens_per_s = -spare.after_loss,
-            "a model cannot spare a region"
+            "a model lacks capacity for the loss of a region"
         ),
         PlannerEvent::Covered(pool) => {
             tracing::info!(model = model(pool), "a model has enough capacity again")
         }
-        PlannerEvent::Greedy => tracing::warn!("the plan took too long, and part of it is greedy"),
+        PlannerEvent::Greedy => {
+            tracing::warn!("the solver reached its effort limit; part of the plan is greedy")
+        }
     }
 }

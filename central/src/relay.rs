@@ -1,4 +1,5 @@
-//! Calls to providers: the credentials of the state, opened here and given to `egress`, which serves the calls.
+//! Relays calls to providers: decrypts the credentials in the state and passes them to `egress`, which serves the
+//! calls.
 
 mod delivery;
 
@@ -13,7 +14,7 @@ use crate::consensus::Consensus;
 use crate::seal::SealKeys;
 use delivery::RegionCredentials;
 
-/// Serves calls at providers. Cheap to clone.
+/// Relays calls to providers. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct ProviderRelay {
     shared: Arc<RelayInner>,
@@ -24,12 +25,12 @@ struct RelayInner {
     consensus: Consensus,
     egress: Egress,
     keys: Option<Arc<SealKeys>>,
-    /// The credentials that edges are sent.
+    /// The credentials that are sent to edges.
     issued: watch::Sender<RegionCredentials>,
 }
 
 impl ProviderRelay {
-    /// Serves what the state has, with the credentials that `keys` open.
+    /// Creates a relay for the providers in the state. `keys` decrypt their credentials.
     #[must_use]
     pub(crate) fn new(consensus: &Consensus, egress: &Egress, keys: Option<Arc<SealKeys>>) -> Self {
         let issued = watch::Sender::default();
@@ -43,7 +44,7 @@ impl ProviderRelay {
         }
     }
 
-    /// Takes up the state's providers, models and credentials.
+    /// Reloads providers, models and credentials from the state.
     pub(crate) fn refresh(&self) {
         let (stamp, (catalog, sealed)) =
             self.shared.consensus.read_stamped(|state| (state.shared_catalog(), state.credentials().clone()));
@@ -57,7 +58,6 @@ impl ProviderRelay {
         self.shared.issued.send_replace(RegionCredentials::new(stamp, &catalog, &sealed, open));
     }
 
-    /// What serves.
     #[must_use]
     pub(crate) fn egress(&self) -> &Egress {
         &self.shared.egress

@@ -1,8 +1,9 @@
-//! Sealing of providers' credentials: AES-256-GCM under keys that stand in a file of the node and never in the log.
+//! Encrypts ("seals") provider credentials at rest with AES-256-GCM. The keys are in a file on the node and never in
+//! the log.
 //!
-//! The provider's and the key's name are bound into each seal, so that a sealed credential cannot be moved to another of either. A nonce
-//! is drawn for each seal. The first key of the file seals, all of them open: to rotate, put the new key first on every
-//! node, apply the credentials again, then drop the old key.
+//! The provider's and the key's names are authenticated as associated data, so a sealed credential cannot be moved to
+//! another provider or key. Each seal uses a random nonce. The file's first key encrypts and all keys decrypt. For key
+//! rotation, put the new key first on every node, apply the credentials again, then remove the old key.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,49 +13,39 @@ use central_core::{CredentialId, SealedSecret};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use runtime::Host;
 
-/// Keys that seal and open credentials.
+/// The keys that encrypt and decrypt credentials.
 pub struct SealKeys {
     first: u32,
     keys: BTreeMap<u32, LessSafeKey>,
 }
 
-/// The file of sealing keys cannot be used, or a seal cannot be made or opened.
+/// The key file is unusable, or encryption or decryption failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
     /// The file cannot be read.
     #[error("cannot read the sealing keys {path}: {source}")]
-    Read {
-        /// Which file.
-        path: String,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// The file does not hold keys.
-    #[error("{path}:{line}: a sealing key is a number, a space and 64 hexadecimal digits, one a line")]
-    Form {
-        /// Which file.
-        path: String,
-        /// Where.
-        line: usize,
-    },
-    /// The credential was sealed under a key that the file lacks.
+    Read { path: String, source: std::io::Error },
+    /// The file is malformed.
+    #[error("{path}:{line}: a sealing key is a number, a space and 64 hexadecimal digits, one per line")]
+    Form { path: String, line: usize },
+    /// The credential was sealed with a key that is not in the file.
     #[error("the credential of {of} is sealed under sealing key {key}, which this node does not have")]
     UnknownKey {
-        /// Whose credential.
+        /// The credential's owner.
         of: CredentialId,
-        /// Which key.
+        /// The id of the missing key.
         key: u32,
     },
-    /// The seal is broken, or was made for another provider or key.
-    #[error("the sealed credential of {0} does not open")]
+    /// The ciphertext is corrupt, or was sealed for another provider or key.
+    #[error("the sealed credential of {0} cannot be decrypted")]
     Broken(CredentialId),
-    /// The cipher refused, which only a fault of ours causes.
+    /// The cipher failed, which indicates a bug.
     #[error("the credential of {0} cannot be sealed")]
     Cipher(CredentialId),
 }
 
 impl SealKeys {
-    /// Reads a file of keys.
+    /// Loads a key file.
     ///
     /// # Errors
     /// [`SealError::Read`] or [`SealError::Form`].
@@ -65,7 +56,7 @@ impl SealKeys {
         Self::parse(&String::from_utf8_lossy(&bytes)).map_err(|line| SealError::Form { path: shown, line })
     }
 
-    /// Reads keys, one a line; on failure, the line at fault.
+    /// Parses one key per line. The error is the number of the invalid line.
     fn parse(text: &str) -> Result<Self, usize> {
         let (mut first, mut keys) = (None, BTreeMap::new());
         for (at, line) in text.lines().enumerate() {
@@ -82,10 +73,10 @@ impl SealKeys {
         first.map(|first| Self { first, keys }).ok_or(1)
     }
 
-    /// Seals the credential of a provider's key.
+    /// Encrypts the credential of a provider key.
     ///
     /// # Errors
-    /// [`SealError::Cipher`], which only a fault of ours causes.
+    /// [`SealError::Cipher`], which indicates a bug.
     pub fn seal(&self, host: &Host, of: &CredentialId, secret: &str) -> Result<SealedSecret, SealError> {
         let failed = || SealError::Cipher(of.clone());
         let key = self.keys.get(&self.first).ok_or_else(failed)?;
@@ -98,7 +89,7 @@ impl SealKeys {
         Ok(SealedSecret { key: self.first, nonce, ciphertext: sealed })
     }
 
-    /// Opens the credential of a provider's key.
+    /// Decrypts the credential of a provider key.
     ///
     /// # Errors
     /// [`SealError::UnknownKey`] or [`SealError::Broken`].
@@ -121,7 +112,7 @@ impl fmt::Debug for SealKeys {
     }
 }
 
-/// A file of one new key.
+/// Generates the contents of a key file with one new key.
 #[must_use]
 pub fn new_key_file(host: &Host, id: u32) -> String {
     let mut key = [0_u8; 32];
@@ -130,7 +121,7 @@ pub fn new_key_file(host: &Host, id: u32) -> String {
     format!("{id} {digits}\n")
 }
 
-/// What a seal is bound to. No name holds the character between them.
+/// The associated data of a seal. No name can contain the NUL separator.
 fn associated_data(of: &CredentialId) -> Aad<Vec<u8>> {
     let replica = of.replica.0.as_ref().map(|at| format!("\0{}\0{}", at.model, at.origin));
     Aad::from(format!("{}\0{}{}", of.provider, of.key, replica.unwrap_or_default()).into_bytes())

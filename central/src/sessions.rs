@@ -1,9 +1,8 @@
-//! Control sessions with edges: who is attached to this node, and what has been handed to each.
+//! Control sessions with edges: tracks which edges are attached to this node and what each has been sent.
 //!
-//! Decided here: which session speaks for an edge (the newest), in which order an edge hears things (as the log has
-//! them, and never twice), and when a session is given up (its edge does not read, or another session took its place).
-//! An edge's name and region are those of its certificate, never what it claims. Whatever changes the ledger is
-//! proposed to the log; this node tells an edge only what was committed.
+//! The newest session represents an edge. An edge receives updates in log order and never twice. A session is dropped
+//! when its edge stops reading or another session replaces it. An edge's name and region come from its certificate,
+//! never from its messages. Every ledger change is proposed to the log, and an edge is sent only what is committed.
 
 pub(crate) mod claims;
 mod reports;
@@ -28,13 +27,14 @@ pub(crate) use table::AttachedEdge;
 use table::{OutgoingItem, SessionTable};
 use update::{ConfigDelta, ConfigUpdate};
 
-/// How long an edge may take to say hello, and its registration to commit.
+/// How long an edge may take to send its `Hello`, and its registration to commit.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Messages that may wait for an edge. One that reads slower than this is given up; it attaches anew and gets the whole.
+/// Capacity of a session's outgoing queue. An edge that falls further behind is dropped; it reattaches and gets the
+/// full configuration.
 const QUEUE_CAPACITY: usize = 1_024;
 
-/// The edges attached to this node. Cheap to clone.
+/// The sessions of the edges attached to this node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct EdgeSessions {
     shared: Arc<SessionsInner>,
@@ -46,13 +46,13 @@ struct SessionsInner {
     consensus: Consensus,
     table: Lock<SessionTable>,
     reports: ReportBatcher,
-    /// Whether this node is in contact with a majority: only then may it serve sessions.
+    /// Whether this node is in contact with a quorum. It may serve sessions only then.
     has_quorum: watch::Sender<bool>,
     stop: StopToken,
 }
 
 impl EdgeSessions {
-    /// No sessions yet; `stop` ends all of them.
+    /// Creates an empty session table. `stop` ends all sessions.
     #[must_use]
     pub(crate) fn new(host: &Host, consensus: &Consensus, stop: StopToken) -> Self {
         let reports = ReportBatcher::start(host, consensus);
@@ -69,8 +69,8 @@ impl EdgeSessions {
         }
     }
 
-    /// Begins a session whose registration committed: terms, nodes, configuration. An edge takes calls from its first
-    /// configuration on, and must know by then where to send them.
+    /// Starts a session whose registration has committed by sending the terms, the nodes, then the configuration. An
+    /// edge accepts calls as soon as it has a configuration, so it must know the nodes first.
     pub(crate) fn welcome(&self, edge: &Name, boot: u64, welcome: Welcome) {
         // The configuration below is read from the current state, whose level may be above the registration's.
         let level = self.shared.consensus.read(ReplicatedState::level);
@@ -104,16 +104,16 @@ impl EdgeSessions {
         }
     }
 
-    /// Tells a process that another took its identity; its session ends.
+    /// Notifies an edge process that another process took its identity, and ends its session.
     pub(crate) fn supersede(&self, edge: &Name, boot: u64) {
         if let Some(last) = encoded(&ToEdge::Superseded) {
             self.shared.table.lock().end(edge, boot, last);
         }
     }
 
-    /// Ends the session of a process whose life is lost: it registers anew, and gets another.
+    /// Ends the session of a process whose incarnation was declared lost. It registers again and gets a new one.
     pub(crate) fn end_lost_session(&self, edge: &Name, boot: u64) {
-        if let Some(last) = encoded(&unavailable("an operator said that this edge is lost; attach again")) {
+        if let Some(last) = encoded(&unavailable("an operator declared this edge lost; attach again")) {
             self.shared.table.lock().end(edge, boot, last);
         }
     }
@@ -123,7 +123,7 @@ impl EdgeSessions {
         self.shared.table.lock().is_live(edge)
     }
 
-    /// Hands a message to an edge, if it is attached here.
+    /// Queues a message for an edge, if it is attached to this node.
     pub(crate) fn send(&self, edge: &Name, message: &ToEdge) {
         if self.shared.table.lock().is_live(edge)
             && let Some(payload) = encoded(message)
@@ -132,7 +132,7 @@ impl EdgeSessions {
         }
     }
 
-    /// Hands a change of configuration to every edge attached here.
+    /// Queues a configuration change for every attached edge.
     pub(crate) fn published(&self, stamp: Stamp, from: Epoch, epoch: Epoch, changes: Vec<Change>) {
         let (catalog, whole_stamp) =
             self.shared.consensus.read(|state| (state.shared_catalog(), state.catalog_stamp()));
@@ -141,7 +141,7 @@ impl EdgeSessions {
         self.shared.table.lock().published(&delta, &ConfigUpdate::Whole(catalog, whole_stamp));
     }
 
-    /// Hands the list of nodes to every edge attached here.
+    /// Queues the node list for every attached edge.
     pub(crate) fn nodes_changed(&self) {
         let nodes = self.shared.consensus.read(nodes_message);
         let stamp = message_stamp(&nodes);
@@ -150,7 +150,7 @@ impl EdgeSessions {
         }
     }
 
-    /// After the state was replaced by a snapshot: its effects were not told, so that every edge gets what it stands for.
+    /// Sends every edge the full state after a snapshot install, which skips the effects of the entries that it covers.
     pub(crate) fn resync(&self) {
         let (catalog, stamp, boots) = self.shared.consensus.read(|state| {
             let edges = state.registry().edges.iter().map(|(name, edge)| (name.clone(), edge.boot));
@@ -165,7 +165,7 @@ impl EdgeSessions {
         self.nodes_changed();
     }
 
-    /// Tells every edge attached here that it is up to date, as far as it is.
+    /// Sends a heartbeat to every attached edge that is up to date.
     pub(crate) fn heartbeat(&self, newest: Stamp) {
         self.shared.has_quorum.send_replace(true);
         if let Some(payload) = encoded(&ToEdge::Current { stamp: newest }) {
@@ -173,7 +173,7 @@ impl EdgeSessions {
         }
     }
 
-    /// This node can serve edges no longer, and says `why`: its edges try another, and none may attach.
+    /// Stops serving edges for the reason `why`: attached edges move to another node, and none may attach.
     pub(crate) fn stop_serving(&self, why: &str) {
         if self.shared.has_quorum.send_replace(false)
             && let Some(last) = encoded(&unavailable(why))
@@ -182,26 +182,26 @@ impl EdgeSessions {
         }
     }
 
-    /// Whether this node is in contact with a majority.
+    /// Whether this node is in contact with a quorum.
     #[must_use]
     pub(crate) fn has_quorum(&self) -> bool {
         *self.shared.has_quorum.borrow()
     }
 
-    /// The edges attached here and what they last told.
+    /// The attached edges and their last reported status.
     #[must_use]
     pub(crate) fn attached(&self) -> Vec<AttachedEdge> {
         self.shared.table.lock().attached()
     }
 
-    /// How many edges are attached here.
+    /// The number of attached edges.
     #[must_use]
     pub(crate) fn count(&self) -> usize {
         self.shared.table.lock().count()
     }
 }
 
-/// The update that brings an edge from the configuration it has to the one in force; `None` when it is up to date.
+/// The update from the configuration that an edge has to the current one; `None` if it is up to date.
 fn first_update(state: &ReplicatedState, have: Option<(Stamp, Epoch)>) -> Option<ConfigUpdate> {
     let (stamp, epoch, catalog) = (state.catalog_stamp(), state.epoch(), state.shared_catalog());
     match have.and_then(|(stamp, epoch)| Some((epoch, state.delta(stamp, epoch)?))) {
@@ -242,12 +242,12 @@ fn unavailable(why: &str) -> ToEdge {
     ToEdge::Unavailable { reason: why.to_owned() }
 }
 
-/// A message as bytes. Failing is a fault of ours.
+/// Encodes a message. A failure indicates a bug.
 pub(crate) fn encoded(message: &ToEdge) -> Option<bytes::Bytes> {
     match wire::codec::encode(message) {
         Ok(bytes) => Some(bytes.into()),
         Err(error) => {
-            tracing::error!(%error, "a message for an edge cannot be encoded");
+            tracing::error!(%error, "failed to encode a message for an edge");
             None
         }
     }

@@ -1,4 +1,5 @@
-//! How the mesh is: what each central node sees of itself and its edges, gathered by the node that is asked.
+//! Collects the mesh's status. The node that receives the request queries every central node for its view of itself and
+//! its edges.
 
 pub(crate) mod refusals;
 
@@ -24,10 +25,10 @@ use crate::ledger_scan;
 use crate::relay::ProviderRelay;
 use crate::sessions::EdgeSessions;
 
-/// How long another central node may take to answer.
+/// Timeout of a status request to another central node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Gathers how the mesh is. Cheap to clone.
+/// Collects the mesh's status. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct StatusCollector {
     pub(crate) host: Host,
@@ -37,10 +38,10 @@ pub(crate) struct StatusCollector {
     pub(crate) relay: ProviderRelay,
 }
 
-/// What one central node sees of itself and its edges.
+/// One central node's view of itself and its edges.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct NodeView {
-    /// The newest level that its build knows.
+    /// The newest format level that the node supports.
     level: u16,
     epoch: Epoch,
     applied: Revision,
@@ -77,10 +78,11 @@ struct EdgeView {
     edge: Name,
     epoch: Option<Epoch>,
     health: EdgeHealth,
-    /// Follows the view: builds that do not know it read no further.
+    /// Sent in a frame after the view, which older builds do not read.
     #[serde(skip)]
     missing: Vec<MissingTokenizer>,
-    /// Newest format level of its build. Sent in a later frame, like `missing`; 0 from a node that does not report it.
+    /// The newest format level that the edge supports. Sent in a later frame, like `missing`; 0 from a node that does
+    /// not report it.
     #[serde(skip)]
     supported: u16,
 }
@@ -92,7 +94,7 @@ type MissingTokenizersByEdge = BTreeMap<Name, Vec<MissingTokenizer>>;
 type SupportedLevels = BTreeMap<Name, u16>;
 
 impl StatusCollector {
-    /// Answers another central node.
+    /// Serves another central node's status request.
     pub(crate) async fn serve(
         &self,
         connection: &MeshConnection,
@@ -142,7 +144,7 @@ impl StatusCollector {
             let (mut sender, mut receiver) = connection.open(StreamPurpose::Status).await?;
             sender.finish()?;
             let mut view = receiver.expect::<NodeView>(FrameKind::RPC_REPLY).await?;
-            // Nothing more comes of a build that tells no missing tokenizers.
+            // Older builds send no further frames.
             if let Some(frame) = receiver.recv().await? {
                 let mut missing: MissingTokenizersByEdge = frame.decode()?;
                 for edge in &mut view.edges {
@@ -160,7 +162,7 @@ impl StatusCollector {
         match self.host.timeout(STATUS_TIMEOUT, exchange).await {
             Ok(Ok(view)) => Some(view),
             Ok(Err(error)) => {
-                tracing::debug!(node = %node.name, %error, "a central node does not answer");
+                tracing::debug!(node = %node.name, %error, "status request to a central node failed");
                 None
             }
             Err(runtime::Elapsed) => None,
@@ -171,23 +173,23 @@ impl StatusCollector {
         self.links.endpoint().identity().node
     }
 
-    /// Keeps a link to every other member, so that round trips are known before somebody asks.
+    /// Connects to every other member, so that round-trip times are known before a status request.
     pub(crate) async fn connect_members(&self) {
         let members = self.consensus.status().members;
         let mine = self.name();
         let others = members.iter().filter(|member| member.node.name != mine);
-        // One that cannot be reached shows as such.
+        // Ignore failures: an unreachable member shows in the status.
         join_all(others.map(|member| async { drop(self.links.connect(&member.node).await) })).await;
     }
 
-    /// The members and how they answer.
+    /// The members and their reachability.
     pub(crate) async fn members(&self) -> api::MembersResponse {
         let raft_status = self.consensus.status();
         let (members, _views) = self.gather(&raft_status).await;
         api::MembersResponse { leader: raft_status.leader, members }
     }
 
-    /// The whole picture.
+    /// The status of the whole mesh.
     pub(crate) async fn status(&self) -> api::StatusResponse {
         let raft_status = self.consensus.status();
         let (members, views) = self.gather(&raft_status).await;
@@ -223,7 +225,7 @@ impl StatusCollector {
         api::StatusResponse { models, budgets, ..status }
     }
 
-    /// The central node or attached edge that keeps the mesh from using `level`, and why.
+    /// Describes the central node or attached edge that prevents raising the mesh to `level`, if there is one.
     pub(crate) async fn level_blocker(&self, level: u16) -> Option<String> {
         let members = self.consensus.status().members;
         let requests =
@@ -237,7 +239,7 @@ impl StatusCollector {
                 Some(format!("{} knows only level {}; upgrade it first", member.node.name, view.level))
             }
             None => Some(format!(
-                "{} does not answer; every central node must confirm that it knows the level",
+                "{} does not answer; every central node must confirm that it supports the level",
                 member.node.name
             )),
         };
@@ -367,12 +369,12 @@ fn budget_row(budget: &Budget, row: Option<&LedgerRow>) -> api::BudgetRow {
         limit: budget.limit,
         spent: row.map(|row| row.spent).unwrap_or_default(),
         held: row.map(|row| row.outstanding.saturating_add(row.orphaned)).unwrap_or_default(),
-        // A window that nobody asked for yet has all of its limit.
+        // A window without any credit request yet has its whole limit left.
         left: row.map_or(budget.limit, |row| row.left),
     }
 }
 
-/// Whose calls a budget pays for, in words.
+/// Describes the calls that a budget covers.
 pub(crate) fn scope(scope: &BudgetScope) -> String {
     match scope {
         BudgetScope::Tenant(tenant) => format!("tenant {tenant}"),

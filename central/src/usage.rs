@@ -1,9 +1,9 @@
-//! This node's usage store: fed by the log, completed from other nodes, asked by operators.
+//! This node's usage store: fed from the log, backfilled from other nodes, and queried by operators.
 //!
-//! What is applied goes into a bounded queue ([`ReceiptFeed`]) and from there, in batches, into the store, by one task
-//! ([`writer`]). After a snapshot took the place of entries, and after the store was away, the store knows what it lacks;
-//! it is fetched from other nodes' stores ([`backfill`]). An answer holds every receipt that was acknowledged before the
-//! question, or says why not.
+//! Applied receipts go into a bounded queue ([`ReceiptFeed`]), from which one task ([`writer`]) writes them to the
+//! store in batches. The store tracks the gaps left by a snapshot install or by its own failure, and fills them from
+//! other nodes' stores ([`backfill`]). A query result includes every receipt that was acknowledged before the query, or
+//! the query fails with the reason.
 
 mod backfill;
 pub(crate) mod clickhouse;
@@ -28,42 +28,42 @@ use crate::receipt_feed::{
 };
 use writer::UsageWriter;
 
-/// The store's file in the data directory; the database keeps two more beside it.
+/// The store's file in the data directory. SQLite keeps two more beside it.
 const FILE: &str = "usage.db";
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-/// Between two looks at what need not be kept.
+/// Interval between pruning runs.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
-/// Between two steps of forgetting, so that receipts that come in need not wait for long.
+/// Pause between pruning steps, so that incoming receipts do not wait long.
 const PRUNE_STEP_DELAY: Duration = Duration::from_millis(50);
 
-/// How long usage is kept.
+/// Retention periods of usage data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UsageRetention {
-    /// Receipts, from when they were applied.
+    /// Retention of receipts, from when they were applied.
     pub receipts: Duration,
-    /// Hourly totals, from the hour's start.
+    /// Retention of hourly totals, from the start of the hour.
     pub hours: Duration,
-    /// How much longer receipts are kept that a store outside has not taken; `None`: there is none.
+    /// Additional retention of receipts that are not exported yet; `None` if there is no export.
     pub unexported: Option<Duration>,
 }
 
 impl Default for UsageRetention {
-    /// Receipts for a month's bill, totals for the same month a year before.
+    /// Receipts cover a monthly bill; totals cover the same month of the previous year.
     fn default() -> Self {
         Self { receipts: 35 * DAY, hours: 400 * DAY, unexported: None }
     }
 }
 
-/// Why a question about usage has no answer here.
+/// A usage query failed on this node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UsageError {
-    /// The node cannot read what was decided.
+    /// The linearizable read failed.
     #[error(transparent)]
     Read(#[from] ReadError),
     /// The store cannot be written.
     #[error("this node's usage store cannot be written: {0}")]
     Failing(String),
-    /// It lacks the receipts of so many log entries.
+    /// The store lacks the receipts of this many log entries.
     #[error(
         "this node's usage store lacks the receipts of {0} log entries and fetches them from other nodes"
     )]
@@ -86,7 +86,7 @@ impl From<FeedError> for UsageError {
     }
 }
 
-/// This node's usage store. Cheap to clone.
+/// Handle to this node's usage store. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct UsageService {
     host: Host,
@@ -96,7 +96,7 @@ pub struct UsageService {
     retention: UsageRetention,
 }
 
-/// The store, opened when it is first needed. Only blocking work may lock it.
+/// The store, opened on first use. Only blocking tasks may lock it.
 #[derive(Clone, Debug)]
 struct StoreHandle {
     location: StoreLocation,
@@ -104,7 +104,7 @@ struct StoreHandle {
 }
 
 impl StoreHandle {
-    /// Works with the store.
+    /// Runs `work` with exclusive access to the store.
     fn with<T>(
         &self,
         work: impl FnOnce(&mut UsageStore) -> Result<T, UsageStoreError>,
@@ -117,7 +117,7 @@ impl StoreHandle {
         work(store)
     }
 
-    /// Asks the store; a file's is asked while it is written.
+    /// Runs a query. A file-backed store is read through its own connection, concurrently with writes.
     fn query<T>(
         &self,
         query: impl FnOnce(&UsageReader) -> Result<T, UsageStoreError>,
@@ -130,7 +130,7 @@ impl StoreHandle {
 }
 
 impl UsageService {
-    /// The store in the data directory `dir`, what feeds it, and the task that writes it.
+    /// Starts the store in the data directory `dir`. Returns it with its feed and its writer task.
     #[must_use]
     pub fn start(host: &Host, dir: &Path, retention: UsageRetention) -> (Self, ReceiptFeed, AbortOnDrop<()>) {
         let location = host.disk().native(&dir.join(FILE)).map_or(StoreLocation::Memory, StoreLocation::File);
@@ -141,7 +141,7 @@ impl UsageService {
         let writer = UsageWriter::new(host.clone(), handle.clone(), status_sender);
         let (disk, path) = (Arc::clone(host.disk()), dir.join(FILE));
         let write = async move {
-            // SQLite would create the file readable by all; it keeps the mode of one that exists.
+            // SQLite would create the file world-readable, but keeps the mode of an existing one.
             if disk.native(&path).is_some() {
                 drop(disk.open(&path, runtime::OpenMode::Create).await);
             }
@@ -153,7 +153,7 @@ impl UsageService {
         (Self { host: host.clone(), handle, queue, status, retention }, feed, writing)
     }
 
-    /// Starts what completes the store and what makes it forget.
+    /// Starts the backfill and pruning tasks.
     pub(crate) fn tasks(&self, consensus: &Consensus, links: &PeerLinks) -> [AbortOnDrop<()>; 2] {
         let fetching = self.clone().backfill(consensus.clone(), links.clone());
         let pruning = self.clone().prune(consensus.clone());
@@ -163,17 +163,17 @@ impl UsageService {
         ]
     }
 
-    /// How the store stands.
     pub(crate) fn status(&self) -> UsageStoreStatus {
         self.status.borrow().clone()
     }
 
-    /// Receipts that wait to be written.
+    /// The number of receipts that are queued for writing.
     pub(crate) fn queued(&self) -> usize {
         MAX_QUEUED_RECEIPTS.saturating_sub(self.queue.capacity.available_permits())
     }
 
-    /// Asks the store once it holds everything that was acknowledged before; unless `partial`, it must lack nothing.
+    /// Runs a query once the store holds everything that was acknowledged before. Fails if the store has gaps, unless
+    /// `partial`.
     pub(crate) async fn query<T: Send + 'static>(
         &self,
         consensus: &Consensus,
@@ -202,10 +202,11 @@ impl UsageService {
         Ok(result.map_err(|_gone| UsageError::Stopping)??)
     }
 
-    /// Waits until everything that was applied is written; with `upto`, the store remembers that it is that far.
+    /// Waits until all applied receipts are written. With `upto`, the store also records that it has reached that
+    /// entry.
     ///
     /// # Errors
-    /// [`UsageError`] when the store fails, or the node is stopping.
+    /// [`UsageError`] if the store fails or the node is stopping.
     pub async fn flush(&self, upto: Option<Revision>) -> Result<(), UsageError> {
         self.send_command(|done| WriterCommand::Flush { upto, done }).await
     }
@@ -219,11 +220,11 @@ impl UsageService {
         Ok(outcome.await.map_err(|_ended| UsageError::Stopping)??)
     }
 
-    /// Forgets what need not be kept, now and then.
+    /// Periodically prunes data that is past its retention.
     async fn prune(self, consensus: Consensus) {
         loop {
             self.host.sleep(PRUNE_INTERVAL).await;
-            // Neither a clock that runs ahead here nor one at a leader makes a store forget early.
+            // Use the earlier clock, so that a fast one, here or at a leader, cannot cause early pruning.
             let now = self.host.wall().min(consensus.read(|state: &ReplicatedState| state.ledger().now()));
             let after = consensus.read(|state: &ReplicatedState| state.shipment().after);
             let held = |longer| UnexportedReceipts {
@@ -242,7 +243,7 @@ impl UsageService {
     }
 }
 
-/// Entries whose receipts a store lacks.
+/// The number of entries whose receipts a store lacks.
 pub(crate) fn missing_entries(status: &UsageStoreStatus) -> u64 {
     status.missing.iter().map(|gap| gap.upto.0.saturating_sub(gap.after.0)).sum()
 }

@@ -1,5 +1,5 @@
-//! Protocols that are more than one request and its answer. A door reads its protocol and makes ordinary calls, each of which walks
-//! the whole path: none decides anything about keys, limits or money.
+//! Endpoints whose protocol is more than one request and response. Each parses its protocol and makes ordinary calls
+//! through the whole pipeline; none decides anything about keys, limits or billing.
 
 mod chat_socket;
 pub(crate) mod count_tokens;
@@ -29,7 +29,7 @@ use crate::pipeline::{self, HandlerResult, idempotency};
 use crate::rejection::Rejection;
 use stored::StoredObjects;
 
-/// The request by which a caller came.
+/// The HTTP request that opened an endpoint; calls made for it use its key and headers.
 #[derive(Debug)]
 pub(crate) struct EndpointRequest {
     pub(crate) edge: Arc<Edge>,
@@ -55,7 +55,7 @@ impl EndpointRequest {
         }
     }
 
-    /// Makes one call with the caller's key and headers.
+    /// Makes one call with the client's key and headers.
     pub(crate) fn call(
         &self,
         request: RequestId,
@@ -74,31 +74,31 @@ impl EndpointRequest {
         .boxed()
     }
 
-    /// The id of one more call.
+    /// Generates the id of another call.
     pub(crate) fn next_request_id(&self) -> RequestId {
         RequestId::new(self.edge.host.wall(), self.edge.rng.next_u128())
     }
 
-    /// Who calls, by the configuration in force now.
+    /// Authenticates the client against the current configuration.
     pub(crate) fn caller(&self) -> Result<Caller, Rejection> {
         let caller = self.edge.authenticate(self.key, &self.connection)?;
         self.connection.count_connection(&caller)?;
         Ok(caller)
     }
 
-    /// The share of the caller's tenant in the room for bodies; the whole room while the caller is unknown.
+    /// The tenant's share of the body memory budget, or the whole budget if the client is unknown.
     fn body_memory(&self) -> egress::MemoryBudget {
         let (bodies, caller) = (&self.edge.body_memory, self.edge.authenticate(self.key, &self.connection));
         caller.map_or_else(|_unknown| bodies.clone(), |caller| bodies.for_tenant(&caller.principal().tenant))
     }
 
-    /// One idempotency key cannot stand for many calls.
+    /// One idempotency key cannot cover several calls.
     fn without_idempotency_key(mut self) -> Self {
         self.head.headers.remove(idempotency::HEADER);
         self
     }
 
-    /// Of a rejection that the door tells in its own shape.
+    /// Counts a rejection that the endpoint renders in its own format.
     fn count_rejection(&self, rejection: Rejection) -> Rejection {
         self.edge.metrics.rejected(rejection.code());
         rejection

@@ -1,9 +1,11 @@
-//! What calls spend from: the wallet, the spool, and the calls that wait, behind one lock that the usual hold does without.
+//! Budget enforcement at the edge: the wallet, the receipt spool and the calls that wait for credit, behind one lock
+//! that the fast path avoids.
 //!
-//! Decided here: nothing about money (that is `edge_core::wallet`), only who waits for what. A hold is decided without
-//! an await unless credit is short; only the first call after an idle time waits for the disk, since ceilings are
-//! raised ahead of use.
-//! Every admitted call leaves exactly one receipt: a [`Hold`] that is dropped settles at its full amount.
+//! Central leases credit to each edge, and the edge takes holds from that credit locally. The accounting is in
+//! `edge_core::wallet`; this module adds waiting and durability. A hold needs no await unless credit is short. Only the
+//! first call after an idle period waits for the disk, because journal ceilings are raised ahead of use.
+//!
+//! Every admitted call leaves exactly one receipt: a [`Hold`] that is dropped unsettled is released with an empty one.
 
 mod hold;
 mod journal;
@@ -39,7 +41,7 @@ use spool::{ReceiptSpool, SpoolLog};
 use waiters::HoldWaiters;
 pub use writer::BudgetWriter;
 
-/// The money of one edge. Cheap to clone.
+/// The budgets of one edge: its wallet, receipt spool and waiters. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Budgets {
     shared: Arc<BudgetsInner>,
@@ -51,15 +53,15 @@ struct BudgetsInner {
     state: Lock<BudgetsState>,
     fast: Arc<FastPath>,
     intents: IntentLog,
-    /// Calls that wait, and holds not yet settled.
+    /// Calls that wait, plus holds that are not settled.
     open: AtomicU32,
-    /// The spool keeps as many receipts as it may, as of the last change.
+    /// Whether the spool was at its receipt limit at the last update.
     backlogged: AtomicBool,
-    /// Records wait for the journal; entries wait for the spool; something waits for central.
+    /// Wake the journal writer, the spool writer and the control session, respectively.
     journal: Notify,
     spool: Notify,
     link: Notify,
-    /// The journal's or the spool's disk has no room.
+    /// Whether the journal's or the spool's disk is full.
     journal_full: AtomicBool,
     spool_full: AtomicBool,
 }
@@ -71,93 +73,75 @@ struct BudgetsState {
     waiting: HoldWaiters,
 }
 
-/// On whose bill a call is.
+/// The tenant, app, key and user that a call is billed to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BillingIdentity {
-    /// The tenant.
     pub tenant: TenantName,
-    /// Its application.
     pub app: Name,
-    /// Its key, by name.
+    /// The key's name.
     pub key: Name,
-    /// The scenario that its receipt tells.
+    /// The scenario for the receipt.
     pub scenario: Option<Name>,
-    /// The end user that the caller named.
+    /// The end user that the client named.
     pub user: Option<UserHash>,
     /// The region of this edge.
     pub region: RegionName,
 }
 
-/// Why a call may not spend.
+/// The reason why a call gets no hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BudgetError {
-    /// Not enough is left of a budget.
+    /// Too little of the budget remains.
     Exceeded {
-        /// Which.
         budget: BudgetId,
-        /// What may be spent in the window.
+        /// The budget's limit for the window.
         limit: Amount,
-        /// What is known to be spent.
+        /// The known spend in the window.
         spent: Amount,
         /// Whether the call waited for credit.
         waited: bool,
     },
-    /// So much is spent of a budget that it refuses calls.
+    /// Spend has reached a threshold that rejects calls.
     ThresholdReached {
-        /// Which.
         budget: BudgetId,
-        /// What may be spent in the window.
+        /// The budget's limit for the window.
         limit: Amount,
-        /// What is known to be spent.
+        /// The known spend in the window.
         spent: Amount,
-        /// Only those that cannot do without this; `None`: all.
+        /// Set if only calls that need this feature are rejected.
         feature: Option<CallFeature>,
     },
-    /// Central could not be asked about a budget.
-    Unavailable {
-        /// Which.
-        budget: BudgetId,
-    },
-    /// Enough is left of a budget, but calls in progress or other edges hold it.
-    Busy {
-        /// The budget.
-        budget: BudgetId,
-    },
+    /// Credit was needed from central, which is unavailable.
+    Unavailable { budget: BudgetId },
+    /// Enough of the budget remains, but calls in progress or other edges hold it.
+    Busy { budget: BudgetId },
     /// The tenant has too many calls that wait for credit.
     QueueFull {
         /// The budget that this one would wait for.
         budget: BudgetId,
     },
-    /// Credit of a budget is there, but the disk was too slow to note in time that it may be spent.
-    DiskSlow {
-        /// Which.
-        budget: BudgetId,
-    },
-    /// The disk takes no more, so that the call could not be accounted for.
+    /// The edge has credit, but the journal write that allows spending it took too long.
+    DiskSlow { budget: BudgetId },
+    /// The disk is full, so the call could not be accounted for.
     StorageFull,
 }
 
-/// The journal or the spool cannot be used. The node must not serve on it.
+/// The journal or the spool is unusable. The node must not serve with it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// The log.
+    /// The write-ahead log failed.
     #[error(transparent)]
     Wal(#[from] WalError),
-    /// A record does not read back.
+    /// A record cannot be decoded.
     #[error("a record of the log is not readable: {0}")]
     Codec(#[from] CodecError),
     /// A record of a kind that this build does not know.
     #[error("the {log} holds a record of kind {kind}, which this build does not know")]
-    Kind {
-        /// Which log.
-        log: &'static str,
-        /// The kind.
-        kind: u8,
-    },
+    Kind { log: &'static str, kind: u8 },
 }
 
 impl StorageError {
-    /// Whether nothing was written for want of room, so that a later try may succeed.
+    /// Whether nothing was written for lack of space, so that a retry may succeed.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         matches!(self, Self::Wal(WalError::Full | WalError::Backlogged))
@@ -165,10 +149,10 @@ impl StorageError {
 }
 
 impl Budgets {
-    /// Opens the journal and the spool below `data`. The keeper must run for as long as the purse is used.
+    /// Opens the journal and the spool under `data`. The returned writer must run for as long as the budgets are used.
     ///
     /// # Errors
-    /// [`StorageError`] when either cannot be opened, among other things because another process has them open.
+    /// [`StorageError`] if either cannot be opened, for example because another process has it open.
     pub async fn open(host: &Host, data: &Path) -> Result<(Self, BudgetWriter), StorageError> {
         let (journal, recovered) = Journal::open(host, &data.join("journal")).await?;
         let (log, mut spool) = SpoolLog::open(host, &data.join("spool")).await?;
@@ -194,12 +178,12 @@ impl Budgets {
         Ok((budgets, writer))
     }
 
-    /// Takes the budgets of a new configuration.
+    /// Installs the budgets of a new configuration.
     pub fn install(&self, budgets: &BTreeMap<Name, Budget>) {
         self.update(|state| state.wallet.install(budgets));
     }
 
-    /// Removes the budgets of `removed`, then adds or replaces those of `changed`, at the cost of the change.
+    /// Removes the budgets in `removed`, then adds or replaces those in `changed`, in time proportional to the change.
     pub fn update_budgets<'a>(
         &self,
         changed: impl IntoIterator<Item = &'a Budget>,
@@ -211,7 +195,7 @@ impl Budgets {
     /// Takes a hold under each budget, all or none. Waits for a grant, but not for other calls to end.
     ///
     /// # Errors
-    /// [`BudgetError`] when a budget cannot pay.
+    /// [`BudgetError`] if a budget cannot pay.
     pub async fn hold(
         &self,
         request: RequestId,
@@ -221,7 +205,7 @@ impl Budgets {
         self.hold_queued(request, identity, amounts, Duration::ZERO).await
     }
 
-    /// As [`Budgets::hold`], and waits up to `queue` for credit that other calls hold.
+    /// Like [`Budgets::hold`], but waits up to `queue` for credit that other calls hold.
     pub(crate) async fn hold_queued(
         &self,
         request: RequestId,
@@ -236,7 +220,7 @@ impl Budgets {
         Ok(Hold::new(self.clone(), request, identity, held, waited))
     }
 
-    /// The share of a budget that is spent, in thousandths, its limit and what is spent, as far as central said.
+    /// A budget's spent share in thousandths, its limit and its spend, as last reported by central.
     pub(crate) fn used(&self, budget: BudgetId) -> Option<(u64, Amount, Amount)> {
         self.shared.fast.used(budget)
     }
@@ -246,7 +230,7 @@ impl Budgets {
         self.shared.state.lock().wallet.capacity(account, now)
     }
 
-    /// How a call's budgets stand here. What is not configured any more is left out.
+    /// The local status of a call's budgets, omitting any that are no longer configured.
     pub(crate) fn statuses(
         &self,
         payers: &[PayingBudget],
@@ -266,12 +250,12 @@ impl Budgets {
         &self.shared.intents
     }
 
-    /// Whether a session with central stands.
+    /// Whether a session with central is established.
     pub(crate) fn is_attached(&self) -> bool {
         self.shared.state.lock().wallet.is_attached()
     }
 
-    /// Calls that hold or wait.
+    /// The number of calls that hold or wait for credit.
     #[must_use]
     pub fn open_calls(&self) -> u32 {
         self.shared.open.load(Ordering::Relaxed)
@@ -327,12 +311,12 @@ impl Budgets {
         })
     }
 
-    /// A call begins to hold or wait.
+    /// Counts a call that starts to hold or wait.
     fn count_opened(&self) {
         self.shared.open.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A call that was counted neither holds nor waits any more.
+    /// Counts a call that no longer holds or waits.
     fn count_closed(&self) {
         self.shared.open.fetch_sub(1, Ordering::Relaxed);
     }
@@ -345,7 +329,7 @@ impl Budgets {
         result
     }
 
-    /// Hands out what a change decided, and wakes who has work now.
+    /// Delivers decided holds, releases the lock, and wakes the tasks that now have work.
     fn unlock(&self, mut state: MutexGuard<'_, BudgetsState>) {
         self.shared.backlogged.store(state.spool.is_full(), Ordering::Relaxed);
         state.notify_waiters();
@@ -388,7 +372,7 @@ fn budget_status(payer: &PayingBudget, needed: Amount, status: BudgetStatus, now
     BudgetAtRefusal { account: payer.id(), name: payer.budget.name.clone(), needed, free, held, last_grant }
 }
 
-/// A hold, or a place in the queue for one.
+/// A hold, or a position in the queue for one.
 #[derive(Debug)]
 enum HoldAttempt {
     Held(WalletHold),
@@ -400,7 +384,7 @@ enum HoldAttempt {
 }
 
 impl BudgetsState {
-    /// Hands decided holds to the calls that wait for them; one whose call is gone is released.
+    /// Delivers decided holds to their waiters; the hold of a cancelled call is released.
     fn notify_waiters(&mut self) {
         loop {
             let decided = self.wallet.take_decided();

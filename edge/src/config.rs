@@ -1,8 +1,8 @@
-//! An edge's configuration file, `edge.toml`, as usable values.
+//! The edge's configuration file, `edge.toml`.
 //!
-//! Decided here: what each setting means, its unit and its default. The whole file is read before anything is
-//! reported, so that every mistake shows at once, each with its place and how to mend it; an unknown key is a mistake.
-//! Who the node is stands in its certificate, never here; what the mesh serves comes from central.
+//! Defines each setting's meaning, unit and default. The whole file is validated before anything is reported, so all
+//! errors appear at once, each with its position and a hint. Unknown keys are errors. The node's identity comes from
+//! its certificate, and the models and tenants from central.
 
 pub mod placement;
 mod read;
@@ -15,63 +15,61 @@ use settings::{HostPort, SettingError};
 use telemetry::record::{RecordSampling, RecordSink};
 use wire::catalog::Limits;
 
-/// Everything wrong with a configuration file.
+/// All errors found in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", settings::list_faults(faults))]
 pub struct ConfigError {
-    /// In order of their places; never empty.
+    /// Sorted by position; never empty.
     pub faults: Vec<SettingError>,
 }
 
-/// Everything an edge is told by its operator.
+/// The settings of one edge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Where the journal, the receipt spool and the last snapshot are kept.
+    /// Directory of the journal, the receipt spool and the last snapshot.
     pub data: PathBuf,
-    /// Mesh endpoints of central nodes to find the others by; never empty.
+    /// Seed addresses of central nodes, through which the others are discovered; never empty.
     pub central: Vec<HostPort>,
-    /// This node's end of the mesh.
     pub mesh: MeshConfig,
-    /// Where callers reach this node; never empty.
+    /// Client listeners; never empty.
     pub ingress: Vec<IngressConfig>,
-    /// What protects this node from its callers.
     pub node_limits: NodeLimits,
     /// Uploads, stored files and batches.
     pub files: FilesConfig,
     /// Call records.
     pub record: RecordConfig,
-    /// Traces; `None`: not sent.
+    /// Trace export; `None` disables it.
     pub traces: Option<TracesConfig>,
-    /// PEM file of authorities to trust, besides the public ones, among model servers that speak TLS.
+    /// PEM file of CAs to trust for upstream TLS, in addition to the public ones.
     pub upstream_ca_file: Option<PathBuf>,
     /// Directory of `tokenizer.json` files that models name, each `NAME.json`.
     pub tokenizers: PathBuf,
-    /// How long calls in progress may take to end once the node was asked to stop.
+    /// Time that calls in progress have to finish during graceful shutdown.
     pub drain: Duration,
-    /// How long it serves on after it was asked to stop, while it says that it is not ready.
+    /// Time that the node keeps serving after a stop signal while it reports that it is not ready.
     pub lame_duck: Duration,
-    /// Whether keys that may debug are told a call's hops, attempts and timings.
+    /// Whether keys with debug permission can see a call's hops, attempts and timings.
     pub debug: bool,
-    /// Databases of where addresses are; `None`: the node does not know.
+    /// IP geolocation databases; `None` disables geolocation.
     pub geo: Option<Vec<PathBuf>>,
-    /// The zone that it is a name server of; only with `geo`.
+    /// The DNS zone that this node serves; requires `geo`.
     pub dns: Option<zone::config::DnsConfig>,
-    /// The region's GPUs and their driver; one edge of a region has them at most.
+    /// The region's GPUs and their driver; set on at most one edge per region.
     pub placement: Option<placement::PlacementConfig>,
 }
 
-/// This node's end of the mesh.
+/// This node's mesh endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeshConfig {
     /// Address to bind.
     pub listen: SocketAddr,
-    /// Address that other nodes reach it at; `None`: the one bound.
+    /// Address that other nodes dial; defaults to the bound address.
     pub advertise: Option<SocketAddr>,
     /// Directory of `node.pem`, `node.key` and `ca.pem`.
     pub credentials: PathBuf,
 }
 
-/// One address for callers.
+/// One client listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IngressConfig {
     /// Address to bind, for TCP and, with HTTP/3, for UDP.
@@ -80,9 +78,9 @@ pub struct IngressConfig {
     pub tls: Option<TlsFiles>,
     /// Whether HTTP/3 is served too.
     pub http3: bool,
-    /// The port that callers see, for `Alt-Svc`; `None`: the one bound.
+    /// The port advertised in `Alt-Svc`; defaults to the bound port.
     pub public_port: Option<u16>,
-    /// Whether `/metrics` is served here, to anybody who reaches the address; by default only where that is loopback.
+    /// Whether `/metrics` is served here, without authentication. By default only on a loopback address.
     pub metrics: bool,
 }
 
@@ -95,12 +93,12 @@ pub struct TlsFiles {
     pub key: PathBuf,
 }
 
-/// What protects the node from its callers.
+/// Limits that protect the node from its clients (the `[guard]` table).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLimits {
-    /// Rates, calls and streams in progress, of all callers together.
+    /// Rate, concurrency and stream limits over all clients.
     pub limits: Limits,
-    /// Connections at once, on all listeners together.
+    /// Concurrent connections over all listeners.
     pub connections: u32,
     /// Calls in progress on one HTTP/2 or HTTP/3 connection.
     pub streams_per_connection: u32,
@@ -108,17 +106,18 @@ pub struct NodeLimits {
     pub header_bytes: u32,
     /// Bytes of a request's body.
     pub body_bytes: usize,
-    /// Bytes of all bodies held at once, peers' calls included; as many again of whole answers.
+    /// Total bytes of buffered request bodies, including peers' calls. Buffered responses have a separate budget of the
+    /// same size.
     pub held_bytes: usize,
-    /// Until a connection's handshake is done, its first and each further request's headers are here.
+    /// Timeout for a connection's handshake and for each request's headers.
     pub header_timeout: Duration,
-    /// Until a request's body is here.
+    /// Timeout for receiving a request's body.
     pub body_timeout: Duration,
-    /// A caller that reads nothing of its answer for so long is gone.
+    /// A client that reads none of its response for this long is disconnected.
     pub stall_timeout: Duration,
-    /// Silence on an event stream after which a comment keeps it alive.
+    /// Idle time on an event stream after which a keep-alive comment is sent.
     pub keep_alive: Duration,
-    /// How long a resumable stream is kept without a reader.
+    /// How long a resumable stream is retained without a reader.
     pub resume_timeout: Duration,
 }
 
@@ -134,29 +133,29 @@ impl Default for NodeLimits {
             header_timeout: Duration::from_secs(30),
             body_timeout: Duration::from_secs(60),
             stall_timeout: Duration::from_secs(60),
-            // Proxies and balancers commonly cut what is silent for 30 or 60 seconds.
+            // Proxies and load balancers commonly close connections that are idle for 30 or 60 seconds.
             keep_alive: Duration::from_secs(10),
             resume_timeout: Duration::from_secs(30),
         }
     }
 }
 
-/// What callers may put on the node's disk.
+/// Limits on the disk space used by clients' uploads, files and batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilesConfig {
-    /// Where; `None`: `files` in the data directory.
+    /// Defaults to `files` in the data directory.
     pub directory: Option<PathBuf>,
     /// Bytes of one multipart body.
     pub upload_bytes: usize,
-    /// Until such a body is here.
+    /// Timeout for receiving one multipart body.
     pub upload_timeout: Duration,
-    /// Bytes of all those whose calls are in progress.
+    /// Total bytes of the multipart bodies of calls in progress.
     pub uploading_bytes: usize,
-    /// Bytes of all stored files, results of batches included.
+    /// Total bytes of stored files, including batch results.
     pub stored_bytes: usize,
-    /// The same, of one tenant.
+    /// Bytes of stored files per tenant.
     pub tenant_bytes: usize,
-    /// The hours of the day, in UTC, in which batches begin calls; `None`: all.
+    /// UTC hours in which batches may start calls; `None` means all hours.
     pub batch_hours: Option<Vec<u8>>,
 }
 
@@ -174,30 +173,28 @@ impl Default for FilesConfig {
     }
 }
 
-/// Call records.
+/// Destination and sampling of call records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordConfig {
-    /// Where they go.
     pub sink: RecordSink,
-    /// Which are kept.
     pub sampling: RecordSampling,
 }
 
-/// Traces.
+/// Trace export settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TracesConfig {
     /// Root of an OTLP/HTTP collector.
     pub endpoint: String,
-    /// Of a thousand calls that bring no trace of their own, how many are traced.
+    /// Sampling rate, in thousandths, of calls that arrive without a trace context.
     pub sample_per_mille: u16,
 }
 
 impl Config {
-    /// Reads the text of a configuration file; `name` is the file's name for messages. Relative paths stay relative
-    /// to the process's directory.
+    /// Parses the text of a configuration file; `name` is used in error messages. Relative paths stay relative to the
+    /// working directory.
     ///
     /// # Errors
-    /// [`ConfigError`] lists every fault.
+    /// [`ConfigError`] lists every error.
     pub fn parse(name: &str, text: &str) -> Result<Self, ConfigError> {
         read::config(name, text)
     }

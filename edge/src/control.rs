@@ -1,9 +1,8 @@
-//! The edge's session with central: one control stream to the nearest central node that can serve it.
+//! The edge's connection to the control plane: one control stream to the nearest central node that accepts it.
 //!
-//! Decided here: which central node to attach to, when to leave it for another, and what an edge without central does
-//! (it serves on from its last snapshot and from what its journal proves). What is said in a session is
-//! [`session`]'s; how a snapshot is kept on disk is [`persist`]'s. A process whose identity was taken by a newer one ends
-//! with [`ControlError::Superseded`].
+//! Chooses the central node and decides when to switch to another. While central is unavailable, the edge keeps serving
+//! from its last snapshot and from the credit in its journal. `session` implements the protocol, and `persist` stores
+//! snapshots on disk. A process whose identity was taken over by a newer one ends with [`ControlError::Superseded`].
 
 mod assembly;
 mod level;
@@ -28,40 +27,39 @@ use crate::snapshot::SnapshotStore;
 use crate::tokenize::TokenCounter;
 use session::ControlSession;
 
-/// A central node that does not answer a dial within this time is tried again after others.
+/// A central node that does not connect within this time is retried after the others.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(800);
-/// After the first central node answered, others may still answer within this time and be nearer.
+/// After the first central node connects, nearer ones have this long to connect too.
 const DIAL_GRACE: Duration = Duration::from_millis(30);
-/// Pause between rounds over all central nodes: the first, doubled with each round in vain up to the last.
+/// Initial and maximum delay between rounds over all central nodes; doubles after each failed round.
 const RECONNECT_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(800));
-/// How often the distance to the attached central node is compared with the others'.
+/// Interval at which the attached node's round-trip time is compared with the others'.
 const RTT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// A central node must be nearer by this much, and by half, to be worth a new session.
+/// To be worth a new session, a node's round-trip time must be lower by this much and less than half.
 const MIN_RTT_GAIN: Duration = Duration::from_millis(10);
-/// Without central for this long after the start, the journal's newest incarnation is taken up again.
+/// Without central for this long after startup, the edge resumes the journal's newest incarnation.
 const JOURNAL_FALLBACK_DELAY: Duration = Duration::from_secs(1);
-/// No central node for this long is worth a warning: nodes that start together and elections take less.
+/// Warn after this long without central; simultaneous starts and elections take less.
 const UNAVAILABLE_WARNING_DELAY: Duration = Duration::from_secs(3);
-/// Leaving in good order takes at most this long.
+/// Timeout for ending a session gracefully.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Most addresses of one seed that are dialled.
 const MAX_SEED_ADDRESSES: usize = 8;
 
-/// What a link is told.
+/// Settings of the control client.
 #[derive(Clone, Debug)]
 pub struct ControlOptions {
-    /// Mesh endpoints of central nodes to begin with. Names are looked up at each dial.
+    /// Mesh addresses of central nodes to start with. Names are resolved at each dial.
     pub seeds: Vec<HostPort>,
-    /// Where other nodes reach this one's mesh endpoint.
+    /// The address at which other nodes reach this node's mesh endpoint.
     pub advertise: SocketAddr,
-    /// The directory that keeps the last snapshot.
+    /// The directory of the last snapshot.
     pub data: PathBuf,
-    /// From here on the node takes no new calls; central hears of it.
+    /// Signalled when the node stops accepting calls; reported to central.
     pub draining: StopToken,
 }
 
-/// Why a link ended for ever.
+/// A fatal error of the control client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
     /// Another process registered with this node's identity; this one must stop admitting calls and exit.
@@ -72,7 +70,7 @@ pub enum ControlError {
     Superseded,
 }
 
-/// The link to central.
+/// Maintains the edge's session with central.
 #[derive(Debug)]
 pub struct ControlClient {
     host: Host,
@@ -81,32 +79,32 @@ pub struct ControlClient {
     session: ControlSession,
 }
 
-/// How one session ended.
+/// The reason why one session ended.
 #[derive(Debug)]
 enum SessionEnd {
-    /// Asked to stop, and left in good order or in time.
+    /// The edge was asked to stop, and left gracefully or timed out.
     Left,
-    /// The identity was taken.
+    /// Another process took over the node's identity.
     Superseded,
-    /// A nearer central node answers.
+    /// A nearer central node is available.
     Moved,
     /// Anything else; another session is tried.
     Lost(String),
 }
 
-/// How one round over the central nodes ended.
+/// The result of one round over the central nodes.
 #[derive(Debug)]
 enum AttachOutcome {
-    /// The link ends.
+    /// The client stops.
     End(Result<(), ControlError>),
-    /// A session with this node stood for a while.
+    /// A session with this node was established and has ended.
     Attached(Name),
-    /// No central node took this edge.
+    /// No central node accepted this edge.
     Unavailable,
 }
 
 impl ControlClient {
-    /// A link that has not yet begun. Reads the snapshot kept on disk and puts it in force.
+    /// Creates the client without connecting, and installs the snapshot stored on disk.
     pub(crate) async fn open(
         host: &Host,
         links: PeerLinks,
@@ -129,8 +127,7 @@ impl ControlClient {
         Self { host: host.clone(), links, options, session }
     }
 
-    /// Keeps a session with central until asked to stop, then leaves in good order. All calls should have settled by
-    /// then.
+    /// Maintains a session until `stop`, then leaves gracefully. All calls should have settled by then.
     ///
     /// # Errors
     /// [`ControlError::Superseded`]: the node must stop admitting calls and exit.
@@ -168,8 +165,8 @@ impl ControlClient {
         }
     }
 
-    /// One round: dials central nodes and attaches to the nearest that takes this edge, for as long as that lasts. The
-    /// node whose session was `lost` is asked last: its connection may look alive long after it went silent.
+    /// Dials the central nodes and runs a session with the nearest one that accepts. The node whose session was `lost`
+    /// is tried last, because its connection may look alive long after it went silent.
     async fn attach(&self, stop: &StopToken, lost: Option<Name>) -> AttachOutcome {
         let mut found = tokio::select! {
             biased;
@@ -185,12 +182,12 @@ impl ControlClient {
             match ended {
                 SessionEnd::Left => return AttachOutcome::End(Ok(())),
                 SessionEnd::Superseded => return AttachOutcome::End(Err(ControlError::Superseded)),
-                SessionEnd::Moved => tracing::info!(central = %node, "leaving for a nearer central node"),
+                SessionEnd::Moved => tracing::info!(central = %node, "switching to a nearer central node"),
                 SessionEnd::Lost(why) if attached => {
                     tracing::warn!(central = %node, %why, "the session with central ended");
                 }
                 SessionEnd::Lost(why) => {
-                    tracing::debug!(central = %node, %why, "a central node takes no session")
+                    tracing::debug!(central = %node, %why, "central node did not accept a session")
                 }
             }
             if stop.is_requested() {
@@ -216,7 +213,9 @@ impl ControlClient {
         match self.host.timeout(LEAVE_TIMEOUT, session).await {
             Ok(ended) => ended,
             Err(runtime::Elapsed) => {
-                tracing::warn!("left central before everything was acknowledged; the next start reports it");
+                tracing::warn!(
+                    "left central before everything was acknowledged; the rest is reported at the next start"
+                );
                 SessionEnd::Left
             }
         }
@@ -236,7 +235,7 @@ impl ControlClient {
         }
     }
 
-    /// Connections to central nodes, the nearest first. Empty when none answered.
+    /// Connections to central nodes, nearest first. Empty if none is reachable.
     async fn nearest(&self) -> Vec<MeshConnection> {
         let mut dials: FuturesUnordered<_> = self.targets().into_iter().map(|to| self.dial(to)).collect();
         let mut found: Vec<MeshConnection> = Vec::new();
@@ -247,7 +246,7 @@ impl ControlClient {
                     until = until.min(self.host.now() + DIAL_GRACE);
                     found.push(connection);
                 }
-                Err(error) => tracing::debug!(%error, "a central node does not answer"),
+                Err(error) => tracing::debug!(%error, "failed to connect to a central node"),
             }
         }
         found.sort_by_key(|connection| (connection.rtt(), connection.peer().node.clone()));
@@ -262,7 +261,7 @@ impl ControlClient {
         }
     }
 
-    /// All addresses of a seed at once; the first that answers wins.
+    /// Dials all addresses of a seed concurrently; the first connection wins.
     async fn dial_seed(&self, seed: &HostPort) -> Result<MeshConnection, MeshError> {
         let failed = |why: &dyn std::fmt::Display| MeshError::Closed(format!("{seed}: {why}"));
         let addresses = match seed.address() {
@@ -274,7 +273,7 @@ impl ControlClient {
         let expect = ExpectedPeer::role(Role::Central);
         let mut dials: FuturesUnordered<_> =
             unknown.map(|at| self.links.endpoint().connect(at, &expect, ConnectionPurpose::Calls)).collect();
-        let mut last = failed(&"no address that is not known already");
+        let mut last = failed(&"all of its addresses are already known");
         while let Some(dialled) = dials.next().await {
             match dialled {
                 Ok(connection) => return Ok(connection),
@@ -298,16 +297,16 @@ impl ControlClient {
         known.into_iter().chain(seeds.map(DialTarget::Seed)).collect()
     }
 
-    /// After a start without central, spends what the journal proves.
+    /// After a start without central, begins to spend the credit recorded in the journal.
     async fn fall_back_to_journal(&self) -> std::convert::Infallible {
         self.host.sleep(JOURNAL_FALLBACK_DELAY).await;
         if self.session.resume_journal() {
-            tracing::warn!("central is away: spending what the journal proves to be left");
+            tracing::warn!("central is unavailable; spending the remaining credit recorded in the journal");
         }
         std::future::pending().await
     }
 
-    /// Keeps a connection to every central node, so that its distance is known and changing over is quick.
+    /// Keeps a connection to every central node, for round-trip times and quick failover.
     async fn maintain_connections(&self) -> std::convert::Infallible {
         let mut next: Mono = self.host.now();
         loop {
@@ -323,12 +322,12 @@ impl ControlClient {
     }
 }
 
-/// Whether a central node is known to be there.
+/// Whether a known central node has this address.
 fn is_known(nodes: &[NodeAddr], at: SocketAddr) -> bool {
     nodes.iter().any(|node| node.role == Role::Central && node.mesh == at)
 }
 
-/// How long no central node has taken this edge; said in the log when it is more than a start or an election.
+/// Logs a warning once central has been unavailable for longer than a start or an election takes.
 #[derive(Debug, Default)]
 struct OutageLogger {
     since: Option<Mono>,
@@ -339,11 +338,11 @@ impl OutageLogger {
     fn observe(&mut self, now: Mono) {
         let long = now.since(*self.since.get_or_insert(now)) >= UNAVAILABLE_WARNING_DELAY;
         if self.since == Some(now) {
-            tracing::info!("no central node takes this edge yet; it goes on asking");
+            tracing::info!("no central node has accepted this edge yet; retrying");
         } else if long && !std::mem::replace(&mut self.warned, true) {
             tracing::warn!(
                 seconds = UNAVAILABLE_WARNING_DELAY.as_secs(),
-                "no central node has taken this edge for a while; it serves from what it has"
+                "central is still unavailable; serving from local state"
             );
         }
     }
@@ -360,7 +359,7 @@ fn snapshot_path(data: &Path) -> PathBuf {
     data.join("snapshot")
 }
 
-/// Round trips to nodes.
+/// Round-trip times to nodes.
 type NodeRtts = Vec<(Name, Duration)>;
 
 #[cfg(test)]

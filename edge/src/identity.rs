@@ -1,8 +1,8 @@
-//! Who calls: the API key's hash leads to its holder.
+//! Authentication: resolves the hash of an API key to its principal.
 //!
-//! Decided here, from what each API's clients send a key in and the configuration in force: whether the key is one, whether
-//! it was revoked, and whether the configuration is fresh enough for its tenant. Keys are looked up by their SHA-256, so
-//! that the time a look-up takes tells a guesser nothing about any key. The key itself goes no further than [`extract_key`].
+//! Reads the key from wherever each API's clients send it, and checks that it exists, is not revoked, and that the
+//! configuration is fresh enough for its tenant. Keys are looked up by SHA-256, so lookup timing reveals nothing about
+//! any key. The plaintext key never leaves [`extract_key`].
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -19,22 +19,20 @@ use crate::snapshot::{ConfigSnapshot, Principal, SnapshotStore};
 
 const SCHEME: &str = "bearer ";
 
-/// Headers that hold nothing but a key, as clients of Anthropic's and of Gemini's API send them.
+/// Headers in which clients of Anthropic's and Gemini's APIs send the bare key.
 const KEY_HEADERS: [&str; 2] = ["x-api-key", "x-goog-api-key"];
 
-/// Browsers cannot give a WebSocket headers; OpenAI has them offer the key as a subprotocol that begins so.
+/// Browsers cannot set WebSocket headers, so OpenAI's clients send the key as a subprotocol with this prefix.
 pub(crate) const KEY_PROTOCOL: &str = "openai-insecure-api-key.";
 
-/// The longest text that can be a key; a longer one is not hashed.
+/// Longer values are rejected without being hashed.
 const MAX_KEY_BYTES: usize = 512;
 
-/// Why nobody is known to call.
+/// The reason why a client is not authenticated or not allowed at this edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AuthError {
-    /// There is no key.
     #[error("no key was sent")]
     Missing,
-    /// The header is none of ours.
     #[error("the authorization header is malformed")]
     Malformed,
     /// Several keys were sent, and they differ.
@@ -43,21 +41,19 @@ pub(crate) enum AuthError {
     /// No key has this hash.
     #[error("the key is unknown")]
     NoSuchKey,
-    /// The key was revoked.
     #[error("the key is revoked")]
     Revoked,
-    /// There is no configuration yet.
     #[error("there is no configuration yet")]
     NoConfiguration,
     /// The configuration is older than the tenant allows.
     #[error("the configuration is stale")]
     Stale,
-    /// The tenant's calls may not be in this region, or not those from the caller's country.
-    #[error("the call may not be in this region")]
+    /// Data residency excludes this region, for the tenant or for clients in this country.
+    #[error("data residency does not allow this region")]
     ResidencyDenied,
 }
 
-/// Who calls, and the configuration that says so; the whole call is judged by it.
+/// An authenticated client, with the configuration snapshot that applies to its whole call.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     principal: Arc<Principal>,
@@ -66,12 +62,12 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// The regions that its call never leaves; this edge's is one of them.
+    /// The regions that the call must stay in; always includes this edge's.
     pub(crate) const fn residency(&self) -> &Residency {
         &self.residency
     }
 
-    /// The same caller, bound by where it calls from (GEO-3).
+    /// Narrows the residency by the client's location (GEO-3).
     pub(crate) fn with_location(
         self,
         location: ClientLocation,
@@ -96,10 +92,10 @@ impl Caller {
     }
 }
 
-/// Finds out who calls.
+/// Resolves a key hash to its principal.
 ///
 /// # Errors
-/// [`Unknown`] says why nobody is known.
+/// [`AuthError`] if the key or the configuration is not acceptable.
 pub(crate) fn identify(
     sent_key: Result<KeyHash, AuthError>,
     snapshots: &SnapshotStore,
@@ -123,10 +119,10 @@ pub(crate) fn identify(
     }
 }
 
-/// The key that a caller sent, as it is known: in a header, or in a member `key` of the `query`, where its API has that.
+/// The hash of the key that a client sent, in a header or in the `key` parameter of `query`.
 ///
 /// # Errors
-/// [`Unknown`] when there is none, or no one key.
+/// [`AuthError`] if the key is missing, malformed or ambiguous.
 pub(crate) fn extract_key<'a>(
     headers: &HeaderMap,
     query: impl Iterator<Item = &'a str>,
@@ -144,7 +140,7 @@ pub(crate) fn extract_key<'a>(
         if key.len() > MAX_KEY_BYTES {
             return Err(AuthError::Malformed);
         }
-        // Clients that hold no key of this kind may send the header all the same.
+        // Some clients send the header empty when they have no key of that kind.
         if !key.is_empty() && *known.get_or_insert_with(|| hash(key)) != hash(key) {
             return Err(AuthError::Conflicting);
         }
@@ -178,7 +174,7 @@ fn bearer(headers: &HeaderMap) -> Result<Option<&[u8]>, AuthError> {
     Ok(Some(key))
 }
 
-/// The hash under which a key is known.
+/// The SHA-256 hash by which a key is looked up.
 pub(crate) fn hash(key: &[u8]) -> KeyHash {
     KeyHash::of_digest(digest::digest(&digest::SHA256, key).as_ref())
 }

@@ -1,8 +1,7 @@
-//! Where callers come in: connections over TCP and QUIC, HTTP/1.1, HTTP/2 and HTTP/3, one request at a time.
+//! Client-facing listeners: TCP and QUIC connections, and HTTP/1.1, HTTP/2 and HTTP/3 requests.
 //!
-//! Decided here: what a request is (a call of which operation, or a page), what a node takes of slow, large and many
-//! callers, and how a request's body is read. Never here: who the caller is or what becomes of the call. Every request
-//! of every HTTP version goes through one [`RequestHandler`].
+//! Matches paths, reads request bodies, and protects the node from slow, large and numerous clients. It does not
+//! authenticate or route calls. Every request of every HTTP version goes through one [`RequestHandler`].
 
 mod body;
 mod certificate;
@@ -35,36 +34,35 @@ pub(crate) use paths::{
 pub(crate) use response::{BodyAbortedError, BodyEnd, BodySender, ResponseBody};
 pub(crate) use stalls::StallMonitor;
 
-/// What becomes of a request. One boxed future a request: its memory is given back when the head is there, not when
+/// Handles one request. The future is boxed, so that its memory is freed when the response head is ready and not when
 /// the connection ends.
 pub(crate) type RequestHandler =
     Arc<dyn Fn(Request<RequestBody>, &Arc<ConnectionInfo>) -> ResponseFuture + Send + Sync>;
 
-/// A request being handled.
+/// The future that produces a response.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Response<ResponseBody>> + Send>>;
 
-/// How a request came in.
+/// Properties of the connection that a request arrived on.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionInfo {
     /// HTTP version, as records and metrics name it.
     pub(crate) http: &'static str,
-    /// Where HTTP/3 is served, for callers that came by another version.
+    /// Advertises HTTP/3 to clients of other versions.
     pub(crate) alt_svc: Option<HeaderValue>,
     /// Whether metrics are served here.
     pub(crate) metrics: bool,
-    /// Connections of this version.
+    /// Gauge of open connections of this HTTP version.
     pub(crate) connections: Gauge,
-    /// Where its caller is.
     pub(crate) location: ClientLocation,
-    /// The connection's place in a tenant's share; `None` where there is no connection.
+    /// The connection's slot in a tenant's share; `None` if there is no connection.
     pub(crate) share: Option<Arc<shares::ConnectionShare>>,
 }
 
-/// Where a caller is, by the address of its connection.
+/// A client's location, from its IP address.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ClientLocation {
     Country(geo::Country),
     Unknown,
-    /// It is gone, and left the work at this edge.
+    /// No client is connected: the work is stored at this edge, as a batch is.
     Stored,
 }

@@ -1,4 +1,4 @@
-//! The edge: a regional node that takes calls and answers them.
+//! The edge: the regional data-plane node that serves clients' requests.
 //!
 //! The modules form layers. Each imports only from the rows below its own, and a test enforces that. To follow a
 //! request, start at `pipeline.rs`.

@@ -1,7 +1,8 @@
-//! Places behind gates: taken at all of them or at none, and given back on drop.
+//! Acquires the node, tenant, app, key and model limits of a call atomically. Permits are released on drop.
 //!
-//! Gates are locked together, in the order of [`LimitLevel`], for as long as it takes to look at each and to enter: nothing is
-//! taken at one level for a call that another refuses.
+//! [`LimitPermits::acquire`] is where every rate and concurrency limit is checked. It locks all limiters in the order
+//! of [`LimitLevel`], checks each, and enters them only if all agree, so a call that one level refuses takes nothing at
+//! another.
 
 pub(crate) mod queue;
 
@@ -16,18 +17,13 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use crate::snapshot::SharedLimiter;
 use queue::LimitQueue;
 
-/// Whose limit it is.
+/// The scope of a limit, in locking order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LimitLevel {
-    /// The node's own.
     Node,
-    /// The tenant's.
     Tenant,
-    /// The application's.
     App,
-    /// The key's.
     Key,
-    /// The model's.
     Model,
 }
 
@@ -44,7 +40,7 @@ impl LimitLevel {
     }
 }
 
-/// What a call asks of one gate.
+/// A call's request to one limiter.
 #[derive(Debug)]
 pub(crate) struct LimitRequest {
     pub(crate) level: LimitLevel,
@@ -52,23 +48,23 @@ pub(crate) struct LimitRequest {
     pub(crate) cost: Cost,
 }
 
-/// A limit that does not let a call pass.
+/// The details of a refusal by a rate or concurrency limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LimitRefusal {
-    /// Of all that stands against the call, what lasts longest, and whose it is.
+    /// The level whose refusal lasts longest; `refused` is that refusal.
     pub(crate) level: LimitLevel,
     pub(crate) refused: LimitExceeded,
-    /// What stands against it at its model.
+    /// The refusal of the model's limiter.
     pub(crate) model: Option<LimitExceeded>,
-    /// The worst at the other levels.
+    /// The longest-lasting refusal at the other levels.
     pub(crate) others: Option<(LimitLevel, LimitExceeded)>,
-    /// It would wait, but too many do already: when to come again.
+    /// The retry delay, if the call could have queued but the queue was full.
     pub(crate) queue_full: Option<Duration>,
     pub(crate) rate_limits: RateLimitStatus,
 }
 
 impl LimitRefusal {
-    /// Nothing, when neither its model nor any other level refuses.
+    /// Returns `None` if no level refuses.
     pub(crate) fn of(
         model: Option<LimitExceeded>,
         others: Option<(LimitLevel, LimitExceeded)>,
@@ -78,13 +74,13 @@ impl LimitRefusal {
         Some(Box::new(Self { level, refused, model, others, queue_full: None, rate_limits }))
     }
 
-    /// Whether it passes once something in progress ends. What protects the node itself is not waited for.
+    /// Whether the call can pass once another call ends. Calls never queue for the node's own limits.
     pub(crate) fn can_wait_for_slot(&self) -> bool {
         self.level != LimitLevel::Node && self.refused.until().is_none()
     }
 }
 
-/// The one that lasts longer; the first of equals.
+/// The refusal that lasts longer; the first if they are equal.
 fn longer_lasting(
     first: Option<(LimitLevel, LimitExceeded)>,
     second: Option<(LimitLevel, LimitExceeded)>,
@@ -93,8 +89,8 @@ fn longer_lasting(
     Some(if other.1.until() > one.1.until() { other } else { one })
 }
 
-/// The tightest rates of a call: those of which the least is left. The node's own are not among them: they say
-/// what all its callers do.
+/// A call's tightest rate limits: those with the least remaining. The node's limits are excluded, because they would
+/// reveal other clients' traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RateLimitStatus {
     pub(crate) requests: Option<RateStatus>,
@@ -102,7 +98,7 @@ pub(crate) struct RateLimitStatus {
 }
 
 impl RateLimitStatus {
-    /// What its caller is told, as its API does.
+    /// The rate limit headers in the client's API.
     pub(crate) fn headers(&self, api: ClientApi, now: WallMs) -> HeaderMap {
         let convert = |rate: RateStatus| openai::RateLimitInfo {
             limit: rate.limit,
@@ -111,7 +107,7 @@ impl RateLimitStatus {
         };
         let (requests, tokens) = (self.requests.map(convert), self.tokens.map(convert));
         let headers = match api {
-            // Gemini's API has no headers of its own for it.
+            // Gemini's API has no rate limit headers of its own.
             ClientApi::Openai | ClientApi::Gemini | ClientApi::Responses => {
                 openai::rate_headers(requests, tokens)
             }
@@ -134,21 +130,21 @@ impl RateLimitStatus {
     }
 }
 
-/// Places that a call took together. Dropped before it was settled, the call was not made and took nothing.
+/// Limiter slots that a call acquired together. If dropped unsettled, the call counts against no rate limit.
 #[derive(Debug)]
 pub(crate) struct LimitPermits {
     taken: Vec<(LimitLevel, SharedLimiter, LimiterPermit)>,
-    /// The tokens of the call that was made.
+    /// The call's tokens, once it is settled.
     used_tokens: Option<u64>,
-    /// Those who wait for places.
+    /// Woken when slots are released.
     limit_queue: LimitQueue,
 }
 
 impl LimitPermits {
-    /// Passes every gate, or none. `wishes` are in the order of their levels, one for each gate.
+    /// Acquires every limiter or none. `limit_requests` has one entry per limiter, in level order.
     ///
     /// # Errors
-    /// [`LimitRefusal`]: of all that stands against it what lasts longest.
+    /// [`LimitRefusal`] with the refusal that lasts longest.
     pub(crate) fn acquire(
         limit_queue: &LimitQueue,
         limit_requests: &[LimitRequest],
@@ -195,15 +191,14 @@ impl LimitPermits {
         Ok((Self { taken, used_tokens: None, limit_queue: limit_queue.clone() }, rate_limits))
     }
 
-    /// No places at all.
     pub(crate) fn empty(limit_queue: &LimitQueue) -> Self {
         Self { taken: Vec::new(), used_tokens: None, limit_queue: limit_queue.clone() }
     }
 
-    /// More places of the same call, apart.
+    /// Acquires further limiters for the same call, as separate permits.
     ///
     /// # Errors
-    /// [`LimitRefusal`], as of [`LimitPermits::acquire`].
+    /// [`LimitRefusal`], as for [`LimitPermits::acquire`].
     pub(crate) fn acquire_more(
         &self,
         limit_requests: &[LimitRequest],
@@ -212,14 +207,14 @@ impl LimitPermits {
         Self::acquire(&self.limit_queue, limit_requests, now)
     }
 
-    /// Those of one level, apart.
+    /// Splits off the permits of one level.
     pub(crate) fn split(&mut self, level: LimitLevel) -> Self {
         let (apart, taken) = std::mem::take(&mut self.taken).into_iter().partition(|(of, ..)| *of == level);
         self.taken = taken;
         Self { taken: apart, used_tokens: self.used_tokens, limit_queue: self.limit_queue.clone() }
     }
 
-    /// Whether there is one behind this gate.
+    /// Whether these permits include a slot in `limiter`.
     pub(crate) fn holds_slot_in(&self, limiter: &SharedLimiter) -> bool {
         self.taken.iter().any(|(_level, taken, _entered)| Arc::ptr_eq(taken, limiter))
     }
@@ -232,7 +227,7 @@ impl LimitPermits {
         self.limit_queue.wake_waiters();
     }
 
-    /// The call was made, and was one of so many tokens as far as is known.
+    /// Records that the call was made and used `tokens`, as far as is known.
     pub(crate) const fn settle(&mut self, tokens: u64) {
         self.used_tokens = Some(tokens);
     }
@@ -275,13 +270,13 @@ mod tests {
         assert_eq!(limited.rate_limits.requests.map(|rate| rate.remaining), Some(9));
         assert_eq!(tenant.lock().in_progress(), (1, 0));
 
-        // Not made: everything is as before.
+        // Not settled: nothing was consumed.
         drop(passes);
         assert_eq!(tenant.lock().in_progress(), (0, 0));
         let (mut passes, rate_limits) =
             LimitPermits::acquire(&limit_queue, &wishes(&tenant, &key), Mono::ZERO).unwrap();
         assert_eq!(rate_limits.requests.map(|rate| rate.remaining), Some(9));
-        // Made: the request is used, and the tokens that it was.
+        // Settled: one request and its actual tokens are consumed.
         passes.settle(5);
         drop(passes);
         let (_passes, rate_limits) =

@@ -1,5 +1,6 @@
-//! An edge: built in the order its parts need one another, its addresses bound before anything else, run until it is
-//! told to stop, and drained: nothing new is taken, every call in progress ends, what was granted goes back.
+//! The edge's lifecycle. It binds its addresses first, starts its components in dependency order, and serves until it
+//! is stopped. It then shuts down gracefully: it accepts no new calls, finishes those in progress, and returns unused
+//! credit.
 
 mod credentials;
 mod dns;
@@ -47,28 +48,27 @@ use crate::snapshot::SnapshotStore;
 use crate::tokenize::TokenCounter;
 use peers::PeerServer;
 
-/// How long links and pools may take to stand before the node calls itself ready without them.
+/// Time for links and pools to connect before the node reports ready without them.
 const WARM_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often a node that starts looks whether they stand.
 const WARM_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A node cannot start, or cannot go on.
+/// The edge cannot start or cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// Its credentials cannot be used.
+    /// The node's credentials cannot be used.
     #[error("the node's credentials cannot be used")]
     Credentials(#[from] CredentialsError),
-    /// Its certificate is of another kind of node.
-    #[error("the certificate in {} is of a node of role {role}, an edge needs one of role edge", dir.display())]
+    /// The certificate is for another role.
+    #[error("the certificate in {} has role {role}, but an edge needs role edge", dir.display())]
     Role {
         /// Directory of the credentials.
         dir: PathBuf,
-        /// The role it names.
+        /// The certificate's role.
         role: Role,
     },
-    /// An address for callers cannot be served.
-    #[error("callers cannot be served")]
+    /// A client listener cannot be started.
+    #[error("cannot start a client listener")]
     Bind(#[from] BindError),
     /// The mesh endpoint cannot be opened.
     #[error("the mesh cannot be joined")]
@@ -76,30 +76,30 @@ pub enum NodeError {
     /// The journal or the receipt spool cannot be used.
     #[error("the data directory cannot be used")]
     Storage(#[from] StorageError),
-    /// Another process runs with its identity.
+    /// Another process runs with this node's identity.
     #[error("the node's identity was taken")]
     Link(#[from] ControlError),
-    /// Authorities for model servers cannot be used.
-    #[error("the authorities for model servers cannot be used: {0}")]
+    /// The CA file for upstream TLS cannot be used.
+    #[error("the CA certificates for model servers cannot be used: {0}")]
     UpstreamCa(String),
-    /// A file that the driver of placement needs.
+    /// A file that the placement driver needs cannot be used.
     #[error("replicas cannot be placed: {0}")]
     Placement(String),
     /// Traces cannot be sent.
     #[error("traces cannot be sent")]
     Traces(#[from] TraceError),
-    /// Places cannot be read, or DNS cannot be served.
+    /// The geolocation databases cannot be read, or DNS cannot be served.
     #[error(transparent)]
     Geo(#[from] geodns::GeoStartError),
 }
 
 impl NodeError {
-    /// What to do about it, where that does not follow from its words.
+    /// A hint for the operator, if the message does not already imply the fix.
     #[must_use]
     pub const fn hint(&self) -> Option<&'static str> {
         match self {
             Self::Storage(StorageError::Wal(WalError::Corrupt { .. })) => Some(
-                "once the disk is good, move the data directory away and start with an empty one: central charges what this edge may have spent beyond its receipts",
+                "once the disk is healthy, move the data directory away and start with an empty one; central will charge what this edge may have spent beyond its receipts",
             ),
             _other => None,
         }
@@ -145,13 +145,13 @@ impl BoundEdge {
         Ok(Self { host, config, credentials, identity, listeners, endpoint, geo })
     }
 
-    /// Where callers reach it, in the configuration's order.
+    /// The client listeners' addresses, in the configuration's order.
     #[must_use]
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners.addresses()
     }
 
-    /// Where other nodes reach it.
+    /// The address at which other nodes reach this one.
     ///
     /// # Errors
     /// [`NodeError::Mesh`] when the endpoint is gone.
@@ -168,21 +168,21 @@ impl BoundEdge {
     /// [`NodeError`] when a part cannot start, or when another process took over the node's identity.
     pub async fn run(self, stop: StopToken) -> Result<(), NodeError> {
         let (draining, drain) = StopHandle::new();
-        // What outlives the last call ends when this goes.
+        // Stops the background tasks that outlive the last call.
         let (background, background_stop) = StopHandle::new();
         let (host, lame_duck) = (self.host.clone(), self.config.lame_duck);
         let mut running = self.start(&drain, &background_stop).await?;
-        tracing::info!(node = %running.edge.node, region = %running.edge.region, "the edge serves");
+        tracing::info!(node = %running.edge.node, region = %running.edge.region, "the edge is serving");
         let ended = running.wait_for_stop(&stop).await;
         if ended.is_ok() && !lame_duck.is_zero() {
             tracing::info!(
                 for_ms = lame_duck.as_millis(),
-                "the edge leaves: it says so to who asks whether it is ready"
+                "shutdown requested; reporting not ready during the lame-duck period"
             );
             running.edge.lame_duck.store(true, Ordering::Relaxed);
             host.sleep(lame_duck).await;
         }
-        tracing::info!("the edge drains: it takes nothing new and ends what is in progress");
+        tracing::info!("the edge drains: it refuses new requests and finishes those in progress");
         draining.stop();
         running.drain().await;
         background.stop();
@@ -190,7 +190,7 @@ impl BoundEdge {
         ended
     }
 
-    /// Starts every part, in the order they need one another.
+    /// Starts every component in dependency order.
     pub(crate) async fn start(
         self,
         drain: &StopToken,
@@ -276,7 +276,7 @@ impl BoundEdge {
     }
 }
 
-/// Starts what works beside calls.
+/// Starts the tasks that run alongside calls.
 async fn start_background_tasks(
     edge: &Arc<Edge>,
     kept: &Arc<StoredObjects>,
@@ -376,7 +376,7 @@ async fn egress_options(
     Ok(EgressOptions { tls: Some(tls), bodies: memory(), responses: memory(), queue, ..defaults })
 }
 
-/// Serves callers until `drain`.
+/// Serves clients until `drain`.
 async fn listen(listeners: Listeners, edge: Arc<Edge>, kept: Arc<StoredObjects>, drain: StopToken) {
     let metrics = edge.metrics.edge().clone();
     let handler: RequestHandler = Arc::new(move |request, via| {
@@ -385,7 +385,7 @@ async fn listen(listeners: Listeners, edge: Arc<Edge>, kept: Arc<StoredObjects>,
     listeners.run(&handler, &metrics, drain).await;
 }
 
-/// Puts each configuration in force in the parts that hold something of it.
+/// Applies each new configuration to the components that cache part of it.
 async fn apply_snapshots(
     edge: Arc<Edge>,
     egress: Egress,
@@ -416,7 +416,7 @@ async fn apply_snapshots(
     }
 }
 
-/// Calls the node warm once it has a configuration and its links and pools stand, or had their time.
+/// Marks the node warm once it has a configuration and its links and pools are connected or have timed out.
 async fn warm_up(edge: Arc<Edge>, egress: Egress, view: LinkView, stop: StopToken) {
     let host = &edge.host;
     while edge.snapshots.age(host.now()) == Duration::MAX && !stop.is_requested() {
@@ -426,7 +426,7 @@ async fn warm_up(edge: Arc<Edge>, egress: Egress, view: LinkView, stop: StopToke
     let is_connected = || {
         let links = view.load();
         let linked = links.edges().iter().chain(links.central()).all(|link| link.rtt.is_some());
-        // Links that were never looked at would all stand.
+        // Before the first refresh the list of links is empty, which would pass the check.
         linked
             && !links.central().is_empty()
             && egress.instances().iter().all(|instance| instance.idle > 0 || !instance.serving)
@@ -437,7 +437,7 @@ async fn warm_up(edge: Arc<Edge>, egress: Egress, view: LinkView, stop: StopToke
     edge.warm.store(true, Ordering::Relaxed);
 }
 
-/// An edge that serves. Its parts end in the order in which they need one another.
+/// A running edge. Its components stop in reverse dependency order.
 #[derive(Debug)]
 pub(crate) struct RunningEdge {
     host: Host,
@@ -453,7 +453,7 @@ pub(crate) struct RunningEdge {
 }
 
 impl RunningEdge {
-    /// Waits until the node is told to stop or cannot go on.
+    /// Waits until the node is stopped or a component fails.
     async fn wait_for_stop(&mut self, stop: &StopToken) -> Result<(), NodeError> {
         tokio::select! {
             biased;
@@ -463,7 +463,7 @@ impl RunningEdge {
         }
     }
 
-    /// Waits until every call in progress has ended, of callers and of other nodes, or the patience is over.
+    /// Waits until all calls of clients and of other nodes have ended, or until the drain timeout.
     pub(crate) async fn drain(&mut self) {
         let (listening, calls, remaining) =
             (&mut self.listening, &self.calls, &self.edge.pending_settlements);
@@ -476,32 +476,36 @@ impl RunningEdge {
         };
         if self.host.timeout(self.drain_timeout, every_call).await.is_err() {
             let remaining = self.edge.limiter.lock().in_progress().0;
-            tracing::warn!(calls = remaining, "calls are cut off: they took longer than a drain may");
+            tracing::warn!(calls = remaining, "drain timeout exceeded; aborting the remaining calls");
         }
         self.edge.idempotency.flush().await;
     }
 
-    /// Goes away as a process that dies, but for a word to the mesh.
+    /// Simulates a crash, except that the mesh endpoint is closed.
     #[cfg(test)]
     pub(crate) async fn abandon(self) {
         self.endpoint.close("dies").await;
     }
 
-    /// Tells central what was spent and gives back the rest, then closes the books and the mesh.
+    /// Sends central the final report and returns unused credit, then closes the journal, the spool and the mesh
+    /// endpoint.
     async fn shut_down(mut self) {
         self.leaving.stop();
         if let Err(error) = ended(&mut self.control).await {
-            tracing::warn!(%error, "central was not told");
+            tracing::warn!(%error, "failed to send the final report to central");
         }
         self.closing.stop();
         if let Err(error) = ended(&mut self.budget_writer).await {
-            tracing::error!(error = &error as &dyn std::error::Error, "the books could not be closed");
+            tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "failed to close the journal and spool"
+            );
         }
         self.endpoint.close("the node leaves").await;
     }
 }
 
-/// How a part ended; one that ended before ends well and at once.
+/// Awaits a component's result; returns `Ok` at once if it was already awaited.
 async fn ended<E>(part: &mut Option<Task<Result<(), E>>>) -> Result<(), E> {
     let Some(task) = part else { return Ok(()) };
     let ended = task.await;

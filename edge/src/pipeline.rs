@@ -1,4 +1,20 @@
-//! The path of a call, top to bottom: every stage takes what the one before it gave, so that none can be left out.
+//! The request pipeline. [`call`] runs the stages in order, and each stage needs the result of the one before, so none
+//! can be skipped.
+//!
+//! 1. **Arrival** (`arrive`): takes a slot of the node's limiter before the body is read.
+//! 2. **Identity**: resolves the API key to a tenant, app and key.
+//! 3. **Upload and convert**: reads the body within its limits and parses it in the client's dialect.
+//! 4. **Idempotency**: replays the first response to a repeated `Idempotency-Key`.
+//! 5. **Routing**: counts tokens, resolves the model name and bounds the cost at each model.
+//! 6. **Admission**: checks rate and concurrency limits, then holds budget.
+//! 7. **Dispatch**: sends attempts, with retries and hedging, until one responds.
+//! 8. **Fallback**: serves a cached response or a fallback model if every target failed.
+//! 9. **Respond**: sends the response to the client, translated if necessary.
+//! 10. **Settle**: bills the call, writes its receipt and releases its holds.
+//! 11. **Observe**: emits metrics, the call record and trace spans.
+//!
+//! A request that is rejected before dispatch is recorded but not billed. Every admitted call is settled exactly once,
+//! even if its client disconnects.
 //!
 //! | Stage | Responsibility |
 //! |---|---|
@@ -62,17 +78,17 @@ use services::Edge;
 use settle::{CallState, CallTimes};
 use upload::body;
 
-/// What a request came to.
+/// The result of handling a request.
 pub(crate) type HandlerResult = Result<Response<ResponseBody>, Rejection>;
 
-/// The stages of a call, in order.
+/// Runs the stages of a call, in order.
 pub(crate) async fn call(
     edge: &Arc<Edge>,
     mut arrival: Arrival,
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let host = &edge.host;
-    // Who calls: before anything of the body is read, so that nobody unknown sends much.
+    // Identity comes before the body is read, so that an unauthenticated client cannot upload much.
     let caller = match edge.authenticate(arrival.key, &arrival.connection) {
         Ok(caller) => caller,
         Err(unknown) => {
@@ -114,14 +130,15 @@ pub(crate) async fn call(
     }
 }
 
-/// A call that may be made, where it may go, and what was taken for it.
+/// An admitted call with its route and its permit.
 struct AdmittedCall {
     call: ParsedCall,
     route: CallRoute,
     permit: AdmissionPermit,
 }
 
-/// A known caller's call until it is admitted or refused. Dropped before that, its caller is gone: it is recorded too.
+/// An authenticated call until it is admitted or rejected. If it is dropped earlier, the client disconnected, and that
+/// is recorded too.
 struct AdmissionGuard<'a> {
     edge: &'a Arc<Edge>,
     arrival: &'a mut Arrival,
@@ -142,7 +159,7 @@ impl AdmissionGuard<'_> {
             let reading = pin!(body::read_call(edge, arrival, caller, body, details));
             shares::read_under_limits(edge, caller, arrival.target.form.api, reading).await?
         };
-        // Whether it was made before: ahead of limits and budgets, which the first call may have used up.
+        // Idempotency comes before limits and budgets, which the first call may have used up.
         if let Some((hash, fingerprint)) = arrival.idempotency_key.zip(details.fingerprint) {
             let principal = caller.principal();
             let key = IdempotencyKey { hash, tenant: principal.tenant.clone() };
@@ -153,18 +170,18 @@ impl AdmissionGuard<'_> {
                 ClaimOutcome::Repeat(replayed) => return Ok(Break(replayed)),
             }
         }
-        // How much it says: counted where a model's tokenizer is known, estimated elsewhere.
+        // Tokens are counted where the model's tokenizer is known, and estimated elsewhere.
         if let Some(offer) = caller.snapshot().offer(call.model()).cloned() {
             call.count_tokens(&edge.token_counter, host, &offer).await;
             arrival.stale_slot = details
                 .fingerprint
                 .and_then(|fingerprint| StaleCacheSlot::of(edge, arrival, fingerprint, &offer));
         }
-        // Where it may go, and what it can cost there at most.
+        // Routing: the candidate models and the worst-case cost at each.
         let context = RoutingContext::new(edge, arrival.at);
         let mut route = routing::route(caller, &call, &arrival.attribution, context)
             .inspect_err(|no_route| details.budget = no_route.budget().cloned())?;
-        // Whether it may be made now: limits, then budgets.
+        // Admission: rate and concurrency limits, then budgets.
         let admitted = admission::admit(edge, arrival, caller, &mut call, &mut route).await;
         edge.metrics.admitted(&admitted);
         let permit = admitted.map_err(|denied| {
@@ -194,7 +211,7 @@ impl Drop for AdmissionGuard<'_> {
     }
 }
 
-/// Makes a call that was admitted. From here on it owes a receipt, whatever becomes of it.
+/// Runs an admitted call. From here on it produces a receipt, whatever its outcome.
 fn execute(
     edge: &Arc<Edge>,
     arrival: Arrival,
@@ -214,7 +231,7 @@ fn execute(
     let state = CallState::new(edge, arrival, caller, &call, permit, times);
     dispatch_and_respond(edge, call, route, state).map_ok(move |mut response| {
         response.headers_mut().extend(rates);
-        // A last resort has told of its own budgets.
+        // A fallback model has already set the notices of its own budgets.
         if !response.headers().contains_key(headers::BUDGET) {
             response.headers_mut().extend(notices.into_iter().map(|notice| (headers::BUDGET, notice)));
         }
@@ -222,7 +239,7 @@ fn execute(
     })
 }
 
-/// The answer of a call that was admitted.
+/// Dispatches an admitted call and builds its response.
 async fn dispatch_and_respond(
     edge: &Arc<Edge>,
     call: ParsedCall,
@@ -238,17 +255,17 @@ async fn dispatch_and_respond(
         let (dispatched, state) = dispatching.await;
         return respond::respond(edge, dispatched, state);
     }
-    // A stream's head waits for its first event, but not so long that something on the way gives up.
+    // A stream's headers wait for its first event, but not so long that a proxy on the path times out.
     match host.timeout(edge.node_limits.keep_alive, &mut dispatching).await {
         Ok((dispatched, state)) => respond::respond(edge, dispatched, state),
         Err(Elapsed) => Ok(respond::respond_with_keep_alives(edge, dispatching, form)),
     }
 }
 
-/// A call on its way to an answer, with its account.
+/// A dispatch in progress, which owns the call's state.
 pub(crate) type DispatchFuture = Pin<Box<dyn Future<Output = DispatchResult> + Send>>;
 
-/// What a call came to, and its account, still open.
+/// The result of dispatch and the call's unsettled state.
 pub(crate) type DispatchResult = (Result<StartedResponse, Rejection>, CallState);
 
 async fn dispatch(

@@ -1,4 +1,4 @@
-//! What this edge knows of regions, and how that steers calls (`docs/regions.md`). The deciding is the package `steering`'s.
+//! Steers calls among regions (`docs/regions.md`). The algorithms are in the `steering` package.
 //!
 //! Calls read the [`Routers`] and ask it for a site (`pick`), then tell how it went (`in_flight`, `billing`). One task (`ticker`) renews the chart from
 //! what other edges signal (`neighbours`) and what central pushes (`plan`). Without any of these a call goes to the nearest
@@ -32,6 +32,7 @@ use plan::CurrentPlan;
 use routers::Routers;
 pub(crate) use ticker::{LocalEdge, start};
 
+/// This edge's view of all regions, and its choice among them.
 #[derive(Debug)]
 pub(crate) struct RegionSteering {
     host: Host,
@@ -42,11 +43,11 @@ pub(crate) struct RegionSteering {
     /// Edges and central nodes to which no link works both ways.
     silent: watch::Sender<Arc<BTreeSet<Name>>>,
     pub(crate) neighbours: Lock<Neighbours>,
-    /// Central's last word.
+    /// The latest plan from central.
     pub(crate) plan: watch::Sender<CurrentPlan>,
-    /// This edge's last word to central.
+    /// This edge's latest report to central.
     pub(crate) digest: watch::Sender<Arc<EdgeObservations>>,
-    /// What its driver runs, if it has one.
+    /// The replicas that this edge's placement driver runs, if it has one.
     pub(crate) fleet: Lock<Option<Fleet>>,
     pub(crate) metrics: SteeringMetrics,
 }
@@ -68,7 +69,7 @@ impl RegionSteering {
         }
     }
 
-    /// Tells which nodes are silent.
+    /// Subscribes to the set of silent nodes.
     pub(crate) fn watch_silent_nodes(&self) -> watch::Receiver<Arc<BTreeSet<Name>>> {
         self.silent.subscribe()
     }
@@ -82,7 +83,8 @@ impl RegionSteering {
         silent >= 2 && silent * 2 > others && !self.plan.borrow().is_current(self.host.now())
     }
 
-    /// Regions that callers are to be sent away from. A verdict counts only while central could take it back.
+    /// Regions that DNS should direct clients away from. Central's verdict counts only while central is able to revoke
+    /// it.
     pub(crate) fn excluded_regions(&self) -> BTreeSet<RegionName> {
         let (plan, now) = (self.plan.borrow(), self.host.now());
         let is_out = |site| {

@@ -1,8 +1,8 @@
-//! What callers are told when a call does not succeed: the only place that speaks errors to clients.
+//! Client-facing errors: the only module that renders an error for a client.
 //!
-//! Every stage has errors of its own; here each becomes a stable code, words that say how to mend the call, and advice
-//! when to come back, in the error shape of the caller's API. Nothing internal is told: no addresses, no upstream's words unless the
-//! fault is the caller's.
+//! Each stage's errors are converted to a stable code, a message with a hint, and retry advice, in the error format of
+//! the client's API. Nothing internal is exposed: no addresses, and no upstream error text unless the client is at
+//! fault.
 
 mod protocols;
 
@@ -20,19 +20,18 @@ use crate::ingress::{ResponseBody, headers};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// An answer that says why there is none.
+/// An error response for a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rejection {
     code: Code,
     message: Cow<'static, str>,
     param: Option<Cow<'static, str>>,
     retry_after: Option<Duration>,
-    /// The upstream's own words, for a fault of the caller.
+    /// The upstream's own status and body, if the client is at fault.
     upstream: Option<Box<(u16, Bytes)>>,
     allow: Option<&'static str>,
-    /// What is told of rates.
     rate_limit_headers: Option<Box<HeaderMap>>,
-    /// What a key that may debug is told beside it.
+    /// The debug header, for keys with debug permission.
     debug: Option<Box<HeaderValue>>,
 }
 
@@ -50,7 +49,7 @@ impl Rejection {
         }
     }
 
-    /// Tells a key that may debug what became of its call.
+    /// Adds the debug header.
     pub(crate) fn with_debug_header(self, value: Option<HeaderValue>) -> Self {
         Self { debug: value.map(Box::new), ..self }
     }
@@ -72,27 +71,24 @@ impl Rejection {
         Self { retry_after: Some(wait), ..self }
     }
 
-    /// What happened.
     pub(crate) const fn code(&self) -> Code {
         self.code
     }
 
-    /// What the caller is told.
     pub(crate) fn message(&self) -> &str {
         &self.message
     }
 
-    /// The HTTP status it comes with.
     pub(crate) fn status(&self) -> u16 {
         self.upstream.as_ref().map_or_else(|| self.code.status(), |upstream| upstream.0)
     }
 
-    /// The error as the last event of a stream whose head was sent.
+    /// The error as the last event of a stream whose headers were already sent.
     pub(crate) fn event(&self, form: ClientFormat) -> Bytes {
         form.error_event(self.code, &self.message)
     }
 
-    /// The error as an HTTP answer in `api`.
+    /// The error as an HTTP response in `api`.
     pub(crate) fn response(self, api: ClientApi) -> Response<ResponseBody> {
         let status = StatusCode::from_u16(self.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let body = match self.upstream {
@@ -107,7 +103,7 @@ impl Rejection {
         if let Some(wait) = self.retry_after {
             headers.insert(RETRY_AFTER, HeaderValue::from(seconds(wait)));
         }
-        // OpenAI's and Anthropic's clients repeat every 409 unless they are told not to.
+        // OpenAI's and Anthropic's clients retry every 409 unless this header is set.
         if self.code == Code::IdempotencyKeyUsed {
             headers.insert("x-should-retry", HeaderValue::from_static("false"));
         }
@@ -124,7 +120,7 @@ impl Rejection {
     }
 }
 
-/// Whole seconds, rounded up: coming back earlier would be too early. At least one.
+/// Whole seconds, at least one, rounded up so that a retry is not too early.
 fn seconds(wait: Duration) -> u64 {
     wait.as_secs().saturating_add(u64::from(wait.subsec_nanos() > 0)).max(1)
 }

@@ -1,8 +1,8 @@
-//! The configuration in force, compiled so that a call needs lookups only, and swapped by pointer.
+//! The current configuration, compiled so that a call needs only lookups, and swapped atomically.
 //!
-//! Decided here: what a key's hash leads to, what a name stands for, and how old the configuration is. A snapshot
-//! never changes; what must outlive one (limits in progress) is carried over to the next by name. Never here: where
-//! a configuration comes from, or whether it is kept on disk.
+//! Maps key hashes to principals and model names to routes, and tracks the configuration's age. A snapshot is
+//! immutable; state that must outlive it, such as limiters, is carried over by name. Fetching and persisting
+//! configurations is the job of `control`.
 //!
 //! A snapshot shares with its predecessor everything that a change leaves alone, so compiling costs in proportion to the change.
 
@@ -39,7 +39,7 @@ pub struct ConfigSnapshot {
 }
 
 impl ConfigSnapshot {
-    /// When central made it; the default before the first.
+    /// Central's stamp; the default before the first configuration.
     #[must_use]
     pub const fn stamp(&self) -> Stamp {
         self.stamp
@@ -51,13 +51,13 @@ impl ConfigSnapshot {
         self.serving_stamp
     }
 
-    /// Its version; 0 before the first.
+    /// The configuration's version; 0 before the first.
     #[must_use]
     pub const fn epoch(&self) -> Epoch {
         self.catalog.epoch
     }
 
-    /// What it was compiled from.
+    /// The catalog that it was compiled from.
     #[must_use]
     pub const fn catalog(&self) -> &Catalog {
         &self.catalog
@@ -69,13 +69,13 @@ impl ConfigSnapshot {
         &self.catalog.budgets
     }
 
-    /// Who holds the key of this hash.
+    /// The principal of the key with this hash.
     #[must_use]
     pub fn principal(&self, hash: &KeyHash) -> Option<&Arc<Principal>> {
         self.principals.find(hash)
     }
 
-    /// What a name that a caller asks for stands for.
+    /// The route that a model name resolves to.
     #[must_use]
     pub fn offer(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
         self.offers.find(name)
@@ -86,13 +86,13 @@ impl ConfigSnapshot {
         &self.model_budgets
     }
 
-    /// Limits of a model's calls.
+    /// A model's limiter.
     #[must_use]
     pub fn model_limiter(&self, model: &ModelName) -> Option<&SharedLimiter> {
         self.model_limiters.get(model)
     }
 
-    /// Every name that callers may ask for.
+    /// All model names that clients can request.
     #[must_use]
     pub fn offers(&self) -> &RouteTable {
         &self.offers
@@ -131,7 +131,7 @@ impl ConfigSnapshot {
     }
 }
 
-/// The configuration in force. Cheap to clone; all clones are the same.
+/// Holds the current configuration. Clones share it.
 #[derive(Clone, Debug)]
 pub struct SnapshotStore(Arc<SnapshotStoreInner>);
 
@@ -140,14 +140,15 @@ struct SnapshotStoreInner {
     home: RegionName,
     current: ArcSwap<ConfigSnapshot>,
     nodes: ArcSwap<Vec<NodeAddr>>,
-    /// When central last proved it current, in nanoseconds of this host's clock; before its start when negative.
+    /// When central last confirmed it as current, in nanoseconds of this host's clock; negative if before the process
+    /// started.
     confirmed_at: AtomicI64,
     changes: watch::Sender<u64>,
     installing: Lock<()>,
 }
 
 impl SnapshotStore {
-    /// No configuration yet, for an edge of region `home`.
+    /// An empty store for an edge of region `home`.
     #[must_use]
     pub fn new(home: RegionName) -> Self {
         Self(Arc::new(SnapshotStoreInner {
@@ -160,19 +161,20 @@ impl SnapshotStore {
         }))
     }
 
-    /// The region it is compiled for.
+    /// The edge's region.
     #[must_use]
     pub fn home(&self) -> &RegionName {
         &self.0.home
     }
 
-    /// The configuration in force.
+    /// The current snapshot.
     #[must_use]
     pub fn load(&self) -> Arc<ConfigSnapshot> {
         self.0.current.load_full()
     }
 
-    /// Whether what the holder of a key left at this edge may be sent to a region. From which country it came is not known.
+    /// Whether data that a key stored at this edge may be sent to a region, given that its country of origin is
+    /// unknown.
     #[must_use]
     pub fn may_send(&self, key: &KeyHash, to: &RegionName) -> bool {
         self.load()
@@ -180,7 +182,7 @@ impl SnapshotStore {
             .is_some_and(|principal| principal.steering.of_work_in(self.home()).allows(to))
     }
 
-    /// Where the nodes of the mesh are.
+    /// The addresses of the mesh's nodes.
     #[must_use]
     pub fn nodes(&self) -> Arc<Vec<NodeAddr>> {
         self.0.nodes.load_full()
@@ -191,24 +193,24 @@ impl SnapshotStore {
         self.0.confirmed_at.load(Ordering::Relaxed) == i64::MIN || stamp >= self.load().stamp
     }
 
-    /// Puts a configuration in force that central proved current at `now`; returns false, and changes nothing, when
-    /// it is older than the one in force. `catalog` is consistent: central checked it.
+    /// Installs a configuration that central confirmed at `now`. Returns false and changes nothing if it is older than
+    /// the current one. Central has validated `catalog`.
     pub fn install(&self, stamp: Stamp, catalog: Catalog, now: Mono) -> bool {
         self.replace(stamp, catalog, now, nanos(now))
     }
 
-    /// As [`SnapshotStore::install`], for one kept on disk that central proved current `age` ago.
+    /// Like [`SnapshotStore::install`], for a configuration from disk that central confirmed `age` ago.
     pub fn restore(&self, stamp: Stamp, catalog: Catalog, now: Mono, age: Duration) -> bool {
         let age = i64::try_from(age.as_nanos()).unwrap_or(i64::MAX);
         self.replace(stamp, catalog, now, nanos(now).saturating_sub(age))
     }
 
-    /// Central proved the configuration in force current at `now`.
+    /// Records that central confirmed the current configuration at `now`.
     pub fn mark_current(&self, now: Mono) {
         self.0.confirmed_at.fetch_max(nanos(now), Ordering::Relaxed);
     }
 
-    /// How long ago central proved it current; [`Duration::MAX`] when there is none.
+    /// Time since central last confirmed the configuration; [`Duration::MAX`] if there is none.
     #[must_use]
     pub fn age(&self, now: Mono) -> Duration {
         match self.0.confirmed_at.load(Ordering::Relaxed) {
@@ -219,20 +221,20 @@ impl SnapshotStore {
         }
     }
 
-    /// Takes note of where the nodes are.
+    /// Replaces the node addresses.
     pub fn install_nodes(&self, nodes: Vec<NodeAddr>) {
         self.0.nodes.store(Arc::new(nodes));
         self.0.changes.send_modify(|count| *count += 1);
     }
 
-    /// Tells of changes of the configuration and of the nodes.
+    /// Subscribes to changes of the configuration and of the nodes.
     #[must_use]
     pub fn watch(&self) -> SnapshotWatcher {
         SnapshotWatcher(self.0.changes.subscribe())
     }
 
     fn replace(&self, stamp: Stamp, catalog: Catalog, now: Mono, confirmed_at: i64) -> bool {
-        // One at a time: the next snapshot takes over the gates of the one it replaces.
+        // One at a time, because each snapshot takes over its predecessor's limiters.
         let _turn = self.0.installing.lock();
         if !self.accepts(stamp) {
             return false;
@@ -250,7 +252,7 @@ impl SnapshotStore {
 pub struct SnapshotWatcher(watch::Receiver<u64>);
 
 impl SnapshotWatcher {
-    /// Waits until something changed since the last time. Cancel safe. Never ends once the [`SnapshotStore`] are gone.
+    /// Waits for a change since the last call. Cancel safe. Never resolves once the [`SnapshotStore`] is dropped.
     pub async fn next(&mut self) {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;

@@ -1,5 +1,5 @@
-//! A whole edge over loopback, without central: real listeners, a model server that does as it is told, callers of
-//! every HTTP version.
+//! Tests of a whole edge over loopback, without central: real listeners, a scripted model server, and clients of every
+//! HTTP version.
 
 mod bad_input;
 mod caller;

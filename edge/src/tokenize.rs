@@ -1,10 +1,9 @@
-//! How many tokens a call says to its model: counted where the model's tokenizer is known, estimated from its characters
-//! elsewhere.
+//! Counts a call's input tokens with the model's tokenizer, or estimates them from characters if none is known.
 //!
-//! What is counted bounds what the call can need; what is estimated does not. Long texts that come again (instructions, what
-//! was said before) are counted once and remembered by their digest. Short calls are counted in place, long ones away
-//! from the tasks; no lock is held while a text is counted. Of a very long call only a part is counted beside what is remembered, and
-//! of a text that its tokenizer cannot read nothing is: bytes bound the rest.
+//! Only exact counts tighten a call's cost bound. Long texts that recur (instructions, earlier turns) are counted once
+//! and cached by digest. Short calls are counted inline and long ones on the compute pool; no lock is held while
+//! counting. Beyond the cached texts, only a limited number of bytes per call is counted. The rest, and any text that
+//! the tokenizer rejects, is bounded by its byte length.
 
 mod files;
 
@@ -25,29 +24,29 @@ use wire::control::MissingTokenizer;
 
 use files::TokenizerFiles;
 
-/// Calls with longer bodies are counted away from the tasks: a tokenizer of this build reads 16 KiB in some 0.3 ms.
+/// Longer bodies are counted on the compute pool: a built-in tokenizer takes about 0.3 ms for 16 KiB.
 const MAX_INLINE_BYTES: usize = 16 * 1024;
-/// The same for one of a file, which takes 0.2 to 1.3 us for a byte.
+/// The same for a tokenizer file, which takes 0.2 to 1.3 us per byte.
 const MAX_INLINE_BYTES_FILE: usize = 1024;
 
-/// Most bytes of one call that a tokenizer of this build reads, some 20 ms of work; what is remembered is not read.
+/// Bytes per call that a built-in tokenizer counts, about 20 ms of work. Cached texts are free.
 const MAX_COUNTED_BYTES: usize = 1024 * 1024;
-/// The same for one of a file: 60 ms of work on prose, 330 ms on the worst text that was found.
+/// The same for a tokenizer file: 60 ms on prose, 330 ms on the worst input found.
 const MAX_COUNTED_BYTES_FILE: usize = 256 * 1024;
 
-/// Most bytes of one call that are estimated; what follows is taken to be alike.
+/// Bytes per call that are estimated; the rest is extrapolated.
 const MAX_ESTIMATED_BYTES: usize = 256 * 1024;
 
-/// Shorter texts are counted in less time than it takes to remember them.
+/// Shorter texts are faster to count than to cache.
 const MIN_CACHED_BYTES: usize = 1024;
 
-/// Counts that are remembered, some 80 bytes each.
+/// Cache entries, of about 80 bytes each.
 const MAX_CACHED_COUNTS: usize = 16 * 1024;
 
-/// Models whose calibration is retained; beyond that all start again.
+/// Models whose calibration is retained; beyond that all are reset.
 const MAX_CALIBRATED_MODELS: usize = 16 * 1024;
 
-/// Counts calls. Cheap to clone; all clones remember the same.
+/// Counts input tokens. Clones share one cache.
 #[derive(Clone, Debug)]
 pub(crate) struct TokenCounter(Arc<TokenCounterInner>);
 
@@ -55,29 +54,28 @@ pub(crate) struct TokenCounter(Arc<TokenCounterInner>);
 struct TokenCounterInner {
     counts: Lock<TokenCountCache>,
     calibrations: Lock<BTreeMap<ModelName, Calibration>>,
-    /// Tokenizers whose vocabulary was built, in the order of [`Tokenizer::BUILT_IN`]: the first use takes long.
+    /// Whether each vocabulary of [`Tokenizer::BUILT_IN`] has been built; the first use is slow.
     built: [AtomicBool; Tokenizer::BUILT_IN.len()],
-    /// Tokenizers of files that models name.
+    /// Tokenizer files that models reference.
     files: ArcSwap<TokenizerFiles>,
-    /// What central is told of those that are not at hand.
+    /// Unavailable tokenizers, as reported to central.
     missing: ArcSwap<Vec<MissingTokenizer>>,
 }
 
-/// What a call says.
+/// A call's input token counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct InputTokens {
-    /// Tokens of all of it, estimated.
+    /// Estimate of the whole input.
     estimated: Tokens,
     exact: Vec<ExactCount>,
 }
 
-/// What a call says, as one tokenizer counts it.
+/// One tokenizer's count of a call's input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ExactCount {
-    /// The tokenizer, as models name it.
     tokenizer_name: String,
     counted: CountedInput,
-    /// Tokens of what was not counted, estimated.
+    /// Estimate of the part that was not counted.
     rest: Tokens,
 }
 
@@ -92,7 +90,7 @@ impl TokenCounter {
         }))
     }
 
-    /// The tokenizer of a model, if it is one that this build has, or of a file that was read.
+    /// The model's tokenizer, if it is built in or its file has been loaded.
     pub(crate) fn tokenizer(&self, model: &Model) -> Option<Tokenizer> {
         let name = model.tokenizer.as_deref()?;
         Tokenizer::from_name(name).or_else(|| self.0.files.load().find(name))
@@ -115,12 +113,12 @@ impl TokenCounter {
         update(calibrations.entry(model.clone()).or_default());
     }
 
-    /// Whether a vocabulary is at hand.
+    /// Whether a vocabulary is ready for use.
     pub(crate) fn is_built(&self, tokenizer: &Tokenizer) -> bool {
         self.0.is_built(tokenizer)
     }
 
-    /// Builds a vocabulary away from the tasks, if it is not at hand.
+    /// Builds a vocabulary on the compute pool unless it is ready.
     pub(crate) fn build(&self, host: &Host, tokenizer: &Tokenizer) {
         if self.is_built(tokenizer) {
             return;
@@ -130,7 +128,7 @@ impl TokenCounter {
         drop(host.spawn("vocabulary", building));
     }
 
-    /// Counts what `body` says to the models that `offer` may come to.
+    /// Counts the input in `body` for each model of `offer`.
     pub(crate) async fn count_input(
         &self,
         host: &Host,
@@ -151,7 +149,7 @@ impl TokenCounter {
         }
         let (shared, body) = (Arc::clone(&self.0), body.clone());
         let counting = host.compute(move || shared.count_input(operation, &body, tokenizers));
-        // Uncounted, its bytes bound it.
+        // Without a count, the byte length bounds the input.
         counting.await.unwrap_or_default()
     }
 }
@@ -171,12 +169,12 @@ const fn max_counted_bytes(tokenizer: &Tokenizer) -> usize {
 }
 
 impl InputTokens {
-    /// What was counted for a model; nothing where its tokenizer is not known.
+    /// The exact count for a model; empty if its tokenizer is unknown.
     pub(crate) fn counted(&self, model: &Model) -> CountedInput {
         self.exact(model).map(|exact| exact.counted).unwrap_or_default()
     }
 
-    /// Tokens that all of it likely has for a model.
+    /// Best estimate of the whole input at a model.
     pub(crate) fn likely(&self, model: &Model) -> Tokens {
         self.exact(model).map_or(self.estimated, |exact| exact.counted.tokens.saturating_add(exact.rest))
     }
@@ -191,7 +189,7 @@ impl TokenCounterInner {
     fn is_built(&self, tokenizer: &Tokenizer) -> bool {
         match self.built_flag(tokenizer) {
             Some(built) => built.load(Ordering::Relaxed),
-            // What is read of a file is at hand.
+            // A tokenizer file is ready once it is loaded.
             None => true,
         }
     }
@@ -219,7 +217,7 @@ impl TokenCounterInner {
         InputTokens { exact: exact.collect(), estimated: estimates.total() }
     }
 
-    /// What is counted, and an estimate of what is not.
+    /// The exact count, and an estimate of the uncounted rest.
     fn exact(
         &self,
         tokenizer: &Tokenizer,
@@ -228,7 +226,7 @@ impl TokenCounterInner {
         texts: &InputTexts<'_>,
         estimates: &TextEstimates,
     ) -> (CountedInput, Tokens) {
-        // Texts of a chat become one; each that is embedded is wrapped.
+        // Chat texts are concatenated; each embedding input gets its own special tokens.
         let around = match operation {
             Operation::Chat => Tokens(0),
             _other => tokenizer.special_tokens(),
@@ -251,7 +249,7 @@ impl TokenCounterInner {
         (counted, rest)
     }
 
-    /// The count of a text that is remembered, or of one that there is still room to read.
+    /// The cached count of a text, or a new count if `remaining_bytes` allows it.
     fn count(&self, tokenizer: &Tokenizer, text: &str, remaining_bytes: &mut usize) -> Option<Tokens> {
         if text.len() < MIN_CACHED_BYTES {
             return self.tokenize(tokenizer, text, remaining_bytes);
@@ -275,7 +273,7 @@ impl TokenCounterInner {
     }
 }
 
-/// Bytes of a JSON text that a tokenizer may make more of: ASCII stays as it is, unless it spells another character.
+/// Bytes of a JSON text that tokenizer normalization may expand: non-ASCII bytes and `\u` escapes.
 fn expandable_bytes(json: &[u8]) -> u64 {
     const ESCAPE: usize = r"\u0000".len();
     let wide = json.iter().filter(|byte| !byte.is_ascii()).count();
@@ -292,10 +290,10 @@ fn sha256(bytes: &[u8]) -> ContentDigest {
     digest.as_ref().try_into().unwrap_or_default()
 }
 
-/// Estimates of a call's texts, one by one.
+/// Token estimates for each text of a call.
 struct TextEstimates {
     contents: Vec<Tokens>,
-    /// Of what no tokenizer counts.
+    /// Estimate of the input that no tokenizer counts.
     other: Tokens,
 }
 
@@ -309,13 +307,12 @@ impl TextEstimates {
         Self { contents, other: beside.fold(numbers, Tokens::saturating_add) }
     }
 
-    /// Of the whole call.
     fn total(&self) -> Tokens {
         self.contents.iter().copied().fold(self.other, Tokens::saturating_add)
     }
 }
 
-/// Estimates a text by as much of it as there is room to read.
+/// Estimates a text from as much of it as `remaining_bytes` allows.
 fn estimate(text: &str, remaining_bytes: &mut usize) -> Tokens {
     let end =
         (0..=text.len().min(*remaining_bytes)).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
@@ -325,7 +322,7 @@ fn estimate(text: &str, remaining_bytes: &mut usize) -> Tokens {
     if unread == 0 {
         return read;
     }
-    // Of what nothing is read, four bytes are taken for a token.
+    // With no sample at all, assume four bytes per token.
     let (tokens, bytes) = if end == 0 { (1, 4) } else { (u128::from(read.0), end as u128) };
     let more = u64::try_from(tokens * unread as u128 / bytes).unwrap_or(u64::MAX);
     read.saturating_add(Tokens(more))

@@ -1,7 +1,7 @@
-//! Simulated seconds per processor second of the mesh's transport alone: QUIC, TLS and the mesh's streams, and nothing above.
+//! Benchmarks simulated seconds per CPU second for the mesh transport alone: QUIC, TLS and mesh streams.
 //!
-//! Each edge keeps a connection to each central node and asks it four times a second or once; every fourth question is 2 KiB long.
-//! Links take 20 ms one way. Counted from the time when all are connected.
+//! Each edge keeps a connection to each central node and sends it one or four requests per second; every fourth request
+//! is 2 KiB. Links have a one-way delay of 20 ms. Measurement starts once all nodes are connected.
 
 #![expect(
     clippy::unwrap_used,
@@ -60,7 +60,7 @@ fn main() {
     }
 }
 
-/// Who talks, for how long, and how often.
+/// Node counts, duration and request rate of one benchmark.
 #[derive(Clone, Copy, Debug)]
 struct BenchLoad {
     centrals: usize,

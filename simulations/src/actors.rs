@@ -1,5 +1,5 @@
-//! Those around the mesh: callers, operators, model servers, and what sends callers to edges that answer. Each sees
-//! the mesh from outside only, and writes what it saw to the history.
+//! Actors around the mesh: clients, operators, model servers and DNS. Each sees the mesh only from outside and records
+//! its observations in the history.
 
 mod caller;
 mod concurrent_operators;

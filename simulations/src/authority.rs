@@ -1,4 +1,4 @@
-//! The certificates of a simulated mesh, made on a machine of their own and laid on the nodes' disks.
+//! Issues the certificates of a simulated mesh on a separate machine and writes them to the nodes' disks.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub const MESH: &str = "simulated";
 /// Longer than any scenario.
 const VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// A mesh's authority.
+/// The CA of a simulated mesh.
 #[derive(Debug)]
 pub struct SimCa {
     machine: Machine,

@@ -1,5 +1,5 @@
-//! What lies under a field of faults: the machines that it strikes and the links between them. One ground is simulated,
-//! another has real processes on it; actors, faults, phases and invariants are the same on both.
+//! The machines and links into which faults are injected. One backend is simulated and another runs real processes;
+//! actors, faults, phases and invariants are the same on both.
 
 mod simulated;
 
@@ -16,7 +16,7 @@ use crate::engine::{DiskFaults, Link, LogLine};
 
 pub use simulated::SimulatedBackend;
 
-/// Machines by name, and links. A name that no machine has is passed over.
+/// Controls machines, by name, and the links between them. Unknown names are ignored.
 pub trait Backend: fmt::Debug + Send + Sync {
     /// Since the run began.
     fn now(&self) -> Mono;

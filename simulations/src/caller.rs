@@ -1,4 +1,4 @@
-//! Callers of edges, as applications are: one HTTP/1.1 connection a call, in cleartext.
+//! A simple client for edges: one cleartext HTTP/1.1 connection per call.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::http::{ExchangeError, exchange};
 /// Longer than any call that a scenario waits for.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A caller on a host of its own.
+/// A client on its own host.
 #[derive(Clone, Debug)]
 pub struct SimClient {
     host: Host,
@@ -73,7 +73,7 @@ impl SimClient {
     }
 }
 
-/// What an edge answered.
+/// Status and body of an edge's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EdgeResponse {
     /// HTTP status.

@@ -1,4 +1,5 @@
-//! The command line: plays scenarios, one seed or many, and says which seed broke what and how to play it again.
+//! The simulator's command line. Runs scenarios with one or many seeds, and reports each failing seed with the command
+//! that replays it.
 
 mod mutants;
 mod output;
@@ -18,7 +19,7 @@ use crate::files;
 use crate::real::RealError;
 use crate::scenario::{RoundTrips, Scenario, ScenarioError};
 
-/// Plays scenarios of the mesh in a simulated world.
+/// Run scenarios against a simulated mesh.
 #[derive(Debug, Parser)]
 #[command(name = "simulations", version)]
 pub struct SimulatorCli {
@@ -28,35 +29,35 @@ pub struct SimulatorCli {
 
 #[derive(Debug, Subcommand)]
 enum SimulatorCommand {
-    /// Plays one scenario with many seeds.
+    /// Run one scenario with many seeds.
     Run(run::RunArgs),
-    /// Plays one seed, or one schedule, twice, and compares the histories.
+    /// Run one seed or schedule twice and compare the histories.
     Replay(run::ReplayArgs),
-    /// Plays one scenario with real processes in network namespaces; needs root.
+    /// Run one scenario with real processes, in network namespaces when run as root.
     Real(real::RealArgs),
-    /// Makes a schedule that violates something small.
+    /// Minimize a schedule that violates an invariant.
     Shrink(shrink::ShrinkArgs),
-    /// Plays all scenarios with fresh seeds for a time.
+    /// Run all scenarios with new seeds for a given time.
     Sweep(sweep::SweepArgs),
-    /// Plants faults in the product and looks for the seeds that find them.
+    /// Inject known bugs (mutants) into the product and search for seeds that detect them.
     Mutants(mutants::MutantsArgs),
 }
 
-/// Where reports go, and what they show.
+/// Location and contents of the report.
 #[derive(Clone, Debug, clap::Args)]
 struct ReportArgs {
-    /// Directory for the report and for the schedules of runs that failed.
+    /// Directory for the report and the schedules of failed runs.
     #[arg(long, default_value = "target/simulations")]
     out: PathBuf,
     /// An earlier `report.json` to compare with.
     #[arg(long)]
     compare: Option<PathBuf>,
-    /// The seed whose run the report draws, rather than the worst.
+    /// Seed whose timeline the report plots. Default: the worst run.
     #[arg(long)]
     draw: Option<u64>,
 }
 
-/// A command cannot be carried out.
+/// A command failed.
 #[derive(Debug, Error)]
 pub enum CliError {
     /// A scenario file.

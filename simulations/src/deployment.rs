@@ -1,5 +1,5 @@
-//! A whole mesh in a world: central nodes, edges, model servers and an operator, each on a machine of its own, running
-//! the code that ships from configuration files as operators write them.
+//! Deploys a whole mesh in a simulated world. Central nodes, edges, model servers and an operator each get a machine.
+//! Nodes run the production code from ordinary configuration files.
 
 pub(crate) mod configs;
 
@@ -37,7 +37,7 @@ const CREDENTIALS: &str = configs::CREDENTIALS;
 const DATA: &str = configs::DATA;
 const SEAL_KEYS: &str = configs::SEAL_KEYS;
 
-/// What stands where.
+/// The nodes and model servers of a mesh, and their regions.
 #[derive(Clone, Debug, Default)]
 pub struct MeshLayout {
     /// Regions with a central node, called `central-REGION`.
@@ -54,7 +54,7 @@ pub struct MeshLayout {
     pub spare: Option<&'static str>,
 }
 
-/// A node and where it stands.
+/// A node's name and region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeLocation {
     /// Its name, also its machine's.
@@ -63,7 +63,7 @@ pub struct NodeLocation {
     pub region: String,
 }
 
-/// What stands where, in any number; model servers are actors and no part of it.
+/// Any number of nodes and their regions. Model servers are actors and are not included.
 #[derive(Clone, Debug, Default)]
 pub struct DeploymentPlan {
     /// Central nodes, numbered from 1.
@@ -80,7 +80,7 @@ pub struct DeploymentPlan {
     pub previous_level: bool,
 }
 
-/// A mesh cannot be set up.
+/// Deploying a mesh failed.
 #[derive(Debug, Error)]
 pub enum DeployError {
     /// A node got no certificate.
@@ -97,7 +97,7 @@ pub enum DeployError {
     Gone,
 }
 
-/// A mesh. Cheap to clone.
+/// A running simulated mesh. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Deployment {
     nodes: Arc<BTreeMap<String, DeployedNode>>,
@@ -106,7 +106,7 @@ pub struct Deployment {
     operator: SimOperator,
 }
 
-/// A node of the mesh and how it starts.
+/// A node's machine and kind.
 #[derive(Debug)]
 struct DeployedNode {
     machine: Machine,

@@ -1,8 +1,8 @@
-//! The engine: runs a scenario ([`run()`]) in a [`World`] of [`Machine`]s and hands over its [`EngineReport`].
+//! The simulation engine: runs a scenario ([`run()`]) in a [`World`] of [`Machine`]s and returns an [`EngineReport`].
 //!
-//! What makes a run repeat: a fresh thread per scenario, entropy and clocks of the C library answered by
-//! `simulation_hooks`, a seeded scheduler, one heap of events ordered by time and sequence, and one entropy stream
-//! per host. What does not pass through a host is counted as a leak and fails the run.
+//! Runs are deterministic because each has a fresh thread, C library entropy and clocks replaced by `simulation_hooks`,
+//! a seeded scheduler, one event heap ordered by time and sequence number, and one entropy stream per host. Anything
+//! that bypasses a host counts as a leak and fails the run.
 
 mod capture;
 mod clock;

@@ -1,5 +1,5 @@
-//! All that is known of a run when it is over: what actors saw, and what machines have on their disks and in their
-//! logs. Invariants judge this and nothing else.
+//! Everything known about a finished run: the actors' observations and the machines' disks and logs. It is the only
+//! input of the invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::faults::MachineKind;
 use crate::history::{History, InjectedFault};
 use crate::scenario::{BudgetSpec, Crowd, Expectations, LimitsSpec};
 
-/// All that is known of a run.
+/// Everything known about a finished run.
 #[derive(Clone, Debug, Default)]
 pub struct Evidence {
     /// What the scenario says.
@@ -43,7 +43,7 @@ pub struct Evidence {
     pub streams: (usize, usize),
 }
 
-/// What the scenario says.
+/// The scenario's settings that invariants need.
 #[derive(Clone, Debug, Default)]
 pub struct ScenarioFacts {
     /// The strict budget's limit, in nano-dollars.
@@ -103,7 +103,7 @@ pub struct EdgeRecord {
     pub paid: RecordedCharge,
 }
 
-/// What an edge's record says of a call's budgets.
+/// The budget charges in an edge's record of a call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordedCharge {
     /// The model of the last attempt.
@@ -130,7 +130,7 @@ pub struct RecordedCharge {
     pub idempotency_key: Option<String>,
 }
 
-/// What a failed attempt was charged to its provider's budgets.
+/// The charge to a provider's budgets for a failed attempt.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
 pub struct OverheadCharge {
     /// Whose budgets.
@@ -144,7 +144,7 @@ pub struct OverheadCharge {
     pub remainder: bool,
 }
 
-/// A configuration that an edge put in force.
+/// A configuration epoch that an edge applied, and when.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedConfig {
     /// The edge.

@@ -1,4 +1,4 @@
-//! The vocabulary of faults: each is data, struck and healed on a [`FaultInjector`].
+//! Defines the faults. Each is plain data that a [`FaultInjector`] injects and heals.
 
 mod injector;
 mod target;
@@ -10,7 +10,7 @@ use crate::schedule::FaultEnd;
 pub use injector::{FaultInjector, MachineInfo, MachineKind};
 pub use target::FaultTarget;
 
-/// What goes wrong.
+/// A fault that can be injected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Fault {
@@ -132,7 +132,7 @@ pub enum Fault {
     },
 }
 
-/// How links are cut, seen from the first side.
+/// The way a partition cuts links, as seen from its first side.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PartitionMode {
@@ -147,7 +147,7 @@ pub enum PartitionMode {
     Out,
 }
 
-/// How links get worse. Chances count in a million.
+/// Impairments added to links. Probabilities are in parts per million.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Degrade {
@@ -165,7 +165,7 @@ pub struct Degrade {
     pub rate: Option<u64>,
 }
 
-/// How a disk misbehaves.
+/// A kind of disk failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskFault {

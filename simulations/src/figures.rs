@@ -1,5 +1,5 @@
-//! The figures of a run: how calls outside of a fault went, how long those inside of it waited, how long until central
-//! acknowledged again. Sums of them make a sweep's. Runs with real processes have the same.
+//! Metrics of a run: the outcomes of calls unaffected by a fault, the waiting time of affected calls, and the time
+//! until central acknowledged writes again. A sweep sums them. Runs with real processes use the same metrics.
 
 mod callers;
 
@@ -18,7 +18,7 @@ const LOSSES: [&str; 5] = ["crash", "power_off", "lose_region", "pause", "cut_re
 /// What a central node logs when it begins to lead.
 const LEADS: &str = "this member leads";
 
-/// The figures of one run or of many.
+/// Metrics of one run, or their sum over many.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RunMetrics {

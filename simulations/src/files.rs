@@ -1,4 +1,4 @@
-//! The simulator's own files, outside of every simulated world.
+//! The simulator's access to real files, outside any simulated world.
 
 #![expect(clippy::disallowed_methods, reason = "what runs no scenario reads and writes the real disk")]
 

@@ -1,4 +1,4 @@
-//! What actors saw, in order, with times: the evidence that invariants judge. Nothing here comes from inside a node.
+//! The actors' timestamped observations, in order, for the invariants to check. None of them comes from inside a node.
 
 mod adjustments;
 mod details;
@@ -14,7 +14,7 @@ pub use adjustments::{Adjustment, ObjectSettings};
 pub use details::{CallDetails, KeyDecision, KeyedRequest};
 pub use registers::{FIRST, RegisterRead, RegisterWrite, SharedObject};
 
-/// What actors saw.
+/// All observations of the actors in one run.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     /// Every request that a caller sent.
@@ -51,15 +51,15 @@ pub struct History {
     pub phases: Vec<(Mono, &'static str)>,
 }
 
-/// A history that actors write to. Its time is the same for all: a host's clock counts from its own start.
-/// Cheap to clone; all clones are the same.
+/// A shared handle through which actors write the history. It uses one clock for all actors, because each host's clock
+/// counts from its own start.
 #[derive(Clone, Debug)]
 pub struct HistoryRecorder {
     clock: Arc<dyn HostClock>,
     history: Arc<Lock<History>>,
 }
 
-/// One request of a caller.
+/// One request, as its client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedCall {
     /// Stands in the prompt; unique in a run.
@@ -108,7 +108,7 @@ pub struct ObservedCall {
     pub request: Option<String>,
 }
 
-/// How a call ended for its caller.
+/// The outcome of a call, as its client saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CallOutcome {
     /// It goes on.
@@ -137,7 +137,7 @@ pub enum CallOutcome {
     Replayed,
 }
 
-/// A change of the configuration: adds the tenant [`ConfigWrite::tenant`].
+/// A configuration change that adds the tenant [`ConfigWrite::tenant`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigWrite {
     /// Unique in a run.
@@ -152,7 +152,7 @@ pub struct ConfigWrite {
     pub outcome: WriteOutcome,
 }
 
-/// What came of a change.
+/// The outcome of a configuration change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
     /// In force, with the epoch it made.
@@ -178,7 +178,7 @@ pub struct ConfigRead {
     pub serials: BTreeSet<u64>,
 }
 
-/// A fault that struck.
+/// A fault that was injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InjectedFault {
     /// Its number in the schedule.
@@ -193,7 +193,7 @@ pub struct InjectedFault {
     pub machines: Vec<String>,
 }
 
-/// What came of something that an operator did to a node.
+/// An operator's action on a node, and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeOperation {
     /// When it was over.
@@ -206,7 +206,7 @@ pub struct NodeOperation {
     pub failed: Option<String>,
 }
 
-/// What one central node said of the mesh.
+/// The mesh's status as reported by one central node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatusObservation {
     /// When it was asked.
@@ -225,7 +225,7 @@ pub struct StatusObservation {
     pub edges: BTreeMap<String, (Option<String>, Option<u64>)>,
 }
 
-/// A request that a model server was asked.
+/// A request that a model server received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServedRequest {
     /// The server.

@@ -1,4 +1,4 @@
-//! One HTTP/1.1 exchange of an actor, over whatever stream it has.
+//! The actors' HTTP/1.1 client, over any stream.
 
 use std::error::Error;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use runtime::{AbortOnDrop, AsyncStream, Elapsed, Host, JoinError};
 use thiserror::Error;
 
-/// An exchange came to nothing.
+/// An HTTP exchange failed.
 #[derive(Debug, Error)]
 pub enum ExchangeError {
     /// The connection could not be made, or broke.
@@ -49,7 +49,7 @@ impl From<Elapsed> for ExchangeError {
     }
 }
 
-/// A connection that takes one request after another. It ends when it is dropped.
+/// A connection for sequential requests, closed on drop.
 #[derive(Debug)]
 pub(crate) struct HttpConnection {
     sender: http1::SendRequest<Full<Bytes>>,

@@ -1,5 +1,5 @@
-//! What must hold in every run, one file each. Each judges the evidence alone, so that what it says can be checked again
-//! when it changes, and each has a test that breaks it by hand.
+//! The invariants that must hold in every run, one per file. Each depends only on the evidence, so it can be checked
+//! again after it changes, and each has a test that violates it deliberately.
 
 mod acknowledged;
 mod adjusted;
@@ -53,7 +53,7 @@ use serde::Serialize;
 
 use crate::evidence::Evidence;
 
-/// Something that must not be.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Violation {
     /// The invariant's name, which is its file's.
@@ -110,7 +110,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("expect", expect::judge),
 ];
 
-/// Says what it finds wrong.
+/// Checks one invariant and returns its violations.
 pub type InvariantCheck = fn(&Evidence) -> Vec<Violation>;
 
 /// What all invariants find wrong.

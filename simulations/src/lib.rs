@@ -1,8 +1,8 @@
-//! A deterministic world around the code that ships: one seed, one history.
+//! Deterministic simulation of the production code: the same seed gives the same history.
 //!
-//! All hosts of a scenario live on one paused single-threaded runtime; time jumps from event to event. The hosts'
-//! clocks, tasks, networks, disks and entropy are the engine's, so that a run repeats byte for byte, encrypted
-//! packets included, and faults strike where and when the scenario says.
+//! All hosts of a scenario run on one paused single-threaded runtime, and time jumps from event to event. The engine
+//! provides their clocks, tasks, networks, disks and entropy. A run therefore repeats byte for byte, including
+//! encrypted packets, and faults occur exactly where and when the scenario specifies.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(

@@ -1,9 +1,9 @@
-//! Whether what clients saw of one register is linearizable: as if each operation had taken effect at one instant
-//! between its start and its end (Herlihy and Wing 1990). The search is Wing and Gong's, with Lowe's memory of states
-//! that led nowhere. Histories of several registers are judged one by one, since the property is local.
+//! Checks that the history of one register is linearizable: each operation appears to take effect at one instant
+//! between its start and end (Herlihy and Wing 1990). The search is Wing and Gong's, with Lowe's memoization of
+//! dead-end states. Registers are checked separately, since linearizability is a local property.
 //!
-//! A write without an answer may take effect at any time after its start, or never. The search is bounded and says so
-//! when it gave up. Values are written once at most in a good history of ours, but nothing here relies on that.
+//! A write without a response may take effect at any time after its start, or never. The search is bounded and reports
+//! when it gives up. The simulator writes each value at most once, but the checker does not rely on that.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ pub struct RegisterOperation {
     pub action: RegisterAction,
 }
 
-/// What an operation did.
+/// The read or write that an operation performed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegisterAction {
     /// Gave the register this value.
@@ -32,7 +32,7 @@ pub enum RegisterAction {
     Read(u64),
 }
 
-/// What a history is.
+/// The result of checking a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Linearizability {
     /// Some order of its operations explains it.
@@ -64,7 +64,7 @@ fn matters(one: &RegisterOperation, all: &[RegisterOperation]) -> bool {
     }
 }
 
-/// Which operations an order has taken in, and what the register holds after them.
+/// The operations linearized so far, and the register's value after them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SearchState {
     /// All operations before this one are in.

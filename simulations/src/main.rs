@@ -1,4 +1,4 @@
-//! Plays scenarios of the mesh in a simulated world; see `docs/chaos.md`.
+//! Runs scenarios against a simulated mesh; see `docs/chaos.md`.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,5 @@
-//! "Sometimes" marks: what must happen in some run of a sweep, so that faults bite where they should. A closed list.
+//! Coverage marks ("sometimes" assertions): a fixed list of events that must occur in at least one run of a sweep, to
+//! show that faults reach the intended code paths.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

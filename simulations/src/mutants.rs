@@ -1,7 +1,7 @@
-//! Tests of the tests: for each fault that can be planted in the product (`base::mutant`), the scenarios that must find
-//! it, and the search for the first seed that does.
+//! Mutation testing: lists the scenarios that must detect each bug that can be enabled in the product (`base::mutant`),
+//! and searches for the first seed that does.
 //!
-//! A mutant counts as caught only where the product as it ships does nothing wrong with the same seed.
+//! A mutant counts as caught only if the unmodified product passes with the same seed.
 
 mod duplicate_identity;
 
@@ -62,7 +62,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
     }
 }
 
-/// How the search for a mutant ended.
+/// The result of the search for one mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MutantResult {
     /// Which.
@@ -73,7 +73,7 @@ pub struct MutantResult {
     pub caught: Option<MutantDetection>,
 }
 
-/// The run that found a mutant.
+/// The run that detected a mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MutantDetection {
     /// Its scenario.
@@ -84,7 +84,7 @@ pub struct MutantDetection {
     pub violation: Violation,
 }
 
-/// Scenarios by name, and what the product as it ships came to with the seeds played so far.
+/// Scenarios by name, and the cached results of the unmodified product for the seeds run so far.
 #[derive(Debug)]
 pub struct MutantSearch {
     scenarios: BTreeMap<String, Arc<Scenario>>,

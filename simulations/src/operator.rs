@@ -1,4 +1,4 @@
-//! Operators, who speak to central's admin API with a certificate, as the command line does.
+//! A client for central's admin API that authenticates with an operator certificate, as the command line does.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 const APPLIED_WITHIN: Duration = Duration::from_secs(15);
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// An operator on a host of their own.
+/// An admin API client on its own host.
 #[derive(Clone)]
 pub struct SimOperator {
     host: Host,

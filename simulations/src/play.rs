@@ -1,4 +1,5 @@
-//! One run: set the mesh up, let it settle, strike, heal, wait until it is whole, serve on, and look at everything.
+//! Drives one run: sets up the mesh, lets it settle, injects and heals faults, waits for convergence, serves more
+//! calls, and checks the invariants.
 
 mod chaos;
 mod finish;
@@ -26,7 +27,7 @@ use crate::scenario::Scenario;
 use crate::schedule::{CallerPlan, Schedule};
 pub(crate) use setup::{RunEnvironment, actors, plan};
 
-/// What came of a run.
+/// The result of a simulated run.
 #[derive(Debug)]
 pub struct RunOutcome {
     /// Its schedule.
@@ -51,7 +52,7 @@ pub struct RunOutcome {
     pub evidence: Evidence,
 }
 
-/// How to run a schedule.
+/// Options for running a schedule.
 #[derive(Clone, Debug, Default)]
 pub struct PlayOptions {
     /// Which log lines to print, as `RUST_LOG` has it.
@@ -64,7 +65,7 @@ pub struct PlayOptions {
     pub capture: Option<usize>,
 }
 
-/// A run could not be played.
+/// A run could not be executed.
 #[derive(Debug, Error)]
 pub enum PlayError {
     /// The mesh was not set up.

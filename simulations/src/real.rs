@@ -1,5 +1,5 @@
-//! One run with real processes: the scenario, its schedule, its actors and its judges are the simulator's; under them
-//! are namespaces, the release binary and a link emulator. What cannot be done here is left out and told.
+//! Runs a scenario with real processes. The schedule, actors and invariants are the simulator's, but they run on
+//! network namespaces, the release binary and a link emulator. Unsupported faults are skipped and reported.
 
 mod actor;
 mod backend;
@@ -46,7 +46,7 @@ const SMALL_MIB: u64 = 48;
 /// Beside its phases, a run takes at most this: first answers, settling of the books, last looks.
 const REST: Duration = Duration::from_secs(180);
 
-/// What to run, and where to leave logs.
+/// The binaries to run, the network mode and the log directory.
 #[derive(Clone, Debug)]
 pub struct RealOptions {
     /// The product's binary.
@@ -59,7 +59,7 @@ pub struct RealOptions {
     pub ground: NetworkMode,
 }
 
-/// What came of a run.
+/// The result of a run with real processes.
 #[derive(Debug)]
 pub struct RealOutcome {
     /// Its seed.
@@ -80,7 +80,7 @@ pub struct RealOutcome {
     pub evidence: Evidence,
 }
 
-/// A run could not be played.
+/// A run with real processes could not be executed.
 #[derive(Debug, Error)]
 pub enum RealError {
     /// There is no binary.
@@ -188,7 +188,7 @@ pub fn play(scenario: &Scenario, schedule: &Schedule, how: &RealOptions) -> Resu
     })
 }
 
-/// What can be done to nodes here.
+/// The faults and operations that this environment supports.
 struct Capabilities {
     ground: NetworkMode,
     upgrade: bool,
@@ -331,7 +331,7 @@ impl RealRun<'_> {
     }
 }
 
-/// Ends what runs on a ground, whatever happens.
+/// Stops everything on the backend when dropped.
 struct BackendGuard(Arc<RealBackend>);
 
 impl Drop for BackendGuard {
@@ -341,7 +341,7 @@ impl Drop for BackendGuard {
     }
 }
 
-/// A directory that goes with the run.
+/// A directory that is removed when the run ends.
 struct ScratchDir(PathBuf);
 
 impl Drop for ScratchDir {

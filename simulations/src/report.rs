@@ -1,4 +1,4 @@
-//! What came of many runs, as data that later runs are compared with, and as a page for people.
+//! Aggregates the results of many runs, as data for comparison with later runs and as an HTML page.
 
 mod html;
 mod plot;
@@ -24,7 +24,7 @@ const KEPT: usize = 50;
 /// Losses of a leader of which 99 in a hundred tell something: of three, two may be slow by chance.
 const TELLING: usize = 100;
 
-/// What came of many runs.
+/// Aggregated results of many runs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SweepReport {
@@ -38,7 +38,7 @@ pub struct SweepReport {
     pub scenarios: BTreeMap<String, ScenarioReport>,
 }
 
-/// What came of the runs of one scenario.
+/// Aggregated results of one scenario's runs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScenarioReport {

@@ -1,7 +1,7 @@
-//! A scenario file: what stands where, what callers and operators do, what goes wrong when, and what is expected.
+//! The scenario file format: topology, client and operator load, faults and expectations.
 //!
-//! The same file runs in the simulator and against real processes. Whatever is a range is drawn anew for each seed
-//! (see [`crate::schedule`]). Unknown fields are refused, with the place in the file.
+//! The same file runs in the simulator and against real processes. Ranges are sampled separately for each seed (see
+//! [`crate::schedule`]). Unknown fields are rejected with their location in the file.
 
 mod crowd;
 mod expectations;
@@ -75,7 +75,7 @@ pub struct Scenario {
     pub expect: Expectations,
 }
 
-/// How long the parts of a run take.
+/// Durations of the phases of a run.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Phases {
@@ -97,7 +97,7 @@ impl Default for Phases {
     }
 }
 
-/// What must hold beyond the invariants.
+/// Conditions that must hold in addition to the invariants.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Expectations {
@@ -144,7 +144,7 @@ impl Default for Expectations {
     }
 }
 
-/// A file is no scenario.
+/// A scenario file is unreadable or invalid.
 #[derive(Debug, Error)]
 pub enum ScenarioError {
     /// It cannot be read.

@@ -1,6 +1,6 @@
-//! Everything that one seed draws of a scenario, as data: what a replay and the shrinker work with.
+//! All values that one seed samples from a scenario, as data for replay and shrinking.
 //!
-//! Each purpose has a random stream of its own, so that dropping one fault leaves all other draws as they were.
+//! Each purpose has its own random stream, so removing one fault does not change any other sampled value.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const INSIDE: Duration = Duration::from_millis(1);
 /// One way between regions, where the file says nothing.
 const BETWEEN: DurationRange = DurationRange::ms(15, 35);
 
-/// What a seed drew.
+/// The values sampled from a scenario for one seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Schedule {
@@ -53,7 +53,7 @@ pub fn successor(name: &str) -> String {
     format!("{name}-2")
 }
 
-/// A link between two regions, in each direction, or inside one.
+/// A link within a region, or between two regions in both directions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduledLink {
@@ -69,7 +69,7 @@ pub struct ScheduledLink {
     pub loss: u32,
 }
 
-/// A caller.
+/// The settings of one client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CallerPlan {
@@ -87,7 +87,7 @@ pub struct CallerPlan {
     pub crowd: Option<String>,
 }
 
-/// A fault and when it strikes.
+/// A fault with its start and end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledFault {
     /// Its number.
@@ -103,7 +103,7 @@ pub struct ScheduledFault {
     pub fault: Fault,
 }
 
-/// When a fault heals.
+/// The time at which a fault heals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultEnd {

@@ -1,5 +1,5 @@
-//! Makes a schedule that violates something small: drops faults, then callers and machines, then shortens, for as long
-//! as the same invariant is violated. What is left has nothing to do with chance any more: every part of it is needed.
+//! Minimizes a failing schedule: removes faults, then clients and machines, then shortens the run, as long as the same
+//! invariant is violated. Every remaining part is needed for the failure.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ const SHORT: u64 = 200;
 /// Bytes of packets that are kept of a run.
 pub(crate) const CAPTURED: usize = 64 << 20;
 
-/// A schedule that was made small.
+/// A minimized schedule and the number of runs used to find it.
 #[derive(Debug)]
 pub struct ShrunkSchedule {
     /// The schedule.

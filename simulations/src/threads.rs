@@ -1,4 +1,4 @@
-//! Threads of the simulator's own, outside of every simulated world: each plays one run after another.
+//! The simulator's worker threads, outside any simulated world. Each executes runs sequentially.
 
 #![expect(clippy::disallowed_methods, reason = "what plays runs is in none of them")]
 

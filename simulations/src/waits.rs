@@ -1,8 +1,8 @@
-//! How calls of crowds waited, as far as that shows outside of the nodes: from when they were sent until a model server was
-//! asked, or until they were over.
+//! Derives the queueing time of crowds' calls from outside the nodes: from sending until a model server received the
+//! call, or until the call ended.
 //!
-//! There are two lines: before the limits of tenants, applications, keys and models, at the edge that was asked; and before
-//! model servers of limited room, at an edge of their region.
+//! There are two queues: one for tenant, application, key and model limits, at the edge that received the call; and one
+//! for model servers with limited concurrency, at an edge in their region.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::scenario::LimitsSpec;
 /// Calls and nodes are as before so long after a fault healed.
 const OVER: Duration = Duration::from_secs(5);
 
-/// A call of a crowd that was sent, and was over, and met no fault on its way.
+/// A crowd's call that was sent, ended, and was not affected by a fault.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallWait<'a> {
     pub(crate) call: &'a ObservedCall,
@@ -29,7 +29,7 @@ pub(crate) struct CallWait<'a> {
     pub(crate) served: Option<&'a ServedRequest>,
 }
 
-/// Which line calls wait in: the edge and the model.
+/// Identifies a queue by edge and model.
 pub(crate) type QueueId<'a> = (&'a str, &'a str);
 
 /// All of them, of ordinary callers too, by when they were sent. Those that several servers were asked for are left out.

@@ -118,12 +118,12 @@ echo "-- databases replaced while it answers"
 refused=0
 for broken in GeoIP2-City-Test-Broken-Double-Format MaxMind-DB-test-broken-search-tree-24 libmaxminddb-offset-integer-overflow; do
     put $broken
-    await logged $((refused += 1)) "stay as they were"
+    await logged $((refused += 1)) "failed to reload the GeoIP data"
     await swedes_get 127.0.0.11
     echo "PASS refused: $broken"
 done
 put GeoLite2-Country-Test
-await logged 1 "new places"
+await logged 1 "reloaded the GeoIP data"
 await swedes_get 127.0.0.11
 echo "PASS taken: a database of countries"
 

@@ -1,4 +1,4 @@
-//! A caller: HTTP/1.1 or HTTP/2 over TLS with the mesh's authority, one connection a call.
+//! A test client: HTTP/1.1 or HTTP/2 over TLS with the mesh's CA, one connection per call.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -15,7 +15,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// A caller that trusts one authority.
+/// A client that trusts one CA.
 #[derive(Clone, Debug)]
 pub struct TestClient {
     tls: Arc<rustls::ClientConfig>,
@@ -23,7 +23,7 @@ pub struct TestClient {
     server: Option<ServerName<'static>>,
 }
 
-/// An answer, read whole.
+/// A fully read response.
 #[derive(Clone, Debug)]
 pub struct TestResponse {
     /// HTTP status.
@@ -116,7 +116,7 @@ impl TestClient {
     }
 }
 
-/// A call that got no whole answer.
+/// A call did not get a complete response.
 pub type ClientError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A POST of JSON with a bearer key; an empty key sends none.

@@ -1,10 +1,10 @@
-//! Configuration that tests apply to a mesh: every story gets a tenant, keys and models of its own.
+//! Builds the configuration that tests apply to a mesh. Each test case gets its own tenant, keys and models.
 
 use std::fmt::Write as _;
 
 use crate::mesh::Mesh;
 
-/// A tenant with one application and one key, and what it may use.
+/// A tenant with one application and one key, and the models that it may use.
 #[derive(Debug)]
 pub struct TenantConfig {
     name: String,

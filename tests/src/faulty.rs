@@ -1,8 +1,8 @@
 //! An upstream that misbehaves on demand, for end-to-end tests.
 //!
-//! A call picks its fault by the model it asks for (`fault/half-json`); any other model meets the fault that the
-//! server is set to, [`UpstreamFault::None`] at first, unless the key that it is made with has one of its own. It counts calls, calls of
-//! each key, and calls that were left by the gateway.
+//! A call selects its fault by model name (`fault/half-json`). Any other model gets the fault set for the call's API
+//! key, or else the server's current fault, initially [`UpstreamFault::None`]. The server counts all calls, calls per
+//! key, and calls that the gateway cancelled.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,7 +32,7 @@ const HTML: &str = "<!doctype html><html><body><h1>Welcome to the captive portal
 /// Words of a streamed reply.
 const WORDS: [&str; 3] = ["all", " is", " well"];
 
-/// What is wrong with an answer.
+/// A way in which a response is faulty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpstreamFault {
     /// Nothing: a whole reply or a whole stream.

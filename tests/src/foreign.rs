@@ -1,7 +1,7 @@
-//! A model server that speaks Anthropic's and Gemini's APIs, for end-to-end tests.
+//! A mock model server for the Anthropic and Gemini APIs, for end-to-end tests.
 //!
-//! A call with tools is answered with a call of the first one, any other with words; a stream breaks with an error when its
-//! last words are `break`, and every call that says `busy` is refused with 529.
+//! A request with tools gets a call of the first tool; any other request gets text. A stream fails with an error if the
+//! prompt ends with `break`, and a request that says `busy` is rejected with 529.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ pub struct DialectServer {
     server: AbortHandle,
 }
 
-/// A call as it came.
+/// A request as the server received it.
 #[derive(Clone, Debug)]
 pub struct DialectRequest {
     /// Its path.

@@ -1,5 +1,5 @@
-//! As much of HTTP/1.1 as the faulty upstream, the mock upstream and the load tool need: heads, and bodies by length,
-//! by chunks or until the end. It costs little, and it trusts its peer to be a test's.
+//! Minimal HTTP/1.1 for the faulty upstream, the mock upstream and the load tool: message heads, and bodies delimited
+//! by length, chunks or connection close. It is cheap and trusts its peer, so it is suitable only for tests.
 
 use std::io;
 
@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 /// Most bytes of a head.
 const MAX_HEAD: usize = 64 * 1024;
 
-/// How a body's end is told.
+/// The way the end of a body is marked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyFraming {
     /// After so many bytes.
@@ -21,7 +21,7 @@ pub enum BodyFraming {
     UntilClose,
 }
 
-/// What the first lines of a message say.
+/// The start line and relevant headers of a message.
 #[derive(Clone, Debug)]
 pub struct MessageHead {
     /// The request line or status line.

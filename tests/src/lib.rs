@@ -1,4 +1,4 @@
-//! What end-to-end tests share: starting a mesh of real processes and asking it as callers do.
+//! Shared code for end-to-end tests: starts a mesh of real processes and calls it as a client.
 
 #![expect(clippy::unwrap_used, reason = "a failure here is the failure of the test that called")]
 #![expect(clippy::panic, reason = "a failure here is the failure of the test that called")]

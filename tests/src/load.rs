@@ -1,7 +1,7 @@
 //! The load tool: a mock upstream, and loads that measure a gateway from outside.
 //!
-//! Every load is bounded in count and in time and goes to loopback addresses only. Latencies are measured here, CPU and
-//! memory are read from the kernel's account of the gateway's processes.
+//! Every load is bounded in count and duration and targets only loopback addresses. The tool measures latency itself
+//! and reads the CPU time and memory of the gateway's processes from the kernel.
 
 mod calls;
 mod connection;

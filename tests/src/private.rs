@@ -1,5 +1,6 @@
-//! The private API of `deploy/examples/private-api.yaml`. It says the last turn back, word by word; `busy` is answered with an error
-//! under 200, `wrong` with a caller's mistake under 500, and a stream ends without its reason after `cut`. Below `/open` it asks for no token.
+//! A mock of the private API in `deploy/examples/private-api.yaml`. It echoes the last turn word by word. `busy`
+//! returns an error with status 200, `wrong` returns a client error with status 500, and `cut` ends a stream without a
+//! finish reason. Paths under `/open` need no token.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! A server that answers every request alike and remembers what it was asked.
+//! A server that records every request and always sends the same response.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -15,10 +15,10 @@ use runtime::Lock;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-/// A request as it came.
+/// Headers and body of a received request.
 pub type RecordedRequest = (HeaderMap, Bytes);
 
-/// The server. Dropping it ends it.
+/// A running recording server, stopped on drop.
 #[derive(Debug)]
 pub struct RecordingServer {
     /// Where it listens.

@@ -1,4 +1,4 @@
-//! Waiting for what a mesh of real processes comes to: looked for again and again, within a bound that only a fault exceeds.
+//! Polls until a mesh of real processes meets a condition, with a timeout that only a failure reaches.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Rows of edges' reports per second into the ledger: 20 edges that spend from 50 budgets each and ask for more.
+//! Ledger throughput in report rows per second: 20 edges each spend from 50 budgets and request more credit.
 
-#![expect(clippy::unwrap_used, reason = "a benchmark that fails to set up shall stop")]
+#![expect(clippy::unwrap_used, reason = "a benchmark that fails to set up should panic")]
 
 use std::hint::black_box;
 
@@ -42,7 +42,7 @@ fn ledger() -> (Ledger, Vec<(Name, Incarnation)>) {
     (ledger, edges)
 }
 
-/// What every edge says in one round.
+/// The reports of all edges for round `n`.
 fn round(n: u64, edges: &[(Name, Incarnation)]) -> Vec<(Name, CreditReport)> {
     let row = |id| CreditReportRow {
         budget: BudgetId(id),

@@ -1,5 +1,5 @@
-//! What an applied entry answers and causes. Effects are data; every central node gets them all and acts on those that
-//! concern the edges attached to it.
+//! The result of applying a log entry: a reply and effects. Effects are plain data. Every central node receives all of
+//! them and acts on those that concern its attached edges.
 
 use std::sync::Arc;
 
@@ -12,157 +12,145 @@ use wire::ledger::{Charge, CreditGrants, Receipt};
 
 use crate::ledger::{DecisionError, DecisionRecord};
 
-/// The outcome of one entry.
+/// The outcome of applying one log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApplyOutcome {
-    /// For the proposer.
+    /// Returned to the proposer.
     pub reply: CommandReply,
-    /// For every central node, in order.
+    /// Handled by every central node, in order.
     pub effects: Vec<StateEffect>,
 }
 
-/// The answer to one command.
+/// The reply to one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommandReply {
-    /// Done; nothing to tell.
+    /// Applied, with no result.
     Done,
-    /// One answer per command of a batch, in order.
+    /// One reply per command of a batch, in order.
     Batch(Vec<Self>),
-    /// A newer process speaks for this edge already.
+    /// A newer process has already registered as this edge.
     Superseded,
-    /// The edge is registered; its session hears more by [`StateEffect::Welcome`].
+    /// The edge is registered. Its session gets the details through [`StateEffect::Welcome`].
     Registered(Incarnation),
-    /// The configuration now in force.
+    /// The configuration changed to this epoch.
     Changed(Epoch),
-    /// The change asked for nothing new; the epoch stays.
+    /// The change was a no-op, so the epoch stays.
     Unchanged(Epoch),
-    /// Nothing was changed.
+    /// The command was rejected and changed nothing.
     Refused(CommandRejection),
-    /// An operator's decision, made now or before.
+    /// The record of an operator's decision, whether new or repeated.
     Decided(DecisionRecord),
-    /// What became of claims to idempotency keys.
+    /// The result of an idempotency key request.
     Claims(ClaimResponse),
 }
 
-/// Why a command changed nothing.
+/// The reason why a command was rejected without changing the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommandRejection {
-    /// Another change came first.
+    /// Another change was applied first.
     #[error("made for epoch {base}, but the configuration is at epoch {now}: plan again")]
     Conflict {
-        /// The epoch it was made for.
+        /// The epoch that the change was planned against.
         base: Epoch,
-        /// The epoch in force.
+        /// The current epoch.
         now: Epoch,
     },
     /// The resulting configuration would be inconsistent.
     #[error("the resulting configuration is not consistent: {}", .0.join("; "))]
     Invalid(Vec<String>),
-    /// The epoch is too old or never was.
-    #[error("epoch {asked} is not kept; kept are {oldest} to {newest}")]
+    /// The epoch is no longer retained, or never existed.
+    #[error("epoch {asked} is not retained; the available epochs are {oldest} to {newest}")]
     NoSuchEpoch {
-        /// What was asked for.
+        /// The requested epoch.
         asked: Epoch,
-        /// The oldest epoch to which a rollback can go.
+        /// The oldest epoch that a rollback can restore.
         oldest: Epoch,
-        /// The epoch in force.
+        /// The current epoch.
         newest: Epoch,
     },
-    /// A level does not fall.
-    #[error("level {asked} is refused: in force is {now}, and it never falls")]
+    /// The format level cannot be lowered.
+    #[error("cannot set level {asked}: the current level is {now}, and it cannot be lowered")]
     Level {
-        /// What was asked for.
+        /// The requested level.
         asked: u16,
-        /// What is in force.
+        /// The current level.
         now: u16,
     },
-    /// A batch may not hold a batch.
-    #[error("a batch may not hold a batch")]
+    #[error("a batch cannot contain another batch")]
     NestedBatch,
-    /// A decision about credit fits nothing.
+    /// An operator's decision about credit cannot be applied.
     #[error(transparent)]
     InvalidDecision(DecisionError),
-    /// Another leader went on with receipts for a store outside.
-    #[error("receipts behind place {after} are not next: those up to {now} were taken or are on their way")]
+    /// Another leader has already advanced the export of receipts to the external store.
+    #[error(
+        "cannot export receipts after position {after}: those up to {now} are already exported or in flight"
+    )]
     ShipmentConflict {
-        /// Behind which place they were to be sent.
+        /// The position after which the export was to start.
         after: u64,
-        /// How far they were taken or are on their way.
+        /// The position up to which receipts are exported or in flight.
         now: u64,
     },
-    /// An order or a placement does not fit what is.
+    /// A steering or placement command conflicts with the current state.
     #[error("{0}")]
     InvalidSteering(String),
 }
 
-/// What nodes must do because of an entry.
+/// An action that central nodes must take because of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StateEffect {
-    /// The session of this process may begin.
+    /// The session of this edge process may begin.
     Welcome {
-        /// Which edge.
         edge: Name,
-        /// Which process of it.
+        /// Boot ID of the process.
         boot: u64,
-        /// Its terms.
+        /// The session's parameters.
         welcome: Welcome,
     },
-    /// Another process took this identity.
+    /// Another process has registered as this edge.
     Superseded {
-        /// Which edge.
         edge: Name,
-        /// The process that must stop.
+        /// Boot ID of the process that must stop.
         boot: u64,
     },
-    /// Credit for an edge.
-    Grants {
-        /// Which edge.
-        edge: Name,
-        /// The credit.
-        grants: CreditGrants,
-    },
-    /// An edge's spool may forget receipts.
+    /// Credit to send to an edge.
+    Grants { edge: Name, grants: CreditGrants },
+    /// Receipts were applied, so the edge may delete them from its spool.
     ReceiptsApplied {
-        /// Which edge.
         edge: Name,
-        /// Of which incarnation.
         incarnation: Incarnation,
-        /// Position of the next receipt expected.
+        /// Spool position of the next expected receipt.
         next: u64,
     },
-    /// Receipts applied for the first time, for usage stores.
+    /// Receipts applied for the first time, to be written to the usage stores.
     Receipts(Arc<Vec<(Name, Receipt)>>),
-    /// An incarnation is closed for ever.
+    /// An incarnation is closed permanently.
     Closed {
-        /// Whose.
         edge: Name,
-        /// Which.
         incarnation: Incarnation,
-        /// What it may have spent beyond its receipts; charged. Empty when the message is repeated.
+        /// Charges for the amounts it may have spent beyond its receipts. Empty for a repeated final report.
         crash: Vec<Charge>,
     },
     /// The configuration changed.
     Published {
-        /// When.
         stamp: Stamp,
-        /// The epoch before.
+        /// The previous epoch.
         from: Epoch,
-        /// The epoch after.
+        /// The new epoch.
         epoch: Epoch,
-        /// What changed, in order.
+        /// The changes, in order.
         changes: Vec<Change>,
     },
     /// The list of nodes changed.
     NodesChanged(Stamp),
-    /// A credential was replaced or dropped; upstream pools must be made anew.
+    /// A credential was replaced or removed, so upstream pools must be rebuilt.
     CredentialsChanged,
-    /// Entries and messages of a new level may follow; a build that does not know it must stop.
+    /// Entries and messages of a new format level may follow. A build that does not support it must stop.
     LevelRaised(u16),
-    /// An operator said that a life of an edge is lost, whose process may yet be there: it must register anew.
+    /// An operator declared an incarnation lost. If its process is still running, it must register again.
     Lost {
-        /// Which edge.
         edge: Name,
-        /// Which process of it.
+        /// Boot ID of the process.
         boot: u64,
     },
 }

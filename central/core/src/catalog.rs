@@ -1,4 +1,4 @@
-//! The configuration: whether it is consistent, and whether it is within the size limits.
+//! Validation of the configuration: consistency checks and size limits.
 
 mod check;
 mod compatibility;

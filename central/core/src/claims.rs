@@ -1,9 +1,10 @@
-//! Which request has which idempotency key: the first that claimed it, until it releases it or a day has passed by the log's
-//! clock. Nothing else frees a key: a call whose edge went away may have been charged.
+//! The replicated table of idempotency keys. A key belongs to the first request that claimed it, until that request
+//! releases it or a day has passed on the log clock. Nothing else frees a key, because a call whose edge disappeared
+//! may have been charged.
 //!
-//! Messages may be repeated and reordered. A claim that comes again is granted again; a release is remembered for a while, so
-//! that a claim which it overtook takes nothing; a charged call takes its key even if its claim never came. No step looks at
-//! more than a bounded number of keys.
+//! Messages may be duplicated and reordered. A repeated claim is granted again. A release is remembered for a while, so
+//! that a claim that it overtook does not take the key. A charged call takes its key even if its claim never arrived.
+//! Each step visits a bounded number of keys.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -17,23 +18,23 @@ use wire::ledger::Outcome;
 
 use crate::LogMs;
 
-/// Keys of one tenant.
+/// Maximum number of keys per tenant.
 const MAX_TENANT_KEYS: usize = 100_000;
-/// Keys of all tenants. Each takes some 120 bytes of every snapshot.
+/// Maximum number of keys of all tenants. Each adds about 120 bytes to every snapshot.
 const MAX_TOTAL_KEYS: usize = 250_000;
-/// Releases remembered. Forgetting one early is safe: at worst a late claim takes a key that nobody uses.
+/// Maximum number of remembered releases. Early eviction is safe: at worst a late claim takes an unused key.
 const MAX_RELEASES: usize = 65_536;
-/// How long a release is remembered: far longer than a claim can be on its way.
+/// Retention of a release: far longer than a claim can be in flight.
 const RELEASE_LIFETIME: Duration = Duration::from_secs(600);
-/// A call of which nothing was heard for so long is reported as lost, no longer as in progress.
+/// A call without an outcome after this long is reported as lost instead of in progress.
 const LOST_AFTER: Duration = Duration::from_secs(3_600);
-/// Expired keys, and releases, removed in one step.
+/// Maximum number of expired keys, and of expired releases, removed in one step.
 const SWEEP_BATCH: usize = 256;
 
-/// The keys that are taken: at most `TENANT` of one tenant, and `ALL` together.
+/// The claimed idempotency keys: at most `TENANT` per tenant and `ALL` in total.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClaimTable<const TENANT: usize = MAX_TENANT_KEYS, const ALL: usize = MAX_TOTAL_KEYS> {
-    /// As of the last ask; never goes back.
+    /// The log clock at the last request. Never decreases.
     clock: LogMs,
     taken: BTreeMap<IdempotencyKey, ClaimEntry>,
     taken_by_age: BTreeSet<(LogMs, IdempotencyKey)>,
@@ -46,12 +47,12 @@ pub(crate) struct ClaimTable<const TENANT: usize = MAX_TENANT_KEYS, const ALL: u
 struct ClaimEntry {
     holder: ClaimHolder,
     since: LogMs,
-    /// The process that was registered for the holder's edge.
+    /// Boot ID of the process that was registered for the holder's edge at the time of the claim.
     boot: Option<u64>,
 }
 
 impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
-    /// Answers what `edge` asks. `boot` gives the process that is registered for an edge now.
+    /// Applies a request from `edge`. `boot` returns the boot ID that is currently registered for an edge.
     pub(crate) fn apply(
         &mut self,
         now: LogMs,
@@ -75,7 +76,7 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
         }
     }
 
-    /// Removes some of what has expired by `now`, the oldest first.
+    /// Removes a batch of the entries that have expired by `now`, oldest first.
     pub(crate) fn sweep(&mut self, now: LogMs) {
         let expired = self.taken_by_age.iter().take_while(|(since, _)| age(*since, now) >= KEY_LIFETIME);
         let expired: Vec<IdempotencyKey> = expired.take(SWEEP_BATCH).map(|(_, key)| key.clone()).collect();
@@ -86,7 +87,7 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
         self.evict_releases(old.take(SWEEP_BATCH).count());
     }
 
-    /// The log's clock, as of the last ask.
+    /// The log clock at the last request.
     pub(crate) const fn clock(&self) -> LogMs {
         self.clock
     }
@@ -142,7 +143,7 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
     fn insert(&mut self, edge: &Name, claim: &KeyClaim, boot: Option<u64>) -> ClaimResponse {
         let KeyClaim { key, fingerprint, request } = claim.clone();
         let of_tenant = self.per_tenant.get(&key.tenant).copied().unwrap_or(0);
-        // The last fifth is kept for tenants with few keys, so that large ones cannot lock them out.
+        // The last fifth is reserved for tenants with few keys, so that large tenants cannot lock them out.
         let capacity = if of_tenant < TENANT / 100 { ALL } else { ALL - ALL / 5 };
         if of_tenant >= TENANT || self.taken.len() >= capacity {
             return ClaimResponse::Full;

@@ -1,4 +1,5 @@
-//! What may be asked of the state. Enums grow at their end only: an entry written by an older build must read back.
+//! Commands of the replicated state machine. Enums only grow at the end, because entries written by older builds must
+//! stay readable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,93 +16,75 @@ use crate::Shipment;
 use crate::ledger::Decision;
 use crate::regions::SteerCommand;
 
-/// A command as the log holds it.
+/// A command with its timestamps, as stored in the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandEntry {
-    /// The middle of the members' wall clocks, as the proposer knows it. It chooses budget windows and dates epochs; no
-    /// safety rests on it.
+    /// The cluster clock: the median of the members' wall clocks, as the proposer knows it. It selects budget windows
+    /// and dates epochs; safety does not depend on it.
     pub at: WallMs,
-    /// The log's clock. It mints what comes free as time passes.
+    /// The log clock, which refills rolling budgets.
     pub clock: LogMs,
-    /// What to do.
     pub command: Command,
 }
 
-/// The log's clock, in milliseconds: a leader goes on from the last entry that it heard. It follows no wall clock, never runs
-/// ahead of real time, and stands still while all of central is down.
+/// The log clock, in milliseconds. A leader continues it from the last entry that it received. It follows no wall
+/// clock, never runs ahead of real time, and pauses while all central nodes are down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogMs(pub u64);
 
-/// What may be asked of the state.
+/// An operation on the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Several commands in one entry, in order; answered by [`crate::Reply::Batch`]. Never nested.
+    /// Several commands in one entry, applied in order and answered by [`crate::CommandReply::Batch`]. Never nested.
     Batch(Vec<Self>),
     /// An edge opens a session.
     Register(Registration),
-    /// Edges' counters of budgets.
+    /// Budget counters reported by edges.
     Reports(Vec<(Name, CreditReport)>),
     /// Receipts from an edge's spool.
-    Receipts {
-        /// Whose spool.
-        edge: Name,
-        /// Which receipts.
-        batch: ReceiptBatch,
-    },
-    /// An incarnation's last word.
-    FinalReport {
-        /// Whose.
-        edge: Name,
-        /// Its counters.
-        report: FinalReport,
-    },
-    /// An edge left in good order.
+    Receipts { edge: Name, batch: ReceiptBatch },
+    /// The final report of an incarnation.
+    FinalReport { edge: Name, report: FinalReport },
+    /// An edge shut down gracefully.
     Leave {
-        /// Which edge.
         edge: Name,
-        /// The process that left; a newer one stays.
+        /// Boot ID of the process that left. A newer process stays registered.
         boot: u64,
     },
     /// Changes the configuration.
     ChangeCatalog(CatalogChange),
-    /// Makes a new epoch with the content of an old one.
+    /// Creates a new epoch with the content of an old one.
     Rollback {
-        /// The epoch it was asked for at; at any other it is refused.
+        /// The expected current epoch. The command is rejected at any other.
         base: Epoch,
-        /// Whose content.
+        /// The epoch to restore.
         to: Epoch,
-        /// Who asked, as the certificate names them.
+        /// The operator's name from the client certificate.
         by: String,
     },
-    /// Raises the level of messages and entries that the mesh uses. It never falls.
-    RaiseLevel {
-        /// The new level.
-        to: u16,
-    },
-    /// The voters and learners of the Raft group as its membership now has them.
+    /// Raises the format level of messages and log entries. The level never decreases.
+    RaiseLevel { to: u16 },
+    /// The current voters and learners of the Raft group.
     SetMembers(BTreeMap<NodeId, NodeAddr>),
-    /// Members that were seen to hold a log. One of them without a log lost its disk, and must not come back as itself.
+    /// Members that are known to have had a log. One that has none now lost its disk, and must not rejoin under the
+    /// same ID.
     Joined(BTreeSet<NodeId>),
-    /// An operator decides about credit: an edge is lost, an account is corrected.
+    /// An operator's decision about credit, such as declaring an edge lost or correcting an account.
     Decide(Decision),
-    /// Receipts were taken by a store outside, or given up, and those that follow are sent next.
+    /// Advances the export to the external store: earlier receipts were stored or abandoned, and the given range is
+    /// sent next.
     Ship(Shipment),
     /// An edge claims an idempotency key, or concludes claims.
-    Claims {
-        /// Which edge.
-        edge: Name,
-        /// What it asks.
-        request: ClaimRequest,
-    },
-    /// The leader or an operator steers calls or replicas.
+    Claims { edge: Name, request: ClaimRequest },
+    /// A change of traffic steering or replica placement, from the leader or an operator.
     Steer(SteerCommand),
-    /// These are the placed replicas of a region that are ready, each with its model.
+    /// Sets the placed replicas of a region that are ready, each with its model.
     SetPlacedReplicas(RegionName, Vec<(ModelName, Replica)>),
     /// One entry of a change of configuration that spans several.
     Staged(Only<2, StagedChange>),
 }
 
-/// More changes than this in one entry are applied away from the tasks.
+/// An entry with more changes than this is applied off the async tasks.
 const MAX_INLINE_CHANGES: usize = 256;
 
 impl Command {
@@ -123,7 +106,7 @@ pub enum StagedChange {
     Part {
         /// A random number that identifies the change.
         upload: u64,
-        /// The epoch that the change was made for.
+        /// The epoch that the change was planned against.
         base: Epoch,
         /// The position of this part, from 0.
         index: u32,
@@ -134,40 +117,41 @@ pub enum StagedChange {
     Commit {
         /// The number that the parts carry.
         upload: u64,
-        /// How many parts there are.
+        /// The number of parts.
         parts: u32,
         /// The rest of the change.
         change: CatalogChange,
     },
 }
 
-/// Who registers.
+/// An edge's request to register.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
     /// The name in the edge's certificate.
     pub edge: Name,
     /// The region in the edge's certificate.
     pub region: RegionName,
-    /// What the edge said of itself.
+    /// The edge's opening message.
     pub hello: Hello,
 }
 
 /// A change of configuration, already resolved into objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogChange {
-    /// The epoch it was made for; at any other it is refused, so that two operators never overwrite each other unseen.
+    /// The epoch that the change was planned against. It is rejected at any other, so that two operators never
+    /// overwrite each other unnoticed.
     pub base: Epoch,
-    /// What to put and remove. A budget's number is given when the change is applied.
+    /// Objects to put and remove. Budget IDs are assigned when the change is applied.
     pub changes: Vec<Change>,
-    /// Credentials of providers' keys, sealed.
+    /// Sealed credentials of provider keys and replicas.
     pub credentials: Vec<(CredentialId, SealedSecret)>,
-    /// Who asked, as the certificate names them.
+    /// The operator's name from the client certificate.
     pub by: String,
-    /// Why, in the operator's words.
+    /// The operator's reason for the change.
     pub note: String,
 }
 
-/// Names a sealed credential: of a provider's key, or of a replica.
+/// Identifies the sealed credential of a provider key or a replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CredentialId {
     /// The provider; the reserved name of the mesh for a replica.
@@ -192,12 +176,11 @@ impl fmt::Display for CredentialId {
     }
 }
 
-/// A secret that only nodes with the sealing key can open. The state never sees the secret itself.
+/// An encrypted secret that only nodes with the sealing key can open. The state never contains the plaintext.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedSecret {
-    /// Which sealing key.
+    /// ID of the sealing key.
     pub key: u32,
-    /// The cipher's nonce.
     pub nonce: [u8; 12],
     /// The ciphertext and its tag.
     pub ciphertext: Vec<u8>,

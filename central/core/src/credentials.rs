@@ -50,7 +50,7 @@ impl CredentialId {
     }
 }
 
-/// Replicas of `model` that need a credential and, according to `sealed`, have none for their origin.
+/// Reports the replicas of `model` that need a credential and, according to `sealed`, have none for their origin.
 pub(crate) fn replicas_without_credential(
     model: &Model,
     sealed: impl Fn(&CredentialId) -> bool,

@@ -1,5 +1,4 @@
-//! The last epochs, as steps forward and back, so that an edge can be brought forward by a delta and the configuration
-//! can go back to what it was.
+//! Recent configuration epochs, stored as forward and reverse changes. They serve deltas to edges and rollbacks.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,35 +9,34 @@ use wire::catalog::{Catalog, CatalogObject, Change, Provider};
 
 use crate::CredentialId;
 
-/// Epochs kept for rollback. A step holds only what it changed, so that this many are small.
+/// Number of epochs retained for rollback. Each stores only its changes, so they are small.
 pub const MAX_RETAINED_EPOCHS: usize = 64;
 
-/// Most memory that the epochs kept may take from level 2 on, in bytes. The newest epoch is kept whatever its size.
+/// Memory limit of the retained epochs from level 2 on. The newest epoch is retained whatever its size.
 const MAX_RETAINED_BYTES: usize = 256 * 1024 * 1024;
 
-/// Memory of one change apart from its strings and lists, in bytes. A constant, so that all builds keep the same epochs.
+/// Memory of one change apart from its strings and lists. A constant, so that all builds retain the same epochs.
 const CHANGE_BYTES: usize = 384;
 
-/// How one epoch came about.
+/// The record of one configuration epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochRecord {
-    /// Which epoch.
     pub epoch: Epoch,
-    /// When it was made.
+    /// Log position of the change.
     pub stamp: Stamp,
     /// The proposer's wall clock.
     pub at: WallMs,
-    /// Who asked.
+    /// The author of the change.
     pub by: String,
-    /// Why.
+    /// The reason for the change.
     pub note: String,
-    /// From the epoch before to this one.
+    /// Changes from the previous epoch to this one.
     pub forward: Arc<Vec<Change>>,
-    /// From this one to the epoch before.
+    /// Changes from this epoch back to the previous one.
     pub back: Vec<Change>,
 }
 
-/// The epochs kept, oldest first, without gaps.
+/// The retained epochs, oldest first, without gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochHistory {
     records: VecDeque<RetainedEpoch>,
@@ -49,7 +47,7 @@ pub struct EpochHistory {
 struct RetainedEpoch {
     record: Arc<EpochRecord>,
     bytes: usize,
-    /// The earlier forms of the providers that the epoch changed or removed.
+    /// The previous versions of the providers that the epoch changed or removed.
     providers: Arc<[Provider]>,
 }
 
@@ -78,12 +76,12 @@ impl<'de> Deserialize<'de> for RetainedEpoch {
 }
 
 impl EpochHistory {
-    /// The epochs kept, oldest first.
+    /// The retained epochs, oldest first.
     pub fn records(&self) -> impl DoubleEndedIterator<Item = &EpochRecord> {
         self.records.iter().map(|retained| &*retained.record)
     }
 
-    /// The changes from epoch `have` to the newest, epoch by epoch; `None` when `have` is too old (or not ours).
+    /// The changes from epoch `have` to the newest, epoch by epoch; `None` if `have` is too old or unknown.
     #[must_use]
     pub fn since(&self, have: Epoch) -> Option<Vec<Arc<Vec<Change>>>> {
         if have == self.newest() {
@@ -94,19 +92,19 @@ impl EpochHistory {
         Some(self.records().skip(start).map(|record| Arc::clone(&record.forward)).collect())
     }
 
-    /// The epoch in force.
+    /// The current epoch.
     #[must_use]
     pub fn newest(&self) -> Epoch {
         self.records().next_back().map_or(Epoch(0), |record| record.epoch)
     }
 
-    /// The oldest epoch whose content can be made again.
+    /// The oldest epoch that can be restored.
     #[must_use]
     pub fn oldest(&self) -> Epoch {
         Epoch(self.records().next().map_or(0, |record| record.epoch.0.saturating_sub(1)))
     }
 
-    /// The content of epoch `to`, going back from `newest`; `None` when it is not kept.
+    /// Reconstructs epoch `to` by undoing changes from `newest`; `None` if it is not retained.
     #[must_use]
     pub fn content(&self, newest: &Catalog, to: Epoch) -> Option<Catalog> {
         if to > newest.epoch || to < self.oldest() {
@@ -120,14 +118,14 @@ impl EpochHistory {
         Some(catalog)
     }
 
-    /// The newest earlier form of a provider that had this key.
+    /// The newest previous version of a provider that had this key.
     #[must_use]
     pub fn provider_with(&self, of: &CredentialId) -> Option<&Provider> {
         let mut versions = self.records.iter().rev().flat_map(|retained| retained.providers.iter());
         versions.find(|provider| provider.name == of.provider && provider.has_key(&of.key))
     }
 
-    /// Whether an earlier form of a model had a replica with this credential.
+    /// Whether a previous version of a model had a replica with this credential.
     pub(crate) fn has_replica_with(&self, of: &CredentialId) -> bool {
         let uses = |change: &Change| matches!(change, Change::Put(CatalogObject::Model(model)) if of.is_used_by(model));
         of.replica.is_some() && self.records.iter().any(|retained| retained.record.back.iter().any(uses))

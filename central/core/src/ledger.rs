@@ -1,18 +1,44 @@
-//! Who may spend what: credit granted to edges, returned by them, settled by receipts, and what crashes cost.
+//! The budget ledger: central's side of the lease protocol. It grants credit to edges, takes returns, applies receipts
+//! and charges crashes.
 //!
-//! Decided here, from log entries alone and in each budget's unit: how much credit an edge gets, which receipts are new,
-//! and what an incarnation that ended owes. The law, per budget and window, at every entry:
+//! Edges admit calls against credit that they lease in advance, so the ledger must never lease more than a budget's
+//! limit. It is part of the replicated state and depends only on log entries. Amounts are in each budget's unit.
+//!
+//! # Protocol
+//!
+//! **Register** ([`Ledger::register`]). An edge process gets an incarnation. Credit is leased to an incarnation, per
+//! account and window. Only an edge's current incarnation gets grants.
+//!
+//! **Report** ([`Ledger::report`]). The edge sends its `spent` and `returned` counters and its demand. The ledger
+//! merges the counters and divides the unleased pool among the edges (see `share`).
+//!
+//! **Grant.** The response carries the `granted` counter, and is sent only after the entry commits, so a change of
+//! leader cannot lease the same credit twice. When the pool is short it also carries a recall (`keep`), which asks the
+//! edge to return unused credit.
+//!
+//! **Receipts** ([`Ledger::receipts`]). The edge ships the receipts from its spool in order. Each is applied exactly
+//! once, by its position. A cost above the call's hold is an overrun, which reduces the pool before any new grant.
+//!
+//! **Close** ([`Ledger::close`]). After an incarnation ends, the edge sends a final report with an upper bound of its
+//! spending. Once all its receipts are applied, the difference is charged as a crash charge and the rest of its credit
+//! returns to the pool.
+//!
+//! # Invariants
+//!
+//! With ΣG the sum of all grants and ΣR the sum of all returns, these hold per account and window after every entry:
 //!
 //! ```text
 //! ΣG − ΣR + overrun + corrections ≤ limit when anything is granted    (a lowered limit stops grants until it fits)
 //! ΣG − ΣR = Σ receipts + crash charges + held or available at edges + written off   (exactly; `Ledger::check` shows it)
 //! ```
 //!
-//! Credit leaves a budget when its grant is applied and comes back only by the word of the incarnation that holds it.
-//! Nothing here expires: an edge that never answers keeps its credit charged until the window ends, or an operator
-//! decides otherwise. Counters are
-//! cumulative and merged by maximum, so that loss, duplication and reordering do no harm. No clock is read; the time of
-//! an entry chooses windows only, and the ledger's time never goes back.
+//! # Failures
+//!
+//! Credit counts as used from the moment its grant is applied until the incarnation that holds it returns it. Leases
+//! never time out, so clock skew cannot cause overspending: an unreachable edge keeps its credit until the window ends
+//! or an operator declares the edge lost (see `decisions`). Counters are cumulative and merged by maximum, so lost,
+//! duplicated and reordered messages are harmless. The ledger reads no clock. An entry's wall time selects windows, and
+//! the ledger's time never goes back.
 
 mod account;
 mod crashes;
@@ -39,80 +65,80 @@ use edges::EdgeIncarnations;
 pub use leases::{LeaseRow, LeaseScan};
 pub use rows::{BalanceScan, LedgerRow};
 
-/// How long a window that ended still takes settlements into account before what is unsettled counts as spent.
+/// Time after a window's end during which it still accepts settlements. Then it is sealed, and unsettled credit counts
+/// as spent.
 const SEAL_AFTER_MS: u64 = 24 * 3_600_000;
-/// Sealed windows kept for [`Ledger::check`], per budget.
+/// Sealed windows retained per budget for [`Ledger::check`].
 const MAX_SEALED_WINDOWS: usize = 8;
 const SWEEP_INTERVAL_MS: u64 = 3_600_000;
-/// Accounts of a budget that each end user has one of. Who comes beyond that gets no credit.
+/// Maximum number of accounts of a per-user budget. Further users get no credit.
 const MAX_USER_ACCOUNTS: usize = 1_000_000;
 
-/// Every budget's accounts and every edge's incarnations.
+/// The accounts of all budgets and the incarnations of all edges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
     era: Era,
-    /// The latest time of any entry; never goes back.
+    /// The latest wall time of any entry. Never decreases.
     now: WallMs,
-    /// The log's clock; never goes back.
+    /// The log clock. Never decreases.
     clock: LogMs,
     /// Hours since 1970 at the last sweep of old windows.
     swept_hour: u64,
     books: SharedMap<BudgetId, BudgetAccounts>,
     edges: BTreeMap<Name, EdgeIncarnations>,
-    /// What operators decided, the latest last.
+    /// Operators' decisions, oldest first.
     decisions: VecDeque<DecisionRecord>,
-    /// Crashes that were charged, the latest last.
+    /// Crashes that were charged, oldest first.
     crashes: base::Since<2, VecDeque<CrashRecord>>,
 }
 
-/// One budget.
+/// A budget with its accounts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct BudgetAccounts {
     budget: Budget,
-    /// Removed from the configuration: grants nothing, settles what it granted, and keeps what was spent.
+    /// Whether the budget was removed from the configuration. It then grants nothing, but still settles its leases and
+    /// retains its spending.
     removed: bool,
     accounts: BTreeMap<AccountSlot, LedgerAccount>,
 }
 
-/// Which account of a budget: an end user's by its hash, or with 0 the only one; and its window.
+/// The key of an account within a budget: the end user's hash (0 unless the budget is per user) and the window.
 type AccountSlot = (u64, WindowId);
 
-/// The answer to a registration.
+/// The result of registering an edge process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegisterOutcome {
     /// The process may spend under this incarnation.
     Welcome {
-        /// Under which.
         incarnation: Incarnation,
-        /// The process that spoke for the edge before and must stop now.
+        /// Boot ID of the edge's previous process, which must stop now.
         superseded: Option<u64>,
     },
-    /// A newer process spoke for this edge already; this one must stop.
+    /// A newer process has already registered as this edge, so this one must stop.
     Superseded,
 }
 
-/// What became of a batch of receipts.
+/// The result of applying a batch of receipts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedReceipts<'a> {
-    /// Position of the next receipt expected of that incarnation.
+    /// Spool position of the next receipt expected from that incarnation.
     pub next: u64,
-    /// Receipts applied by this batch, never applied before.
+    /// The receipts of the batch that had not been applied before.
     pub new_receipts: &'a [Receipt],
-    /// Set when the batch completed an incarnation that had given its last word.
+    /// Set if the batch completed an incarnation whose final report had already arrived.
     pub closed: Option<ClosedIncarnation>,
 }
 
-/// An incarnation that ended for ever.
+/// An incarnation that is closed permanently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClosedIncarnation {
-    /// Which.
     pub incarnation: Incarnation,
-    /// What it may have spent beyond its receipts; charged. Empty when the message is repeated.
+    /// Charges for the amounts it may have spent beyond its receipts. Empty for a repeated final report.
     pub crash: Vec<Charge>,
 }
 
 impl Ledger {
-    /// Adds a budget or changes its limit. Its number stands for one unit and one kind of window for ever.
+    /// Adds or updates a budget. The unit and the kind of window of a budget ID never change.
     pub fn set_budget(&mut self, budget: &Budget) {
         if let Some(book) = self.books.get_mut(&budget.id) {
             book.budget.clone_from(budget);
@@ -125,15 +151,15 @@ impl Ledger {
         }
     }
 
-    /// Grants nothing more of a budget. What was granted is settled; what was spent is remembered.
+    /// Stops granting from a budget. Existing leases are still settled, and its spending is retained.
     pub fn remove_budget(&mut self, id: BudgetId) {
         if let Some(book) = self.books.get_mut(&id) {
             book.removed = true;
         }
     }
 
-    /// An edge's process asks under which incarnation to spend. `boot` is the process's random number, `resume` the
-    /// incarnation it already spends under, `last` the highest in its journal. A process that was superseded stays so.
+    /// Assigns an incarnation to an edge process. `boot` is the process's random boot ID, `resume` the incarnation that
+    /// it already uses, and `last` the highest one in its journal. A superseded process cannot register again.
     pub fn register(
         &mut self,
         edge: &Name,
@@ -144,7 +170,7 @@ impl Ledger {
         self.edges.entry(edge.clone()).or_default().register(boot, resume, last)
     }
 
-    /// Applies the receipts of a batch that are new. A batch behind a gap changes nothing.
+    /// Applies the new receipts of a batch. A batch that follows a gap is ignored.
     pub fn receipts<'a>(&mut self, edge: &Name, batch: &'a ReceiptBatch) -> AppliedReceipts<'a> {
         let Some(of) = self.edges.get_mut(edge) else {
             return AppliedReceipts { next: 0, new_receipts: &[], closed: None };
@@ -157,7 +183,7 @@ impl Ledger {
         AppliedReceipts { next, new_receipts, closed: self.close_if_complete(edge, batch.incarnation) }
     }
 
-    /// An incarnation's last word. It is closed once all its receipts are applied; closing again is harmless.
+    /// Records an incarnation's final report, and closes the incarnation once all its receipts are applied. Idempotent.
     pub fn close(&mut self, edge: &Name, report: &FinalReport) -> Option<ClosedIncarnation> {
         let of = self.edges.get_mut(edge)?;
         if of.is_closed(report.incarnation) {
@@ -167,12 +193,12 @@ impl Ledger {
         self.close_if_complete(edge, report.incarnation)
     }
 
-    /// Whose calls an account's budget pays for, or did before it was removed.
+    /// The scope of an account's budget, even if the budget was removed.
     pub(crate) fn scope(&self, account: BudgetId) -> Option<&BudgetScope> {
         self.books.get(&account.budget()).map(|book| &book.budget.scope)
     }
 
-    /// The log's clock, as of the last entry that told it.
+    /// The log clock at the last entry that carried reports.
     #[must_use]
     pub const fn clock(&self) -> LogMs {
         self.clock
@@ -206,7 +232,7 @@ impl Ledger {
         }
     }
 
-    /// The book of an account, when the budget is of that kind.
+    /// The budget of an account, if both are per-user or both are not.
     fn accounts_of(&mut self, account: BudgetId) -> Option<&mut BudgetAccounts> {
         let is_per_user = account.user() != 0;
         self.books.get_mut(&account.budget()).filter(|book| book.budget.is_per_user() == is_per_user)
@@ -216,7 +242,7 @@ impl Ledger {
         self.accounts_of(budget)?.accounts.get_mut(&(budget.user(), window))
     }
 
-    /// Closes an incarnation whose last word is here and whose receipts are all applied.
+    /// Closes an incarnation if its final report has arrived and all its receipts are applied.
     fn close_if_complete(&mut self, edge: &Name, incarnation: Incarnation) -> Option<ClosedIncarnation> {
         let report = self.edges.get_mut(edge)?.take_finished(incarnation)?;
         let spent: BTreeMap<_, _> =
@@ -236,7 +262,7 @@ impl Ledger {
         Some(ClosedIncarnation { incarnation, crash })
     }
 
-    /// Moves the ledger's time on, never back, and once an hour seals and forgets old windows.
+    /// Advances the ledger's time, never backwards. Once an hour, seals and evicts old windows.
     fn advance(&mut self, at: WallMs, clock: LogMs) {
         self.now = self.now.max(at);
         self.clock = self.clock.max(clock);
@@ -254,17 +280,17 @@ impl Ledger {
 }
 
 impl BudgetAccounts {
-    /// The window that may be granted from; `None` once the budget is removed.
+    /// The window that grants come from; `None` once the budget is removed.
     fn open_window(&self, now: WallMs) -> Option<WindowId> {
         (!self.removed).then(|| self.budget.window_at(now))
     }
 
-    /// Whether another account may be kept.
+    /// Whether the account exists or may be created.
     fn has_capacity(&self, slot: AccountSlot) -> bool {
         slot.0 == 0 || self.accounts.len() < MAX_USER_ACCOUNTS || self.accounts.contains_key(&slot)
     }
 
-    /// A user's account of a window that ended is forgotten once all of it is settled.
+    /// Evicts a user's account of an ended window once it is fully settled.
     fn evict_if_settled(&mut self, now: WallMs, (user, window): AccountSlot) {
         let over = user != 0 && self.open_window(now) != Some(window);
         if over && self.accounts.get(&(user, window)).is_some_and(LedgerAccount::is_settled) {

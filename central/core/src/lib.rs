@@ -1,8 +1,9 @@
-//! Central's replicated state: what operators configured, which nodes exist, and who holds which credit.
+//! Central's replicated state machine: the configuration, the node registry and the budget ledger.
 //!
-//! Decided here, from log entries alone: whether a change of configuration stands, which epoch it makes, which
-//! incarnation an edge spends under, and what each connected node must be told. State changes through one door,
-//! [`ReplicatedState::apply`], which reads no clock, draws nothing and does no I/O: whoever proposes an entry puts times into it.
+//! From log entries alone, this crate decides whether a configuration change is accepted, which epoch it creates, which
+//! incarnation an edge spends under, and which messages connected nodes must get. The state changes only through
+//! [`ReplicatedState::apply`], which is deterministic: it reads no clock, uses no randomness and does no I/O. The
+//! proposer puts timestamps into each entry.
 
 mod applied;
 pub mod catalog;

@@ -1,4 +1,4 @@
-//! What files would change: object by object, field by field, and what would break.
+//! The plan of a configuration change: a diff by object and field, with warnings.
 
 pub mod credentials;
 mod holds;
@@ -20,46 +20,41 @@ use crate::yaml::{ParsedConfig, PlainCredential, accounts, export_object};
 /// New objects whose fields a plan lists. Further new objects appear by name, since the files show their fields.
 const MAX_DETAILED_STEPS: usize = 10_000;
 
-/// What files would change.
+/// The changes that applying files would make.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangePlan {
-    /// The epoch it was made for.
+    /// The epoch that the plan was made against.
     pub base: Epoch,
     /// Changes, removals first.
     pub steps: Vec<PlanStep>,
-    /// Providers' keys whose credential would be given or replaced.
+    /// Credentials that would be set or replaced.
     pub credentials: Vec<CredentialId>,
 }
 
 /// One object's change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanStep {
-    /// What happens to it.
     pub action: PlanAction,
     /// The object, such as `model gpt-4o`.
     pub object: String,
-    /// Fields that differ; of a new object all, or none after the first 10,000 steps.
+    /// The fields that differ. A new object lists all its fields, or none after the first 10,000 steps.
     pub fields: Vec<FieldChange>,
     /// Objects that would be left inconsistent, and other consequences an operator should know.
     pub warnings: Vec<String>,
 }
 
-/// What happens to an object.
+/// The kind of change to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlanAction {
-    /// It is new.
     Add,
-    /// It differs.
     Change,
-    /// It goes.
     Remove,
 }
 
-/// One field's change, as text in the form of the files.
+/// One field's change, formatted as in the files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldChange {
-    /// Which field.
     pub field: String,
     /// Before; `None`: absent.
     pub before: Option<String>,
@@ -67,35 +62,35 @@ pub struct FieldChange {
     pub after: Option<String>,
 }
 
-/// Files resolved against the configuration in force.
+/// Files resolved against the current configuration.
 #[derive(Debug)]
 pub struct ResolvedChange {
-    /// What would change, for people.
+    /// The diff to show to the operator.
     pub plan: ChangePlan,
-    /// What would change, for the state.
+    /// The changes to apply to the state.
     pub changes: Vec<Change>,
     /// Secrets to seal.
     pub credentials: Vec<PlainCredential>,
-    /// Why it cannot be applied; empty when it can.
+    /// Errors that prevent applying the change; empty if it is valid.
     pub faults: Vec<SettingError>,
     /// The configuration that would result.
     pub next: IndexedCatalog,
 }
 
-/// What is known beside the configuration in force.
+/// The state that planning needs besides the current configuration.
 #[derive(Clone, Debug, Default)]
 pub struct PlanContext {
     /// Regions that have an edge.
     pub regions: BTreeSet<RegionName>,
-    /// Providers' keys whose credential is sealed in the state.
+    /// Credentials that are sealed in the state.
     pub sealed: BTreeSet<CredentialId>,
     /// The providers that the sealed credentials were given for, including providers that were removed since.
     pub bindings: credentials::CredentialBindings,
-    /// A recent configuration. Only what differs from it is checked.
+    /// A recent configuration. Only the difference from it is checked.
     pub indexed: IndexedCatalog,
 }
 
-/// What applying `parsed` to `current` would do. With `prune`, objects that no file mentions go.
+/// Plans applying `parsed` to `current`. With `prune`, objects that no file mentions are removed.
 #[must_use]
 pub fn resolve(
     current: &Catalog,
@@ -122,14 +117,14 @@ pub fn resolve(
 fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalog {
     let mut next =
         if prune { Catalog { epoch: current.epoch, ..Catalog::default() } } else { current.clone() };
-    // A provider's limits are as its file says: one that it leaves out goes.
+    // A provider's file defines all of its limits, so an omitted one is removed.
     for object in &objects {
         if let CatalogObject::Provider(provider) = object {
             accounts::budgets_of(&provider.name).for_each(|id| next.apply(Change::Remove(id)));
         }
     }
     for mut object in objects {
-        // Files do not know budgets' numbers; without this, every budget would seem changed.
+        // Files have no budget IDs. Without this, every budget would appear changed.
         if let CatalogObject::Budget(budget) = &mut object
             && let Some(known) = current.budgets.get(&budget.name)
         {
@@ -141,7 +136,7 @@ fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalo
     next
 }
 
-/// The providers' keys of `next` that need a credential and have none that they may use.
+/// Reports the keys and replicas of `next` that need a credential and have no usable one.
 fn unusable_credentials(
     current: &Catalog,
     next: &Catalog,
@@ -202,14 +197,15 @@ fn removal(id: &ObjectId, referrers: Option<&BTreeSet<ObjectId>>) -> PlanStep {
     }
 }
 
-/// What an object's new form takes from what was written under its old one. A budget that counts something else is another
-/// budget.
+/// Warns if the new version of an object invalidates records written under the old one. A budget with another scope,
+/// unit or window is a new budget.
 fn history_warning(old: &CatalogObject, new: &CatalogObject) -> Option<String> {
     match (old, new) {
         (CatalogObject::Budget(old), CatalogObject::Budget(new)) => {
             let same = old.scope == new.scope && old.unit == new.unit && old.window == new.window;
-            (!same)
-                .then(|| "counts from nothing: what was spent so far belongs to the old meaning".to_owned())
+            (!same).then(|| {
+                "restarts from zero: spending so far stays with the old scope, unit and window".to_owned()
+            })
         }
         (CatalogObject::Model(old), CatalogObject::Model(new)) => warnings::repricing_warning(old, new),
         (_old, _new) => None,
@@ -239,7 +235,7 @@ fn fields(old: Option<&CatalogObject>, new: Option<&CatalogObject>) -> Vec<Field
         .collect()
 }
 
-/// One price as a list of one, so that it compares with its place in a longer list.
+/// Wraps a single price in a list, so that it is compared with the first element of a longer list.
 fn list_price(form: &mut Value) {
     if let Some(price) = form.get_mut("price").filter(|price| price.is_object()) {
         *price = Value::Array(vec![price.take()]);
@@ -259,7 +255,7 @@ fn flatten(path: String, value: &Value, flat: &mut BTreeMap<String, String>) {
                 flatten(format!("{path}[{at}]"), value, flat);
             }
         }
-        // An object that is not there has no fields.
+        // An absent object has no fields.
         Value::Null if path.is_empty() => {}
         Value::String(text) => drop(flat.insert(path, text.clone())),
         plain @ (Value::Null | Value::Bool(_) | Value::Number(_)) => {
@@ -281,7 +277,7 @@ impl ChangePlan {
 }
 
 impl fmt::Display for ChangePlan {
-    /// For people: one paragraph per object, then a sum.
+    /// One paragraph per object, then a summary.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for step in &self.steps {
             write!(f, "{step}")?;
@@ -290,7 +286,7 @@ impl fmt::Display for ChangePlan {
             writeln!(f, "~ credential of {of}")?;
         }
         if self.is_empty() {
-            return writeln!(f, "Nothing to change; epoch {} stands.", self.base);
+            return writeln!(f, "Nothing to change; the configuration stays at epoch {}.", self.base);
         }
         let (add, change) = (self.count(PlanAction::Add), self.count(PlanAction::Change));
         let remove = self.count(PlanAction::Remove);

@@ -1,7 +1,7 @@
-//! What central agrees on about regions: the leader's plan, operators' orders and latches, and where replicas are to run.
+//! The replicated state of regions: the traffic plan, operators' orders and latches, and replica placement.
 //!
-//! Solving is `scheduler`'s, on the leader alone; entries hold its results. A result names what it was made from, so that one of a
-//! former leader replaces nothing newer.
+//! The leader alone runs `scheduler`, and log entries carry the results. Each result names the state that it was
+//! computed from, so that a former leader's result cannot replace a newer one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,39 +13,38 @@ use serde::{Deserialize, Serialize};
 use wire::catalog::{Catalog, LatchAlarm};
 use wire::regions::{IdMap, Latch, OrderKind, PlanMetadata, Site, SiteName, SiteSet, TrafficTable};
 
-/// The state.
+/// The replicated steering and placement state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionsState {
-    /// Of its last change.
+    /// Log position of the last change.
     pub stamp: Stamp,
-    /// When that was.
+    /// Time of the last change.
     pub at: WallMs,
-    /// What numbers stand for.
+    /// The IDs of sites, pools and classes.
     pub ids: IdMap,
-    /// Weights and verdicts.
+    /// Traffic weights, and the regions that are down.
     pub plan: Arc<RoutingPlan>,
     /// Drains and shifts.
     pub orders: SiteOrders,
-    /// What waits for a human, with the first cause and its time.
+    /// Targets that are out of service until an operator returns them, with the first cause and its time.
     pub latches: BTreeMap<Latch, (LatchCause, WallMs)>,
     pub(crate) returns: BTreeMap<Site, Stamp>,
-    /// Where replicas are to run.
     pub placement: PlacementState,
 }
 
-/// Why something was latched.
+/// The reason for a latch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LatchCause {
-    /// An operator said so.
+    /// An operator set it.
     Operator,
     /// A replica kept failing for its model's `latch_after_s`.
     Failing,
-    /// One of its model's `latch_on`.
+    /// An alarm listed in the model's `latch_on`.
     Alarm(LatchAlarm),
 }
 
 impl LatchCause {
-    /// As the API and logs spell it.
+    /// The name in the API and logs.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -56,77 +55,73 @@ impl LatchCause {
     }
 }
 
-/// Where replicas are to run.
+/// The desired placement of replicas and the rollout towards it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementState {
-    /// Rises with each change of the goals.
+    /// Incremented with each change of the goals.
     pub revision: u64,
-    /// Whether the leader applies what is worthwhile.
+    /// Whether the leader applies worthwhile placements automatically.
     pub auto: bool,
-    /// What drivers work towards now.
+    /// The current goals of the drivers.
     pub goals: BTreeMap<RegionName, PlacementGoal>,
-    /// Those that the last rollout is for.
+    /// The regions that the last rollout covers.
     pub regions: BTreeSet<RegionName>,
-    /// What follows, each wave when the goals are met.
+    /// The remaining waves. Each starts when the current goals are met.
     pub waves: VecDeque<Vec<RolloutMove>>,
 }
 
-/// What one region is to run.
+/// The replicas that one region should run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementGoal {
-    /// The edge whose driver does it.
+    /// The edge whose driver runs them.
     pub edge: Name,
-    /// Of each model that has any.
+    /// Replica counts by model, without zeros.
     pub replicas: BTreeMap<ModelName, u16>,
 }
 
-/// One replica more or less.
+/// The start or stop of one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutMove {
-    /// Whether it starts, rather than stops.
+    /// `true` starts a replica, `false` stops one.
     pub starts: bool,
-    /// Of which model.
     pub model: ModelName,
-    /// Where.
     pub region: RegionName,
 }
 
-/// A way from what runs to a placement.
+/// The steps from the running replicas to a target placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
-    /// The [`PlacementState::revision`] that it was made at.
+    /// The [`PlacementState::revision`] that it was planned against.
     pub base: u64,
-    /// What ran then, in the regions that it is for.
+    /// The replicas that were running then, in the regions that it covers.
     pub from: BTreeMap<RegionName, PlacementGoal>,
-    /// In order.
+    /// Groups of moves, executed in order.
     pub waves: Vec<Vec<RolloutMove>>,
 }
 
-/// What may be asked. It grows at its end only.
+/// A change of steering or placement. New variants go at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SteerCommand {
-    /// The plan that follows the state of a stamp.
+    /// Sets a traffic plan that was computed from the state at this stamp.
     Plan(Stamp, Arc<RoutingPlan>),
-    /// Keep calls from a site.
+    /// Moves traffic away from a site.
     Order {
-        /// Which.
         site: SiteName,
-        /// How they leave.
         kind: OrderKind,
-        /// For how long; an hour unless said.
+        /// Duration of the order; one hour by default.
         span: Option<Duration>,
-        /// Even if some then have nowhere to go.
+        /// Applies the order even if some calls then have no site left.
         force: bool,
     },
-    /// End a site's order and latches, or only the latches of one model there.
+    /// Lifts a site's order and latches, or only the latches of one model there.
     Return(SiteName, Option<ModelName>),
-    /// Keep calls away until a return.
+    /// Takes a target out of service until it is returned.
     Latch(Latch, LatchCause),
-    /// Begin a rollout, in place of one under way.
+    /// Starts a rollout, replacing any in progress.
     Place(Rollout),
     /// The goals of this revision are met.
     NextWave(u64),
-    /// Turn automatic placement on or off.
+    /// Turns automatic placement on or off.
     Auto(bool),
 }
 
@@ -145,7 +140,7 @@ impl RegionsState {
         }
     }
 
-    /// What an edge gets with its plan.
+    /// The metadata that an edge receives with its plan.
     #[must_use]
     pub fn notice(&self, edge: &Name, region: &RegionName) -> PlanMetadata {
         let goal = self.placement.goals.get(region).filter(|goal| goal.edge == *edge);
@@ -157,7 +152,7 @@ impl RegionsState {
         }
     }
 
-    /// Some calls, in words, for which `site` is the last place that is not down, latched or ordered away.
+    /// Describes some calls for which `site` is the last one that is not down, latched or under an order.
     fn stranded_calls(&self, catalog: &Catalog, site: Site, at: WallMs) -> Option<String> {
         let ordered: SiteSet = self
             .orders
@@ -207,11 +202,11 @@ impl RegionsState {
     fn site(&self, name: &SiteName) -> Result<Site, String> {
         self.ids.site(name).ok_or_else(|| {
             let known: Vec<_> = self.ids.sites().map(|(name, _)| name.to_string()).collect();
-            format!("there is no {name}; known are {}", known.join(", "))
+            format!("there is no {name}; the known sites are {}", known.join(", "))
         })
     }
 
-    /// The same with numbers for what is new, and without what is no more.
+    /// A copy with IDs assigned to new sites, pools and classes, and without entries for removed ones.
     pub(crate) fn renumbered<'a>(
         &self,
         catalog: &'a Catalog,
@@ -220,7 +215,7 @@ impl RegionsState {
         let mut next = self.clone();
         next.ids.reassign(catalog, edges);
         next.orders.retain(|site| next.ids.name(site).is_some());
-        // That of a whole site outlasts its replicas.
+        // A latch of a whole site outlasts its replicas.
         next.latches.retain(|latch, _| match latch.replica {
             Some(_) => is_served(catalog, latch),
             None => catalog.models.contains_key(&latch.model) && next.ids.site(&latch.site).is_some(),
@@ -256,7 +251,7 @@ impl RegionsState {
                 let site = self.site(name)?;
                 if let Some(calls) = self.stranded_calls(catalog, site, at).filter(|_| !force) {
                     return Err(format!(
-                        "without {name}, {calls} would have nowhere to go; nothing was changed (--force does it all the same)"
+                        "without {name}, {calls} would have nowhere to go; nothing was changed (use --force to do it anyway)"
                     ));
                 }
                 self.orders.issue(site, *kind, *span, at).map_err(|long| long.to_string())?;
@@ -322,7 +317,7 @@ impl PlacementState {
     }
 }
 
-/// Whether `catalog` has what a latch names.
+/// Whether the target of a latch exists in `catalog`.
 #[must_use]
 pub fn is_served(catalog: &Catalog, latch: &Latch) -> bool {
     catalog.models.get(&latch.model).is_some_and(|model| match &latch.site {

@@ -1,4 +1,4 @@
-//! Which nodes exist. Incarnations belong to the ledger; here is where a node listens and which process speaks for it.
+//! The registry of nodes: their addresses and current processes. Incarnations are managed by the ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,30 +14,29 @@ use crate::Registration;
 pub struct NodeRegistry {
     /// Members of the Raft group.
     pub members: BTreeMap<NodeId, NodeAddr>,
-    /// Every number of a member that was ever seen to hold a log.
+    /// IDs of all members that are known to have had a log.
     pub joined: BTreeSet<NodeId>,
     /// Edges that registered, by the name in their certificate.
     pub edges: BTreeMap<Name, EdgeNode>,
 }
 
-/// An edge as it last registered.
+/// An edge's latest registration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EdgeNode {
     /// The region in its certificate.
     pub region: RegionName,
-    /// Where its mesh endpoint listens.
+    /// Address of its mesh endpoint.
     pub mesh: SocketAddr,
-    /// The process that speaks for it.
+    /// Boot ID of its current process.
     pub boot: u64,
     /// The incarnation that process spends under.
     pub incarnation: Incarnation,
-    /// Level of its messages.
+    /// Format level of its messages.
     pub level: u16,
-    /// Its build's version.
+    /// The version of its build.
     pub build: String,
-    /// When it registered.
     pub registered: WallMs,
-    /// Whether it left in good order.
+    /// Whether it shut down gracefully.
     pub left: bool,
 }
 
@@ -55,7 +54,7 @@ impl NodeRegistry {
         self.members.values().cloned().chain(edges).collect()
     }
 
-    /// Notes where an edge is; whether that changed the list of nodes.
+    /// Records an edge's registration. Returns whether the list of nodes changed.
     pub(crate) fn register(
         &mut self,
         at: WallMs,
@@ -83,7 +82,7 @@ impl NodeRegistry {
         }
     }
 
-    /// Notes that a process left; whether that changed the list of nodes.
+    /// Records that a process left. Returns whether the list of nodes changed.
     pub(crate) fn leave(&mut self, edge: &Name, boot: u64) -> bool {
         match self.edges.get_mut(edge) {
             Some(node) if node.boot == boot && !node.left => {

@@ -1,29 +1,29 @@
-//! How far receipts were given to a store outside, and which are on their way: every leader goes on where the last one ended,
-//! and sends the same receipts again whose fate is unknown.
+//! Progress of the receipt export to an external store. Each leader resumes where the last one stopped, and resends
+//! exactly the range whose outcome is unknown.
 //!
-//! Places are those of the usage store: an entry's index times 2²⁰, plus a receipt's order in the entry.
+//! Positions are those of the usage store: the entry's log index times 2²⁰, plus the receipt's index in the entry.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{CommandRejection, CommandReply};
 
-/// Receipts between two places.
+/// The range of receipts that is being exported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shipment {
-    /// Receipts up to this place were taken, or given up.
+    /// Receipts up to this position were stored or abandoned.
     pub after: u64,
-    /// Those behind it, up to this place, are on their way; none when the two are equal.
+    /// Receipts after `after` and up to this position are in flight; none if the two are equal.
     pub upto: u64,
 }
 
 impl Shipment {
-    /// Whether receipts are on their way.
+    /// Whether any receipts are in flight.
     #[must_use]
     pub const fn is_in_flight(&self) -> bool {
         self.after < self.upto
     }
 
-    /// Goes on to `next`, which begins where this one ends, or behind it where receipts were given up.
+    /// Advances to `next`, which starts where this range ends, or later if receipts were abandoned.
     pub(crate) fn advance(&mut self, next: &Self) -> CommandReply {
         if next.after < self.upto || next.upto < next.after {
             return CommandReply::Refused(CommandRejection::ShipmentConflict {

@@ -1,4 +1,4 @@
-//! The whole replicated state and its one door.
+//! The replicated state and [`ReplicatedState::apply`], the only way to change it.
 
 mod catalog;
 mod crash;
@@ -24,18 +24,18 @@ use crate::{
 };
 pub use revoked::RevocationList;
 
-/// The level that every release speaks, and at which every group begins.
+/// The format level that every release supports, and at which every cluster starts.
 const FIRST_LEVEL: u16 = 1;
 
-/// Everything that central's nodes agree on. Two nodes that applied the same entries hold equal states.
+/// The state that central nodes replicate through Raft. Two nodes that applied the same entries have equal states.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicatedState {
     era: Era,
     level: u16,
     catalog: IndexedCatalog,
-    /// When the configuration last changed.
+    /// Log position of the last configuration change.
     catalog_stamp: Stamp,
-    /// When the list of nodes last changed.
+    /// Log position of the last change to the list of nodes.
     nodes_stamp: Stamp,
     history: EpochHistory,
     registry: NodeRegistry,
@@ -43,7 +43,7 @@ pub struct ReplicatedState {
     budgets: BudgetIds,
     ledger: Ledger,
     usage: UsageTotals,
-    /// Hashes of keys that were revoked and have since gone from the configuration.
+    /// Hashes of revoked keys that have since been removed from the configuration.
     revoked: revoked::RevokedHashes,
     shipment: Shipment,
     claims: ClaimTable,
@@ -52,15 +52,15 @@ pub struct ReplicatedState {
     uploads: Since<2, Vec<staged::StagedUpload>>,
 }
 
-/// Numbers given to budgets. A budget that was removed and comes back with the same meaning gets its number again, and
-/// with it what was spent of it; one whose meaning changed is another budget.
+/// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
+/// its spending. A budget whose identity changes is a new budget.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct BudgetIds {
     next: u64,
     given: SharedMap<BudgetIdentity, BudgetId>,
 }
 
-/// When and where in the log an entry is applied.
+/// The timestamps and log position of the entry being applied.
 #[derive(Clone, Copy, Debug)]
 struct ApplyTime {
     at: WallMs,
@@ -68,7 +68,7 @@ struct ApplyTime {
     stamp: Stamp,
 }
 
-/// What makes a budget the same budget: its name, whose calls it pays for, its unit, its window, and whose midnight.
+/// The identity of a budget: its name, scope, unit, window and time zone.
 type BudgetIdentity = (Name, BudgetScope, Unit, Window, String);
 
 impl ReplicatedState {
@@ -129,8 +129,8 @@ impl ReplicatedState {
         }
     }
 
-    /// What this build knows does not matter here: all nodes must come to the same state. A build that is too old for
-    /// the level stops when it meets the effect.
+    /// Ignores the levels that this build supports, because all nodes must reach the same state. A build that is too
+    /// old for the level stops when it handles the effect.
     fn raise_level(&mut self, requested: u16, effects: &mut Vec<StateEffect>) -> CommandReply {
         if requested < self.level() {
             return CommandReply::Refused(CommandRejection::Level { asked: requested, now: self.level() });
@@ -156,49 +156,49 @@ impl ReplicatedState {
         Arc::clone(&self.regions)
     }
 
-    /// The log's clock, as of the last entry that told it.
+    /// The log clock at the last entry that advanced it.
     #[must_use]
     pub fn clock(&self) -> LogMs {
         self.ledger.clock().max(self.claims.clock())
     }
 
-    /// The configuration in force.
+    /// The current configuration.
     #[must_use]
     pub fn catalog(&self) -> &Catalog {
         &self.catalog
     }
 
-    /// The configuration in force, to keep.
+    /// A shared handle to the current configuration.
     #[must_use]
     pub fn shared_catalog(&self) -> Arc<Catalog> {
         Arc::clone(self.catalog.shared())
     }
 
-    /// The configuration in force, with its indexes.
+    /// The current configuration with its indexes.
     #[must_use]
     pub const fn indexed_catalog(&self) -> &IndexedCatalog {
         &self.catalog
     }
 
-    /// The epoch in force.
+    /// The current epoch.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.catalog.epoch
     }
 
-    /// When the configuration last changed.
+    /// Log position of the last configuration change.
     #[must_use]
     pub const fn catalog_stamp(&self) -> Stamp {
         self.catalog_stamp
     }
 
-    /// When the list of nodes last changed.
+    /// Log position of the last change to the list of nodes.
     #[must_use]
     pub const fn nodes_stamp(&self) -> Stamp {
         self.nodes_stamp
     }
 
-    /// The newest stamp of all that is published.
+    /// The newer of the configuration's and the node list's stamps.
     #[must_use]
     pub fn newest_stamp(&self) -> Stamp {
         self.catalog_stamp.max(self.nodes_stamp)
@@ -210,49 +210,49 @@ impl ReplicatedState {
         self.registry.nodes()
     }
 
-    /// Raised by each restore from a backup.
+    /// The era, which each restore from a backup increments.
     #[must_use]
     pub const fn era(&self) -> Era {
         self.era
     }
 
-    /// The level of messages and entries that the mesh uses.
+    /// The format level of messages and log entries in this mesh.
     #[must_use]
     pub fn level(&self) -> u16 {
         self.level.max(FIRST_LEVEL)
     }
 
-    /// The epochs kept.
+    /// The retained epochs.
     #[must_use]
     pub const fn history(&self) -> &EpochHistory {
         &self.history
     }
 
-    /// The nodes.
+    /// The node registry.
     #[must_use]
     pub const fn registry(&self) -> &NodeRegistry {
         &self.registry
     }
 
-    /// Sealed credentials of providers' keys.
+    /// The sealed credentials of provider keys and replicas.
     #[must_use]
     pub const fn credentials(&self) -> &BTreeMap<CredentialId, SealedSecret> {
         &self.credentials
     }
 
-    /// Who holds which credit.
+    /// The budget ledger.
     #[must_use]
     pub const fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// What was used.
+    /// The usage totals.
     #[must_use]
     pub const fn usage(&self) -> &UsageTotals {
         &self.usage
     }
 
-    /// How far receipts were given to a store outside.
+    /// Progress of the receipt export to an external store.
     #[must_use]
     pub const fn shipment(&self) -> Shipment {
         self.shipment
@@ -265,10 +265,10 @@ impl ReplicatedState {
         if ours { self.history.since(epoch) } else { None }
     }
 
-    /// A number that is equal on nodes with equal states and almost surely differs on others; for tests and checks.
+    /// A hash of the state, for comparing replicas in tests and checks.
     ///
     /// # Errors
-    /// When the state cannot be encoded, which is a fault of ours.
+    /// If the state cannot be encoded, which is a bug.
     pub fn fingerprint(&self) -> Result<u64, wire::codec::CodecError> {
         let bytes = wire::codec::encode_state(self)?;
         // FNV-1a, 64 bits.

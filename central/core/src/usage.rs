@@ -1,39 +1,33 @@
-//! Totals of what was used, from receipts that were applied for the first time. There are at most as many as keys times
-//! models, and one more per key for crash charges.
+//! Usage totals, summed from receipts when they are first applied. There is at most one total per key and model, plus
+//! one per key for crash charges.
 
 use base::{ModelName, Name, NanoUsd, SharedMap, TenantName, Tokens};
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Receipt, ReceiptKind};
 
-/// Who used what.
+/// The dimensions of a usage total.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UsageKey {
-    /// The tenant.
     pub tenant: TenantName,
-    /// The application.
     pub app: Name,
-    /// The key.
     pub key: Name,
-    /// What was asked for; `None` on crash charges.
+    /// `None` for crash charges.
     pub model: Option<ModelName>,
 }
 
-/// How much. Sums saturate.
+/// The usage of one key and model. Sums saturate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageTotal {
     /// Calls settled.
     pub calls: u64,
-    /// Input tokens.
     pub input: Tokens,
     /// Input tokens that came from upstreams' caches.
     pub cached_input: Tokens,
-    /// Output tokens.
     pub output: Tokens,
-    /// What it cost.
     pub cost: NanoUsd,
 }
 
-/// Totals by who used what.
+/// Usage totals by tenant, app, key and model.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageTotals {
     totals: SharedMap<UsageKey, UsageTotal>,

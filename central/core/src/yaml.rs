@@ -1,8 +1,8 @@
-//! Operators' files: YAML into configured objects, strictly, with every fault at once and its place.
+//! Strict parsing of YAML configuration files into objects, reporting all errors at once with their positions.
 //!
-//! A fault reads `file:line:column: field: what is wrong and the mend`. Fields unknown to us are faults. Secrets of keys
-//! become hashes here and are kept nowhere; credentials of providers are handed on to be sealed. Files are text that
-//! somebody already read; nothing here opens one.
+//! An error reads `file:line:column: field: message and hint`. Unknown fields are errors. API key secrets are hashed
+//! here and stored nowhere; upstream credentials are passed on to be sealed. This module takes file contents and does
+//! no I/O.
 
 pub(crate) mod accounts;
 mod auth;
@@ -36,22 +36,19 @@ pub use export::{export, object as export_object};
 pub use presets::PRESETS;
 pub use values::json;
 
-/// One file's text.
+/// The name and content of one configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SourceFile {
-    /// How the operator calls it; stands in front of its faults.
+    /// The operator's name for the file, used as the prefix of its errors.
     pub name: String,
-    /// What it holds.
     pub text: String,
 }
 
-/// A secret of a provider, as it was written in a file. Sealed by whoever applies the files.
+/// An upstream's secret in plaintext, as written in a file. The caller seals it before applying the files.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PlainCredential {
-    /// Whose.
     pub of: CredentialId,
-    /// The secret.
     pub secret: String,
 }
 
@@ -73,17 +70,17 @@ impl RevokedSecrets for BTreeSet<KeyHash> {
     }
 }
 
-/// What files say, each object well formed in itself.
+/// The objects read from files. Each is well formed, but references between them are not checked yet.
 #[derive(Debug)]
 pub struct ParsedConfig {
     /// The objects, in the order of the files.
     pub objects: Vec<CatalogObject>,
-    /// Secrets of providers.
+    /// Secrets of providers and replicas.
     pub credentials: Vec<PlainCredential>,
     origins: BTreeMap<ObjectId, ObjectSource>,
 }
 
-/// Where an object was written.
+/// The location of an object's definition.
 #[derive(Clone, Debug)]
 struct ObjectSource {
     file: Arc<ParsedFile>,
@@ -92,7 +89,7 @@ struct ObjectSource {
     expanded: Option<Arc<SettingValue>>,
 }
 
-/// A file's name and tree.
+/// A file's name and YAML tree.
 #[derive(Debug)]
 struct ParsedFile {
     name: String,
@@ -108,10 +105,10 @@ impl ObjectSource {
     }
 }
 
-/// Reads files.
+/// Parses configuration files.
 ///
-/// `current` is the configuration in force: a key whose secret the files leave out keeps the one it has. `revoked` are
-/// the hashes of every secret that was ever revoked: no file opens one again. `hash` is SHA-256.
+/// `current` is the current configuration: a key whose secret the files omit keeps its secret. `revoked` holds the
+/// hashes of all secrets that were ever revoked, which no file can make valid again. `hash` is SHA-256.
 ///
 /// # Errors
 /// Every [`SettingError`] of every file.
@@ -148,7 +145,7 @@ pub fn read_at(
 }
 
 impl ParsedConfig {
-    /// Gives a problem of the whole configuration its place in the files.
+    /// Locates a consistency problem in the files.
     #[must_use]
     pub fn locate(&self, problem: &CatalogProblem) -> SettingError {
         let Some(origin) = self.origins.get(&problem.object) else {
@@ -181,16 +178,16 @@ struct ConfigReader<'a> {
     faults: Vec<SettingError>,
 }
 
-/// Reads one object; `None` when it is at fault.
+/// Parses one object; `None` if it is invalid.
 type ReadObject = fn(&mut FieldReader<'_, '_>, &mut ReadContext<'_>) -> Option<CatalogObject>;
 
-/// What reading an object needs beside its own fields.
+/// The inputs and side outputs of parsing one object.
 struct ReadContext<'a> {
     current: &'a Catalog,
     revoked: &'a dyn RevokedSecrets,
     hash: &'a dyn Fn(&[u8]) -> KeyHash,
     credentials: &'a mut Vec<PlainCredential>,
-    /// Budgets that the object has beside it.
+    /// Budgets that the object defines implicitly, such as a provider's limits.
     budgets: Vec<Budget>,
 }
 
@@ -267,7 +264,7 @@ impl ConfigReader<'_> {
             Some(first) => {
                 let at = first.position_of("");
                 let what = format!(
-                    "{} is already given at {}:{}:{}; keep one",
+                    "{} is already defined at {}:{}:{}; keep one",
                     object.id(),
                     first.file.name,
                     at.line,

@@ -1,4 +1,4 @@
-//! What a plan costs at 36,000 variables: 12 origins × 250 classes × 12 sites, at 80 % load.
+//! Measures planning time at 36,000 variables: 12 origins × 250 classes × 12 sites, at 80 % load.
 //!
 //! Fifty models with five classes each are the usual shape; one model with all classes is the hardest. A first plan
 //! solves all twelve backups, a later one two.

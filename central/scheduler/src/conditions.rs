@@ -1,56 +1,52 @@
-//! What a plan is made from: demand, supply and distances at one instant. Rates are tokens of work a second.
+//! The planner's inputs: demand, supply and round-trip times at one instant. Rates are in work tokens per second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wire::regions::{ClassId, PoolId, Site, SiteSet};
 
-/// Round trips from a region to a site, its own included. No calls are planned where there is none.
+/// Round-trip time from each region to each site, including its own. No traffic is planned for a missing pair.
 pub type RoundTrips = BTreeMap<(Site, Site), Duration>;
 
-/// The mesh at one instant.
+/// Demand, supply and health of the mesh at one instant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MeshConditions {
     /// Pools share nothing, so each is planned alone.
     pub pools: BTreeMap<PoolId, PoolConditions>,
-    /// Distances.
     pub rtts: RoundTrips,
     /// Regions that are down.
     pub down: SiteSet,
 }
 
-/// What is asked of one model, and what serves it.
+/// Demand and supply of one model.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PoolConditions {
-    /// At most one for each origin and class.
+    /// At most one per origin and class.
     pub demands: Vec<ClassDemand>,
-    /// By site.
     pub supplies: BTreeMap<Site, SiteSupply>,
 }
 
-/// The calls of one class at the edges of one region.
+/// The traffic of one class that arrives at the edges of one region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClassDemand {
-    /// The region.
     pub origin: Site,
-    /// The class.
     pub class: ClassId,
-    /// Where they may go.
+    /// The sites that may serve this traffic.
     pub allowed: SiteSet,
-    /// Tokens of work a second.
+    /// Work tokens per second.
     pub rate: u32,
 }
 
-/// What one site can serve of a pool.
+/// One site's capacity for a pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SiteSupply {
-    /// Tokens of work a second.
+    /// Work tokens per second.
     pub capacity: u32,
-    /// What its price and its slowness add to a call, as time.
+    /// Latency penalty per call that represents the site's price and slowness.
     pub surcharge: Duration,
 }
 
-/// The nearest whole rate.
+/// Rounds a rate to the nearest integer, saturating.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is meant to saturate")]
 pub(crate) fn round(rate: f64) -> u32 {
     rate.round() as u32

@@ -1,4 +1,4 @@
-//! A pool as a transportation problem: what distance, price and congestion cost, in microseconds a call.
+//! Models a pool as a transportation problem. Distance, price and congestion are costs in microseconds per call.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use wire::regions::Site;
 use crate::transport::{CostSegments, INFINITE, TransportProblem};
 use crate::{ClassDemand, PoolConditions, RoundTrips};
 
-/// Up to which percentage of a site's capacity a call costs how many microseconds more. A convex price spills calls
-/// to neighbours as a waterfall does, without its cliff.
+/// Congestion cost curve: (upper bound in percent of a site's capacity, extra microseconds per call). The convex cost
+/// spills traffic to neighbours like waterfall routing, but gradually.
 pub const CONGESTION: [(i64, i64); 4] = [(70, 0), (82, 30_000), (92, 120_000), (100, 400_000)];
 
-/// Beyond capacity.
+/// Extra microseconds per call beyond capacity.
 const OVERLOAD_COST: i64 = 2_000_000;
 
-/// The most that distance and price count, so that a call with any site at all is given one.
+/// Cap on the cost of distance and price, so that a call with any allowed site is assigned one.
 const MAX_COST: i64 = 60_000_000;
 
-/// The pool under congestion prices; `extra` is added for a demand at a site.
+/// Builds the pool's problem with congestion costs. `extra` is an additional cost for a demand at a site.
 pub(crate) fn build_problem(
     pool: &PoolConditions,
     rtts: &RoundTrips,
@@ -35,13 +35,13 @@ pub(crate) fn build_problem(
                     + extra(demand, *site),
             )
         });
-        // A class that is idle needs weights all the same.
+        // An idle class still needs weights.
         problem.push(demand.rate.max(1).into(), costs);
     }
     problem
 }
 
-/// The least mean round trip at which a pool's capacity serves as much of its demand as it can: a bound for any policy.
+/// The lowest mean round-trip time at which a pool serves as much of its demand as it can: a bound for any policy.
 #[must_use]
 pub fn least_mean_rtt(pool: &PoolConditions, rtts: &RoundTrips) -> Duration {
     let mut problem = TransportProblem::new(
@@ -61,7 +61,7 @@ pub(crate) fn segments(capacity: i64) -> CostSegments {
     CONGESTION.iter().map(|(percent, cost)| (capacity * percent / 100, *cost)).collect()
 }
 
-/// The round trip to a site; `None` where the demand may not or cannot go.
+/// Round-trip time to a site in microseconds; `None` if the site is disallowed or unreachable.
 pub(crate) fn distance(demand: &ClassDemand, site: Site, rtts: &RoundTrips) -> Option<i64> {
     rtts.get(&(demand.origin, site)).filter(|_| demand.allowed.contains(site)).copied().map(micros)
 }

@@ -1,8 +1,8 @@
-//! The demand to come, from its daily and weekly pattern and from how far today is off it (PLC-5).
+//! Forecasts demand from its daily and weekly pattern and from today's deviation from that pattern (PLC-5).
 //!
-//! Exponential smoothing with two seasons, after Taylor, "Short-term electricity demand forecasting using double seasonal
-//! exponential smoothing" (2003). Some demand has little pattern, so the change that the pattern foretells is believed only
-//! as far as such changes came true, by least squares. Hours are UTC's. Rates have any one unit.
+//! Uses exponential smoothing with two seasons, after Taylor, "Short-term electricity demand forecasting using double
+//! seasonal exponential smoothing" (2003). Some demand has little pattern, so a predicted change is scaled by how well
+//! past predictions matched, fitted by least squares. Times are UTC. Rates may have any one unit.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,35 +16,35 @@ const STEP_MS: u64 = 600_000;
 const DAY: u64 = 144;
 const WEEK: u64 = 7 * DAY;
 
-/// Weight of a new day in the daily pattern, and of a new week in what weekdays add to that.
+/// Smoothing weight of a new day in the daily pattern, and of a new week in the weekday offsets.
 const LEARNING_RATE: f64 = 0.25;
 
-/// The part of today's deviation from the pattern that lasts another step.
+/// The fraction of today's deviation from the pattern that persists into the next step.
 const DEVIATION_DECAY: f64 = 0.95;
 
-/// How far ahead [`DemandForecast::peak`] is checked against what came, in steps.
+/// Horizon, in steps, at which [`DemandForecast::peak`] is checked against actual demand.
 const HOUR: u64 = 6;
 
-/// The demand of one class in one region.
+/// Demand forecast for one class in one region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DemandForecast {
     daily: BTreeMap<u64, f64>,
     weekly: BTreeMap<u64, f64>,
-    /// The last step observed, its rate, and how far that was off the pattern.
+    /// The last observed step, its rate, and its deviation from the pattern.
     last: Option<(u64, f64, f64)>,
-    /// What [`DemandForecast::peak`] adds, as a share.
+    /// Safety margin that [`DemandForecast::peak`] adds, as a fraction.
     reserve: f64,
-    /// For the steps to come, from an hour before: the peak, the rate then, and the change foretold.
+    /// Predictions made an hour ahead, by step: the peak, the rate at that time, and the predicted change.
     promised: BTreeMap<u64, (u32, f64, f64)>,
-    /// Over about three days: sums of foretold times true change, and of foretold change squared.
+    /// Decaying sums over about three days: predicted times actual change, and predicted change squared.
     record: (f64, f64),
 }
 
 impl DemandForecast {
-    /// How often demand is observed.
+    /// Interval between observations.
     pub const STEP: Duration = Duration::from_millis(STEP_MS);
 
-    /// Learns the mean `rate` of the step in which `at` lies. Steps may be missing; a repeated one is ignored.
+    /// Records the mean `rate` of the step that contains `at`. Steps may be missing; a repeated step is ignored.
     pub fn observe(&mut self, rate: u32, at: WallMs) {
         let step = at.as_millis() / STEP_MS;
         if self.last.is_some_and(|(last, ..)| last == step) {
@@ -54,7 +54,7 @@ impl DemandForecast {
             let decay = 1.0 - 1.0 / (3 * DAY) as f64;
             self.record.0 = self.record.0 * decay + predicted * (f64::from(rate) - then);
             self.record.1 = self.record.1 * decay + predicted * predicted;
-            // Steps of 19 to 1 settle where one rate in twenty is above the promise.
+            // Adjustments in the ratio 19 to 1 converge where one rate in twenty exceeds the predicted peak.
             self.reserve = (self.reserve + if rate > *promised { 0.019 } else { -0.001 }).clamp(0.0, 2.0);
         }
         let rate = f64::from(rate);
@@ -67,14 +67,16 @@ impl DemandForecast {
         self.promised.insert(step + HOUR, (peak, rate, self.change(step + HOUR)));
     }
 
-    /// The rate expected `at` a time to come; the last one seen until that time of day was seen.
+    /// The expected rate at the future time `at`. Until that time of day has been observed, this is the last observed
+    /// rate.
     #[must_use]
     pub fn expected(&self, at: WallMs) -> u32 {
         round(self.mean(at.as_millis() / STEP_MS))
     }
 
-    /// The rate to provide for from `at` over `span`, a week at most: the highest expected, with a reserve that is learned
-    /// so that 95 % of rates an hour ahead stay below. A span longer than a model takes to load starts it before the peak.
+    /// The rate to provision for from `at` over `span` (at most a week): the highest expected rate plus a margin,
+    /// learned so that 95 % of rates an hour ahead stay below it. With a span longer than a model's load time, replicas
+    /// start before the peak.
     #[must_use]
     pub fn peak(&self, at: WallMs, span: Duration) -> u32 {
         let first = at.as_millis() / STEP_MS;
@@ -88,7 +90,7 @@ impl DemandForecast {
         self.last.map_or(0.0, |(_, rate, _)| rate + confidence * self.change(step))
     }
 
-    /// From the last rate, as the pattern has it.
+    /// The change from the last observed rate that the pattern predicts for `step`.
     fn change(&self, step: u64) -> f64 {
         let Some((last, rate, deviation)) = self.last else { return 0.0 };
         let usual = self.pattern(step).filter(|_| step > last);

@@ -1,6 +1,6 @@
-//! Whether a pool could serve its demand now, and after the loss of any one site (N−1).
+//! Computes whether a pool can serve its demand now, and after the loss of any one site (N−1).
 //!
-//! A deficit is found as a maximum flow, so it is exact also where residency groups overlap.
+//! A deficit is computed as a maximum flow, so it is exact even where residency groups overlap.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,15 @@ use wire::regions::{Site, SiteSet};
 use crate::PoolConditions;
 use crate::transport::TransportProblem;
 
-/// Tokens of work a second that a pool has to spare in its tightest residency group; below 0, what it cannot serve.
+/// A pool's spare capacity in its tightest residency group, in work tokens per second. A negative value is unserved
+/// demand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Headroom {
-    /// As it is.
+    /// With all available sites.
     pub now: i64,
-    /// After the worst loss of one site.
+    /// After the worst loss of a single site.
     pub after_loss: i64,
-    /// That site.
+    /// The site whose loss is worst.
     pub worst: Option<Site>,
 }
 

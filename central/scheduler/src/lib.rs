@@ -1,9 +1,10 @@
-//! What central's leader concludes from reports: which regions are down, where calls should go, and where replicas
-//! should run (PLC-2, PLC-3, PLC-5, PLC-6).
+//! The leader's traffic scheduler: decides from reports which regions are down, where calls should go, and where
+//! replicas should run (PLC-2, PLC-3, PLC-5, PLC-6).
 //!
-//! A [`MeshMonitor`] turns reports into [`MeshConditions`]; a [`Planner`] turns those into a [`RoutingPlan`]. The plan is what goes into
-//! the log: followers never solve. [`DemandForecast`] and [`placement`] work on hours rather than seconds. The words *site*,
-//! *pool*, *class* and *work* are those of [`wire::regions`]. Nothing here does I/O, reads a clock or draws a number.
+//! A [`MeshMonitor`] turns reports into [`MeshConditions`]; a [`Planner`] turns those into a [`RoutingPlan`]. Only the
+//! plan goes into the log: followers never run the solver. [`DemandForecast`] and [`placement`] work on a scale of
+//! hours rather than seconds. The terms *site*, *pool*, *class* and *work* are defined in [`wire::regions`]. This crate
+//! does no I/O, reads no clock and has no source of randomness.
 
 mod conditions;
 mod flow;

@@ -1,7 +1,8 @@
-//! What the leader makes of reports: demand, capacity, and the verdict that a region is down (PLC-1, PLC-6).
+//! Derives demand, capacity and region failures from the reports that the leader receives (PLC-1, PLC-6).
 //!
-//! Central's own loss of contact condemns nobody: edges of other regions must agree. A report cannot raise capacity
-//! above what was placed, and one of a pool or class that is not configured is dropped. None of this is replicated.
+//! Central losing contact does not mark a region down: edges in other regions must agree. A report cannot raise
+//! capacity above what was placed, and reports for unconfigured pools or classes are dropped. None of this state is
+//! replicated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,45 +13,44 @@ use wire::regions::{ClassId, EdgeReport, PoolId, PoolLoadReport, Site, SiteSet};
 use crate::conditions::round;
 use crate::{ClassDemand, MeshConditions, RoundTrips, SiteSupply};
 
-/// How long a report of a region, or an edge's word on others, counts.
+/// How long a region's load report or an edge's health report stays valid.
 const REPORT_TTL: Duration = Duration::from_secs(3);
 
-/// How long a region must report to be up again.
+/// How long a region must report without a gap before it is up again.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 
-/// How long the demand of a silent edge is planned for: as long as it follows its last plan unchanged.
+/// How long a silent edge's demand is still planned for. The edge follows its last plan unchanged for the same time.
 const DEMAND_RETENTION: Duration = Duration::from_secs(120);
 
-/// Milliseconds over which demand is averaged.
+/// Averaging window for demand, in milliseconds.
 const SMOOTHING_WINDOW_MS: f64 = 10_000.0;
 
-/// Demand is planned with this reserve.
+/// Safety factor applied to demand.
 const DEMAND_MARGIN: f64 = 1.05;
 
-/// Thousandths of slowdown from which a site counts as slow. Below, it is the noise of queues.
+/// Slowdown, in thousandths, from which a site counts as slow. Smaller values are queueing noise.
 const SLOWDOWN_THRESHOLD: u32 = 2_000;
 
-/// What is configured and placed.
+/// The configured classes, placed replicas and round-trip times of the mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MeshLayout {
-    /// Each class's pool, and where its calls may go.
+    /// Each class's pool and allowed sites.
     pub classes: BTreeMap<ClassId, (PoolId, SiteSet)>,
-    /// What serves each pool.
+    /// Nominal capacity by pool and site.
     pub capacities: BTreeMap<(PoolId, Site), SiteCapacity>,
-    /// Distances.
     pub rtts: RoundTrips,
 }
 
-/// One pool at one site, when all is well.
+/// The nominal capacity of one pool at one healthy site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SiteCapacity {
-    /// Replicas placed.
+    /// Number of replicas placed.
     pub replicas: u32,
-    /// Tokens of work a second of each.
+    /// Work tokens per second of each replica.
     pub peak: u32,
-    /// How long a usual call takes there until its first byte, without a queue.
+    /// Time to first byte of a typical call, without queueing.
     pub first_byte: Duration,
-    /// What its price adds to a call, as time.
+    /// Latency penalty per call that represents the site's price.
     pub surcharge: Duration,
 }
 
@@ -58,7 +58,7 @@ pub struct SiteCapacity {
 #[derive(Clone, Debug)]
 pub struct MeshMonitor {
     started: Mono,
-    /// Since when without a gap, and when last, each region reported.
+    /// For each region: the start of its current unbroken run of reports, and its last report.
     reported: BTreeMap<Site, (Mono, Mono)>,
     loads: BTreeMap<(PoolId, Site), (PoolLoadReport, Mono)>,
     edges: BTreeMap<PoolId, BTreeMap<Name, EdgeObservation>>,
@@ -69,7 +69,7 @@ pub struct MeshMonitor {
 struct EdgeObservation {
     origin: Site,
     at: Mono,
-    /// Milliseconds that its rates are the mean of.
+    /// Milliseconds over which `rates` are averaged.
     span: f64,
     rates: BTreeMap<ClassId, f64>,
     down: SiteSet,
@@ -77,13 +77,14 @@ struct EdgeObservation {
 }
 
 impl MeshMonitor {
-    /// The view of a new leader, who keeps the last plan's verdicts. Let it listen for a round before planning.
+    /// Creates a new leader's view, which inherits the last plan's down regions. Collect reports for one round before
+    /// planning.
     #[must_use]
     pub const fn new(down: SiteSet, now: Mono) -> Self {
         Self { started: now, reported: BTreeMap::new(), loads: BTreeMap::new(), edges: BTreeMap::new(), down }
     }
 
-    /// Takes a region's report of a pool.
+    /// Records a region's load report for a pool.
     pub fn record_load(&mut self, layout: &MeshLayout, of: (PoolId, Site), load: PoolLoadReport, now: Mono) {
         let is_overtaken = |(last, at): &(PoolLoadReport, Mono)| {
             load.sequence <= last.sequence && now < *at + REPORT_TTL / 3
@@ -96,7 +97,7 @@ impl MeshMonitor {
         self.reported.insert(of.1, (unbroken.map_or(now, |(since, _)| *since), now));
     }
 
-    /// Takes an edge's report of a pool. Its name and region are those of its certificate.
+    /// Records an edge's report for a pool. The edge's name and region come from its certificate.
     pub fn record_edge_report(
         &mut self,
         layout: &MeshLayout,
@@ -121,12 +122,13 @@ impl MeshMonitor {
             EdgeObservation { origin, at: now, span, rates, down: report.down, slowdown: report.slowdown };
     }
 
-    /// Takes the verdicts in force for its own. One that it reached alone, while another led, would else outlast its grounds.
+    /// Adopts the committed set of down regions. Otherwise a verdict that this node reached while another node led
+    /// could outlast its evidence.
     pub const fn adopt(&mut self, down: SiteSet) {
         self.down = down;
     }
 
-    /// The regions that are down; call it a few times a second. Also forgets what is too old.
+    /// Updates and returns the set of down regions, and expires old reports. Call it a few times per second.
     pub fn detect_down_sites(&mut self, layout: &MeshLayout, now: Mono) -> SiteSet {
         self.loads.retain(|_, (_, at)| now < *at + DEMAND_RETENTION);
         self.edges.retain(|_, edges| {
@@ -138,7 +140,7 @@ impl MeshMonitor {
         self.down
     }
 
-    /// What to plan from.
+    /// Returns the planner's inputs.
     #[must_use]
     pub fn conditions(&self, layout: &MeshLayout, now: Mono) -> MeshConditions {
         let mut conditions =
@@ -151,7 +153,7 @@ impl MeshMonitor {
                 .supplies
                 .insert(*site, self.supply(*pool, *site, nominal, now));
         }
-        // A site is closed to a region when all of its edges that have the class say so.
+        // A site is closed to a region when all of the region's edges with that class report it down.
         let mut demands = BTreeMap::new();
         for observation in self.edges.values().flat_map(BTreeMap::values) {
             for (class, rate) in &observation.rates {
@@ -200,12 +202,12 @@ impl MeshMonitor {
         if now < last + REPORT_TTL {
             return was_down && last < since + RECOVERY_TIME;
         }
-        // Every pool of the site that anyone speaks of must be down: a provider may lose one model and serve the rest.
+        // Every reported pool of the site must be down: a provider may lose one model and still serve the rest.
         let pools = layout.capacities.keys().filter(|(_, at)| *at == site);
         pools.filter_map(|(pool, _)| self.is_reported_down(*pool, site, now)).min().unwrap_or(was_down)
     }
 
-    /// Whether a third of the edges elsewhere take the site for down, in two regions if as many report.
+    /// Whether a third of the edges in other regions report the site down, from two regions if that many report.
     fn is_reported_down(&self, pool: PoolId, site: Site, now: Mono) -> Option<bool> {
         let others = || self.fresh_observations(pool, now).filter(|observation| observation.origin != site);
         let down_reports = || others().filter(|observation| observation.down.contains(site));

@@ -1,4 +1,5 @@
-//! Operators' orders to keep calls from a site, as replicated state. Each expires: a forgotten one would cost a region.
+//! Operators' drain and shift orders, as replicated state. Every order expires, because a forgotten one would idle a
+//! region.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,24 +8,24 @@ use base::WallMs;
 use serde::{Deserialize, Serialize};
 use wire::regions::{OrderKind, Site, TrafficOrder};
 
-/// How long an order holds that names no time.
+/// Duration of an order that specifies none.
 const DEFAULT_DURATION: Duration = Duration::from_secs(3_600);
 
-/// An order would hold for longer than [`TrafficOrder::MAX_DURATION`].
+/// An order's duration exceeds the maximum of 72 hours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an order holds for at most 72 hours")]
+#[error("an order may last at most 72 hours")]
 pub struct OrderTooLongError;
 
-/// The last order for each site.
+/// The latest order for each site.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteOrders(BTreeMap<Site, TrafficOrder>);
 
 impl SiteOrders {
-    /// Keeps calls from a site for `span`, or for an hour. A site that an earlier order still spares is left at once,
-    /// so that renewing a drain sends no calls back.
+    /// Moves traffic off a site for `span` (default: one hour). If an earlier order still reduces the site's traffic,
+    /// the new one takes full effect at once, so that renewing a drain sends no calls back.
     ///
     /// # Errors
-    /// [`OrderTooLongError`].
+    /// [`OrderTooLongError`] if `span` exceeds the maximum.
     pub fn issue(
         &mut self,
         site: Site,
@@ -40,19 +41,19 @@ impl SiteOrders {
         Ok(())
     }
 
-    /// Ends a site's order; its calls return within a minute.
+    /// Ends a site's order. Its traffic returns within a minute.
     pub fn lift(&mut self, site: Site, at: WallMs) {
         if let Some(order) = self.0.get_mut(&site) {
             order.until = order.until.min(at);
         }
     }
 
-    /// Forgets those of sites that are no more.
+    /// Removes the orders of sites that no longer exist.
     pub fn retain(&mut self, exists: impl Fn(Site) -> bool) {
         self.0.retain(|site, _| exists(*site));
     }
 
-    /// Those that still have an effect.
+    /// The orders that still have an effect.
     #[must_use]
     pub fn in_force(&self, at: WallMs) -> BTreeMap<Site, TrafficOrder> {
         self.0.iter().filter(|(_, order)| !order.is_over(at)).map(|(site, order)| (*site, *order)).collect()

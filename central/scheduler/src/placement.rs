@@ -1,8 +1,9 @@
-//! How many replicas of which model run in which region (PLC-3).
+//! Decides how many replicas of each model run in each region (PLC-3).
 //!
-//! The cost of a placement is time: each token of work a second pays its round trip and [`CONGESTION`], or
-//! [`UNSERVED_COST`]; GPUs and moves are priced in the same unit, token-microseconds a second. A [`PlacementSearch`] lowers that cost
-//! step by step for as long as its caller has time, and ends in a [`PlacementProposal`]. Nothing here starts or stops a server.
+//! A placement's cost is measured in time: each work token per second pays its round trip and [`CONGESTION`], or
+//! [`UNSERVED_COST`]. GPUs and moves are priced in the same unit, token-microseconds per second. A [`PlacementSearch`]
+//! lowers the cost step by step while its caller has time, and ends in a [`PlacementProposal`]. This module starts and
+//! stops no server.
 
 #![expect(clippy::indexing_slicing, reason = "every index is a model or a region of the one problem")]
 
@@ -22,35 +23,33 @@ pub use packing::pack;
 pub use proposal::{PlacementCost, PlacementProposal, ReplicaAction, ReplicaMove};
 pub use search::PlacementSearch;
 
-/// Microseconds that work costs which no replica serves, and which goes to a provider or is refused.
+/// Cost in microseconds of work that no replica serves, and that goes to a provider or is rejected.
 pub const UNSERVED_COST: i64 = 1_500_000;
 
-/// How long a placement is meant for; the cost of a move is spread over it.
+/// The intended lifetime of a placement. The cost of a move is amortised over it.
 pub const HORIZON: Duration = Duration::from_secs(3_600);
 
-/// A younger replica is not stopped.
+/// A replica younger than this is never stopped.
 const MIN_REPLICA_AGE: Duration = Duration::from_secs(900);
 
-/// Replicas by model, then by region, in the problem's order.
+/// Replica counts by model, then by region, in the problem's order.
 type ReplicaCounts = Vec<Vec<u16>>;
 
-/// What is to be placed, and where it can be.
+/// The models to place and the regions that can host them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlacementProblem {
-    /// Each once.
+    /// Without duplicates.
     pub regions: Vec<RegionResources>,
-    /// Each once.
+    /// Without duplicates.
     pub models: Vec<ModelProfile>,
-    /// Distances.
     pub rtts: RoundTrips,
 }
 
-/// The machines of one region.
+/// The GPU nodes of one region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegionResources {
-    /// Which.
     pub site: Site,
-    /// GPUs of each node.
+    /// Number of GPUs in each node.
     pub nodes: Vec<u8>,
     /// Memory of each GPU, in GB.
     pub gpu_gb: u32,
@@ -60,29 +59,28 @@ pub struct RegionResources {
     pub fetch_cost: u64,
 }
 
-/// A model's resource profile, its demand, and where it runs.
+/// A model's resource profile, demand and running replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ModelProfile {
-    /// Which.
     pub pool: PoolId,
-    /// Its weights, in GB.
+    /// Size of the model's weights, in GB.
     pub weights_gb: u32,
-    /// What a replica keeps for its KV cache, in GB.
+    /// Memory that a replica reserves for its KV cache, in GB.
     pub cache_gb: u32,
-    /// Tokens of work a second of a replica.
+    /// Work tokens per second of one replica.
     pub peak: u32,
-    /// From start to ready.
+    /// Time from starting a replica until it is ready.
     pub load_time: Duration,
-    /// Whether what the loss of any one region would leave unserved counts as unserved now (N−1).
+    /// Whether demand that the loss of any one region would leave unserved counts as unserved now (N−1).
     pub critical: bool,
-    /// Over the [`HORIZON`], from [`crate::Forecast::peak`].
+    /// Demand over the [`HORIZON`], from [`crate::DemandForecast::peak`].
     pub demands: Vec<ClassDemand>,
-    /// The age of each replica that runs.
+    /// The age of each running replica.
     pub running: BTreeMap<Site, Vec<Duration>>,
 }
 
 impl ModelProfile {
-    /// GPUs that a replica takes in a region: a power of two, as tensor parallelism asks. `None` if no node has as many.
+    /// GPUs per replica in a region: a power of two, as tensor parallelism requires. `None` if no node has that many.
     #[must_use]
     pub fn gpus(&self, region: &RegionResources) -> Option<u8> {
         let gpus = wire::regions::gpus_for(self.weights_gb, self.cache_gb, region.gpu_gb)?;
@@ -91,7 +89,7 @@ impl ModelProfile {
 }
 
 impl PlacementProblem {
-    /// The replicas that run and are `wanted` by their age.
+    /// Counts the running replicas whose age satisfies `wanted`.
     fn running(&self, wanted: impl Fn(Duration) -> bool) -> ReplicaCounts {
         let count = |model: &ModelProfile, region: &RegionResources| {
             let ages = model.running.get(&region.site).into_iter().flatten();

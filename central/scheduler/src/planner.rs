@@ -1,4 +1,5 @@
-//! The plan: weights for every region and class, backups for the loss of each site, and whether to publish it.
+//! Computes the routing plan: weights for every region and class, backup weights for the loss of each site, and whether
+//! the plan is worth publishing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,44 +14,46 @@ use crate::conditions::round;
 use crate::transport::{FlowSolution, TransportProblem};
 use crate::{ClassDemand, Headroom, MeshConditions, PoolConditions, RoundTrips, SiteOrders, flow, weights};
 
-/// Microseconds for each thousandth of a class that a site does not have yet: 5 ms keep calls from changing between equals.
+/// Penalty in microseconds for each thousandth of a class that a site does not have yet. The total of 5 ms stops
+/// traffic from flapping between equal sites.
 const INERTIA: i64 = 5;
 
-/// A plan is published when it costs this share of the last or less, when a site is [`BUSY_PERCENT`], or after [`REPUBLISH_INTERVAL`].
+/// A plan is published when it costs at most this fraction of the last one, when a site exceeds [`BUSY_PERCENT`], or
+/// after [`REPUBLISH_INTERVAL`].
 const IMPROVEMENT_RATIO: f64 = 0.98;
 const REPUBLISH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Percentages of capacity. Calls leave a site that is [`HOT_PERCENT`] without a step limit.
+/// Load thresholds in percent of capacity. Traffic leaves a site above [`HOT_PERCENT`] without a step limit.
 const BUSY_PERCENT: i64 = 85;
 const HOT_PERCENT: i64 = 92;
 
-/// A deficit is over when none was seen for this long: demand near the limit crosses it all the time.
+/// A deficit ends only after this long without one, because demand near the limit crosses it constantly.
 const DEFICIT_CLEAR_DELAY: Duration = Duration::from_secs(300);
 
-/// Every backup is solved again within so many published plans.
+/// Every backup is recomputed within this many published plans.
 const BACKUP_TURNS: usize = 6;
 
-/// What central concluded; the content of one log entry.
+/// The routing plan, as stored in one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoutingPlan {
-    /// When.
+    /// When the plan was computed.
     pub at: WallMs,
-    /// By the region whose edges follow them.
+    /// Weights by origin region and class.
     pub rows: BTreeMap<Site, BTreeMap<ClassId, ClassWeights>>,
     /// Regions that are down.
     pub down: SiteSet,
     /// Orders in force.
     pub orders: BTreeMap<Site, TrafficOrder>,
-    /// What each pool has to spare.
+    /// Spare capacity of each pool.
     pub headroom: BTreeMap<PoolId, Headroom>,
-    /// When each pool last lacked capacity as it is, and after a loss, if that was within [`DEFICIT_CLEAR_DELAY`].
+    /// When each pool last had a deficit, with all sites and after a loss, if within [`DEFICIT_CLEAR_DELAY`].
     lacked: BTreeMap<PoolId, [Option<WallMs>; 2]>,
-    /// Whose turn it was among the backups.
+    /// Round-robin position of the backups that were last recomputed.
     turn: usize,
 }
 
 impl RoutingPlan {
-    /// What the edges of `origin` are sent, once the plan is committed at `stamp`.
+    /// The table for the edges of `origin`, once the plan is committed at `stamp`.
     #[must_use]
     pub fn table(&self, origin: Site, stamp: Stamp) -> TrafficTable {
         let rows = self.rows.get(&origin).cloned().unwrap_or_default();
@@ -66,30 +69,32 @@ impl RoutingPlan {
     }
 }
 
-/// What operators are to be told.
+/// A planning event that is reported to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlannerEvent {
-    /// A pool has begun to lack capacity after the loss of a site, or even as it is.
+    /// A pool now lacks capacity after the loss of a site, or even with all sites.
     Deficit(PoolId, Headroom),
-    /// It has had enough for five minutes.
+    /// The pool has had enough capacity for five minutes.
     Covered(PoolId),
-    /// The solver's effort ran out, and part of the plan is greedy.
+    /// The solver's effort limit was reached, so part of the plan is greedy.
     Greedy,
 }
 
-/// A plan that is worth publishing.
+/// A plan that is worth publishing, with its events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanningRound {
-    /// To be committed.
+    /// The plan to commit.
     pub plan: RoutingPlan,
-    /// To be told.
+    /// The events to report.
     pub events: Vec<PlannerEvent>,
 }
 
-/// Makes each plan from the last committed one and keeps nothing, so that a new leader goes on where the old one was.
+/// Computes each plan from the last committed one. It is stateless, so a new leader continues where the old one
+/// stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Planner {
-    /// Arcs that the solver may look at in a round before it turns greedy. The default takes about half a second.
+    /// Arcs that the solver may examine per round before it falls back to greedy. The default takes about half a
+    /// second.
     pub effort: u64,
 }
 
@@ -100,7 +105,8 @@ impl Default for Planner {
 }
 
 impl Planner {
-    /// The plan after `last`; `None` when that may stand. Call it every 5 s, and when a verdict or an order changes.
+    /// Computes the plan after `last`; `None` if `last` is still good. Call it every 5 s, and when the down regions or
+    /// the orders change.
     #[must_use]
     pub fn plan(
         mut self,
@@ -144,14 +150,14 @@ impl Planner {
 }
 
 impl PoolConditions {
-    /// What it has to spare without the sites that are down or ordered away.
+    /// The pool's spare capacity without the sites that are down or drained by an order.
     #[must_use]
     pub fn headroom(&self, down: SiteSet, orders: &SiteOrders, at: WallMs) -> Headroom {
         Headroom::of(&available(self, down, orders, at))
     }
 }
 
-/// The pool without what is down or ordered away.
+/// The pool without the capacity that is down or drained by an order.
 fn available(pool: &PoolConditions, down: SiteSet, orders: &SiteOrders, at: WallMs) -> PoolConditions {
     let mut pool = pool.clone();
     pool.supplies.retain(|site, supply| {
@@ -177,16 +183,16 @@ fn update_deficit(
     }
 }
 
-/// One pool, solved.
+/// The solved problem of one pool.
 struct PoolSolution {
     pool: PoolConditions,
     problem: TransportProblem,
     best: FlowSolution,
-    /// Where the last plan would send today's demand.
+    /// The flow that results from applying the last plan to current demand.
     previous: FlowSolution,
-    /// Where each demand can go.
+    /// The usable sites of each demand.
     usable: Vec<SiteSet>,
-    /// Whether the last plan lacks a demand, or sends one where it cannot go.
+    /// Whether the last plan omits a demand or routes one to an unusable site.
     is_outdated: bool,
 }
 
@@ -234,7 +240,8 @@ impl PoolSolution {
             .collect()
     }
 
-    /// A row for each demand. Backups are kept unless it is their `turn` (`None`: everyone's) or they no longer do.
+    /// Builds a row per demand. Backups are recomputed only on their `turn` (`None`: all of them) or when they are no
+    /// longer valid.
     fn rows(&self, last: &RoutingPlan, turn: Option<usize>, effort: &mut u64) -> Vec<ClassWeights> {
         let hot = self.sites_above(HOT_PERCENT);
         let mut rows = Vec::new();

@@ -153,7 +153,8 @@ fn a_site_beyond_the_last_is_not_decoded() {
 }
 
 proptest! {
-    /// REQ SEC-2. What edges follow is checked, published or not, as it reaches them by deltas.
+    /// REQ SEC-2. Checks the table that edges follow, as assembled from deltas, whether or not a new plan was
+    /// published.
     #[test]
     fn every_plan_is_feasible(
         rounds in vec((vec((0..16u64, amounts()), 0..8), vec(amounts(), 4), prop_oneof![Just(0), 0..16u64]), 1..6),

@@ -1,35 +1,36 @@
-//! The linear program behind plans and placements: a transportation problem whose sinks get dearer as they fill.
+//! The linear program behind plans and placements: a transportation problem whose sinks cost more as they fill.
 //!
-//! Solved exactly, in integers, by successive shortest paths (Ahuja, Magnanti and Orlin, "Network Flows", §9.7, §14.3).
-//! Sources are many and sinks few, so paths are sought among sinks alone: a step from one to another moves flow of a
-//! source that may use both. Each sink has a price, and every source's flow lies where cost plus price is least.
+//! It is solved exactly, in integers, by successive shortest paths (Ahuja, Magnanti and Orlin, "Network Flows", §9.7,
+//! §14.3). There are many sources and few sinks, so paths are searched among sinks only: a step between two sinks moves
+//! flow of a source that may use both. Each sink has a price, and every source's flow goes where cost plus price is
+//! lowest.
 
 #![expect(clippy::indexing_slicing, reason = "every index is a source or a sink of the one problem")]
 
-/// More than any sum of amounts or of costs.
+/// Larger than any sum of amounts or costs.
 pub(crate) const INFINITE: i64 = i64::MAX / 4;
 
-/// Up to which load a unit costs how much, both rising. The sink takes no more than the last.
+/// A sink's cost curve as (load limit, unit cost) pairs, both increasing. The last limit is the sink's capacity.
 pub(crate) type CostSegments = Vec<(i64, i64)>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct TransportProblem {
-    /// The last one takes what no other does.
+    /// The last sink absorbs unserved flow.
     pub(crate) sinks: Vec<CostSegments>,
     amounts: Vec<i64>,
-    /// By source, then by sink; [`INFINITE`] where the source may not go.
+    /// Indexed by source, then by sink; [`INFINITE`] where the source may not use the sink.
     costs: Vec<i64>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct FlowSolution {
-    /// Laid out like the costs.
+    /// Same layout as the costs.
     flows: Vec<i64>,
     pub(crate) loads: Vec<i64>,
 }
 
 impl TransportProblem {
-    /// A problem without sources, in which a unit that is not served costs `unserved`.
+    /// Creates a problem without sources, in which each unserved unit costs `unserved`.
     pub(crate) fn new(sinks: impl Iterator<Item = CostSegments>, unserved: i64) -> Self {
         Self {
             sinks: sinks.chain([vec![(INFINITE, unserved)]]).collect(),
@@ -38,15 +39,15 @@ impl TransportProblem {
         }
     }
 
-    /// Adds a source with its cost at each sink, `None` where it may not go.
+    /// Adds a source with its cost at each sink, `None` for a sink that it may not use.
     pub(crate) fn push(&mut self, amount: i64, costs: impl Iterator<Item = Option<i64>>) {
         let costs = costs.chain(std::iter::repeat(None)).take(self.sinks.len() - 1);
         self.costs.extend(costs.map(|cost| cost.unwrap_or(INFINITE)).chain([0]));
         self.amounts.push(amount);
     }
 
-    /// The cheapest flow, for as long as there is `effort` left, counted in arcs looked at. What remains then goes
-    /// greedily to the cheapest segment with room, which is feasible as well.
+    /// Finds the cheapest flow while `effort`, counted in arcs examined, lasts. The remainder is assigned greedily to
+    /// the cheapest segment with capacity, which is also feasible.
     pub(crate) fn solve(&self, effort: &mut u64) -> FlowSolution {
         let width = self.sinks.len();
         let mut solver = FlowSolver {
@@ -56,7 +57,7 @@ impl TransportProblem {
             prices: vec![0; width],
             labels: vec![PathLabel::default(); width],
         };
-        // Those with the least choice go first, which saves moves and is all the foresight that greed has.
+        // Route the most constrained sources first. This saves moves and is the greedy fallback's only lookahead.
         let mut sources: Vec<_> = (0..self.amounts.len()).collect();
         sources.sort_by_cached_key(|source| {
             self.costs_of(*source).iter().filter(|cost| **cost < INFINITE).count()
@@ -78,7 +79,7 @@ impl TransportProblem {
         problem
     }
 
-    /// The flow in which each source's amount is split by `shares` of `whole`, by sink.
+    /// The flow that splits each source's amount among sinks in the ratio `shares` / `whole`.
     pub(crate) fn split(&self, shares: impl Fn(usize, usize) -> i64, whole: i64) -> FlowSolution {
         let width = self.sinks.len();
         let flow = |at: usize| self.amounts[at / width] * shares(at / width, at % width) / whole;
@@ -112,7 +113,7 @@ impl TransportProblem {
 }
 
 impl FlowSolution {
-    /// Each source's flow to each sink, and last what is not served.
+    /// Each source's flow to each sink, followed by its unserved amount.
     pub(crate) fn rows(&self) -> impl Iterator<Item = &[i64]> {
         self.flows.chunks(self.loads.len())
     }
@@ -131,7 +132,8 @@ struct FlowSolver<'a> {
     labels: Vec<PathLabel>,
 }
 
-/// The shortest known path to a sink ends with flow of `source` that leaves the sink `from`, or is new.
+/// The last step of the shortest known path to a sink: flow of `source` that leaves the sink `from`, or new flow if
+/// `None`.
 #[derive(Clone, Copy, Default)]
 struct PathLabel {
     distance: i64,
@@ -187,7 +189,7 @@ impl FlowSolver<'_> {
         }
     }
 
-    /// Sends as much of `most` as fits along the path to `exit`, and says how much.
+    /// Sends up to `max_amount` along the path to `exit`, and returns the amount sent.
     fn augment(&mut self, exit: usize, max_amount: i64) -> i64 {
         let capacity = self.segment(exit).map_or(max_amount, |(to, _)| to - self.solution.loads[exit]);
         let (width, labels, flows) = (self.prices.len(), &self.labels, &mut self.solution.flows);
@@ -211,7 +213,7 @@ impl FlowSolver<'_> {
         amount
     }
 
-    /// The first segment of a sink that has room.
+    /// The first segment of a sink that has spare capacity.
     fn segment(&self, sink: usize) -> Option<(i64, i64)> {
         self.problem.sinks[sink].iter().copied().find(|(to, _)| self.solution.loads[sink] < *to)
     }

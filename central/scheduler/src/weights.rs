@@ -1,11 +1,11 @@
-//! From flows to weights that add up exactly, and how far weights move in one round.
+//! Converts flows to weights with an exact sum, and limits how far weights move per round.
 
 use wire::regions::{Site, SiteSet, SiteWeights, TOTAL_WEIGHT};
 
-/// The most thousandths by which a weight moves in a round, unless calls flee.
+/// Maximum change of a weight per round, in thousandths, unless a site is being evacuated.
 const MAX_STEP: i64 = 100;
 
-/// Weights in proportion to `amounts`; none if those are all 0.
+/// Weights proportional to `amounts`; empty if all amounts are 0.
 pub(crate) fn normalize(amounts: impl Iterator<Item = (Site, i64)> + Clone) -> SiteWeights {
     let total: i64 = amounts.clone().map(|(_, amount)| amount).sum();
     let (mut sum, mut given) = (0, 0);
@@ -22,7 +22,7 @@ pub(crate) fn of(weights: &[(Site, u16)], site: Site) -> i64 {
     weights.iter().find(|(other, _)| *other == site).map_or(0, |(_, weight)| i64::from(*weight))
 }
 
-/// One step from `old` towards `new`; the whole way if that takes calls from a site that is to be `fled`.
+/// Moves one step from `old` towards `new`, or all the way if that takes traffic off an `evacuated` site.
 pub(crate) fn step(old: &SiteWeights, new: SiteWeights, evacuated: SiteSet) -> SiteWeights {
     let sites: SiteSet = old.iter().chain(&new).map(|(site, _)| *site).collect();
     let change = |site| of(&new, site) - of(old, site);

@@ -1,4 +1,4 @@
-//! Changes of configuration.
+//! Admin handlers that change the configuration.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use super::propose::ChangeStep;
 use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
 use crate::api;
 
-/// Requests above this size, in bytes, are read one at a time.
+/// Requests above this size, in bytes, are parsed one at a time.
 const LARGE_BODY_BYTES: usize = 1024 * 1024;
 
 pub(super) async fn plan(
@@ -91,7 +91,7 @@ pub(super) async fn raise_level(
     done.map(Json)
 }
 
-/// One line per change, whatever came of it.
+/// Writes the audit line of a change, whether it succeeded or not.
 pub(super) fn audit(
     by: &OperatorName,
     action: &str,
@@ -109,11 +109,11 @@ pub(super) fn audit(
     }
 }
 
-/// Files resolved against the configuration in force, or why they cannot be read.
+/// Files resolved against the current configuration, or their parse errors.
 type ResolveResult = Result<ResolvedChange, Vec<SettingError>>;
 
 impl AdminState {
-    /// The configuration in force, missing nothing.
+    /// Returns the current configuration with a linearizable read.
     pub(super) async fn current(&self) -> Result<Arc<Catalog>, AdminError> {
         self.consensus.read_index().await?;
         Ok(self.consensus.read(central_core::ReplicatedState::shared_catalog))
@@ -127,7 +127,7 @@ impl AdminState {
         self.compute(move || parse_json(&body).map(Arc::new)).await?
     }
 
-    /// Reads files away from the tasks: they may be long.
+    /// Parses and resolves files on the compute pool, because they may be large.
     async fn resolved(
         &self,
         request: &Arc<api::ApplyRequest>,
@@ -172,7 +172,7 @@ impl AdminState {
                 return Ok(ChangeStep::Unchanged(plan.to_string()));
             }
             if let Some(base) = request.base.filter(|base| *base != current.epoch) {
-                let message = format!("planned on epoch {base}, but epoch {} is in force", current.epoch);
+                let message = format!("planned on epoch {base}, but the current epoch is {}", current.epoch);
                 return Err(AdminError::conflict(message));
             }
             let change = CatalogChange {
@@ -198,7 +198,7 @@ impl AdminState {
             let key = current.keys.get(name).cloned();
             let mut key = key.ok_or_else(|| AdminError::not_found(format!("no key {}", redact(name))))?;
             if key.revoked {
-                return Ok(ChangeStep::Unchanged(format!("key {name} is revoked already")));
+                return Ok(ChangeStep::Unchanged(format!("key {name} is already revoked")));
             }
             key.revoked = true;
             let change = CatalogChange {
@@ -220,12 +220,12 @@ impl AdminState {
                 let now = Arc::clone(&current);
                 if !self.compute(move || check_rollback(&now, content, &known, level)).await?? {
                     return Ok(ChangeStep::Unchanged(format!(
-                        "the content of epoch {to} is in force already"
+                        "the configuration of epoch {to} is already in force"
                     )));
                 }
             }
             let command = Command::Rollback { base: current.epoch, to, by: by.0.clone() };
-            Ok(ChangeStep::Propose(command, format!("the content of epoch {to} is in force again")))
+            Ok(ChangeStep::Propose(command, format!("the configuration of epoch {to} is in force again")))
         })
         .await
     }
@@ -234,21 +234,21 @@ impl AdminState {
         if let Some(obstacle) = self.overview.level_blocker(to).await {
             return Err(AdminError::conflict(obstacle));
         }
-        // Raising twice is raising once.
+        // Raising the level is idempotent.
         self.commit_change(|_current| async move {
             Ok(ChangeStep::Propose(Command::RaiseLevel { to }, format!("the mesh uses level {to}")))
         })
         .await
     }
 
-    /// Credentials that differ from those in force.
+    /// Returns the credentials that differ from the stored ones.
     fn new_credentials(&self, given: &[PlainCredential]) -> Result<Vec<PlainCredential>, AdminError> {
         if given.is_empty() {
             return Ok(Vec::new());
         }
         let keys = self.keys.as_ref().ok_or_else(|| {
             AdminError::unavailable(
-                "this node has no sealing keys (`seal_keys`), so that it takes no credentials",
+                "this node has no sealing keys (`seal_keys`), so it cannot store credentials",
             )
         })?;
         let known = self.consensus.read(|state| state.credentials().clone());
@@ -284,14 +284,14 @@ fn known(state: &central_core::ReplicatedState) -> PlanContext {
     }
 }
 
-/// Checks a rollback to `content`, and tells whether it would change anything that files can say.
+/// Validates a rollback to `content`, and returns whether it would change anything that files can express.
 fn check_rollback(
     current: &Catalog,
     content: Catalog,
     known: &PlanContext,
     level: u16,
 ) -> Result<bool, AdminError> {
-    // Placed replicas and budgets' numbers are not in the files.
+    // Placed replicas and budget ids are not in the files.
     let differs = |change: &Change| match change {
         Change::Put(object) => current
             .object(&object.id())
@@ -303,7 +303,7 @@ fn check_rollback(
     }
     if let Some(of) = credentials::misdirected(&known.bindings, &content).next() {
         return Err(AdminError::conflict(format!(
-            "nothing was changed: in epoch {}, {of} has another origin or `auth` than its credential was given for; apply \
+            "nothing was changed: in epoch {}, {of} has another origin or `auth` than its credential was stored for; apply \
              the provider as it was then, with its credential, and roll back again",
             content.epoch
         )));

@@ -1,6 +1,6 @@
-//! Operators' decisions about credit: lost edges, corrections and refunds of crashes.
+//! Admin handlers for operators' credit decisions: lost edges, corrections and crash refunds.
 //!
-//! A decision is proposed under its number until an answer comes; under one number it is made once, whoever asks again.
+//! A decision is proposed under its id until a reply arrives. The ledger applies each id once, so retries are safe.
 
 use axum::extract::State;
 use axum::{Extension, Json};
@@ -14,13 +14,13 @@ use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState,
 use crate::api;
 use crate::consensus::ProposeError;
 
-/// How often a decision is proposed when nobody says what became of it.
+/// Maximum number of proposals while the outcome is unknown.
 const MAX_ATTEMPTS: usize = 4;
 
-/// The longest number and the longest reason, in bytes.
+/// Maximum lengths of an id and of a reason, in bytes.
 const MAX_LENGTHS: (usize, usize) = (64, 1_024);
 
-/// Accounts that one audit line names; the decision keeps them all.
+/// Maximum number of accounts in one audit line. The stored decision has them all.
 const MAX_AUDITED_ROWS: usize = 100;
 
 /// The operator's record of a decision about credit.
@@ -55,11 +55,11 @@ pub(super) async fn correct(
         (Some(amount), None) => (amount, false),
         (None, Some(amount)) => (amount, true),
         (Some(_), Some(_)) | (None, None) => {
-            return Err(AdminError::bad_request("say either charge or credit, in the budget's unit"));
+            return Err(AdminError::bad_request("specify either charge or credit, in the budget's unit"));
         }
     };
     if amount == Amount::ZERO {
-        return Err(AdminError::bad_request("a correction of nothing corrects nothing"));
+        return Err(AdminError::bad_request("the amount of a correction must not be zero"));
     }
     let user = user.as_deref().map(super::usage::user).transpose();
     let (of, credit) = (budget.clone(), is_credit);
@@ -109,12 +109,12 @@ pub(super) async fn decisions(State(admin): SharedState) -> ApiResult<api::Decis
     Ok(Json(api::DecisionsResponse { decisions }))
 }
 
-/// A budget, or whose account of it.
+/// Names a budget, or one end user's account of it.
 fn account_label(row: &api::DecisionRow) -> String {
     row.user.as_ref().map_or_else(|| row.budget.to_string(), |user| format!("{} of {user}", row.budget))
 }
 
-/// One line per decision, whatever came of it.
+/// Writes the audit line of a decision, whether it succeeded or not.
 fn audit(
     by: &OperatorName,
     action: &str,
@@ -141,7 +141,7 @@ fn audit(
 }
 
 impl AdminState {
-    /// An edge that is attached is not lost: what it holds, it spends.
+    /// Declares an edge lost. Fails for an attached edge, which is still spending its credit.
     async fn declare_lost(
         &self,
         by: &OperatorName,
@@ -161,7 +161,7 @@ impl AdminState {
                 status.edges.iter().find(|row| row.name == edge).and_then(|row| row.attached_to.as_ref());
             if let Some(central) = at {
                 return Err(AdminError::conflict(format!(
-                    "{edge} is attached to {central} and spends what it holds: stop it first, or name a former life of \
+                    "{edge} is attached to {central} and is still using its credit: stop it first, or name an earlier incarnation of \
                      it (`portolan leases`)"
                 )));
             }
@@ -178,7 +178,7 @@ impl AdminState {
         self.consensus.read_index().await?;
         if !self.consensus.read(|state| state.ledger().crashes().any(|crash| crash.of == of)) {
             return Err(AdminError::not_found(format!(
-                "no crash of {} in life {} is kept: `portolan ledger crashes` lists them. One from before \
+                "no crash of {} in incarnation {} is recorded; see `portolan ledger crashes`. A crash from before \
                  `portolan level` reached 2 is refunded with `portolan budgets correct`",
                 of.edge, of.incarnation.0
             )));
@@ -195,13 +195,13 @@ impl AdminState {
         let (max_id_len, max_reason_len) = MAX_LENGTHS;
         if reason.trim().is_empty() || reason.len() > max_reason_len || reason.chars().any(char::is_control) {
             let why = format!(
-                "reason: say why, in one line of at most {max_reason_len} bytes without control characters"
+                "reason: must be one non-empty line of at most {max_reason_len} bytes without control characters"
             );
             return Err(AdminError::bad_request(why));
         }
         let id = id.unwrap_or_else(|| format!("{:032x}", self.host.random_u128()));
         if id.is_empty() || id.len() > max_id_len || id.chars().any(char::is_control) {
-            let why = format!("id: 1 to {max_id_len} bytes without control characters");
+            let why = format!("id: must have 1 to {max_id_len} bytes without control characters");
             return Err(AdminError::bad_request(why));
         }
         let decision = Decision { id, by: by.0.clone(), reason, kind };
@@ -216,17 +216,19 @@ impl AdminState {
                 }
                 Ok(CommandReply::Decided(_other)) => {
                     return Err(AdminError::conflict(format!(
-                        "id {} was given to another decision, or one with another reason, already",
+                        "id {} was already used for a different decision or reason",
                         decision.id
                     )));
                 }
                 Ok(CommandReply::Refused(refusal)) => return Err(refusal.into()),
-                Ok(_another) => return Err(AdminError::internal("the log answered another question")),
+                Ok(_another) => {
+                    return Err(AdminError::internal("the log returned a reply of an unexpected type"));
+                }
                 Err(error @ ProposeError::Unknown(_)) => tried = Some(error),
                 Err(error) => return Err(tried.unwrap_or(error).into()),
             }
         }
-        let why = format!("nobody said what became of it; ask again under id {}", decision.id);
+        let why = format!("the outcome is unknown; retry with id {}", decision.id);
         Err(AdminError::unknown(&why))
     }
 }

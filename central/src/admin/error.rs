@@ -1,4 +1,4 @@
-//! The one place that says no to operators.
+//! The admin API's error type, and the mapping of internal errors to HTTP responses.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -14,10 +14,10 @@ use crate::consensus::{MemberError, ProposeError, ReadError};
 use crate::seal::SealError;
 use crate::usage::UsageError;
 
-/// Most faults in one audit line.
+/// Maximum number of configuration errors in one audit line.
 const MAX_LOGGED_FAULTS: usize = 20;
 
-/// An answer that is not a success.
+/// An error response of the admin API.
 #[derive(Debug)]
 pub(super) struct AdminError {
     status: StatusCode,
@@ -30,50 +30,50 @@ impl AdminError {
         Self { status, body }
     }
 
-    /// The request itself is wrong.
+    /// The request is invalid.
     pub(super) fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad_request", message)
     }
 
-    /// The request cannot be read, for the reason that HTTP gives.
+    /// The request cannot be read; `status` comes from the HTTP extractor.
     pub(super) fn unreadable(status: StatusCode, why: impl Into<String>) -> Self {
         Self::new(status, "bad_request", why)
     }
 
-    /// Something named does not exist.
+    /// A named object does not exist.
     pub(super) fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not_found", message)
     }
 
-    /// What is asked does not fit what is.
+    /// The request conflicts with the current state.
     pub(super) fn conflict(message: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, "conflict", message)
     }
 
-    /// Files cannot be applied.
+    /// The configuration files cannot be applied.
     pub(super) fn invalid(message: impl Into<String>, faults: Vec<SettingError>) -> Self {
         let mut error = Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message);
         error.body.faults = faults;
         error
     }
 
-    /// Another node, or the same one later, may do it.
+    /// A retry, later or at another node, may succeed.
     pub(super) fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
     }
 
-    /// What was asked may have taken effect, or may yet.
+    /// The request may have taken effect, or still may.
     pub(super) fn unknown(why: &str) -> Self {
-        let message = format!("{why}; look before trying again");
+        let message = format!("{why}; check the current state before retrying");
         Self::new(StatusCode::GATEWAY_TIMEOUT, "unknown", message)
     }
 
-    /// A fault of ours.
+    /// An internal error.
     pub(super) fn internal(message: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message)
     }
 
-    /// In words, for the audit line: the first faults, and nothing that looks like a secret.
+    /// The text for the audit line: the message and the first configuration errors, with secrets redacted.
     pub(super) fn message(&self) -> String {
         let faults = self.body.faults.iter().take(MAX_LOGGED_FAULTS).map(|fault| format!(" {fault};"));
         let mut listed: String = faults.collect();
@@ -107,7 +107,7 @@ impl From<UsageError> for AdminError {
         match error {
             UsageError::Store(UsageStoreError::QueryTooLarge { .. }) => Self::bad_request(error.to_string()),
             UsageError::Failing(_) | UsageError::Incomplete(_) => Self::unavailable(format!(
-                "{error}; ask another central node, or take what is here with partial=true"
+                "{error}; query another central node, or accept incomplete results with partial=true"
             )),
             UsageError::Read(_) | UsageError::Store(_) | UsageError::Stopping => {
                 Self::unavailable(error.to_string())
@@ -172,7 +172,7 @@ impl From<MemberError> for AdminError {
             MemberError::Moved | MemberError::Failed(_) => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "unknown",
-                format!("{error}; look at the members first"),
+                format!("{error}; check the member list before retrying"),
             ),
         }
     }
@@ -189,6 +189,6 @@ pub(super) async fn no_such_path(uri: http::Uri) -> AdminError {
 }
 
 pub(super) async fn no_such_method(method: http::Method) -> AdminError {
-    let message = format!("{method} is not for this path");
+    let message = format!("{method} is not allowed on this path");
     std::future::ready(AdminError::new(StatusCode::METHOD_NOT_ALLOWED, "bad_request", message)).await
 }

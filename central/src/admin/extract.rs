@@ -1,4 +1,4 @@
-//! What a handler takes from a request. What does not fit is refused in the words and the shape of every other refusal.
+//! Request extractors that reject bad input in the admin API's own error format.
 
 use axum::extract::rejection::{BytesRejection, PathRejection, QueryRejection};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
@@ -10,15 +10,15 @@ use serde::de::DeserializeOwned;
 use super::error::AdminError;
 use super::{MAX_BODY_BYTES, MAX_FILES_BODY_BYTES};
 
-/// The whole body.
+/// The fully buffered request body.
 #[derive(Debug)]
 pub(super) struct BufferedBody(pub(super) Bytes);
 
-/// The parameters behind the path, in order.
+/// The query parameters, in order.
 #[derive(Debug)]
 pub(super) struct QueryParams(pub(super) Vec<(String, String)>);
 
-/// What the path names.
+/// The path parameters.
 #[derive(Debug)]
 pub(super) struct PathParams<T>(pub(super) T);
 

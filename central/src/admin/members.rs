@@ -1,4 +1,4 @@
-//! Changes of who is a member of central.
+//! Admin handlers for central's membership.
 
 use std::time::Duration;
 
@@ -14,16 +14,15 @@ use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState,
 use crate::api;
 use crate::consensus::{MemberChange, MemberError};
 
-/// How long a new member may take to catch up while the operator waits.
+/// How long the operator's request waits for a new member to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long a new member is dialled before it is told that nobody answers there; it may just be starting.
+/// How long to retry connecting to a new member, which may still be starting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How long a new leader may take to take over.
+/// How long a leadership transfer may take.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Between two looks whether it has.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn list(State(admin): SharedState) -> Json<api::MembersResponse> {
@@ -75,7 +74,7 @@ pub(super) fn audit(by: &OperatorName, action: &str, what: &str, done: &Result<(
 }
 
 impl AdminState {
-    /// A number is given for ever: not to a node that is not there. A member that was seen before is not asked.
+    /// Checks that a new node is reachable, because a member id can never be reused. Known members are not checked.
     async fn check_reachable(&self, id: NodeId, node: &NodeAddr) -> Result<(), AdminError> {
         let known = self.consensus.read(|state| {
             let registry = state.registry();
@@ -100,7 +99,7 @@ impl AdminState {
         }
     }
 
-    /// Hands leadership over, and waits until the new leader leads.
+    /// Transfers leadership and waits until the new leader has taken over.
     async fn transfer(&self, to: NodeId) -> Result<(), AdminError> {
         self.consensus.change_members(MemberChange::Transfer(to)).await?;
         let leads = async {
@@ -110,13 +109,13 @@ impl AdminState {
         };
         self.host.timeout(TRANSFER_TIMEOUT, leads).await.map_err(|_late| {
             AdminError::conflict(format!(
-                "member {to} did not take over within {} s; look at `portolan members list`, and ask again",
+                "member {to} did not take over within {} s; check `portolan members list` and retry",
                 TRANSFER_TIMEOUT.as_secs()
             ))
         })
     }
 
-    /// First without a vote, then, once it has the log, with one.
+    /// Adds a learner, then promotes it to voter once it has caught up.
     async fn add(&self, new: &api::AddMemberRequest) -> Result<(), AdminError> {
         let addr = NodeAddr {
             name: new.name.clone(),
@@ -139,8 +138,8 @@ impl AdminState {
                 Err(lagging @ MemberError::Lagging { .. }) => {
                     let id = new.id;
                     return Err(AdminError::conflict(format!(
-                        "{lagging}. It follows the log without a vote: ask again to give it one, or take it out with \
-                         `portolan members remove {id}` (its number is then not given again)"
+                        "{lagging}. It is now a non-voting learner: retry to promote it, or remove it with \
+                         `portolan members remove {id}` (its id cannot be reused)"
                     )));
                 }
                 done => return done.map_err(AdminError::from),

@@ -1,9 +1,9 @@
-//! How a change of the configuration is made through the log: planned on the epoch in force, proposed for that epoch
-//! alone, and planned again when another change came between.
+//! Commits a configuration change with optimistic concurrency: the change is planned against the current epoch,
+//! proposed for that epoch only, and planned again if another change intervened.
 //!
-//! When contact to the leader is lost half-way, what became of the proposal shows in the next epoch, the only one that
-//! it can have made. So no change takes effect twice, also when others overwrite it meanwhile, and none that may have
-//! taken effect is called refused.
+//! If contact with the leader is lost midway, the outcome shows in the next epoch, the only one that the proposal can
+//! have created. So no change takes effect twice, even if others overwrite it meanwhile, and a change that may have
+//! taken effect is never reported as rejected.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -17,27 +17,26 @@ use super::error::AdminError;
 use crate::api;
 use crate::consensus::ProposeError;
 
-/// How often a change is made anew.
 const MAX_ATTEMPTS: usize = 4;
 
-/// What one try of a change comes to.
+/// The result of planning one attempt.
 pub(super) enum ChangeStep {
-    /// Put this into the log; in words for the operator.
+    /// Propose this command. The string describes it to the operator.
     Propose(Command, String),
-    /// It is so already; in words.
+    /// Nothing needs to change. The string says so to the operator.
     Unchanged(String),
 }
 
-/// A proposal of which nobody said what became of it.
+/// A proposal whose outcome is unknown.
 struct UnconfirmedChange {
-    /// The epoch that it was made for.
+    /// The epoch that it was planned against.
     base: Epoch,
-    /// In words.
+    /// Description for the operator.
     text: String,
 }
 
 impl AdminState {
-    /// Makes a change; `step` says what is to be done about a configuration.
+    /// Commits a change. `step` plans it against a given configuration.
     pub(super) async fn commit_change<F>(
         &self,
         step: impl Fn(Arc<Catalog>) -> F,
@@ -71,17 +70,18 @@ impl AdminState {
                     return self.change_response(reply, text);
                 }
                 Err(ProposeError::Unknown(why)) => {
-                    tracing::debug!(%why, "a change is made again");
+                    tracing::debug!(%why, "outcome of a change is unknown; retrying");
                     unconfirmed = Some(UnconfirmedChange { base: epoch, text });
                 }
                 Err(error) => return Err(unknown_if_unconfirmed(unconfirmed.as_ref(), error.into())),
             }
         }
-        let why = "other changes kept coming between, or the leader kept changing; try again";
+        let why = "the change repeatedly conflicted with other changes or with leader elections; try again";
         Err(unknown_if_unconfirmed(unconfirmed.as_ref(), AdminError::unavailable(why)))
     }
 
-    /// The epoch that a proposal made, if it did: all that was asked for is in the one after its own.
+    /// Checks whether an unconfirmed proposal took effect: it did if the epoch after its base contains the whole
+    /// change.
     async fn confirm_change<F>(
         &self,
         unconfirmed: UnconfirmedChange,
@@ -93,19 +93,21 @@ impl AdminState {
         let UnconfirmedChange { base, text } = unconfirmed;
         let epoch = Epoch(base.0.saturating_add(1));
         let content = self.content(epoch).await?;
-        let content = content.ok_or_else(|| AdminError::unknown("many other changes came after it"))?;
+        let content = content.ok_or_else(|| {
+            AdminError::unknown("the outcome is unknown because too many other changes followed")
+        })?;
         let is_in_force = matches!(step(Arc::new(content)).await, Ok(ChangeStep::Unchanged(_)));
         Ok(is_in_force.then_some(api::ChangeResponse { epoch, changed: true, text }))
     }
 
-    /// The configuration of an epoch; `None` when it is not kept.
+    /// The configuration of an epoch; `None` if it is no longer retained.
     pub(super) async fn content(&self, epoch: Epoch) -> Result<Option<Catalog>, AdminError> {
         let (history, catalog) =
             self.consensus.read(|state| (state.history().clone(), state.shared_catalog()));
         self.compute(move || history.content(&catalog, epoch)).await
     }
 
-    /// Runs work whose duration grows with the configuration away from the tasks.
+    /// Runs work whose duration grows with the configuration on the compute pool.
     pub(super) async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -120,7 +122,7 @@ impl AdminState {
         match reply {
             CommandReply::Changed(epoch) => Ok(api::ChangeResponse { epoch, changed: true, text }),
             CommandReply::Unchanged(epoch) => {
-                let text = "nothing differs; keys that were revoked stay revoked".to_owned();
+                let text = "no changes; revoked keys stay revoked".to_owned();
                 Ok(api::ChangeResponse { epoch, changed: false, text })
             }
             CommandReply::Refused(refusal) => Err(refusal.into()),
@@ -132,12 +134,14 @@ impl AdminState {
             | CommandReply::Superseded
             | CommandReply::Registered(_)
             | CommandReply::Decided(_)
-            | CommandReply::Claims(_) => Err(AdminError::internal("the log answered another question")),
+            | CommandReply::Claims(_) => {
+                Err(AdminError::internal("the log returned a reply of an unexpected type"))
+            }
         }
     }
 }
 
-/// A refusal says that nothing was changed: not while a proposal may still take effect.
+/// An ordinary error implies that nothing changed, so report an unknown outcome while a proposal may still take effect.
 fn unknown_if_unconfirmed(unconfirmed: Option<&UnconfirmedChange>, rejection: AdminError) -> AdminError {
     match unconfirmed {
         Some(_) => AdminError::unknown(&rejection.message()),

@@ -1,4 +1,4 @@
-//! What operators may look at.
+//! Read-only admin handlers.
 
 use std::collections::BTreeMap;
 
@@ -91,7 +91,7 @@ pub(super) async fn budgets(State(admin): SharedState) -> Result<Response, Admin
             merge_holder(of, holder(lease));
         }
     }
-    // The ledger's time stands still while no edge reports.
+    // The ledger's clock does not advance while no edge reports.
     let (catalog, now) =
         admin.consensus.read(|state| (state.shared_catalog(), state.ledger().now().max(admin.host.wall())));
     admin
@@ -108,7 +108,7 @@ pub(super) async fn budgets(State(admin): SharedState) -> Result<Response, Admin
         .await
 }
 
-/// One account of a budget: its own, or an end user's.
+/// The status of one account of a budget: the shared account, or an end user's.
 pub(super) fn account_status(ledger: &Ledger, budget: &Budget, account_id: BudgetId) -> api::BudgetAccount {
     let row = ledger.current_row(account_id);
     let since = row.as_ref().map_or_else(|| budget.window_at(ledger.now()), |row| row.window);
@@ -137,7 +137,7 @@ fn account(
         limit: budget.limit,
         spent: of(|row| row.spent),
         held: of(|row| row.outstanding.saturating_add(row.orphaned)),
-        // A window that nobody asked for yet has all of its limit.
+        // A window without any credit request yet has its whole limit left.
         remaining: row.map_or(untouched, |row| row.left),
         debt: of(|row| row.overrun),
         written_off: of(|row| row.written_off),
@@ -146,7 +146,7 @@ fn account(
     }
 }
 
-/// Adds what a life holds; of each user's accounts, all together.
+/// Adds an incarnation's credit to `holders`, summing over the accounts of all end users.
 fn merge_holder(holders: &mut Vec<api::BudgetHolder>, more: api::BudgetHolder) {
     match holders.iter_mut().find(|known| (&known.edge, known.life) == (&more.edge, more.life)) {
         Some(known) => {

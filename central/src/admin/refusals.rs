@@ -1,4 +1,4 @@
-//! Why a call was refused.
+//! Admin handler that explains why an edge refused a call.
 
 use axum::Json;
 use axum::extract::State;
@@ -27,12 +27,12 @@ pub(super) async fn refusal(
         Some((edge, refusal)) => Ok(Json(admin.consensus.read(|state| to_response(state, &edge, refusal)))),
         None if unresponsive.is_empty() => Err(AdminError::not_found(format!(
             "none of the {responded} edges remembers that it refused {request}; each keeps its last 4,096 refusals until it \
-             is restarted, and a call that was made has a receipt"
+             is restarted, and an admitted call has a receipt instead"
         ))),
         None => {
             let unresponsive: Vec<String> = unresponsive.iter().map(ToString::to_string).collect();
             Err(AdminError::unavailable(format!(
-                "{responded} edges do not remember that they refused {request}, and these do not answer: {}",
+                "{responded} edges do not remember that they refused {request}, and these did not respond: {}",
                 unresponsive.join(", ")
             )))
         }

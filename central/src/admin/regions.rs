@@ -1,4 +1,4 @@
-//! Regions and placement: what operators see of them, and their orders.
+//! Admin handlers for regions and placement: status, orders and latches.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ pub(super) async fn propose(State(admin): SharedState) -> ApiResult<api::Proposa
         .propose_placement()
         .await
         .map(Json)
-        .map_err(|_gone| AdminError::internal("the search broke off"))
+        .map_err(|_gone| AdminError::internal("the placement search was interrupted"))
 }
 
 pub(super) async fn apply(
@@ -117,9 +117,7 @@ impl AdminState {
     ) -> ApiResult<api::RegionsResponse> {
         let span = request.for_s.map(Duration::from_secs);
         if span.is_some_and(|span| span.is_zero() || span > TrafficOrder::MAX_DURATION) {
-            return Err(AdminError::bad_request(
-                "an order holds for a second at least, and for 72 hours at most",
-            ));
+            return Err(AdminError::bad_request("an order must last between 1 second and 72 hours"));
         }
         self.steer(
             by,
@@ -144,7 +142,7 @@ impl AdminState {
             Err(error) => Err(error.into()),
         };
         audit(by, action, what, &done);
-        // So that the answer shows it. It is done, whether or not this succeeds.
+        // Catch up so that the response shows the change. The change is committed even if this read fails.
         if done.is_ok() {
             drop(self.consensus.read_index().await);
         }

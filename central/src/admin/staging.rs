@@ -1,5 +1,5 @@
-//! Writes a large change of configuration to the log as several entries, so that grants pass between them and no entry
-//! outlasts a replication timeout.
+//! Writes a large configuration change to the log as several entries, so that grants can commit between them and no
+//! entry outlasts a replication timeout.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use wire::catalog::take_part;
 use super::AdminState;
 use crate::consensus::ProposeError;
 
-/// Size of a part in bytes, as the decoder counts them; about half of that is sent.
+/// Size of a part in bytes, as the decoder counts them. About half of that is transmitted.
 const PART_BYTES: usize = 512 * 1024;
 
-/// Parts that may be uncommitted at once.
+/// Maximum number of uncommitted parts.
 const MAX_PARTS_IN_FLIGHT: usize = 3;
 
 impl AdminState {
-    /// Proposes a command. From level 2 on, a large change of configuration goes in parts.
+    /// Proposes a command. From level 2 on, a large configuration change is split into parts.
     pub(super) async fn propose_change(&self, command: Command) -> Result<CommandReply, ProposeError> {
         if self.consensus.read(ReplicatedState::level) > FIRST_LEVEL
             && let Command::ChangeCatalog(change) = command

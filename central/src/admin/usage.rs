@@ -1,7 +1,7 @@
-//! What was used, for operators: totals by any dimensions, and receipts one by one.
+//! Admin handlers for usage: totals grouped by any dimensions, and individual receipts.
 //!
-//! Every parameter is read before anything is asked; the first that does not fit is named. Without parameters,
-//! `GET /v1/usage` gives the totals that the replicated state keeps since the mesh began.
+//! All parameters are parsed before the store is queried, and the first invalid one is reported. Without parameters,
+//! `GET /v1/usage` returns the totals since the mesh was created, from the replicated state.
 
 use axum::Json;
 use axum::extract::State;
@@ -21,13 +21,13 @@ use super::{AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::usage::missing_entries;
 
-/// Rows of a page, unless asked for others; and the most that can be asked for.
+/// Default and maximum number of usage rows per page.
 const ROW_LIMITS: (usize, usize) = (1_000, 10_000);
-/// The same of receipts.
+/// Default and maximum number of receipts per page.
 const RECEIPT_LIMITS: (usize, usize) = (100, 1_000);
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Parameters that both questions share.
+/// The query parameters of both endpoints.
 #[derive(Debug, Default)]
 struct UsageParams {
     by: Vec<Dimension>,
@@ -47,10 +47,11 @@ pub(super) async fn totals(
     }
     let params = UsageParams::parse(&pairs, admin.host.wall())?;
     if params.request.is_some() {
-        return Err(AdminError::bad_request("request is for GET /v1/receipts"));
+        return Err(AdminError::bad_request("request is only valid for GET /v1/receipts"));
     }
     let after = params.cursor.map(|cursor| serde_json::from_str(&cursor)).transpose();
-    let after = after.map_err(|_bad| AdminError::bad_request("cursor is not one that an answer gave"))?;
+    let after =
+        after.map_err(|_bad| AdminError::bad_request("invalid cursor; use `next` of the last response"))?;
     let (by, filter) = (params.by.clone(), params.filter.clone());
     let query = UsageQuery {
         by: params.by,
@@ -100,7 +101,7 @@ pub(super) async fn receipts(
 ) -> ApiResult<api::ReceiptsResponse> {
     let params = UsageParams::parse(&pairs, admin.host.wall())?;
     if !params.by.is_empty() {
-        return Err(AdminError::bad_request("by is for GET /v1/usage"));
+        return Err(AdminError::bad_request("by is only valid for GET /v1/usage"));
     }
     let after = params.cursor.as_deref().map(parse_cursor).transpose()?;
     let listing =
@@ -147,7 +148,7 @@ impl UsageParams {
             "partial" => self.partial = value.parse().map_err(|_bad| "must be true or false")?,
             dimension => match dimension.parse() {
                 Ok(Dimension::Hour | Dimension::Day) => {
-                    return Err("ask for times with since and until".to_owned());
+                    return Err("filter by time with since and until".to_owned());
                 }
                 Ok(dimension) => self.filter.equal.push((dimension, value.to_owned())),
                 Err(why) => return Err(format!("no such parameter; {why}")),
@@ -157,7 +158,7 @@ impl UsageParams {
     }
 }
 
-/// The end user of this name, as edges know them.
+/// Hashes an end user's name as edges do.
 pub(super) fn user(name: &str) -> Result<UserHash, String> {
     let name = name.as_bytes().trim_ascii();
     if name.is_empty() || name.len() > UserHash::MAX_NAME_BYTES {
@@ -166,9 +167,9 @@ pub(super) fn user(name: &str) -> Result<UserHash, String> {
     Ok(UserHash::of_digest(digest::digest(&digest::SHA256, name).as_ref()))
 }
 
-/// An instant in RFC 3339, or how long ago: `30m`, `24h`, `7d`.
+/// Parses an RFC 3339 timestamp, or an age such as `30m`, `24h` or `7d`.
 fn parse_time(text: &str, now: WallMs) -> Result<WallMs, String> {
-    const EXPECTED: &str = "must be an instant such as 2026-01-31T12:00:00Z, or how long ago: 30m, 24h, 7d";
+    const EXPECTED: &str = "must be a timestamp such as 2026-01-31T12:00:00Z, or an age: 30m, 24h, 7d";
     let unit = text.chars().last().unwrap_or_default();
     let ms = match unit {
         'm' => 60_000,
@@ -188,14 +189,14 @@ fn page_limit(requested: Option<usize>, (default, max): (usize, usize)) -> Resul
     match requested {
         None => Ok(default),
         Some(limit) if (1..=max).contains(&limit) => Ok(limit),
-        Some(limit) => Err(AdminError::bad_request(format!("limit={limit}: must lie between 1 and {max}"))),
+        Some(limit) => Err(AdminError::bad_request(format!("limit={limit}: must be between 1 and {max}"))),
     }
 }
 
 fn parse_cursor(text: &str) -> Result<ListingCursor, AdminError> {
     let parts = text.split_once('.').and_then(|(at, place)| Some((at.parse().ok()?, place.parse().ok()?)));
     let (at, place) =
-        parts.ok_or_else(|| AdminError::bad_request("cursor is not one that an answer gave"))?;
+        parts.ok_or_else(|| AdminError::bad_request("invalid cursor; use `next` of the last response"))?;
     Ok(ListingCursor { at: WallMs::from_millis(at), place })
 }
 
@@ -215,7 +216,7 @@ fn non_empty(value: &str) -> Option<String> {
     (!value.is_empty()).then(|| value.to_owned())
 }
 
-/// The start of the hour or day with this number since 1970.
+/// Formats the start of the hour or day with this index since the Unix epoch.
 fn start(number: &str, ms: u64) -> String {
     let seconds = number.parse::<i64>().unwrap_or_default().saturating_mul((ms / 1_000).cast_signed());
     let start = OffsetDateTime::from_unix_timestamp(seconds).ok().and_then(|at| at.format(&Rfc3339).ok());

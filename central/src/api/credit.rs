@@ -1,202 +1,193 @@
-//! Budgets and decisions about credit in the admin API.
+//! Admin API types for budgets and for operators' credit decisions.
 
 use base::{Amount, Incarnation, Name, NanoUsd, Unit, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Window;
 
-/// Answer to `GET /v1/budgets`.
+/// Response to `GET /v1/budgets`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetsResponse {
-    /// One per budget, by name.
+    /// One per budget, sorted by name.
     pub budgets: Vec<BudgetAccount>,
 }
 
-/// A budget's open window, in its unit: `limit = spent + held + remaining`, unless more is spent or out than the limit.
+/// A budget's open window, in the budget's unit. `limit = spent + held + remaining`, unless more than the limit is
+/// spent or leased.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetAccount {
-    /// Its name.
     pub budget: Name,
-    /// Whose calls it pays for, in words.
+    /// Human-readable description of the calls that the budget covers.
     pub scope: String,
-    /// What it counts.
     pub unit: Unit,
-    /// When it starts anew.
+    /// When the budget resets.
     pub window: Window,
-    /// Whether its thresholds decide about calls, rather than its credit.
+    /// Whether calls are admitted by the budget's thresholds instead of by its credit.
     #[serde(default)]
     pub soft: bool,
-    /// The open window's start; 0 for a total and for spans that move with time.
+    /// The open window's start; 0 for lifetime and rolling budgets.
     pub since: WindowId,
-    /// When it ends, in milliseconds since 1970; `None`: never.
+    /// The window's end in Unix milliseconds; `None` if it never ends.
     pub until: Option<WallMs>,
-    /// How many accounts it has: one, or one per end user who was seen. The amounts below are of all together, but `limit`.
+    /// Number of accounts: one, or one per end user seen. All amounts except `limit` are summed over them.
     pub accounts: u64,
-    /// What may be spent in it, by each account.
+    /// The limit of each account in this window.
     pub limit: Amount,
-    /// What was spent: receipts, crash charges, what is written off, debt and corrections included.
+    /// Includes receipts, crash charges, write-offs, debt and corrections.
     pub spent: Amount,
-    /// Granted to edges, neither spent nor given back.
+    /// Granted to edges, and neither spent nor returned.
     pub held: Amount,
-    /// What may still be granted.
+    /// Credit that may still be granted.
     pub remaining: Amount,
-    /// What calls cost beyond their holds; part of `spent`, and taken before any new grant.
+    /// Cost of calls beyond their holds. Part of `spent`, and deducted before any new grant.
     pub debt: Amount,
-    /// What lost edges may have spent; part of `spent`.
+    /// Credit that lost edges may have spent; part of `spent`.
     pub written_off: Amount,
-    /// What operators charged less what they credited; part of `spent`.
+    /// Operators' charges minus their credits; part of `spent`.
     pub corrected: i128,
-    /// Who holds what, by edge and life of it.
+    /// Leased credit by edge and incarnation.
     pub holders: Vec<BudgetHolder>,
 }
 
-/// Credit of a budget at one life of an edge.
+/// A budget's credit at one edge incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetHolder {
-    /// The edge.
     pub edge: Name,
-    /// Which life of it.
+    /// The edge's incarnation.
     pub life: Incarnation,
-    /// Granted and not given back.
+    /// Granted and not returned.
     pub granted: Amount,
-    /// Of it, neither spent nor given back.
+    /// The part of `granted` that is not spent.
     pub held: Amount,
-    /// Whether that life may get more.
+    /// Whether the incarnation may still receive credit.
     pub lives: bool,
 }
 
-/// `POST /v1/edges/NAME/lost`: what the edge holds and did not tell as spent counts as spent.
+/// Request body of `POST /v1/edges/NAME/lost`, which counts the edge's unreported credit as spent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LostEdgeRequest {
-    /// Why, in the operator's words; kept with the decision.
+    /// The operator's reason, stored with the decision.
     pub reason: String,
-    /// It is granted again instead, on the operator's word that it was not spent.
+    /// Return the credit to the budget instead. The operator asserts that it was not spent.
     #[serde(default)]
     pub refund: bool,
-    /// Only this life of the edge.
+    /// Restricts the decision to this incarnation.
     #[serde(default)]
     pub life: Option<Incarnation>,
-    /// Of the operator's choice; what is asked again under it is done once.
+    /// Idempotency key, chosen by the operator.
     #[serde(default)]
     pub id: Option<String>,
 }
 
-/// `POST /v1/budgets/NAME/corrections`: more was spent than receipts say, or less.
+/// Request body of `POST /v1/budgets/NAME/corrections`, which adjusts spending up or down from what receipts show.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CorrectionRequest {
-    /// Why, in the operator's words; kept with the decision.
+    /// The operator's reason, stored with the decision.
     pub reason: String,
-    /// Of which end user, of a budget of which each has an account, as the application names them.
+    /// For a per-user budget: the end user, as the application names them.
     #[serde(default)]
     pub user: Option<String>,
-    /// In which window; without, the open one.
+    /// Defaults to the open window.
     #[serde(default)]
     pub window: Option<WindowId>,
-    /// So much more, in the budget's unit.
+    /// Amount to add to spending, in the budget's unit.
     #[serde(default)]
     pub charge: Option<Amount>,
-    /// So much less.
+    /// Amount to subtract from spending.
     #[serde(default)]
     pub credit: Option<Amount>,
-    /// Of the operator's choice; what is asked again under it is done once.
+    /// Idempotency key, chosen by the operator.
     #[serde(default)]
     pub id: Option<String>,
 }
 
-/// Answer to `GET /v1/crashes`, newest first.
+/// Response to `GET /v1/crashes`, newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CrashesResponse {
-    /// The last 1,000 that left a receipt.
+    /// The last 1,000 crashes that left a receipt.
     pub crashes: Vec<CrashRow>,
 }
 
 /// The crash receipts of one incarnation of an edge, summed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CrashRow {
-    /// The edge.
     pub edge: Name,
-    /// The incarnation.
+    /// The edge's incarnation.
     pub life: Incarnation,
-    /// When it was charged.
+    /// When the crash was charged.
     pub at: WallMs,
     /// The number of crash receipts.
     pub receipts: u64,
-    /// The sum of their `cost`.
+    /// The sum of the receipts' `cost`.
     pub cost: NanoUsd,
     /// The number of accounts with a charge that was not refunded.
     pub accounts: u64,
-    /// When it was refunded.
+    /// When the crash was refunded.
     pub refunded: Option<WallMs>,
 }
 
-/// `POST /v1/edges/NAME/crashes/LIFE/refund`: credit every account with what that crash charged it.
+/// Request body of `POST /v1/edges/NAME/crashes/LIFE/refund`, which refunds one crash's charges to every account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CrashRefundRequest {
-    /// Why, in the operator's words; kept with the decision.
+    /// The operator's reason, stored with the decision.
     pub reason: String,
-    /// Names the decision, so that a retry returns the first result.
+    /// Idempotency key: a retry returns the first result.
     #[serde(default)]
     pub id: Option<String>,
 }
 
-/// Answer to `GET /v1/decisions`, newest first.
+/// Response to `GET /v1/decisions`, newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecisionsResponse {
-    /// The last 10,000.
+    /// The last 10,000 decisions.
     pub decisions: Vec<DecisionResponse>,
 }
 
-/// What an operator decided about credit, and what came of it.
+/// An operator's credit decision and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecisionResponse {
-    /// Its number.
     pub id: String,
-    /// When, by the ledger's time.
+    /// Time of the decision on the ledger's clock.
     pub at: WallMs,
-    /// Who.
+    /// The operator.
     pub by: String,
-    /// Why.
     pub reason: String,
-    /// What was done.
     pub action: DecisionAction,
     /// The edge that was lost or crashed.
     pub edge: Option<Name>,
-    /// What changed, by budget, window and life.
+    /// The changes, by budget, window and incarnation.
     pub rows: Vec<DecisionRow>,
 }
 
-/// What a decision does.
+/// The kind of a credit decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DecisionAction {
-    /// What a lost edge held counts as spent.
+    /// A lost edge's credit counts as spent.
     WriteOff,
-    /// What a lost edge held is granted again.
+    /// A lost edge's credit returns to the budget.
     Refund,
-    /// More was spent.
+    /// Spending was corrected upwards.
     Charge,
-    /// Less was spent.
+    /// Spending was corrected downwards.
     Credit,
-    /// The charges of one crash were credited.
+    /// The charges of one crash were refunded.
     RefundCrash,
 }
 
-/// What a decision changed of one budget and window, the accounts of all its users together.
+/// A decision's change to one budget window, summed over all end users' accounts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecisionRow {
-    /// The budget.
     pub budget: Name,
     /// The hash of the end user whose account was corrected.
     #[serde(default)]
     pub user: Option<String>,
-    /// What it counts.
     pub unit: Unit,
-    /// The window's start; 0 for a total.
+    /// The window's start; 0 for a lifetime budget.
     pub window: WindowId,
-    /// Whose credit; `None` in a correction.
+    /// The incarnation that held the credit; `None` for a correction.
     pub life: Option<Incarnation>,
-    /// How much.
     pub amount: Amount,
 }

@@ -1,75 +1,70 @@
-//! Explained refusals in the admin API.
+//! Admin API types that explain why a call was refused.
 
 use base::{Amount, Code, ModelName, Name, RegionName, TenantName, Unit, WallMs};
 use serde::{Deserialize, Serialize};
 
 use super::BudgetAccount;
 
-/// Answer to `GET /v1/refusals/REQUEST`: why an edge refused a call, and how the call's budgets are now.
+/// Response to `GET /v1/refusals/REQUEST`: why an edge refused a call, and the current state of the call's budgets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusalResponse {
-    /// The call.
+    /// The request id.
     pub request: String,
-    /// When it came.
+    /// Arrival time of the call.
     pub at: WallMs,
-    /// The edge that refused it.
+    /// The edge that refused the call.
     pub edge: Name,
-    /// Its region.
+    /// The edge's region.
     pub region: RegionName,
-    /// Whose it was.
     pub tenant: TenantName,
-    /// The application.
     pub app: Name,
-    /// The key, by name.
+    /// The key's name.
     pub key: Name,
-    /// What was asked for, when that was read.
+    /// The requested model, if the request was parsed that far.
     #[serde(rename = "asked")]
     pub requested_model: Option<ModelName>,
-    /// Why, in a word.
+    /// The error code.
     pub code: Code,
-    /// What its caller was told.
+    /// The error message that the client received.
     pub message: String,
-    /// The limit that refused it, as `tenant.concurrency`.
+    /// The limit that refused the call, for example `tenant.concurrency`.
     pub limit: Option<String>,
-    /// The budget that did.
+    /// The budget that refused the call.
     pub budget: Option<Name>,
-    /// Whether the edge was attached to central then.
+    /// Whether the edge was attached to central at the time.
     pub attached: bool,
-    /// The budgets that were to pay for it.
+    /// The budgets that applied to the call.
     pub budgets: Vec<RefusalBudget>,
 }
 
 /// A budget of a refused call, in the budget's unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusalBudget {
-    /// Its name.
     pub budget: Name,
-    /// The end user's hash, where each has an account.
+    /// The end user's hash, for a per-user budget.
     pub user: Option<String>,
-    /// What it counts; `None`: it is not configured any more.
+    /// `None` if the budget is no longer configured.
     pub unit: Option<Unit>,
-    /// What the call might have cost at most.
+    /// The call's maximum cost.
     pub needed: Amount,
     /// Credit at the edge that no call held.
     pub free: Amount,
     /// Credit at the edge that calls held.
     pub held: Amount,
-    /// What central had said to the edge; `None`: nothing yet.
+    /// The budget's state in central's last grant to the edge; `None` if there was none yet.
     #[serde(rename = "said")]
     pub last_grant: Option<RefusalLastGrant>,
-    /// The same account at central, now.
+    /// The account's current state at central.
     pub now: Option<BudgetAccount>,
 }
 
-/// What central had said of a budget before a refusal.
+/// A budget's state as central last reported it to the edge before a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusalLastGrant {
-    /// What may be spent in the window.
     pub limit: Amount,
-    /// What was spent.
     pub spent: Amount,
-    /// What could still be granted.
+    /// Credit that could still be granted.
     pub remaining: Amount,
-    /// How long before the refusal, in milliseconds.
+    /// Age of this state at the time of the refusal, in milliseconds.
     pub ms_before: u32,
 }

@@ -1,4 +1,5 @@
-//! Regions, the plan, orders and placement. Rates are tokens of work a second: an input token is one, an output token ten.
+//! Admin API types for regions, the routing plan, orders and placement. Rates are in work tokens per second: an input
+//! token counts as one, an output token as ten.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,126 +10,123 @@ use serde::{Deserialize, Serialize};
 use wire::catalog::Residency;
 use wire::regions::{Fleet, Latch, ReplicaOutage, SiteName, SiteStatus};
 
-/// `GET /v1/regions`: what the asked node has heard within 3 s.
+/// Response to `GET /v1/regions`, based on the reports that the responding node received in the last 3 s.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionsResponse {
     /// Regions and providers.
     pub sites: BTreeMap<SiteName, SiteRow>,
     /// Models with replicas.
     pub models: BTreeMap<ModelName, PoolRow>,
-    /// What waits for an operator.
+    /// Latches that wait for an operator to release them.
     pub latches: Vec<LatchRow>,
 }
 
-/// Something that gets no calls until an operator returns it.
+/// A latch: a target that gets no calls until an operator returns it to service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LatchRow {
-    /// What.
+    /// The latched target.
     #[serde(flatten)]
     pub latch: Latch,
     /// `operator`, `latch_after_s`, `overbilling` or `region_down`.
     pub cause: String,
-    /// Since when, in milliseconds since 1970.
+    /// Start time in Unix milliseconds.
     pub since: WallMs,
 }
 
-/// A region or a provider.
+/// The status of a region or a provider.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteRow {
-    /// `up`, `unheard` (by this node), `down` (the verdict), `draining`, `out` (by an order) or `returning`.
+    /// `up`, `unheard` (no reports at this node), `down` (as decided by the leader), `draining`, `out` (by an order) or
+    /// `returning`.
     pub state: String,
-    /// Seconds until its order ends.
+    /// Seconds until the site's order ends.
     pub order_ends_s: Option<u64>,
-    /// Its edges that report.
+    /// The site's edges that are reporting.
     pub edges: Vec<Name>,
-    /// Edges elsewhere that do not hear it.
+    /// Edges in other regions that receive no reports from the site.
     pub silent_at: Vec<Name>,
-    /// Round trips to other regions.
+    /// Round-trip times to other regions, in microseconds.
     pub rtts_us: BTreeMap<RegionName, u32>,
-    /// Its replicas that get no calls.
+    /// The site's replicas that get no calls.
     pub outages: BTreeSet<ReplicaOutage>,
 }
 
-/// A model in all regions. Without a `speed` it has no rates.
+/// A model's demand and capacity over all regions. Rates are absent if the model has no `speed`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolRow {
-    /// What is asked of it.
     pub demand: Option<u64>,
-    /// What it can take on in its tightest residency; below 0, a deficit.
+    /// Spare capacity in the tightest residency group; negative for a deficit.
     pub headroom: Option<i64>,
-    /// The same after the worst loss of one site (N−1).
+    /// Headroom after the worst loss of one site (N−1).
     pub headroom_after_loss: Option<i64>,
-    /// That site.
+    /// The site whose loss is worst.
     pub worst_loss: Option<SiteName>,
-    /// Where it has replicas.
+    /// The regions with replicas.
     pub regions: BTreeMap<RegionName, SupplyRow>,
 }
 
-/// A model in one region.
+/// A model's capacity and load in one region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupplyRow {
-    /// Configured or placed.
+    /// Replicas configured or placed.
     pub replicas: u32,
-    /// Those that take calls.
+    /// Replicas that accept calls.
     pub ready: Option<u32>,
-    /// Calls that run or wait.
+    /// Calls running or queued.
     pub calls: Option<u32>,
-    /// How long one more would wait.
+    /// Expected queueing time of a new call.
     pub wait_ms: Option<u32>,
-    /// GPU memory in use at the fullest replica that tells it.
+    /// The highest GPU memory usage among the replicas that report it.
     pub memory_percent: Option<u8>,
-    /// What they can serve.
+    /// Work tokens per second that the replicas can serve.
     pub capacity: Option<u32>,
-    /// Edges that do not take it for simply up.
+    /// The edges that see any status other than up, with that status.
     pub doubts: BTreeMap<Name, SiteStatus>,
 }
 
-/// `GET /v1/regions/plan`.
+/// Response to `GET /v1/regions/plan`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficPlanResponse {
-    /// Seconds since it was made.
+    /// Age of the plan in seconds.
     pub age_s: u64,
-    /// One for each model, residency and region that had calls.
+    /// One row per model, residency and origin region that had calls.
     pub rows: Vec<FlowRow>,
 }
 
-/// Where some calls are planned to go.
+/// The planned routing of one class of calls from one region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowRow {
-    /// For which model.
     pub model: ModelName,
-    /// What they are bound to.
     pub residency: Residency,
-    /// Where they come in.
+    /// The region where the calls arrive.
     pub from: RegionName,
     /// Shares in thousandths.
     pub weights: BTreeMap<SiteName, u16>,
-    /// The same after the loss of a site.
+    /// The weights that apply after the loss of each site.
     pub backups: BTreeMap<SiteName, BTreeMap<SiteName, u16>>,
 }
 
-/// `POST /v1/regions/{site}/drain` and `/shift`.
+/// Request body of `POST /v1/regions/{site}/drain` and `/shift`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SiteOrderRequest {
-    /// For how many seconds; an hour unless said, 72 at most.
+    /// Duration in seconds. The default is one hour and the maximum 72 hours.
     pub for_s: Option<u64>,
-    /// Even if some calls then have nowhere to go.
+    /// Proceed even if some calls would have no site left.
     #[serde(default)]
     pub force: bool,
 }
 
-/// `POST /v1/regions/{site}/latch`.
+/// Request body of `POST /v1/regions/{site}/latch`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SiteLatchRequest {
-    /// Which model.
     pub model: ModelName,
-    /// Only this replica of it.
+    /// Latch only this replica of the model.
     pub replica: Option<Name>,
 }
 
-/// `POST /v1/regions/{site}/return`.
+/// Request body of `POST /v1/regions/{site}/return`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SiteReturnRequest {
@@ -136,40 +134,40 @@ pub struct SiteReturnRequest {
     pub model: Option<ModelName>,
 }
 
-/// `GET /v1/placement`.
+/// Response to `GET /v1/placement`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementResponse {
-    /// Whether central applies what is worthwhile.
+    /// Whether central applies worthwhile proposals automatically.
     pub auto: bool,
-    /// GPUs and replicas of the regions whose driver is heard.
+    /// GPUs and replicas of the regions whose driver is reporting.
     pub fleets: BTreeMap<RegionName, Fleet>,
-    /// What regions are to run.
+    /// The desired replicas of each region.
     pub goals: BTreeMap<RegionName, PlacementGoal>,
-    /// Those that do not yet.
+    /// Regions that have not reached their goal yet.
     pub lagging: Vec<RegionName>,
-    /// What follows then.
+    /// The remaining waves of the rollout.
     pub waves: Vec<Vec<RolloutMove>>,
 }
 
-/// `POST /v1/placement/plan`.
+/// Response to `POST /v1/placement/plan`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ProposalResponse {
-    /// For `POST /v1/placement/apply`.
+    /// The request body for `POST /v1/placement/apply`.
     pub rollout: Rollout,
-    /// Of what runs.
+    /// Cost of the running placement.
     pub before: PlacementCost,
-    /// Of the placement.
+    /// Cost of the proposed placement.
     pub after: PlacementCost,
-    /// Whether automatic placement would apply it.
+    /// Whether automatic placement would apply the proposal.
     pub worthwhile: bool,
-    /// Models for which no allowed region has room.
+    /// Models that fit in no allowed region.
     pub unplaced: Vec<ModelName>,
 }
 
-/// `POST /v1/placement/auto`.
+/// Request body of `POST /v1/placement/auto`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AutoPlacementRequest {
-    /// Whether central is to place by itself.
+    /// Whether to enable automatic placement.
     pub on: bool,
 }

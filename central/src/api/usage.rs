@@ -1,4 +1,4 @@
-//! Usage and receipts in the admin API.
+//! Admin API types for usage and receipts.
 
 use std::collections::BTreeMap;
 
@@ -6,138 +6,131 @@ use base::{Amount, BudgetId, ModelName, Name, NanoUsd, TenantName, Tokens, WallM
 use serde::{Deserialize, Serialize};
 use usage_store::{Dimension, ReceiptTotal};
 
-/// One of `GET /v1/usage` without parameters: totals since the mesh began.
+/// One row of `GET /v1/usage` without parameters: totals since the mesh was created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageRow {
-    /// The tenant.
     pub tenant: TenantName,
-    /// The application.
     pub app: Name,
-    /// The key.
     pub key: Name,
-    /// The model; `None` on crash charges.
+    /// `None` for crash charges.
     pub model: Option<ModelName>,
-    /// Calls settled.
+    /// Number of settled calls.
     pub calls: u64,
     /// Input tokens.
     pub input: Tokens,
     /// Output tokens.
     pub output: Tokens,
-    /// Their cost.
     pub cost: NanoUsd,
 }
 
-/// Answer to `GET /v1/usage` with parameters.
+/// Response to `GET /v1/usage` with parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageReport {
-    /// By what the totals are taken apart.
+    /// The dimensions that the totals are grouped by.
     pub by: Vec<Dimension>,
-    /// From when calls count by their end, a whole hour; `None`: from the beginning.
+    /// Lower bound on the calls' end time, rounded to an hour; `None` for no bound.
     pub since: Option<WallMs>,
-    /// Until when they count, a whole hour; `None`: until now.
+    /// Upper bound on the calls' end time, rounded to an hour; `None` for now.
     pub until: Option<WallMs>,
-    /// Log entries whose receipts are not counted because this node lacks them; not 0 only with `partial`.
+    /// Log entries whose receipts this node lacks and did not count. Non-zero only with `partial`.
     pub missing_entries: u64,
-    /// The totals come from receipts, and those that central took before this time are forgotten.
+    /// Set if the totals come from receipts, and those that central accepted before this time have been pruned.
     #[serde(default)]
     pub kept_from: Option<WallMs>,
-    /// One per combination of values, in their order.
+    /// One row per combination of values, sorted by those values.
     pub rows: Vec<UsageGroup>,
-    /// What to pass as `cursor` for the rows that follow; `None`: there are no more.
+    /// The `cursor` for the next page; `None` on the last page.
     pub next: Option<String>,
 }
 
 /// The total of one combination of values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageGroup {
-    /// The value of each dimension asked for; `None` where calls have none, such as a provider. Hours and days are
-    /// RFC 3339 instants of their start.
+    /// The value of each requested dimension; `None` if the calls have none, for example no provider. Hours and days
+    /// are RFC 3339 timestamps of their start.
     pub values: BTreeMap<Dimension, Option<String>>,
     /// The total; `cost` is in nano-dollars.
     #[serde(flatten)]
     pub total: ReceiptTotal,
 }
 
-/// Answer to `GET /v1/receipts`.
+/// Response to `GET /v1/receipts`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptsResponse {
-    /// Log entries whose receipts are not looked at because this node lacks them; not 0 only with `partial`.
+    /// Log entries whose receipts this node lacks and did not search. Non-zero only with `partial`.
     pub missing_entries: u64,
     /// Newest first.
     pub receipts: Vec<ReceiptRow>,
-    /// What to pass as `cursor` for those that follow; `None`: there are no more.
+    /// The `cursor` for the next page; `None` on the last page.
     pub next: Option<String>,
 }
 
-/// A receipt.
+/// One receipt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptRow {
-    /// The call, as callers know it.
+    /// The request id that the client saw.
     pub request: String,
     /// When the call ended.
     pub at: WallMs,
-    /// The edge that wrote it.
+    /// The edge that wrote the receipt.
     pub edge: Name,
-    /// The hash of the end user that the caller named.
+    /// The hash of the end user that the client named.
     #[serde(default)]
     pub user: Option<String>,
-    /// The name that the caller requested. It is not in `values`, where older clients accept only the keys they know.
+    /// The model name that the client requested. It is not in `values`, where older clients accept only known keys.
     #[serde(default)]
     pub requested_model: Option<ModelName>,
-    /// The value of each other dimension but time; `None` where the call has none.
+    /// The value of every other dimension except time; `None` if the call has none.
     pub values: BTreeMap<Dimension, Option<String>>,
-    /// Attempts made.
+    /// Number of upstream attempts.
     pub attempts: u16,
-    /// Whether the tokens are an estimate because the upstream reported none, or only a part.
+    /// Whether the token counts are estimates, because the upstream reported none or only some.
     pub estimated: bool,
     /// Input tokens, cached ones included.
     pub input: Tokens,
-    /// Of them: read from the upstream's cache.
+    /// Input tokens read from the upstream's cache.
     pub cached_input: Tokens,
-    /// Of them: written to the upstream's cache.
+    /// Input tokens written to the upstream's cache.
     pub cache_write: Tokens,
-    /// Of them: sound.
+    /// Input tokens of audio.
     pub audio_input: Tokens,
     /// Output tokens, reasoning included.
     pub output: Tokens,
-    /// Of them: reasoning.
+    /// Output tokens of reasoning.
     pub reasoning: Tokens,
-    /// Of them: sound.
+    /// Output tokens of audio.
     pub audio_output: Tokens,
     /// Images in the call.
     pub images: u32,
-    /// Milliseconds that the answering attempt took, where the price counts them; else 0.
+    /// Duration of the winning attempt in milliseconds if the price depends on it, otherwise 0.
     pub busy_ms: u32,
-    /// Of `cache_write`: cached for one hour.
+    /// The part of `cache_write` that is cached for one hour.
     #[serde(default)]
     pub cache_write_1h: Tokens,
-    /// Of `output`: generated images.
+    /// The part of `output` for generated images.
     #[serde(default)]
     pub image_output: Tokens,
     /// Web searches that the provider ran.
     #[serde(default)]
     pub web_searches: u32,
-    /// The provider's service tier, if the request or the answer named one.
+    /// The provider's service tier, if the request or the response named one.
     #[serde(default)]
     pub service_tier: Option<base::ServiceTier>,
-    /// From when on the version of the model's price is in force that `cost` was computed with; 0: from the beginning;
-    /// `None`: the model had no price.
+    /// Start time of the price version that `cost` was computed with; 0 for the initial version, `None` if the model
+    /// had no price.
     pub price_from: Option<WallMs>,
-    /// What the call cost.
     pub cost: NanoUsd,
-    /// What each budget paid.
+    /// The charge to each budget.
     pub charges: Vec<ChargeRow>,
 }
 
-/// What a budget paid for a call, in its unit.
+/// One budget's charge for a call, in the budget's unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChargeRow {
-    /// The budget's number.
     pub budget: BudgetId,
-    /// Its window's start.
+    /// The window's start.
     pub window: WindowId,
-    /// What was charged.
     pub amount: Amount,
-    /// What the call cost beyond its hold.
+    /// The call's cost beyond its hold.
     pub overrun: Amount,
 }

@@ -1,8 +1,8 @@
-//! How a member without a log begins: it founds the group with the others, joins one that waits for it, or refuses
-//! because it is a member whose disk was lost. Such a member must not come back as itself: it promised to remember
-//! what it acknowledged and whom it voted for.
+//! Startup of a member without a log. It bootstraps the cluster with the other initial members, joins a cluster that
+//! expects it, or refuses to run because it is a member that lost its disk. Such a member must not rejoin under its old
+//! id: Raft relies on it remembering its acknowledgements and votes.
 //!
-//! Until that is decided it answers no question of Raft.
+//! The member serves no Raft request until this is decided.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +13,16 @@ use super::protocol::{MemberHistory, MemberRequest, MemberResponse};
 use super::types::MemberAddr;
 use super::{Consensus, LEADER_RETRY_DELAY};
 
-/// Whether this member takes part.
+/// Whether this member participates in Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Participation {
-    /// It is not decided.
     Undecided,
-    /// It does.
     Active,
-    /// It must not; in words.
+    /// It must not participate, for the given reason.
     Refused(String),
 }
 
-/// What the answers so far mean.
+/// The next action, given the other members' responses so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BootstrapAction {
     Retry,
@@ -34,8 +32,8 @@ enum BootstrapAction {
     Leave,
 }
 
-/// One member that knows of a group outweighs any number that do not; a group is founded when a majority of its first
-/// members, this one included, knows of none.
+/// One member that knows of a cluster outweighs any number that do not. A cluster is bootstrapped when a majority of
+/// its initial members, including this one, knows of none.
 fn decide_action(responses: &[Option<MemberHistory>], initial_members: usize) -> BootstrapAction {
     let count = |wanted: MemberHistory| responses.iter().filter(|answer| **answer == Some(wanted)).count();
     if count(MemberHistory::Removed) > 0 {
@@ -52,7 +50,7 @@ fn decide_action(responses: &[Option<MemberHistory>], initial_members: usize) ->
 }
 
 impl Consensus {
-    /// What this member knows of `id`.
+    /// Returns this member's knowledge of the member `id`.
     pub(super) async fn member_history(&self, id: NodeId) -> MemberHistory {
         let (lost, named) = self.read(|state| {
             let registry = state.registry();
@@ -67,7 +65,7 @@ impl Consensus {
         }
     }
 
-    /// Decides, for a member without a log.
+    /// Decides whether a member without a log participates.
     pub(super) async fn decide_participation(self) {
         let me = self.shared.options.id;
         let first = &self.shared.options.initial_members;
@@ -93,8 +91,8 @@ impl Consensus {
 
     pub(super) fn refuse_participation(&self) {
         let why = format!(
-            "member {} was seen to hold a log and has none: its disk was lost or wiped. Remove it from the group and \
-             add this node as a member with a new number",
+            "member {} had a log but now has none: its disk was lost or wiped. Remove it from the cluster and \
+             add this node as a member with a new id",
             self.shared.options.id
         );
         tracing::error!("{why}");
@@ -103,14 +101,15 @@ impl Consensus {
 
     fn leave(&self) {
         let why = format!(
-            "this node was removed from central, and member {} does not come back: to use the node again, empty its \
-             data directory and add it as a member with a new number",
+            "this node was removed from central, and member {} cannot rejoin: to use the node again, empty its \
+             data directory and add it as a member with a new id",
             self.shared.options.id
         );
         self.shared.participation.send_replace(Participation::Refused(why));
     }
 
-    /// Nobody tells a member that it was removed: the others no longer speak to it. One without a leader asks.
+    /// Asks the other members whether this one was removed, if it has no leader. A removed member is not notified; the
+    /// others just stop contacting it.
     pub(super) async fn check_if_removed(&self) {
         let status = self.status();
         if status.leader.is_some() && !self.is_leaving() {
@@ -124,7 +123,7 @@ impl Consensus {
         }
     }
 
-    /// Members as far as is known, from the log and from the state: a removal may be the last thing that the log says.
+    /// The other members according to both the log and the state, because a removal may be the log's last entry.
     pub(super) fn other_members(&self) -> Vec<(NodeId, NodeAddr)> {
         let me = self.shared.options.id;
         let mut members = self.read(|state| state.registry().members.clone());
@@ -151,9 +150,9 @@ impl Consensus {
         let members =
             self.shared.options.initial_members.iter().map(|(id, node)| (id.0, MemberAddr(node.clone())));
         let members: BTreeMap<u64, MemberAddr> = members.collect();
-        // It fails when another founder was faster, which is as good.
+        // This fails if another initial member was faster, which is harmless.
         if let Err(error) = self.raft().initialize(members).await {
-            tracing::debug!(%error, "another member founded the group");
+            tracing::debug!(%error, "another member bootstrapped the cluster");
         }
     }
 }

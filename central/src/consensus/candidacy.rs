@@ -1,9 +1,9 @@
-//! When a member stands for election: as soon as no leader was heard for its lease, each member in its turn, so that
+//! Decides when a member starts an election: once no leader has been heard for a lease, and staggered by member so that
 //! votes do not split.
 //!
-//! openraft's own timer waits a second timeout after the lease and lets chance order the members. Here the order is
-//! that of their numbers, a turn apart. What a member may do is still openraft's to decide: it and its voters refuse
-//! while a leader's lease lasts, so that standing too early disturbs nobody. Pure: the shell is [`super::elect`].
+//! openraft's own timer waits a second timeout after the lease and orders the members at random. Here they are ordered
+//! by id, one turn apart. openraft still decides whether an election may succeed: candidate and voters refuse while a
+//! leader's lease lasts, so an early attempt is harmless. This module is pure; [`super::elect`] drives it.
 
 use std::time::Duration;
 
@@ -11,30 +11,30 @@ use base::Mono;
 
 use super::RaftTiming;
 
-/// Turns wait no longer than this many times the first pause between tries.
+/// Cap on the backoff between attempts, as a multiple of the first delay.
 const MAX_BACKOFF_FACTOR: u32 = 4;
 
-/// What this member waits for before it stands.
+/// The event that this member awaits before it starts an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WaitingFor {
-    /// A leader that has fallen silent.
+    /// The expiry of the leader's lease.
     Leader,
-    /// The end of a try, its own or one that it supports.
+    /// The end of an election, its own or one that it supports.
     Election,
 }
 
-/// A member's readiness to stand.
+/// A member's election timer.
 #[derive(Debug)]
 pub(super) struct Candidacy {
     timing: RaftTiming,
-    /// When a leader was last heard; at first when the member started.
+    /// When a leader was last heard; initially the member's start time.
     last_leader_contact: Mono,
     waiting_for: WaitingFor,
-    /// It stands at this time, or later when others come first.
+    /// The earliest time to start an election, before staggering.
     due: Mono,
-    /// Others come first.
+    /// Whether `due` is delayed by one turn for each member ahead of this one.
     staggered: bool,
-    /// The term before its last try, and how long it waited for the outcome.
+    /// The term before the last attempt, and how long that attempt waited for its outcome.
     last_attempt: Option<(u64, Duration)>,
 }
 
@@ -52,7 +52,7 @@ impl Candidacy {
         new
     }
 
-    /// When to stand, for a member with `before` others in front of it; the only voter waits for nobody.
+    /// When to start an election, with `before` members ahead of this one. A sole voter does not wait.
     pub(super) fn due(&self, before: u32, alone: bool) -> Mono {
         match self.waiting_for {
             WaitingFor::Leader if alone => Mono::ZERO,
@@ -63,12 +63,12 @@ impl Candidacy {
         }
     }
 
-    /// Whether a leader ought to have been heard since.
+    /// Whether the leader has been silent for longer than expected.
     pub(super) fn is_leader_silent(&self, now: Mono) -> bool {
         now.since(self.last_leader_contact) > self.timing.silence_threshold()
     }
 
-    /// A leader's message arrived.
+    /// Records a message from the leader.
     pub(super) fn on_leader_message(&mut self, now: Mono) {
         self.last_leader_contact = now;
         self.waiting_for = WaitingFor::Leader;
@@ -77,15 +77,15 @@ impl Candidacy {
         self.last_attempt = None;
     }
 
-    /// Another was promised a vote, or given it: it gets the time to use it.
+    /// Records a pre-vote or vote granted to another member, and gives that member time to use it.
     pub(super) fn on_vote_granted(&mut self, now: Mono) {
         self.waiting_for = WaitingFor::Election;
         self.due = self.due.max(now + self.timing.election_stagger());
         self.staggered = true;
     }
 
-    /// Another was refused because it lacks entries that this member has, and would be again. Gives whether this member
-    /// stands at once in its place.
+    /// Records that a candidate was rejected because its log is behind this member's, as it would be again. Returns
+    /// whether this member should start an election at once instead.
     pub(super) fn on_stale_candidate(&mut self, now: Mono) -> bool {
         let starts_now = self.waiting_for == WaitingFor::Leader
             && now.since(self.last_leader_contact) > self.timing.lease();
@@ -96,8 +96,8 @@ impl Candidacy {
         starts_now
     }
 
-    /// It stands, while the group is in `term`. A try that made a term and no leader gets twice the time the next time:
-    /// votes may be slow to reach the disks.
+    /// Records the start of an election in `term`. If the last attempt advanced the term without electing a leader,
+    /// this one gets twice the time, because persisting votes may be slow.
     pub(super) fn on_election_started(&mut self, now: Mono, term: u64) {
         let first = self.timing.election_min;
         let pause = match self.last_attempt {

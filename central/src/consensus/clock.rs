@@ -1,5 +1,6 @@
-//! The log's clock as a node keeps it. A leader stamps its entries with it, and a node that hears an entry goes on from
-//! there: a new leader adds what passed since it heard the last one, never what passed on the way.
+//! A node's copy of the log's clock. The leader stamps entries with it, and every node continues from the last stamp
+//! that it saw. A new leader therefore adds the time since it received the last entry, but never that entry's transit
+//! time.
 
 use std::sync::Arc;
 
@@ -7,14 +8,14 @@ use base::Mono;
 use central_core::LogMs;
 use runtime::Lock;
 
-/// A node's clock may run fast by one part in so many; the log's clock is slower by as much.
+/// A node's clock may run fast by one part in this many, so the log's clock runs slower by as much.
 const DRIFT_DIVISOR: u32 = 2_000;
 
-/// Cheap to clone; all clones are the same.
+/// Handle to the log's clock. Cheap to clone; clones share their state.
 #[derive(Clone, Debug)]
 pub(super) struct LogClock(Arc<Lock<ClockReading>>);
 
-/// What the log's clock showed when.
+/// A reading of the log's clock, and the local instant at which it was taken.
 #[derive(Clone, Copy, Debug)]
 struct ClockReading {
     time: LogMs,
@@ -30,17 +31,16 @@ impl ClockReading {
 }
 
 impl LogClock {
-    /// A clock that shows nothing yet.
+    /// Creates a clock that starts at zero.
     pub(super) fn new(now: Mono) -> Self {
         Self(Arc::new(Lock::new(ClockReading { time: LogMs::default(), at: now })))
     }
 
-    /// What it shows.
     pub(super) fn now(&self, now: Mono) -> LogMs {
         self.0.lock().now(now)
     }
 
-    /// An entry, or a snapshot, shows this.
+    /// Advances the clock to the stamp of an entry or snapshot, if that is later.
     pub(super) fn observe(&self, time: LogMs, now: Mono) {
         let mut reading = self.0.lock();
         if time > reading.now(now) {

@@ -1,33 +1,33 @@
-//! Whether a leader hears its majority in time. Round trips that outgrow the heartbeat leave it leading and yet useless: its
-//! heartbeats reach the followers, who wait for their end, while the answers come too late to confirm a read. As long as
-//! it writes, openraft's own probe (`quorum_loss_probe_interval`) sees nothing wrong, and some reads are confirmed by
-//! writes. Two signs tell it: round trips as measured, and questions that nobody answers in time.
+//! Detects a leader whose quorum responds too slowly. If round trips exceed the heartbeat interval, the leader stays in
+//! office but is useless: its heartbeats reach the followers and prevent an election, while their responses come too
+//! late to confirm a read. While it writes, openraft's own probe (`quorum_loss_probe_interval`) sees no problem, and
+//! writes confirm some reads. Two signals detect this state: measured round-trip times, and quorum checks that get no
+//! timely response.
 //!
-//! Pure: the shell is in [`super::leader`].
+//! This module is pure; [`super::leader`] drives it.
 
 use std::time::Duration;
 
 use base::Mono;
 
-/// Between two times that one member gives up: where all are far from each other, nobody leads better than it does.
+/// Minimum time between two step-downs of one member. If all members are far apart, no other would lead better.
 const STEP_DOWN_COOLDOWN: Duration = Duration::from_secs(60);
 
-/// So many looks in a row must find the majority too far: one burst of traffic says nothing of the way.
+/// Consecutive checks that must find the quorum too far, so that one traffic burst does not count.
 const MAX_SLOW_CHECKS: u32 = 3;
 
-/// How a leader hears its majority.
+/// Tracks whether a leader's quorum responds in time.
 #[derive(Debug, Default)]
 pub(super) struct QuorumContact {
-    /// The oldest since one was answered in time, and the term it was asked in.
+    /// The term and time of the oldest quorum check since the last timely response.
     pending_since: Option<(u64, Mono)>,
-    /// Looks in a row that found the majority too far.
+    /// Consecutive checks that found the quorum too far.
     slow_checks: u32,
-    /// It gives up no earlier than this.
+    /// The earliest time of the next step-down.
     not_before: Mono,
 }
 
-/// The round trip in which a majority can answer a member with these round trips to the other voters; `None`: to no
-/// majority is it known.
+/// The round-trip time to a quorum, given those to the other voters; `None` if too few are known.
 pub(super) fn quorum_rtt(mut others: Vec<Option<Duration>>) -> Option<Duration> {
     let needed = others.len().div_ceil(2);
     others.sort_unstable_by_key(|round_trip| round_trip.unwrap_or(Duration::MAX));
@@ -38,8 +38,8 @@ pub(super) fn quorum_rtt(mut others: Vec<Option<Duration>>) -> Option<Duration> 
 }
 
 impl QuorumContact {
-    /// A majority is asked, in `term`. Gives whether to give up: no question of this term was answered in time for
-    /// `patience`.
+    /// Records the start of a quorum check in `term`. Returns whether to step down, because no check of this term got a
+    /// timely response for `timeout`.
     pub(super) fn on_request(&mut self, term: u64, now: Mono, timeout: Duration) -> bool {
         let since =
             self.pending_since.filter(|(old, _since)| *old == term).map_or(now, |(_term, since)| since);
@@ -48,7 +48,8 @@ impl QuorumContact {
         steps_down
     }
 
-    /// This leader looked how far its majority is. Gives whether to give up: it was too far several times in a row.
+    /// Records whether the quorum's round-trip time is too long. Returns whether to step down, because it was several
+    /// times in a row.
     pub(super) fn on_rtt_check(&mut self, too_far: bool, now: Mono) -> bool {
         self.slow_checks = if too_far { self.slow_checks.saturating_add(1) } else { 0 };
         self.slow_checks >= MAX_SLOW_CHECKS && self.try_step_down(now)
@@ -63,7 +64,7 @@ impl QuorumContact {
         may
     }
 
-    /// A majority answered in time.
+    /// Records a timely response from a quorum.
     pub(super) fn on_response(&mut self) {
         self.pending_since = None;
     }

@@ -1,4 +1,4 @@
-//! Elections, as a member drives them: it hears leaders and candidates, and stands when it is due ([`Candidacy`]).
+//! Drives elections: feeds leader and candidate messages into [`Candidacy`], and starts an election when one is due.
 
 use base::Mono;
 use openraft::async_runtime::WatchReceiver as _;
@@ -8,7 +8,7 @@ use super::types::{LogId, Vote};
 use super::{Consensus, StorageState};
 
 impl Consensus {
-    /// Stands for election whenever this member is due, until it stops.
+    /// Starts an election whenever one is due, until this member stops.
     pub(super) async fn run_election_timer(self) {
         loop {
             if self.is_leader() {
@@ -34,7 +34,7 @@ impl Consensus {
         }
     }
 
-    /// A message of a leader arrived. One of an earlier term leads no more.
+    /// Records a leader's message, unless it is from an earlier term.
     pub(super) fn on_leader_message(&self, vote: &Vote) {
         let is_current = *vote >= self.raft().metrics().borrow_watched().vote;
         if is_current {
@@ -42,7 +42,7 @@ impl Consensus {
         }
     }
 
-    /// Another member asked for a vote and has entries up to `theirs`; ours go up to `ours`.
+    /// Records a vote request from a member whose log ends at `theirs`, while the local log ends at `ours`.
     pub(super) fn on_vote_request(&self, granted: bool, theirs: Option<LogId>, ours: Option<LogId>) {
         if granted {
             self.candidacy(Candidacy::on_vote_granted);
@@ -51,12 +51,12 @@ impl Consensus {
         }
     }
 
-    /// Whether the leader that this member knows ought to have been heard by now.
+    /// Whether the known leader has been silent for longer than expected.
     pub(super) fn is_leader_silent(&self) -> bool {
         self.candidacy(|candidacy, now| candidacy.is_leader_silent(now))
     }
 
-    /// When this member stands; after a while it looks again when it may not.
+    /// When to start an election or, if this member may not start one, when to check again.
     fn next_election(&self) -> Mono {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
@@ -68,7 +68,7 @@ impl Consensus {
         let before = u32::try_from(before).unwrap_or(u32::MAX);
         let again = self.host().now() + self.shared.timing.lease();
         let leads = metrics.current_leader == Some(metrics.id);
-        // Without room for its own vote it would only keep others from standing.
+        // A member that cannot persist its own vote would only delay the others.
         let can_write = *self.shared.storage.borrow() == StorageState::Good;
         if votes && !leads && can_write { self.shared.candidacy.lock().due(before, alone) } else { again }
     }

@@ -1,4 +1,4 @@
-//! Finding the leader, and asking it: the index that makes a read linearizable, and changes of membership.
+//! Finds the leader and sends it requests: the read index for linearizable reads, and membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,22 +18,21 @@ use super::protocol::{MemberEnvelope, MemberRequest, MemberResponse};
 use super::types::{MemberAddr, Types};
 use super::{Consensus, LEADER_RETRY_DELAY, MemberStatus};
 
-/// A learner that lacks more entries than this is not made a voter: commits might have to wait for it.
+/// A learner that lags by more entries than this is not promoted, because commits might have to wait for it.
 const MAX_LAG: u64 = 64;
 
-/// Where the leader is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LeaderLocation {
     Here,
     At(NodeId, NodeAddr),
 }
 
-/// Why a leader has no answer for us.
+/// A request to the leader got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LeaderRpcError {
-    /// It never got the question.
+    /// The request was never delivered.
     Unreachable(MeshError),
-    /// It may have got it.
+    /// The request may have been delivered.
     NoResponse(String),
 }
 
@@ -46,74 +45,73 @@ impl<T> From<LeaderRpcError> for Result<T, ProposeError> {
     }
 }
 
-/// Why a read cannot be promised to be current.
+/// A linearizable read failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ReadError {
-    /// Nobody leads, or the leader reaches no majority.
+    /// There is no leader, or the leader cannot reach a quorum.
     #[error("central has no leader at the moment: {0}")]
     NoLeader(String),
-    /// This node does not catch up.
+    /// This node did not catch up in time.
     #[error("this central node is behind and did not catch up in time")]
     Behind,
 }
 
-/// A change of who is a member, one step at a time.
+/// A single membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
-    /// A node follows the log without a vote. Its number must never have been given before.
+    /// Adds a non-voting member. Its id must never have been used.
     AddLearner(NodeId, NodeAddr),
-    /// A learner that has caught up gets a vote.
+    /// Makes a learner that has caught up a voter.
     Promote(NodeId),
-    /// A voter or learner leaves for ever. One that comes back is another member with another number.
+    /// Removes a voter or learner permanently. The node can only return as a new member with a new id.
     Remove(NodeId),
-    /// A learner that has caught up takes a voter's place, in one step.
+    /// Replaces a voter with a learner that has caught up, in one step.
     Replace {
-        /// The voter that leaves.
+        /// The voter to remove.
         old: NodeId,
-        /// The learner that comes.
+        /// The learner to promote.
         new: NodeId,
     },
-    /// The leader hands over to this voter.
+    /// Transfers leadership to this voter.
     Transfer(NodeId),
 }
 
-/// Why the membership did not change.
+/// A membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MemberError {
     /// No such member.
     #[error("there is no member {0}")]
     Unknown(NodeId),
-    /// The number or name is, or was, a member's.
-    #[error("{0} is a member already; numbers are never given twice")]
+    /// The id or name belongs, or belonged, to a member.
+    #[error("{0} is already registered as a member; ids are never reused")]
     Taken(String),
-    /// It lacks entries still.
+    /// The learner has not caught up yet.
     #[error("member {id} still lacks {lag} log entries; try again when it has caught up")]
     Lagging {
-        /// Which.
         id: NodeId,
-        /// How many entries it lacks.
+        /// Number of entries that it lacks.
         lag: u64,
     },
-    /// The last voter cannot leave.
+    /// The last voter cannot be removed.
     #[error("member {0} is the last voter")]
     Last(NodeId),
     /// No leader was found in time.
     #[error("central has no leader at the moment")]
     NoLeader,
-    /// Leadership moved in the middle: whether the change is made is not known.
-    #[error("central's leader changed while the members did")]
+    /// The leader changed during the operation, so the outcome is unknown.
+    #[error("central's leader changed during the membership change")]
     Moved,
-    /// One change at a time.
-    #[error("another change of the members is under way")]
+    /// Another membership change is in progress.
+    #[error("another membership change is in progress")]
     Busy,
-    /// The change was refused or is only half made.
+    /// The change was rejected or only partly applied.
     #[error("the membership change failed: {0}")]
     Failed(String),
 }
 
 impl Consensus {
-    /// Where the leader is, as far as this node knows. Nothing is sent to one that has fallen silent: it is not known
-    /// what would become of it, and soon there is another.
+    /// The leader as known to this node. Returns `None` for a leader that has gone silent: a request to it would have
+    /// an unknown outcome, and a successor is expected soon.
     pub(super) fn leader(&self) -> Option<LeaderLocation> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
@@ -128,7 +126,8 @@ impl Consensus {
         Some(LeaderLocation::At(NodeId(leader), node.0.clone()))
     }
 
-    /// Asks the leader; gives up as soon as another leads, for a dead one's silence shows late.
+    /// Sends a request to the leader. Gives up as soon as another node leads, because a dead leader's timeout takes
+    /// longer.
     pub(super) async fn call_leader(
         &self,
         to: NodeId,
@@ -154,7 +153,7 @@ impl Consensus {
         }
     }
 
-    /// Asks a member.
+    /// Sends a request to a member.
     pub(super) async fn call_member(
         &self,
         to: NodeId,
@@ -178,15 +177,15 @@ impl Consensus {
             Ok(response) => {
                 response.map_err(|error: MeshError| LeaderRpcError::NoResponse(error.to_string()))
             }
-            Err(Elapsed) => Err(LeaderRpcError::NoResponse("the leader did not answer in time".to_owned())),
+            Err(Elapsed) => Err(LeaderRpcError::NoResponse("the leader did not respond in time".to_owned())),
         }
     }
 
-    /// Waits until this node's state holds everything that was acknowledged anywhere before this call, and gives back
-    /// how far it is. A read of the state after that is linearizable.
+    /// Waits until this node has applied everything that any node acknowledged before this call, and returns the
+    /// applied revision. A read of the state after that is linearizable.
     ///
     /// # Errors
-    /// [`ReadError`] when no leader confirms it in time, or this node does not catch up.
+    /// [`ReadError`] if no leader confirms the index in time, or this node does not catch up.
     pub async fn read_index(&self) -> Result<Revision, ReadError> {
         if base::mutant!(ReadUnconfirmed) {
             return Ok(*self.applied().borrow());
@@ -199,7 +198,9 @@ impl Consensus {
                 Some(LeaderLocation::At(id, node)) => {
                     match self.call_leader(id, &node, MemberRequest::ReadIndex, remaining).await {
                         Ok(MemberResponse::ReadIndex(response)) => response,
-                        Ok(_other) => Err(ReadError::NoLeader("it answered another question".to_owned())),
+                        Ok(_other) => {
+                            Err(ReadError::NoLeader("unexpected response from the leader".to_owned()))
+                        }
                         Err(LeaderRpcError::Unreachable(error)) => {
                             Err(ReadError::NoLeader(error.to_string()))
                         }
@@ -223,15 +224,15 @@ impl Consensus {
         }
     }
 
-    /// Asks a majority whether this node still leads, which takes one round trip. A leader that has asked in vain for long
-    /// hands over.
+    /// Confirms this node's leadership with a quorum, which takes one round trip. A leader whose checks keep failing
+    /// transfers leadership.
     pub(super) async fn read_index_here(&self) -> Result<Revision, ReadError> {
         let term = self.raft().metrics().borrow_watched().current_term;
         let (started, timing) = (self.host().now(), self.shared.timing);
         let steps_down = self.is_leader()
             && self.shared.contact.lock().on_request(term, started, timing.quorum_loss_timeout());
         if steps_down {
-            self.step_down("the majority answers too late").await;
+            self.step_down("the quorum responds too slowly").await;
         }
         let confirmed = self.raft().get_read_linearizer(ReadPolicy::ReadIndex);
         match self.host().timeout(self.request_timeout(), confirmed).await {
@@ -242,15 +243,15 @@ impl Consensus {
                 Ok(Revision(linearizer.read_log_id().index()))
             }
             Ok(Err(error)) => Err(ReadError::NoLeader(error.to_string())),
-            Err(Elapsed) => Err(ReadError::NoLeader("no majority answers".to_owned())),
+            Err(Elapsed) => Err(ReadError::NoLeader("no quorum responded".to_owned())),
         }
     }
 
-    /// Changes who is a member; asks the leader when this node is not it, and its successor when leadership moves
-    /// meanwhile: what a step did already is not done again.
+    /// Changes the membership. Forwards the change to the leader, and to its successor if leadership moves meanwhile.
+    /// Completed steps are not repeated.
     ///
     /// # Errors
-    /// [`MemberError`]. After [`MemberError::Failed`] look at the members before trying again.
+    /// [`MemberError`]. After [`MemberError::Failed`], check the members before retrying.
     pub async fn change_members(&self, change: MemberChange) -> Result<(), MemberError> {
         let deadline = self.host().now() + self.request_timeout();
         let mut unsure = false;
@@ -270,7 +271,7 @@ impl Consensus {
         }
     }
 
-    /// Whether a change that may have been made was, now that the member it takes out is unknown.
+    /// Whether a change with an unknown outcome took effect, given that the member it removes is now unknown.
     fn took_effect(&self, change: &MemberChange) -> bool {
         match change {
             MemberChange::Remove(_) => true,
@@ -286,7 +287,7 @@ impl Consensus {
                 let request = MemberRequest::Members(change);
                 match self.call_leader(id, &node, request, remaining).await {
                     Ok(MemberResponse::Members(response)) => response,
-                    Ok(_other) => Err(MemberError::Failed("the leader answered another question".to_owned())),
+                    Ok(_other) => Err(MemberError::Failed("unexpected response from the leader".to_owned())),
                     Err(LeaderRpcError::Unreachable(_)) => Err(MemberError::NoLeader),
                     Err(LeaderRpcError::NoResponse(_)) => Err(MemberError::Moved),
                 }
@@ -295,14 +296,15 @@ impl Consensus {
         }
     }
 
-    /// The change goes on when its time is over: half of one is worse than a late one.
+    /// Runs the change in its own task, so that it continues after a timeout: a partial change is worse than a late
+    /// one.
     pub(super) async fn change_members_here(&self, change: MemberChange) -> Result<(), MemberError> {
         let member = self.clone();
         let changing =
             self.host().spawn("raft-change", async move { member.apply_member_change(change).await });
         let failed = |why: &str| Err(MemberError::Failed(why.to_owned()));
         match self.host().timeout(self.request_timeout(), changing).await {
-            Ok(changed) => changed.unwrap_or_else(|_gone| failed("the node is closing")),
+            Ok(changed) => changed.unwrap_or_else(|_gone| failed("the node is shutting down")),
             Err(Elapsed) => failed("it was not committed in time"),
         }
     }
@@ -320,7 +322,7 @@ impl Consensus {
                 }
                 let used = self.read(|state| state.registry().joined.contains(&id));
                 if used && !nodes.contains_key(&id) {
-                    return Err(MemberError::Taken(format!("member {id}, who left for ever,")));
+                    return Err(MemberError::Taken(format!("member {id}, which was removed,")));
                 }
                 let added = self.raft().add_learner(id.0, MemberAddr(node), false).await;
                 added.map(drop).map_err(to_member_error)
@@ -363,9 +365,9 @@ impl Consensus {
         }
     }
 
-    /// Gives leadership to the voter that lacks least, in another region if there is one: what makes this node slow is often
-    /// near it. Until then it is silent, so that
-    /// another comes even when the order is lost on the way.
+    /// Transfers leadership to the most up-to-date voter, in another region if possible, because the cause of this
+    /// node's slowness is often local. The leader stays silent meanwhile, so a successor is elected even if the
+    /// transfer request is lost.
     pub(super) async fn step_down(&self, why: &str) {
         let status = self.status();
         let here = status.members.iter().find(|member| member.id == status.id);
@@ -374,8 +376,8 @@ impl Consensus {
         let far = |member: &MemberStatus| Some(&member.node.region) != here;
         let Some(best) = others.max_by_key(|member| (far(member), member.matched, member.id)) else { return };
         let NodeId(to) = best.id;
-        tracing::warn!(to, why, "handing leadership over");
-        // Whoever saw the need sees it again when this fails.
+        tracing::warn!(to, why, "transferring leadership");
+        // If this fails, the condition that triggered it triggers it again.
         drop(self.raft().trigger().transfer_leader(to).await);
     }
 
@@ -384,7 +386,7 @@ impl Consensus {
         changed.map(drop).map_err(to_member_error)
     }
 
-    /// Voters, and all nodes by number.
+    /// The voters, and all nodes by id.
     fn membership(&self) -> (BTreeSet<NodeId>, BTreeMap<NodeId, NodeAddr>) {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();

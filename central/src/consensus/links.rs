@@ -1,4 +1,5 @@
-//! The links between members: kept up before they are needed, for an election waits for no handshake, and measured.
+//! Keeps connections between members open, so that an election never waits for a handshake, and measures their
+//! round-trip times.
 
 use std::time::Duration;
 
@@ -9,11 +10,10 @@ use super::contact::quorum_rtt;
 use super::rtt::{self, RttSamples};
 use super::{Consensus, RttFit};
 
-/// Between two looks at the links.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Consensus {
-    /// Keeps a link to each other member, and keeps what is measured on them, until this member stops.
+    /// Maintains a connection to each other member and persists the measured round-trip time, until this member stops.
     pub(super) async fn maintain_links(self) {
         let mut measured = RttSamples::default();
         let (mut written, mut last_logged) = (self.shared.measured, None);
@@ -24,7 +24,7 @@ impl Consensus {
                 () = self.host().sleep(CHECK_INTERVAL) => {}
             }
             let others = self.other_members();
-            // A leader's heartbeats dial by themselves.
+            // A leader's heartbeats open connections by themselves.
             for (_id, node) in others.iter().filter(|_other| !self.is_leader()) {
                 self.shared.consensus.prepare(node);
             }
@@ -37,13 +37,13 @@ impl Consensus {
             if rtt::differs(written, longest) {
                 match rtt::write(self.host(), &self.shared.options.dir, longest).await {
                     Ok(()) => written = Some(longest),
-                    Err(error) => tracing::debug!(%error, "the measured round trip cannot be written down"),
+                    Err(error) => tracing::debug!(%error, "failed to save the measured round-trip time"),
                 }
             }
         }
     }
 
-    /// A leader whose heartbeats cannot be answered in time hands over.
+    /// Steps down if this node leads and its quorum cannot respond to heartbeats in time.
     async fn check_quorum_rtt(&self, round_trips: &[(Name, Duration)]) {
         let to = |node: &NodeAddr| {
             round_trips.iter().find(|(name, _)| *name == node.name).map(|(_, round_trip)| *round_trip)
@@ -56,7 +56,7 @@ impl Consensus {
         let steps_down =
             self.shared.contact.lock().on_rtt_check(too_far && self.is_leader(), self.host().now());
         if steps_down {
-            self.step_down("its heartbeats cannot be answered in time").await;
+            self.step_down("the quorum's round-trip time is too long for the heartbeat interval").await;
         }
     }
 
@@ -68,14 +68,14 @@ impl Consensus {
         let (rtt_ms, heartbeat_ms) = (longest.as_millis(), self.shared.timing.heartbeat.as_millis());
         match verdict {
             RttFit::Good => {
-                tracing::info!(%node, rtt_ms, heartbeat_ms, "round trips between members fit");
+                tracing::info!(%node, rtt_ms, heartbeat_ms, "round-trip times between members suit the heartbeat interval");
             }
             RttFit::Tight => {
                 tracing::warn!(
                     %node,
                     rtt_ms,
                     heartbeat_ms,
-                    "round trips leave heartbeats little room; a restart of this member adapts to them"
+                    "round-trip times are close to the heartbeat interval; restart this member to adapt"
                 );
             }
             RttFit::Unworkable => {
@@ -83,7 +83,7 @@ impl Consensus {
                     %node,
                     rtt_ms,
                     heartbeat_ms,
-                    "a round trip exceeds the heartbeat: an idle leader accepts nothing; restart this member to adapt"
+                    "a round trip exceeds the heartbeat interval, so an idle leader rejects requests; restart this member to adapt"
                 );
             }
         }

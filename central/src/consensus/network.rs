@@ -1,6 +1,6 @@
-//! Raft's messages over the mesh: one connection for consensus to each member, on it one ordered stream for the log and
-//! a stream of its own for every heartbeat, vote and snapshot, so that none waits behind bulk. Every question has a
-//! deadline.
+//! Raft's transport over the mesh. There is one consensus connection per member, with one ordered stream for the log
+//! and a separate stream for every heartbeat, vote and snapshot, so that none waits behind bulk data. Every request has
+//! a deadline.
 
 mod appends;
 
@@ -33,14 +33,14 @@ use super::types::{MemberAddr, Snapshot, Types, Vote};
 
 type RaftRpcError = RPCError<Types>;
 
-/// How often a leader says who shall lead, and how long after one another. Who hands over is often slow, and its packets get
-/// lost; a member that lacks entries waits for them as long as an election, and needs telling again.
+/// How many transfer requests a leader sends, and at what interval. A leader that steps down is often slow and loses
+/// packets; a target that lacks entries waits for them for one election timeout, and then needs another request.
 const TRANSFER_ATTEMPTS: u32 = 4;
 const TRANSFER_INTERVAL: Duration = Duration::from_millis(250);
-/// How long an order may be on its way.
+/// Timeout of one transfer request.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Makes clients of members.
+/// Creates a Raft client for each member.
 #[derive(Clone, Debug)]
 pub(crate) struct MeshRaftNetwork {
     host: Host,
@@ -66,7 +66,7 @@ impl MeshRaftNetwork {
     }
 }
 
-/// What a client's streams carry; each has its place in the queue.
+/// The kind of traffic on a client's streams, which sets their priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StreamClass {
     Log,
@@ -100,7 +100,7 @@ impl RaftNetworkFactory<Types> for MeshRaftNetwork {
     }
 }
 
-/// A client of one member.
+/// The Raft client for one member.
 #[derive(Clone, Debug)]
 pub(crate) struct RaftClient {
     network: MeshRaftNetwork,
@@ -110,7 +110,7 @@ pub(crate) struct RaftClient {
 }
 
 impl RaftClient {
-    /// Opens a stream and sends the question on it.
+    /// Opens a stream and sends the request on it.
     async fn open(&self, request: RaftRequest) -> Result<(FrameSender, FrameReceiver), MeshError> {
         let connection: MeshConnection = self.network.links.connect(&self.node).await?;
         let (mut sender, receiver) = connection.open(StreamPurpose::Rpc).await?;
@@ -159,7 +159,8 @@ impl RaftClient {
         RPCError::Timeout(Timeout { action, id: self.network.me.0, target: self.target, timeout })
     }
 
-    /// Says who shall lead until the member agrees, whatever becomes of single orders; it takes the first alone.
+    /// Sends staggered transfer requests until the target accepts one, regardless of individual failures. The target
+    /// acts only on the first.
     async fn request_transfer(self, request: TransferLeaderRequest<Types>) -> Result<(), RaftRpcError> {
         let attempt = |nth: u32| {
             let (peer, request) = (&self, request.clone());
@@ -188,12 +189,12 @@ impl RaftClient {
     }
 }
 
-/// Tried again after a pause.
+/// Maps a mesh error to one that openraft retries after a backoff.
 fn unreachable(error: &MeshError) -> RaftRpcError {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
-/// The member answered that it cannot.
+/// Maps an error response from the member.
 fn remote_error(why: String) -> RaftRpcError {
     RPCError::Unreachable(Unreachable::from_string(why))
 }
@@ -264,22 +265,22 @@ impl RaftNetworkV2<Types> for RaftClient {
         request: TransferLeaderRequest<Types>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RaftRpcError> {
-        // Orders go on when nobody waits for their answers any more.
+        // The requests continue even if nobody awaits their responses.
         let transfer = self.network.host.spawn("raft-order", self.clone().request_transfer(request));
         let agreed =
-            transfer.await.unwrap_or_else(|_gone| Err(remote_error("the node is closing".to_owned())));
+            transfer.await.unwrap_or_else(|_gone| Err(remote_error("the node is shutting down".to_owned())));
         agreed.map(Ok)
     }
 }
 
-/// Answers a question; whoever asked may be gone.
+/// Sends a response. The requester may have disconnected.
 pub(super) async fn respond<T: Serialize>(sender: &mut FrameSender, response: &T) {
     let sent = async {
         sender.send(FrameKind::RPC_REPLY, response).await?;
         sender.finish()
     };
     if let Err(error) = sent.await {
-        tracing::debug!(%error, "an answer was not wanted any more");
+        tracing::debug!(%error, "failed to send a response; the requester is gone");
     }
 }
 

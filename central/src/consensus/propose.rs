@@ -1,4 +1,4 @@
-//! Puts commands into the log: at the leader many at a time, from any other node through the leader.
+//! Proposes commands to the log. The leader batches them; other nodes forward them to the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,36 +20,36 @@ use super::types::{EncodedEntry, Raft};
 use super::wall_clock::ClusterClock;
 use super::{Consensus, LEADER_RETRY_DELAY, LeaderLocation};
 
-/// Entries are at least this far apart; what is proposed meanwhile shares one.
+/// Minimum time between entries. Commands proposed meanwhile share one entry.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
-/// An entry is not made longer once it holds this many commands.
+/// Maximum number of commands in one entry.
 const MAX_COMMANDS: usize = 1_024;
-/// An entry of several commands is split when it is longer than this, in bytes.
+/// A batched entry is split when it exceeds this size, in bytes.
 const SPLIT_THRESHOLD_BYTES: usize = 1024 * 1024;
-/// Longest entry, in bytes.
+/// Maximum size of an entry, in bytes.
 const MAX_ENTRY: usize = 12 * 1024 * 1024;
-/// Proposals that may wait for the next entry.
+/// Maximum number of proposals queued for the next entry.
 pub(super) const MAX_QUEUED_PROPOSALS: usize = 4_096;
 
-/// Why a command has no answer.
+/// A proposal failed, or its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ProposeError {
-    /// No leader was found in time, or it could not reach a majority. The command is not in the log.
+    /// No leader was found in time, or it could not reach a quorum. The command is not in the log.
     #[error("central has no leader at the moment")]
     NoLeader,
-    /// This node does not lead. The command is not in the log.
-    #[error("this node does not lead")]
+    /// This node is not the leader. The command is not in the log.
+    #[error("this node is not the leader")]
     NotLeader,
-    /// Contact was lost on the way: the command may or may not take effect.
+    /// Contact was lost midway: the command may or may not take effect.
     #[error("it is not known whether the change takes effect: {0}")]
     Unknown(String),
-    /// The leader's disk has no room. The command is not in the log.
+    /// The leader's disk is full. The command is not in the log.
     #[error("the disk under central's log is full")]
     Full,
-    /// The leader has more to do than it can take. The command is not in the log.
+    /// The leader's proposal queue is full. The command is not in the log.
     #[error("central is overloaded")]
     Overloaded,
-    /// The command is larger than an entry may be.
+    /// The command exceeds the maximum entry size.
     #[error(
         "the change is too large for one log entry ({0} bytes; the limit is {MAX_ENTRY}); apply it in parts"
     )]
@@ -57,13 +57,13 @@ pub enum ProposeError {
     /// The node has stopped.
     #[error("this central node has stopped: {0}")]
     Stopped(String),
-    /// The command needs a format level that is not in force. Only a build that knows the level can cause this answer.
+    /// The command needs a format level that is not in force. Only a build that knows the level can cause this error.
     #[error(
         "this change needs format level {required}, but the mesh uses level {in_force}; upgrade every node, then run \
          `portolan level {required}`"
     )]
     Level {
-        /// The lowest level that holds the command.
+        /// The lowest level that can encode the command.
         required: u16,
         /// The mesh's level.
         in_force: u16,
@@ -71,14 +71,14 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// Whether the same command may be sent again without a second effect.
+    /// Whether the command certainly had no effect, so that it is safe to retry.
     #[must_use]
     pub const fn is_certain(&self) -> bool {
         !matches!(self, Self::Unknown(_))
     }
 }
 
-/// A command that waits for its entry.
+/// A command that is queued for the next entry.
 #[derive(Debug)]
 pub(super) struct PendingProposal {
     pub(super) command: Command,
@@ -86,17 +86,16 @@ pub(super) struct PendingProposal {
 }
 
 impl Consensus {
-    /// Puts a command into the log and gives back its answer once the entry is committed and applied, at the leader.
-    /// Looks for the leader for a while when there is none, and sends a command again whose fate is unknown when a
-    /// second time does no harm.
+    /// Proposes a command and returns its reply once the leader has committed and applied it. Waits a while for a
+    /// leader if there is none, and retries an idempotent command whose outcome is unknown.
     ///
     /// # Errors
-    /// [`ProposeError`]; only after [`ProposeError::Unknown`] may the command still take effect.
+    /// [`ProposeError`]. The command may still take effect only after [`ProposeError::Unknown`].
     pub async fn propose(&self, command: Command) -> Result<CommandReply, ProposeError> {
         if matches!(command, Command::Batch(_)) {
             return Ok(CommandReply::Refused(CommandRejection::NestedBatch));
         }
-        // Checked before forwarding too: the stream to the leader would leave out fields above the level in force.
+        // Checked before forwarding too: the stream to the leader would omit fields above the level in force.
         self.check_level(&command)?;
         let deadline = self.host().now() + self.request_timeout();
         loop {
@@ -108,7 +107,7 @@ impl Consensus {
                     match self.call_leader(id, &node, request, remaining).await {
                         Ok(MemberResponse::Proposed(response)) => response,
                         Ok(_other) => {
-                            Err(ProposeError::Unknown("the leader answered another question".into()))
+                            Err(ProposeError::Unknown("unexpected response from the leader".into()))
                         }
                         Err(error) => error.into(),
                     }
@@ -130,7 +129,7 @@ impl Consensus {
         }
     }
 
-    /// Refuses a command that members of an older release could not read.
+    /// Rejects a command that members of an older release could not read.
     fn check_level(&self, command: &Command) -> Result<(), ProposeError> {
         let formats = self.host().formats();
         if formats.in_force() == wire::LEVEL {
@@ -138,15 +137,15 @@ impl Consensus {
         }
         formats.raise(self.read(central_core::ReplicatedState::level));
         let in_force = formats.in_force();
-        // A command that cannot be encoded is refused when its entry is made.
+        // A command that cannot be encoded is rejected later, when its entry is built.
         match wire::codec::required_level(command) {
             Ok(required) if required > in_force => Err(ProposeError::Level { required, in_force }),
             Ok(_) | Err(_) => Ok(()),
         }
     }
 
-    /// Puts a command into the log if this node leads, and waits for its answer `within` that time: a leader without a
-    /// majority, or without room for the vote that replaces it, has none.
+    /// Proposes a command if this node leads, and waits up to `timeout` for the reply. A leader without a quorum, or
+    /// without disk space for the vote that replaces it, never replies.
     pub(super) async fn propose_here(
         &self,
         command: Command,
@@ -161,17 +160,17 @@ impl Consensus {
         let (done, response) = oneshot::channel();
         self.proposals().try_send(PendingProposal { command, done }).map_err(|refused| match refused {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
-            mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped("it is closing".to_owned()),
+            mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped("it is shutting down".to_owned()),
         })?;
         match self.host().timeout(timeout, response).await {
             Ok(Ok(result)) => result,
-            Ok(Err(_dropped)) => Err(ProposeError::Unknown("the node is closing".to_owned())),
+            Ok(Err(_dropped)) => Err(ProposeError::Unknown("the node is shutting down".to_owned())),
             Err(Elapsed) => Err(ProposeError::Unknown("it was not committed in time".to_owned())),
         }
     }
 }
 
-/// Makes entries of what waits.
+/// Batches queued proposals into log entries.
 #[derive(Debug)]
 pub(super) struct ProposalBatcher {
     pub(super) host: Host,
@@ -199,7 +198,7 @@ impl ProposalBatcher {
         }
     }
 
-    /// Makes one entry, or several when one would be too long.
+    /// Submits the proposals as one entry, or as several if one would be too large.
     async fn submit(&self, pending: Vec<PendingProposal>) {
         let mut parts = vec![pending];
         while let Some(mut part) = parts.pop() {
@@ -216,7 +215,7 @@ impl ProposalBatcher {
         }
     }
 
-    /// Encodes the commands as one entry, stamped with the members' wall clocks and the log's.
+    /// Encodes the commands as one entry, stamped with the cluster clock and the log's clock.
     fn encode(&self, part: &mut [PendingProposal]) -> Result<EncodedEntry, ProposeError> {
         let mut commands: Vec<Command> = part.iter_mut().map(|pending| take(&mut pending.command)).collect();
         let single = commands.len() == 1;
@@ -232,7 +231,7 @@ impl ProposalBatcher {
         let encoded = EncodedEntry::new(&entry);
         restore_commands(part, entry.command);
         encoded.map_err(|error| {
-            tracing::warn!(%error, "a command cannot be encoded");
+            tracing::warn!(%error, "failed to encode a command");
             ProposeError::TooLarge(usize::MAX)
         })
     }
@@ -243,7 +242,7 @@ impl ProposalBatcher {
         CommandEntry { at, clock: self.clock.now(now), command }
     }
 
-    /// Writes an entry, in the order of calls, and sees to its answers without waiting for them.
+    /// Submits an entry, preserving call order, and spawns a task that delivers its replies.
     async fn write(&self, part: Vec<PendingProposal>, proposal: EncodedEntry) {
         if *self.storage.borrow() == StorageState::Full {
             fail_all(part, &ProposeError::Full);
@@ -264,7 +263,7 @@ impl ProposalBatcher {
     }
 }
 
-/// Whether a command that took effect once changes nothing when it comes again.
+/// Whether applying the command a second time changes nothing.
 const fn is_idempotent(command: &Command) -> bool {
     match command {
         Command::Register(_)
@@ -279,7 +278,7 @@ const fn is_idempotent(command: &Command) -> bool {
         | Command::Decide(_)
         | Command::SetPlacedReplicas(..)
         | Command::Ship(_) => true,
-        // The second of two equal drains is a shift, the second of two rollouts a conflict.
+        // A repeated drain becomes a shift, and a repeated rollout conflicts.
         Command::Steer(steer) => matches!(
             steer,
             SteerCommand::Order { kind: OrderKind::Shift, .. }
@@ -287,7 +286,7 @@ const fn is_idempotent(command: &Command) -> bool {
                 | SteerCommand::Latch(..)
                 | SteerCommand::Auto(_)
         ),
-        // The second of two equal changes is a conflict, the second of two rollbacks another epoch.
+        // A repeated change conflicts, and a repeated rollback creates another epoch.
         Command::Batch(_) | Command::ChangeCatalog(_) | Command::Rollback { .. } => false,
         Command::Staged(staged) => matches!(staged.0, StagedChange::Part { .. }),
     }
@@ -316,13 +315,13 @@ fn to_propose_error(error: &ClientWriteError<super::types::Types>) -> ProposeErr
     match error {
         ClientWriteError::ForwardToLeader(_) => ProposeError::NotLeader,
         ClientWriteError::LogEntryDiscarded(_) => {
-            ProposeError::Unknown("leadership changed while the entry was under way".to_owned())
+            ProposeError::Unknown("leadership changed before the entry was committed".to_owned())
         }
         other => ProposeError::Unknown(other.to_string()),
     }
 }
 
-/// Who proposed may be gone.
+/// Fails the proposals. Their senders may have stopped waiting.
 fn fail_all(part: Vec<PendingProposal>, why: &ProposeError) {
     for pending in part {
         drop(pending.done.send(Err(why.clone())));
@@ -336,11 +335,15 @@ fn deliver_replies(part: Vec<PendingProposal>, reply: Option<CommandReply>) {
         None => Vec::new(),
     };
     if replies.len() != part.len() {
-        tracing::error!(asked = part.len(), answered = replies.len(), "an entry was answered in part");
+        tracing::error!(
+            asked = part.len(),
+            answered = replies.len(),
+            "the number of replies does not match the entry's commands"
+        );
     }
     let mut replies = replies.into_iter();
     for pending in part {
-        let missing = || ProposeError::Unknown("the entry gave no answer".to_owned());
+        let missing = || ProposeError::Unknown("the entry produced no reply".to_owned());
         drop(pending.done.send(replies.next().ok_or_else(missing)));
     }
 }

@@ -1,6 +1,6 @@
-//! What members ask each other. Each question is one stream: the question, then its answer. All questions carry the
-//! number of the member they are for: an address may since belong to another member, whose disk is another one, and an
-//! answer in the first one's name would count a disk that holds nothing.
+//! The RPCs between members. Each uses one stream: the request, then its response. Every request carries the id of its
+//! target, because an address may have passed to another member with another disk. A response in the old member's name
+//! would count a disk that holds nothing.
 
 use base::{NodeId, Revision, WallMs};
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
@@ -11,69 +11,71 @@ use central_core::{Command, CommandReply};
 use super::types::{SnapshotMeta, Types, Vote};
 use super::{MemberChange, MemberError, ProposeError, ReadError};
 
-/// A question of Raft, and for whom.
+/// A Raft request and its target.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RaftEnvelope {
     pub(crate) to: NodeId,
-    /// Whether the member was ever seen to hold a log. One that was and has none lost its disk.
+    /// Whether the target is known to have had a log. If so and it has none now, it lost its disk.
     pub(crate) joined: bool,
     pub(crate) request: RaftRequest,
 }
 
-/// A question of Raft; on connections for consensus.
+/// A Raft request, sent on consensus connections.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum RaftRequest {
-    /// Would the member vote so?
     PreVote(VoteRequest<Types>),
-    /// Does it?
     Vote(VoteRequest<Types>),
-    /// Followed by requests to append, each its own frame, each answered by a frame, in order.
+    /// Followed by append requests, one per frame. Each gets a response frame, in order.
     Appends,
     /// Followed by `length` bytes of a snapshot.
-    Snapshot { vote: Vote, meta: Box<SnapshotMeta>, length: u64 },
-    /// The leader hands over.
+    Snapshot {
+        vote: Vote,
+        meta: Box<SnapshotMeta>,
+        length: u64,
+    },
+    /// Transfers leadership to the target.
     Transfer(TransferLeaderRequest<Types>),
 }
 
-/// The answer to a question of Raft; in words when the member has stopped or is another.
+/// The response to a Raft request; an error message if the member has stopped or is not the target.
 pub(crate) type RaftResponse<T> = Result<T, String>;
 
-/// A question between central nodes, and for whom.
+/// A request between central nodes and its target.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct MemberEnvelope {
     pub(crate) to: NodeId,
     pub(crate) request: MemberRequest,
 }
 
-/// A question to the leader, or to any member; on connections for calls.
+/// A request to the leader or to any member, sent on call connections.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum MemberRequest {
-    /// Put this into the log.
+    /// Appends a command to the log.
     Propose(Box<Command>),
-    /// How far must a state be, so that reading it misses nothing that was acknowledged?
+    /// Returns the revision that a state must reach to include every acknowledged write.
     ReadIndex,
-    /// Change who is a member.
+    /// Changes the membership.
     Members(MemberChange),
-    /// What does the group know of a member that has no log? Any member may answer.
+    /// Returns the cluster's knowledge of a member that has no log. Any member may respond.
     MemberHistory(NodeId),
-    /// What does your wall clock show? Any member may answer.
+    /// Returns the target's wall clock. Any member may respond.
     WallClock,
 }
 
-/// What a member knows of the group and of one without a log.
+/// A member's knowledge of the cluster and of another member that has no log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MemberHistory {
-    /// There is no group yet.
+    /// There is no cluster yet.
     NoCluster,
-    /// There is one, and the member never held a log of it.
+    /// There is a cluster, and the member never had its log.
     Newcomer,
-    /// The member held a log. When it says that it has none, its disk was lost.
+    /// The member had a log, so if it has none now, it lost its disk.
     DiskLost,
-    /// It was a member and was removed.
+    /// The member was removed.
     Removed,
 }
 
-/// The answer of a leader, or of one that is none.
+/// The response to a [`MemberRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum MemberResponse {
     Proposed(Result<CommandReply, ProposeError>),

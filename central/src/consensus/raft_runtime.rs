@@ -1,5 +1,5 @@
-//! openraft's runtime on a host: its tasks are the host's, its random numbers the host's, its timers tokio's. The same
-//! type serves production and simulation, since openraft fixes it at compile time.
+//! openraft's async runtime on a `Host`: tasks and random numbers come from the host, timers from tokio. One type
+//! serves production and simulation, because openraft fixes it at compile time.
 
 use std::fmt;
 use std::future::Future;
@@ -24,11 +24,11 @@ pub(crate) struct RaftJoinError;
 
 impl fmt::Display for RaftJoinError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the task panicked or was ended with its host")
+        f.write_str("the task panicked or was aborted with its host")
     }
 }
 
-/// Waits for a task's result.
+/// Join handle of a task.
 #[derive(Debug)]
 pub(crate) struct RaftJoinHandle<T>(Task<T>);
 
@@ -40,11 +40,11 @@ impl<T> Future for RaftJoinHandle<T> {
     }
 }
 
-/// The host whose task is running. Every task that reaches openraft is a host's; one that is not would escape a
+/// The host of the running task. Every task that calls openraft must belong to a host; otherwise it would survive a
 /// simulated crash.
 fn host() -> Host {
     runtime::current().unwrap_or_else(|| {
-        tracing::error!("a task outside any host reached the consensus");
+        tracing::error!("Raft was called from a task that belongs to no host");
         Host::real()
     })
 }
@@ -92,7 +92,7 @@ impl AsyncRuntime for HostRuntime {
         TokioRuntime::timeout_at(deadline, future)
     }
 
-    /// A panic has been reported where it happened; to openraft any end without a result is the same.
+    /// A panic was already reported where it happened, and openraft treats every end without a result alike.
     fn is_panic(_error: &Self::JoinError) -> bool {
         true
     }

@@ -1,8 +1,8 @@
-//! The round trips to the other members, as measured. The longest of them is written down, and the clockwork of the
-//! member's next start is made for it: openraft fixes it when it starts.
+//! Measured round-trip times to the other members. The longest is saved to disk and sets the Raft timing of the
+//! member's next start, because openraft fixes its timing at startup.
 //!
-//! A link's round trip is the median of its last samples: one pause of a process, one burst of traffic, says nothing of
-//! the way between two nodes.
+//! A link's round-trip time is the median of its latest samples, so one process pause or traffic burst does not affect
+//! it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -15,22 +15,22 @@ use runtime::Host;
 
 use super::timing::MAX_RTT_MS;
 
-/// The file's name in a member's data directory; it holds whole milliseconds.
+/// Name of the file in a member's data directory. It holds whole milliseconds.
 pub const FILE: &str = "round-trip";
-/// Samples kept of each link, the newest.
+/// Number of latest samples retained per link.
 const MAX_SAMPLES: usize = 31;
-/// A link with fewer samples says nothing yet.
+/// A link with fewer samples is ignored.
 const MIN_SAMPLES: usize = 8;
-/// Longest round trip that is believed.
+/// Maximum accepted round-trip time.
 const MAX_RTT: Duration = Duration::from_millis(MAX_RTT_MS as u64);
 
-/// Samples of each link.
+/// Round-trip samples by link.
 #[derive(Debug, Default)]
 pub(super) struct RttSamples(BTreeMap<Name, VecDeque<Duration>>);
 
 impl RttSamples {
-    /// Adds a sample of each link. Links to nodes that are not `wanted` any more are forgotten; one that is only broken
-    /// keeps what was measured.
+    /// Adds a sample for each link. Drops links to nodes that are no longer `wanted`; a link that is merely down keeps
+    /// its samples.
     pub(super) fn add(&mut self, now: Vec<(Name, Duration)>, wanted: impl Fn(&Name) -> bool) {
         self.0.retain(|name, _samples| wanted(name));
         for (name, round_trip) in now.into_iter().filter(|(name, _)| wanted(name)) {
@@ -42,7 +42,7 @@ impl RttSamples {
         }
     }
 
-    /// The link with the longest round trip, of those that were measured often enough.
+    /// The link with the longest round-trip time, among those with enough samples.
     pub(super) fn longest(&self) -> Option<(&Name, Duration)> {
         let measured = self.0.iter().filter(|(_name, samples)| samples.len() >= MIN_SAMPLES);
         let medians = measured.filter_map(|(name, samples)| Some((name, median(samples)?)));
@@ -56,7 +56,7 @@ fn median(samples: &VecDeque<Duration>) -> Option<Duration> {
     sorted.get(sorted.len() / 2).copied()
 }
 
-/// Whether a measured round trip differs so much from the one written down that the next start should know it.
+/// Whether a measured round-trip time differs enough from the saved one to be saved for the next start.
 pub(super) fn differs(written: Option<Duration>, measured: Duration) -> bool {
     written.is_none_or(|written| {
         let (less, more) = (written.min(measured), written.max(measured));
@@ -64,12 +64,12 @@ pub(super) fn differs(written: Option<Duration>, measured: Duration) -> bool {
     })
 }
 
-/// Reads what an earlier life wrote down; `None` when it wrote nothing, or nothing that makes sense.
+/// Reads the value saved by an earlier run; `None` if it is missing or invalid.
 pub(super) async fn read(host: &Host, dir: &Path) -> Option<Duration> {
     parse(&host.disk().read(&dir.join(FILE)).await.ok()?)
 }
 
-/// Writes a round trip down, in whole milliseconds, rounded up.
+/// Saves a round-trip time, rounded up to whole milliseconds.
 pub(super) async fn write(host: &Host, dir: &Path, measured: Duration) -> io::Result<()> {
     runtime::write_atomic(host.disk().as_ref(), &dir.join(FILE), format(measured)).await
 }

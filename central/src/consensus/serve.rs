@@ -1,5 +1,5 @@
-//! Answers what other members ask: Raft's own questions on connections for consensus, a follower's questions to its
-//! leader on connections for calls.
+//! Serves other members' requests: Raft RPCs on consensus connections, and followers' requests to the leader on call
+//! connections.
 
 use base::Role;
 use bytes::{Bytes, BytesMut};
@@ -17,7 +17,7 @@ use super::protocol::{
 };
 use super::types::{Raft, Snapshot, SnapshotMeta, Types, Vote};
 
-/// Answers Raft's questions on a connection until it ends, from when this member knows that it may take part.
+/// Serves Raft requests on a connection until it closes. Starts only once this member knows that it may participate.
 pub(super) async fn raft(member: Consensus, connection: MeshConnection) {
     let mut participation = member.shared.participation.subscribe();
     let may = participation.wait_for(|participation| *participation == Participation::Active);
@@ -34,11 +34,11 @@ pub(super) async fn raft(member: Consensus, connection: MeshConnection) {
                 biased;
                 result = handle_raft_request(&handler, sender, receiver) => {
                     if let Err(error) = result {
-                        tracing::debug!(%peer, %error, "a question of Raft broke off");
+                        tracing::debug!(%peer, %error, "failed to serve a Raft request");
                     }
                 }
-                // A member whose disk is full answers when it has room; nobody waits for that.
-                () = cancelled => tracing::debug!(%peer, "a question of Raft was given up"),
+                // A member with a full disk responds only once it has space, so stop when the requester gives up.
+                () = cancelled => tracing::debug!(%peer, "the peer cancelled a Raft request"),
             }
         }));
     }
@@ -95,7 +95,7 @@ async fn serve_appends(
 ) -> Result<(), MeshError> {
     let requests = stream::unfold((receiver, member.clone()), |(mut receiver, member)| async {
         let request = receiver.expect::<AppendEntriesRequest<Types>>(FrameKind::RPC_REQUEST).await.ok()?;
-        // Heard when it arrives: the answer waits for the disk.
+        // Record the leader's message on arrival, because the response waits for the disk.
         member.on_leader_message(&request.vote);
         Some((request, (receiver, member)))
     });
@@ -106,7 +106,7 @@ async fn serve_appends(
     sender.finish()
 }
 
-/// Takes a snapshot's bytes; nothing is allocated ahead of what arrived.
+/// Receives a snapshot's bytes. Memory is allocated only for data that has arrived.
 async fn receive(receiver: &mut FrameReceiver, length: u64) -> Result<Bytes, MeshError> {
     let length = usize::try_from(length).unwrap_or(usize::MAX).min(MAX_STATE);
     let mut bytes = BytesMut::new();
@@ -122,7 +122,8 @@ async fn receive(receiver: &mut FrameReceiver, length: u64) -> Result<Bytes, Mes
     Ok(bytes.freeze())
 }
 
-/// Only a whole and undamaged snapshot reaches the state machine, which would stop the node over a bad one.
+/// Verifies and installs a snapshot. A truncated or corrupt one must not reach the state machine, which would stop the
+/// node.
 async fn install(raft: &Raft, sender: &mut FrameSender, vote: Vote, meta: SnapshotMeta, bytes: Bytes) {
     let checked = super::snapshot::checked_meta(&bytes);
     let installed = match checked {
@@ -147,16 +148,16 @@ impl Consensus {
         match &*self.shared.participation.borrow() {
             Participation::Active => Ok(()),
             Participation::Undecided => {
-                Err(format!("member {me} does not know yet whether it may take part"))
+                Err(format!("member {me} does not know yet whether it may participate"))
             }
             Participation::Refused(why) => Err(why.clone()),
         }
     }
 
-    /// Answers a question that another central node asked on a connection for calls (`Opening::Rpc`).
+    /// Serves a request that another central node sent on a call connection (`Opening::Rpc`).
     ///
     /// # Errors
-    /// When the peer broke the protocol or is gone.
+    /// If the peer violated the protocol or disconnected.
     pub async fn serve_rpc(
         &self,
         connection: &MeshConnection,
@@ -164,7 +165,7 @@ impl Consensus {
         mut receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
         if connection.peer().role != Role::Central {
-            tracing::warn!(peer = %connection.peer().node, "a node that is not central asked the consensus");
+            tracing::warn!(peer = %connection.peer().node, "ignored a consensus request from a node that is not central");
             return Ok(());
         }
         let envelope: MemberEnvelope = receiver.expect(FrameKind::RPC_REQUEST).await?;

@@ -1,4 +1,4 @@
-//! A snapshot's form, on disk and between nodes: an envelope, then sections, each with its own checksum.
+//! The snapshot format, on disk and between nodes: a header, then sections, each with its own checksum.
 //!
 //! Little-endian: magic `PSNP`, format u16, number of sections u16; then per section its id u16, zero u16, CRC32C of
 //! the payload u32, length u64, payload. A section with an unknown id is skipped unless the id's top bit is set.
@@ -21,10 +21,10 @@ const MUST_UNDERSTAND: u16 = 0x8000;
 const META: u16 = 0x8001;
 const STATE: u16 = 0x8002;
 
-/// Why bytes are not a snapshot.
+/// A snapshot cannot be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SnapshotFormatError {
-    #[error("the snapshot is cut short")]
+    #[error("the snapshot is truncated")]
     Truncated,
     #[error("not a snapshot of format {FORMAT}")]
     Format,
@@ -38,7 +38,7 @@ pub(crate) enum SnapshotFormatError {
     Codec(#[from] codec::CodecError),
 }
 
-/// Writes a snapshot.
+/// Encodes a snapshot.
 pub(crate) fn encode(meta: &SnapshotMeta, state: &ReplicatedState) -> Result<Bytes, SnapshotFormatError> {
     let sections = [(META, codec::encode(meta)?), (STATE, codec::encode_state(state)?)];
     let length: usize = sections.iter().map(|(_, payload)| SECTION_HEADER_LEN + payload.len()).sum();
@@ -56,23 +56,23 @@ pub(crate) fn encode(meta: &SnapshotMeta, state: &ReplicatedState) -> Result<Byt
     Ok(out.freeze())
 }
 
-/// Reads what a snapshot covers.
+/// Decodes a snapshot's metadata.
 pub(crate) fn meta(bytes: &Bytes) -> Result<SnapshotMeta, SnapshotFormatError> {
     Ok(codec::decode(&section(bytes.clone(), META)?)?)
 }
 
-/// Reads what a snapshot covers, once all of it is known to be undamaged.
+/// Verifies the checksums of a whole snapshot and decodes its metadata.
 pub(crate) fn checked_meta(bytes: &Bytes) -> Result<SnapshotMeta, SnapshotFormatError> {
     drop(section(bytes.clone(), STATE)?);
     meta(bytes)
 }
 
-/// Reads a snapshot.
+/// Decodes a snapshot.
 pub(crate) fn decode(bytes: &Bytes) -> Result<(SnapshotMeta, ReplicatedState), SnapshotFormatError> {
     Ok((meta(bytes)?, codec::decode_state(&section(bytes.clone(), STATE)?)?))
 }
 
-/// The payload of section `wanted`; every section is checked on the way.
+/// Returns the payload of section `wanted`, verifying every section.
 fn section(mut bytes: Bytes, wanted: u16) -> Result<Bytes, SnapshotFormatError> {
     if bytes.len() < HEADER_LEN {
         return Err(SnapshotFormatError::Truncated);
@@ -122,7 +122,7 @@ mod tests {
         assert_eq!(decode(&whole.slice(..whole.len() - 1)), Err(SnapshotFormatError::Truncated));
     }
 
-    /// The two zeros behind each section's id mean nothing yet.
+    /// The two zero bytes after each section's id are reserved.
     fn is_reserved(whole: &Bytes, at: usize) -> bool {
         let first = HEADER_LEN;
         let second = first + SECTION_HEADER_LEN + codec::encode(&SnapshotMeta::default()).unwrap().len();

@@ -1,5 +1,5 @@
-//! Central's state machine under openraft: applies committed entries to the state in memory, writes it to a snapshot
-//! file now and then, and takes the place of a lagging state by a leader's snapshot.
+//! Central's state machine for openraft. Applies committed entries to the in-memory state, periodically writes a
+//! snapshot file, and replaces a lagging state with the leader's snapshot.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,27 +22,27 @@ use super::clock::LogClock;
 use super::snapshot::{self, SnapshotPacing};
 use super::types::{EncodedEntry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 
-/// How often a full disk is tried again.
+/// Delay between write attempts while the disk is full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What applying the log causes on this node, in order.
+/// An event caused by applying the log on this node. Events are delivered in log order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApplyEvent {
     /// An entry was applied.
     Applied {
-        /// Its index.
+        /// The entry's index.
         revision: Revision,
-        /// What it causes.
+        /// The entry's effects.
         effects: Vec<StateEffect>,
     },
-    /// The state was replaced by a snapshot; the effects of the entries it stands for are not told.
+    /// A snapshot replaced the state. The effects of the entries that it covers are not reported.
     Replaced {
-        /// The index of the last entry in it.
+        /// The index of the last entry that the snapshot covers.
         revision: Revision,
     },
 }
 
-/// The state and how far it is.
+/// The replicated state and its position in the log.
 #[derive(Debug, Default)]
 pub(crate) struct AppliedState {
     pub(crate) state: ReplicatedState,
@@ -58,33 +58,33 @@ impl super::Consensus {
     }
 }
 
-/// The state machine as openraft drives it.
+/// The state machine that openraft drives.
 #[derive(Debug)]
 pub(crate) struct CentralStateMachine {
     host: Host,
     file: PathBuf,
     clock: LogClock,
     current: Arc<Lock<AppliedState>>,
-    /// What the file holds.
+    /// Metadata of the snapshot file.
     saved: Option<SnapshotMeta>,
     pacing: Arc<Lock<SnapshotPacing>>,
     outputs: ApplyOutputs,
 }
 
-/// Where the state machine tells what it does.
+/// The channels on which the state machine publishes its progress.
 #[derive(Debug)]
 pub(crate) struct ApplyOutputs {
     pub(crate) events: mpsc::Sender<ApplyEvent>,
-    /// How far it is; told behind the others.
+    /// The last applied revision. Updated after the other outputs.
     pub(crate) applied: watch::Sender<Revision>,
     pub(crate) feed: ReceiptFeed,
 }
 
 impl CentralStateMachine {
-    /// Reads the snapshot in `dir`, if there is one.
+    /// Creates the state machine, loading the snapshot in `dir` if there is one.
     ///
     /// # Errors
-    /// When the disk refuses or the snapshot is damaged.
+    /// If the disk fails or the snapshot is corrupt.
     pub(crate) async fn open(
         host: Host,
         dir: &Path,
@@ -101,12 +101,12 @@ impl CentralStateMachine {
         Ok(machine)
     }
 
-    /// The log's clock, as entries tell it.
+    /// The log's clock, which applied entries advance.
     pub(crate) fn clock(&self) -> LogClock {
         self.clock.clone()
     }
 
-    /// The state, for readers.
+    /// Shared handle to the state, for readers.
     pub(crate) fn current(&self) -> Arc<Lock<AppliedState>> {
         Arc::clone(&self.current)
     }
@@ -119,12 +119,12 @@ impl CentralStateMachine {
         }
     }
 
-    /// Makes a snapshot's state the current one.
+    /// Replaces the state with that of a snapshot.
     async fn restore(&mut self, bytes: &Bytes) -> io::Result<()> {
         self.pacing.lock().saved(bytes.len());
         let bytes = bytes.clone();
         let decoded = self.host.compute(move || snapshot::decode(&bytes)).await;
-        let decoded = decoded.map_err(|_gone| io::Error::other("reading the snapshot was ended"))?;
+        let decoded = decoded.map_err(|_gone| io::Error::other("reading the snapshot was interrupted"))?;
         let (meta, state) = decoded.map_err(|bad| io::Error::new(io::ErrorKind::InvalidData, bad))?;
         let last = meta.last_log_id;
         self.clock.observe(state.clock(), self.host.now());
@@ -139,14 +139,14 @@ impl CentralStateMachine {
         Ok(())
     }
 
-    /// Nobody may listen, as in a node that only keeps the log.
+    /// Publishes an event. There may be no receiver, as on a node that only replicates the log.
     async fn emit(&self, event: ApplyEvent) {
         drop(self.outputs.events.send(event).await);
     }
 
     async fn apply_one(&self, log_id: LogId, proposal: &EncodedEntry) -> io::Result<CommandReply> {
         let entry = proposal.entry().map_err(|error| {
-            tracing::error!(index = log_id.index, %error, "a log entry is unknown to this build; it stops");
+            tracing::error!(index = log_id.index, %error, "this version cannot decode a log entry; stopping");
             io::Error::new(io::ErrorKind::InvalidData, error)
         })?;
         self.clock.observe(entry.clock, self.host.now());
@@ -167,8 +167,8 @@ impl CentralStateMachine {
         Ok(applied.reply)
     }
 
-    /// Applies an entry to a copy of the state, away from the tasks and without the lock: readers that wait for the lock
-    /// block the threads that send heartbeats. Only this machine writes the state, so no change is lost meanwhile.
+    /// Applies an entry to a copy of the state, on the compute pool and without the lock: readers that wait for the
+    /// lock would block the threads that send heartbeats. This state machine is the only writer, so no update is lost.
     async fn apply_to_copy(&self, log_id: LogId, entry: CommandEntry) -> io::Result<ApplyOutcome> {
         let mut state = self.current.lock().state.clone();
         let work = move || (state.apply(Revision(log_id.index), &entry), state);
@@ -183,7 +183,7 @@ impl CentralStateMachine {
         Ok(applied)
     }
 
-    /// Frees a state away from the tasks.
+    /// Drops a state on the compute pool.
     async fn discard(&self, state: ReplicatedState) {
         let _freed = self.host.compute(move || drop(state)).await;
     }
@@ -260,7 +260,7 @@ impl RaftStateMachine<Types> for CentralStateMachine {
     }
 }
 
-/// A view of the state at one moment, to be written to the snapshot file.
+/// A point-in-time copy of the state, to be written to the snapshot file.
 #[derive(Debug)]
 pub(crate) struct StateSnapshotBuilder {
     host: Host,
@@ -277,9 +277,9 @@ impl RaftSnapshotBuilder<Types> for StateSnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let (meta, state) = (self.meta.clone(), std::mem::take(&mut self.state));
         let encoded = self.host.compute(move || snapshot::encode(&meta, &state)).await;
-        let encoded = encoded.map_err(|_gone| io::Error::other("writing the snapshot was ended"))?;
+        let encoded = encoded.map_err(|_gone| io::Error::other("writing the snapshot was interrupted"))?;
         let bytes = encoded.map_err(io::Error::other)?;
-        // What the snapshot stands for is not told again after a restart.
+        // Entries that the snapshot covers are not replayed after a restart, so their receipts must be stored first.
         self.feed.flush(revision(self.meta.last_log_id)).await;
         save(&self.host, &self.file, &bytes).await?;
         self.pacing.lock().saved(bytes.len());
@@ -287,7 +287,8 @@ impl RaftSnapshotBuilder<Types> for StateSnapshotBuilder {
     }
 }
 
-/// Replaces the snapshot file. Without room it waits: the old snapshot stands, and the log is kept meanwhile.
+/// Atomically replaces the snapshot file. While the disk is full it retries; the old snapshot and the log stay in
+/// place.
 async fn save(host: &Host, file: &Path, bytes: &Bytes) -> io::Result<()> {
     let mut logged = false;
     loop {
@@ -296,7 +297,7 @@ async fn save(host: &Host, file: &Path, bytes: &Bytes) -> io::Result<()> {
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
             {
                 if !logged {
-                    tracing::error!(file = %file.display(), "no space left for a snapshot; waiting for some");
+                    tracing::error!(file = %file.display(), "no space left for a snapshot; waiting for free disk space");
                 }
                 logged = true;
                 host.sleep(DISK_FULL_RETRY_DELAY).await;

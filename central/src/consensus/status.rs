@@ -1,4 +1,4 @@
-//! How a member stands in the group, for operators and metrics.
+//! A member's Raft status, for operators and metrics.
 
 use base::{NodeId, Revision};
 use openraft::async_runtime::WatchReceiver as _;
@@ -7,46 +7,42 @@ use wire::control::NodeAddr;
 use super::state_machine::revision;
 use super::{Consensus, StorageState};
 
-/// One member as another sees it.
+/// One member as seen by another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its number.
     pub id: NodeId,
-    /// Where it is.
     pub node: NodeAddr,
-    /// Whether it votes; a learner does not.
+    /// True for a voter, false for a learner.
     pub is_voter: bool,
-    /// How far its log is known to agree with the leader's; only the leader knows.
+    /// The last index at which its log is known to match the leader's. Only the leader knows this.
     pub matched: Option<Revision>,
 }
 
-/// How a member stands.
+/// A member's view of Raft: leader, membership and log positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftStatus {
-    /// Its number.
     pub id: NodeId,
-    /// Who leads, as far as it knows.
+    /// The leader, as known to this member.
     pub leader: Option<NodeId>,
     /// The leader's term.
     pub term: u64,
-    /// Everybody in the group.
+    /// Voters and learners.
     pub members: Vec<MemberStatus>,
-    /// How far its log is.
+    /// The last index in the log.
     pub last: Revision,
-    /// How far it knows the log to be committed.
+    /// The last index known to be committed.
     pub committed: Revision,
-    /// How far its state is.
+    /// The last applied index.
     pub applied: Revision,
-    /// What its snapshot covers.
+    /// The last index that the snapshot covers.
     pub snapshot: Revision,
-    /// What its log no longer holds.
+    /// The last index purged from the log.
     pub purged: Revision,
-    /// What its disk does.
     pub storage: StorageState,
 }
 
 impl Consensus {
-    /// How this member stands.
+    /// Returns this member's current status.
     #[must_use]
     pub fn status(&self) -> RaftStatus {
         let metrics = self.raft().metrics();
@@ -74,7 +70,8 @@ impl Consensus {
         }
     }
 
-    /// Whether this member is being removed, or was, as far as its log tells. It may never hear of the end of its removal.
+    /// Whether this member's log shows that it is being removed or was removed. It may never receive the entry that
+    /// completes its removal.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
         let metrics = self.raft().metrics();
@@ -86,7 +83,7 @@ impl Consensus {
         (voted && !votes) || (!steps.is_empty() && membership.get_node(&metrics.id).is_none())
     }
 
-    /// Whether this node leads, as far as it knows.
+    /// Whether this node believes that it is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         let metrics = self.raft().metrics();

@@ -1,8 +1,8 @@
-//! The Raft log on the write-ahead log. Votes, entries, truncations and purges share its one ordered stream, so that
-//! what a crash leaves is a prefix of what happened.
+//! Raft log storage on the write-ahead log. Votes, entries, truncations and purges share one ordered stream, so a crash
+//! always leaves a prefix of the history.
 //!
-//! Entries are kept in memory as well; the log is short. A disk without room holds the writes back until there is room
-//! again ([`StorageState::Full`]): nothing is acknowledged meanwhile. A failed write or sync ends the node.
+//! Entries are also held in memory, since the log is short. On a full disk, writes wait for free space
+//! ([`StorageState::Full`]) and nothing is acknowledged. A failed write or sync stops the node.
 
 mod memory;
 mod records;
@@ -26,48 +26,47 @@ use memory::InMemoryLog;
 use records::LogChange;
 use writer::{LogWriter, QueuedWrite, WriteCompletion};
 
-/// Segments are small because the log is: a purge frees whole ones.
+/// Segments are small because the log is short and a purge frees only whole segments.
 const WAL_OPTIONS: WalOptions = WalOptions { segment_bytes: 32 * 1024 * 1024, max_record: 20 * 1024 * 1024 };
-/// Largest read of entries for one message, in bytes; one entry is always read.
+/// Maximum bytes of entries read for one message. At least one entry is always read.
 const MAX_READ_BYTES: usize = 1024 * 1024;
 
-/// What the disk under the log does.
+/// The state of the disk that holds the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum StorageState {
-    /// It takes writes.
+    /// The disk accepts writes.
     #[default]
     Good,
-    /// It has no room. Writes wait; this node acknowledges nothing and takes no proposals.
+    /// The disk is full. Writes wait, and this node acknowledges nothing and accepts no proposals.
     Full,
-    /// It failed. This node stops.
+    /// The disk failed, and this node stops.
     Failed(String),
 }
 
-/// Why the log could not be opened.
+/// The log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum LogStoreError {
-    /// The write-ahead log.
+    /// The write-ahead log failed.
     #[error(transparent)]
     Wal(#[from] WalError),
     /// A record that this build cannot read.
     #[error("record {seq} of the Raft log is not readable: {why}")]
     Record {
-        /// Its number in the write-ahead log.
+        /// The record's sequence number in the write-ahead log.
         seq: u64,
-        /// What is wrong.
         why: String,
     },
-    /// The directory is another member's.
+    /// The directory belongs to another member.
     #[error("the Raft log belongs to member {found}, this node is member {expected}")]
     WrongOwner {
-        /// Whose it is.
+        /// The member that owns the log.
         found: NodeId,
-        /// Who asked.
+        /// The member that tried to open it.
         expected: NodeId,
     },
 }
 
-/// The Raft log. Cheap to clone; all clones are the same log.
+/// Handle to the Raft log. Cheap to clone; clones share the log.
 #[derive(Clone, Debug)]
 pub(crate) struct LogStore {
     memory: Arc<Lock<InMemoryLog>>,
@@ -95,7 +94,7 @@ impl LogStore {
         Ok(store)
     }
 
-    /// Sees to it that the log is member `id`'s; a new one becomes it.
+    /// Checks that the log belongs to member `id`, or records that in a new log.
     async fn claim(&self, id: NodeId) -> Result<(), LogStoreError> {
         let owner = self.memory.lock().owner();
         match owner {
@@ -108,24 +107,24 @@ impl LogStore {
         }
     }
 
-    /// Whether the log holds nothing: this member never voted and never took an entry.
+    /// Whether the log is empty: this member has never voted or accepted an entry.
     pub(crate) fn is_pristine(&self) -> bool {
         self.memory.lock().is_pristine()
     }
 
-    /// What the disk does.
+    /// Watches the state of the disk.
     pub(crate) fn watch(&self) -> watch::Receiver<StorageState> {
         self.state.clone()
     }
 
-    /// Makes a change in memory and waits until it is durable.
+    /// Applies a change in memory and waits until it is durable.
     async fn write(&self, change: LogChange) -> io::Result<()> {
         let (done, durable) = oneshot::channel();
         self.submit(change, WriteCompletion::Change(done))?;
         durable.await.unwrap_or_else(|_dropped| Err(closed()))
     }
 
-    /// Changes memory and queues the write, in one step, so that both have the same order.
+    /// Applies a change in memory and queues its write under one lock, so that both have the same order.
     fn submit(&self, change: LogChange, done: WriteCompletion) -> io::Result<()> {
         let mut memory = self.memory.lock();
         let write = QueuedWrite::new(&change, done)?;
@@ -175,7 +174,8 @@ impl RaftLogStorage<Types> for LogStore {
         self.write(LogChange::Vote(*vote)).await
     }
 
-    /// Written with the next change, or shortly on its own: a node restarted without a majority applies the log up to here.
+    /// Written with the next change, or alone after a short delay. A node that restarts without a quorum applies the
+    /// log up to this index.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let done =
             if base::mutant!(EntryNotDurable) { WriteCompletion::Lazy } else { WriteCompletion::Delayed };

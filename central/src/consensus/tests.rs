@@ -1,4 +1,4 @@
-//! The log and the state machine against openraft's own suite, and a log that is opened again and again.
+//! Runs openraft's storage suite against the log and the state machine, and tests reopening the log repeatedly.
 
 use std::path::Path;
 
@@ -56,7 +56,7 @@ fn the_log_and_the_state_machine_keep_openrafts_contract() {
         .unwrap();
 }
 
-/// What a log should hold.
+/// The expected contents of the log.
 #[derive(Debug, Default)]
 struct ExpectedLog {
     vote: Option<Vote>,
@@ -67,9 +67,9 @@ struct ExpectedLog {
 #[derive(Clone, Debug)]
 enum LogOperation {
     Append(u64),
-    /// Keeps this part (of 8).
+    /// Retains this many eighths of the log.
     Truncate(usize),
-    /// Gives up this part (of 8).
+    /// Purges this many eighths of the log.
     Purge(usize),
     Vote,
     Reopen,
@@ -130,7 +130,7 @@ fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(leader.to_committed(), index)
 }
 
-/// Opens the log once the one before has let go of it.
+/// Opens the log once the previous instance has released it.
 async fn reopen(dir: &Path) -> LogStore {
     loop {
         match LogStore::open(&Host::real(), dir, NodeId(1)).await {

@@ -1,54 +1,53 @@
-//! How long the members wait for each other, derived from the longest round trip between any two of them.
+//! Raft's intervals and timeouts, derived from the longest round-trip time between any two members.
 //!
-//! A leader bounds each heartbeat by the heartbeat's own interval. A round trip longer than that makes an idle leader
-//! refuse everything, so the interval must exceed the slowest round trip with room to spare, and a drift must be seen
-//! ([`RaftTiming::classify_rtt`]).
+//! A heartbeat's timeout is the heartbeat interval. A longer round trip makes an idle leader reject everything, so the
+//! interval must exceed the slowest round trip by a margin, and drift must be detected ([`RaftTiming::classify_rtt`]).
 //!
-//! A leader that falls silent is replaced after the lease: for that long its followers refuse to vote. Three heartbeats
-//! must be lost on the way to one follower before it stands, and on the way to a majority before that costs the leader:
-//! the others are asked before a term begins. Members need not have the same clockwork: nothing safe rests on it.
+//! A silent leader is replaced after the lease, during which its followers refuse to vote. A follower starts an
+//! election after missing three heartbeats. Because of pre-vote, the leader is deposed only if a majority missed them.
+//! Members may use different timing: safety does not depend on it.
 
 use std::time::Duration;
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
-/// Longest round trip between members that is believed. Beyond it, elections would take minutes.
+/// Maximum accepted round-trip time between members. Beyond it, elections would take minutes.
 pub(crate) const MAX_RTT_MS: u32 = 2_000;
-/// The shortest interval: even nearby nodes share processors with other work.
+/// The minimum heartbeat interval, because even nearby nodes share CPUs with other work.
 const MIN_HEARTBEAT: Duration = Duration::from_millis(100);
-/// Largest read of entries for one message, in entries; bytes bound it as well.
+/// Maximum number of entries in one message. A byte limit applies as well.
 const MAX_ENTRIES: u64 = 512;
 
-/// The clockwork of one member.
+/// The Raft timing of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftTiming {
-    /// Between two heartbeats of a leader.
+    /// Interval between a leader's heartbeats.
     pub heartbeat: Duration,
-    /// A question for a vote may take so long, and a member that stood in vain waits at least as long.
+    /// Timeout of a vote request, and the minimum delay after a failed election.
     pub election_min: Duration,
-    /// For so long after a leader's message a follower gives no vote to others.
+    /// The lease: for this long after a leader's message, a follower votes for no other member.
     pub election_max: Duration,
     /// Snapshot after this many entries.
     pub snapshot_every: u64,
-    /// Entries kept behind a snapshot. A new leader finds a follower's place in them by bisection, a round trip each
-    /// step, so that a long log makes a slow failover.
+    /// Entries retained before a snapshot. A new leader bisects them to find a follower's position, at one round trip
+    /// per step, so a long log slows failover.
     pub retained_entries: u64,
 }
 
-/// What a measured round trip means.
+/// How well a measured round-trip time suits the heartbeat interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RttFit {
-    /// It fits.
+    /// The margin is sufficient.
     Good,
-    /// It leaves less room than wanted; late heartbeats will cost leaders.
+    /// The margin is too small; late heartbeats will depose leaders.
     Tight,
-    /// No heartbeat can be answered in time: an idle leader accepts nothing.
+    /// No heartbeat gets a timely response, so an idle leader rejects everything.
     Unworkable,
 }
 
 impl RaftTiming {
-    /// The clockwork for members at most `round_trip` apart: one and a half round trips between heartbeats, a lease of
-    /// four heartbeats, and a log that is shorter the longer the round trip.
+    /// The timing for members at most `round_trip` apart: a heartbeat every 1.5 round trips, a lease of four
+    /// heartbeats, and a shorter log for longer round trips.
     #[must_use]
     pub fn for_round_trip(round_trip: Duration) -> Self {
         let heartbeat = (round_trip * 3 / 2).max(MIN_HEARTBEAT);
@@ -63,7 +62,7 @@ impl RaftTiming {
         }
     }
 
-    /// What `round_trip`, as measured, means under this clockwork.
+    /// Classifies a measured round-trip time under this timing.
     #[must_use]
     pub fn classify_rtt(&self, round_trip: Duration) -> RttFit {
         if round_trip >= self.heartbeat {
@@ -75,40 +74,40 @@ impl RaftTiming {
         }
     }
 
-    /// For so long after a leader's message nobody stands against it.
+    /// For this long after a leader's message, no member starts an election.
     pub(crate) const fn lease(&self) -> Duration {
         self.election_max
     }
 
-    /// After the lease a member waits a little for those who heard the leader later.
+    /// Extra delay after the lease, for members that received the leader's last message later.
     pub(crate) fn margin(&self) -> Duration {
         self.heartbeat / 6
     }
 
-    /// Between two members that stand: the first asks and gets its votes in two round trips and two syncs, and its
-    /// request is on the way to the second after one and a half.
+    /// Delay between two members' elections. The first gets its votes in two round trips and two syncs, and its request
+    /// is on its way to the second after one and a half.
     pub(crate) fn election_stagger(&self) -> Duration {
         self.heartbeat * 3 / 2
     }
 
-    /// A leader is silent that was not heard for so long: a heartbeat may come late, two do not.
+    /// A leader counts as silent after this long: one heartbeat may be late, but not two.
     pub(crate) fn silence_threshold(&self) -> Duration {
         self.heartbeat * 9 / 4
     }
 
-    /// A majority that confirms nothing newer within this is too far: one heartbeat may be lost on the way, and its round
-    /// trip fits one.
+    /// A quorum that takes longer than this to confirm a read is too far. This allows for one lost heartbeat, and one
+    /// interval for the round trip.
     pub(crate) fn quorum_deadline(&self) -> Duration {
         self.heartbeat * 3
     }
 
-    /// A leader that hears no majority for so long is given up, by itself or by its followers. At least lease and election
-    /// must pass.
+    /// A leader without quorum contact for this long is replaced, by itself or by its followers. This must cover at
+    /// least a lease and an election.
     pub(crate) fn quorum_loss_timeout(&self) -> Duration {
         self.election_max * 5 / 2
     }
 
-    /// How long a reply about the log may take: a follower syncs before it answers.
+    /// Timeout of an append, which includes the follower's fsync.
     pub(crate) fn append_deadline(&self) -> Duration {
         self.heartbeat * 10
     }
@@ -128,11 +127,11 @@ impl RaftTiming {
             // Overlaps the leader's sync with the network.
             broadcast_submitted_on_append: Some(true),
             enable_pre_vote: Some(true),
-            // Members stand in turn, see `candidacy`.
+            // Elections are staggered by `candidacy` instead.
             enable_elect: false,
-            // A restarted leader stands for election like everybody.
+            // A restarted leader must win an election like any other member.
             enable_leader_restore: Some(false),
-            // Without it a leader that reaches one voter but no majority keeps all others from electing.
+            // Without this, a leader that reaches one voter but no quorum prevents the others from electing a new one.
             quorum_loss_probe_interval: Some(ms(self.quorum_loss_timeout())),
             backoff: "50ms 100ms 200ms ..500ms".to_owned(),
             ..Config::default()
@@ -141,7 +140,7 @@ impl RaftTiming {
     }
 }
 
-/// A snapshot that is not across and installed after this long is tried again.
+/// Timeout for transferring and installing a snapshot, after which it is retried.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
@@ -179,8 +178,8 @@ mod tests {
         }
     }
 
-    /// A follower hears a leader every heartbeat and a tick of 13/64 of one; a heartbeat that was lost is followed by
-    /// the next after as long again.
+    /// A follower hears from the leader every heartbeat interval plus a tick of 13/64 of one. A lost heartbeat doubles
+    /// that gap.
     #[test]
     fn one_lost_heartbeat_never_makes_a_follower_stand() {
         for (round_trip, timing) in all() {
@@ -191,8 +190,8 @@ mod tests {
         }
     }
 
-    /// From asking to having its votes a candidate needs two round trips; the second in line must not ask before the
-    /// first one's request reached it.
+    /// A candidate needs two round trips to collect its votes. The next member must not start before the first one's
+    /// request has reached it.
     #[test]
     fn the_next_in_line_waits_for_the_votes_of_the_one_before() {
         for (round_trip, timing) in all() {

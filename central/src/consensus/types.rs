@@ -1,4 +1,4 @@
-//! The types that openraft is instantiated with. Nothing outside the consensus module names them.
+//! The type configuration for openraft. These types are private to the consensus module.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use super::raft_runtime::HostRuntime;
 use super::state_machine::CentralStateMachine;
 
 openraft::declare_raft_types!(
-    /// One leader a term, as Raft has it.
+    /// Standard Raft, with at most one leader per term.
     pub(crate) Types:
         D = EncodedEntry,
         R = Option<CommandReply>,
@@ -32,29 +32,29 @@ pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershi
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<Types, Bytes>;
 
-/// Where a member is, as the log has it.
+/// A member's address, as stored in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemberAddr(pub(crate) NodeAddr);
 
-/// An entry of central's state machine, encoded once by who proposes it and decoded once by who applies it; between
-/// them it is only copied.
+/// An encoded entry of central's state machine. It is encoded once when proposed and decoded once when applied, and
+/// only copied in between.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EncodedEntry(Bytes);
 
 impl EncodedEntry {
     /// # Errors
-    /// When the entry cannot be encoded or is too large.
+    /// If the entry cannot be encoded or is too large.
     pub(crate) fn new(entry: &CommandEntry) -> Result<Self, CodecError> {
         codec::encode(entry).map(|bytes| Self(bytes.into()))
     }
 
     /// # Errors
-    /// When a newer build proposed something that this one does not know.
+    /// If a newer build proposed something that this one cannot decode.
     pub(crate) fn entry(&self) -> Result<CommandEntry, CodecError> {
         codec::decode(&self.0)
     }
 
-    /// Its length in bytes.
+    /// Length in bytes.
     pub(crate) const fn len(&self) -> usize {
         self.0.len()
     }

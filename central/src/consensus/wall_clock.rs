@@ -1,8 +1,9 @@
-//! What time it is, as the members say together: the middle of their wall clocks, so that one clock that is wrong, a
-//! leader's too, opens no window of any budget early.
+//! The cluster clock: the median of the members' wall clocks, so that one wrong clock, even the leader's, opens no
+//! budget window early.
 //!
-//! Taken anew now and then, and carried on by this node's monotonic clock between: a step of its own wall clock changes
-//! nothing. Of two answers the earlier counts. Without a majority's answers what was known goes on.
+//! It is sampled periodically and advanced by this node's monotonic clock in between, so a step of the local wall clock
+//! has no effect. With an even number of samples the earlier middle one counts. Without responses from a majority, the
+//! last sample stays in use.
 
 use std::time::Duration;
 
@@ -12,24 +13,23 @@ use futures_util::future::join_all;
 use super::Consensus;
 use super::protocol::{MemberRequest, MemberResponse};
 
-/// Between two looks at the others' clocks.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// A member that takes longer says nothing this time.
+/// A member that responds later is left out of the sample.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the members' clocks showed together, and when.
+/// Median of the members' wall clocks, and the local instant at which it was sampled.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ClusterClock(Option<(WallMs, Mono)>);
 
 impl ClusterClock {
-    /// What they show at `now`; `own` until they were asked.
+    /// The cluster time at `now`; the local wall clock `own` until the first sample.
     pub(super) fn at(self, now: Mono, own: WallMs) -> WallMs {
         self.0.map_or(own, |(sampled, then)| sampled.plus(now.since(then)))
     }
 }
 
 impl Consensus {
-    /// Asks the others what time it is, now and then, until this member stops.
+    /// Samples the members' clocks periodically until this member stops.
     pub(super) async fn sync_cluster_clock(self) {
         loop {
             self.sample_clocks().await;
@@ -47,7 +47,7 @@ impl Consensus {
         let requests = others.into_iter().map(|(id, node)| async move {
             let started = self.host().now();
             match self.call_member(id, &node, MemberRequest::WallClock, SAMPLE_TIMEOUT).await {
-                // It was read in the middle, as far as anybody knows.
+                // Assume that the clock was read halfway through the round trip.
                 Ok(MemberResponse::WallClock(wall)) => {
                     Some((wall, started + self.host().now().since(started) / 2))
                 }
@@ -65,7 +65,7 @@ impl Consensus {
     }
 }
 
-/// The middle of so many clocks of `of`; the earlier of two; nothing of a minority.
+/// The lower median of `clocks`; `None` unless they are a majority of `members`.
 fn median(mut clocks: Vec<WallMs>, members: usize) -> Option<WallMs> {
     clocks.sort_unstable();
     (clocks.len() * 2 > members).then(|| clocks.get((clocks.len() - 1) / 2).copied())?

@@ -1,5 +1,5 @@
-//! What a member watches over by itself: that the state names the members the log has, that a leader whose disk is full
-//! hands over, and that a stopped member is noticed.
+//! A member's background tasks: mirroring Raft's membership into the state, stepping down when the leader's disk is
+//! full, and detecting that the member has stopped.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,6 @@ use super::bootstrap::Participation;
 use super::state_machine::revision;
 use super::{Consensus, StorageState};
 
-/// Between two looks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) fn start(member: &Consensus) {
@@ -27,23 +26,25 @@ pub(super) fn start(member: &Consensus) {
 }
 
 impl Consensus {
-    /// Waits until this member stops by itself, and says why: a failed disk, an entry of a newer build, a fault.
+    /// Waits until this member stops by itself, and returns the reason: a failed disk, an entry from a newer build, or
+    /// a fatal Raft error.
     pub async fn stopped(&self) -> String {
         let mut end = self.shared.stop_reason.subscribe();
         match end.wait_for(Option::is_some).await.map(|why| why.clone()) {
             Ok(Some(why)) => why,
-            Ok(None) | Err(_) => "the consensus ended".to_owned(),
+            Ok(None) | Err(_) => "Raft stopped".to_owned(),
         }
     }
 
-    /// Tells the end to all who wait for it, who would else wake at every change of the metrics.
+    /// Publishes the stop reason, so that waiters do not wake on every change of the metrics.
     async fn publish_stop_reason(self) {
         let why = self.wait_for_stop().await;
         self.shared.stop_reason.send_replace(Some(why));
     }
 
     async fn wait_for_stop(&self) -> String {
-        // The server's metrics end with it and change seldom; the others, which hold its fault, change with every entry.
+        // The server metrics change rarely and close when Raft stops. The full metrics hold the error, but change with
+        // every entry.
         let (metrics, mut server) = (self.raft().metrics(), self.raft().server_metrics());
         let mut storage = self.storage();
         let mut participation = self.shared.participation.subscribe();
@@ -67,16 +68,17 @@ impl Consensus {
                 }
             };
             if !changed.await {
-                return fault().unwrap_or_else(|| "the consensus ended".to_owned());
+                return fault().unwrap_or_else(|| "Raft stopped".to_owned());
             }
         }
     }
 
-    /// While this node leads, the state knows the members that the log has, and who of them was seen to hold a log.
+    /// While this node leads, records in the state which members Raft has and which of them are known to have a log.
     async fn sync_members(&self) {
         let (mut metrics, mut server) = (self.raft().metrics(), self.raft().server_metrics());
         let mut led = None;
-        // All metrics change with every entry; the server's alone, which do not say who holds a log, once nothing is left to tell.
+        // The full metrics change with every entry. Once the state is in sync, watch only the server metrics, which
+        // lack replication progress.
         let is_busy = || self.are_metrics_stale() || (self.is_leader() && !self.is_fully_synced());
         while if is_busy() { metrics.changed().await } else { server.changed().await }.is_ok() {
             let term = self.is_leader().then(|| metrics.borrow_watched().current_term);
@@ -97,7 +99,7 @@ impl Consensus {
                 let registry = state.registry();
                 (registry.members == nodes, registry.joined.is_superset(&joined))
             });
-            // Tried again at the next change when it fails, by whoever leads then.
+            // After a failure, the node that leads at the next change retries.
             if !named && self.start_at_newest_level().await {
                 drop(self.propose_here(Command::SetMembers(nodes), self.request_timeout()).await);
             }
@@ -107,8 +109,8 @@ impl Consensus {
         }
     }
 
-    /// Raises a new mesh, whose state names no member yet, to the newest format level. Returns whether the members may be
-    /// named: the mesh is not new, or its level is raised.
+    /// Raises a new mesh, whose state has no members yet, to the newest format level. Returns whether the members may
+    /// be recorded: the mesh is not new, or its level is raised.
     async fn start_at_newest_level(&self) -> bool {
         let is_new = || self.read(|state| state.registry().members.is_empty());
         // After a restart the state is empty until the log is replayed, so only an up-to-date state proves a new mesh.
@@ -122,8 +124,8 @@ impl Consensus {
         !is_new() || self.propose_here(raise, self.request_timeout()).await.is_ok()
     }
 
-    /// Whether the server's metrics have news that all metrics lack. openraft sends them in this order, so that a task on another
-    /// thread may be woken by the first and read the second too early; nothing would wake it again.
+    /// Whether the server metrics are ahead of the full metrics. openraft sends them in that order, so a task on
+    /// another thread may be woken by the first and read the second too early, and nothing would wake it again.
     fn are_metrics_stale(&self) -> bool {
         let (server, metrics) = (self.raft().server_metrics(), self.raft().metrics());
         let server = server.borrow_watched().clone();
@@ -132,7 +134,7 @@ impl Consensus {
             || server.membership_config != metrics.membership_config
     }
 
-    /// Whether nothing is left to tell the state until the members change: it knows of each that it holds a log, too.
+    /// Whether the state needs no update until the membership changes: it has every member, each known to have a log.
     fn is_fully_synced(&self) -> bool {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
@@ -141,7 +143,7 @@ impl Consensus {
             && self.read(|state| members.all(|(id, _place)| state.registry().joined.contains(&NodeId(*id))))
     }
 
-    /// Whether the state knows all that [`Consensus::sync_members`] would tell it.
+    /// Whether the state has everything that [`Consensus::sync_members`] would record now.
     fn is_synced(&self) -> bool {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
@@ -164,13 +166,13 @@ impl Consensus {
         loop {
             tokio::select! {
                 biased;
-                // A member that ended lets go of its log at once.
+                // A stopped member must release its log at once.
                 _why = self.stopped() => return,
                 () = self.host().sleep(CHECK_INTERVAL) => {}
             }
             self.check_if_removed().await;
             if *self.storage().borrow() == StorageState::Full && self.is_leader() {
-                self.step_down("the disk here is full").await;
+                self.step_down("the leader's disk is full").await;
             }
         }
     }

@@ -1,32 +1,33 @@
-//! Credit that edges are asked for, from what they are told: when it begins, and how much comes.
+//! Derives credit recall metrics from the grants sent to edges: when a recall begins, and how much credit it returns.
 
 use std::collections::BTreeMap;
 
 use base::{Amount, BudgetId, Name, WindowId};
 use wire::ledger::{GrantRow, WindowState};
 
-/// Accounts of one edge of which it is known that they were asked. Beyond it they are forgotten: one may count again.
+/// Maximum number of tracked accounts per edge. Beyond it the edge's entries are cleared, so a recall may be counted
+/// twice.
 const MAX_TRACKED_ACCOUNTS: usize = 4_096;
 
-/// What edges attached here were asked for.
+/// Tracks the recalls in progress at the edges attached to this node.
 #[derive(Debug, Default)]
 pub(super) struct RecallTracker {
-    /// By edge and account: what had come back when the edge was last told.
+    /// By edge and account: the cumulative returned credit as of the last grant.
     active: BTreeMap<Name, BTreeMap<(BudgetId, WindowId), Amount>>,
 }
 
-/// What one row adds.
+/// One grant row's contribution to the recall metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RecallProgress {
     pub(super) budget: BudgetId,
-    /// It is the first that asks.
+    /// Whether this row starts a recall.
     pub(super) begun: bool,
-    /// What came since the row before.
+    /// Credit returned since the previous row.
     pub(super) credit: Amount,
 }
 
 impl RecallTracker {
-    /// An edge is told of its credit.
+    /// Records the grant rows sent to an edge.
     pub(super) fn record_grants(&mut self, edge: &Name, rows: &[GrantRow]) -> Vec<RecallProgress> {
         let is_recall = |row: &GrantRow| row.keep.is_some() && row.state == WindowState::Open;
         if !self.active.contains_key(edge) && !rows.iter().any(is_recall) {
@@ -55,7 +56,7 @@ impl RecallTracker {
         recalled
     }
 
-    /// An edge attaches, here or elsewhere: what it gave back meanwhile is not known.
+    /// Forgets an edge that attached to any node, because its returns in the meantime are unknown.
     pub(super) fn forget(&mut self, edge: &Name) {
         self.active.remove(edge);
     }
@@ -72,7 +73,7 @@ mod tests {
 
     use super::*;
 
-    /// The second edge's call waits for what the first has and does not use.
+    /// The second edge's call waits for credit that the first holds but does not use.
     #[test]
     fn a_recall_counts_once_and_what_comes_back_until_it_is_over() {
         let mut ledger = Ledger::default();

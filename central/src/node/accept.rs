@@ -1,4 +1,4 @@
-//! Takes connections from the mesh and gives each stream to whom it is for.
+//! Accepts mesh connections and dispatches each stream to its handler.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::sessions::claims;
 use crate::status::StatusCollector;
 use crate::usage::UsageService;
 
-/// Calls in progress.
+/// Counts the relayed calls in progress.
 #[derive(Clone, Debug)]
 pub(super) struct RelayedCalls(Arc<watch::Sender<usize>>);
 
@@ -28,7 +28,7 @@ impl Default for RelayedCalls {
     }
 }
 
-/// One call in progress; dropping it ends it.
+/// Counts one call as in progress until it is dropped.
 struct RelayedCallGuard(RelayedCalls);
 
 impl RelayedCalls {
@@ -41,7 +41,7 @@ impl RelayedCalls {
         *self.0.borrow()
     }
 
-    /// Waits until none is in progress.
+    /// Waits until no call is in progress.
     pub(super) async fn wait_idle(&self) {
         // The sender lives as long as `self`.
         drop(self.0.subscribe().wait_for(|calls| *calls == 0).await);
@@ -54,7 +54,7 @@ impl Drop for RelayedCallGuard {
     }
 }
 
-/// Takes connections.
+/// Accepts mesh connections.
 #[derive(Clone, Debug)]
 pub(super) struct MeshAcceptor {
     pub(super) host: Host,
@@ -67,12 +67,12 @@ pub(super) struct MeshAcceptor {
     pub(super) usage: UsageService,
     pub(super) regions: Arc<RegionScheduler>,
     pub(super) calls: RelayedCalls,
-    /// From here on no new call is relayed.
+    /// Once set, no new call is relayed.
     pub(super) draining: StopToken,
 }
 
 impl MeshAcceptor {
-    /// Takes connections until the endpoint closes.
+    /// Accepts connections until the endpoint closes.
     pub(super) async fn run(self) {
         while let Some(connection) = self.endpoint.accept().await {
             let acceptor = self.clone();
@@ -134,7 +134,7 @@ impl MeshAcceptor {
             | StreamPurpose::Health => Ok(()),
         };
         if let Err(error) = ended {
-            tracing::debug!(%peer, ?opening, %error, "a stream broke off");
+            tracing::debug!(%peer, ?opening, %error, "a mesh stream failed");
         }
     }
 
@@ -156,8 +156,8 @@ impl MeshAcceptor {
         }
     }
 
-    /// Relays a call, or refuses it when the node drains. It is counted before it looks, so that a drain waits for what
-    /// it did not see.
+    /// Relays a call, or refuses it while the node drains. The call is counted before the drain flag is checked, so a
+    /// drain waits for every call that missed the flag.
     async fn call(
         &self,
         connection: &MeshConnection,

@@ -1,4 +1,4 @@
-//! What scrapers and health checks ask, in cleartext: `/metrics`, `/healthz`, `/readyz`.
+//! The cleartext endpoints for scrapers and health checks: `/metrics`, `/healthz` and `/readyz`.
 
 use std::sync::Arc;
 

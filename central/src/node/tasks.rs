@@ -1,4 +1,4 @@
-//! The parts of a running node, each its own task. Later ones use earlier ones; dropping the whole ends all of them.
+//! The tasks of a running node. Later ones depend on earlier ones, and dropping the set aborts them all.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::sessions::EdgeSessions;
 use crate::status::StatusCollector;
 use crate::usage::clickhouse::ClickHouseExporter;
 
-/// Between two looks whether the links to the other members stand.
+/// Interval between checks of the connections to the other members.
 const LINK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The tasks of a running node.
@@ -26,13 +26,13 @@ pub(super) struct NodeTasks {
     admin: Task<Result<(), rustls::Error>>,
     calls: RelayedCalls,
     level: watch::Receiver<u16>,
-    /// Traces are sent until the last relayed call has ended.
+    /// Traces are exported until the last relayed call has ended.
     trace_stopper: StopHandle,
     _others: Vec<AbortOnDrop<()>>,
 }
 
 impl NodeTasks {
-    /// Starts them all; most end at `stop`, the rest when this is dropped.
+    /// Starts all tasks. Most end at `stop`, the rest when this is dropped.
     pub(super) fn start(node: CentralNode, stop: &StopToken) -> Self {
         let CentralNode {
             host, endpoint, credentials, consensus, relay, metrics, usage, trace_stopper, ..
@@ -115,23 +115,23 @@ impl NodeTasks {
         Self { admin: host.spawn("admin", serving), calls, level, trace_stopper, _others: others }
     }
 
-    /// Waits until the mesh uses a level that this build, which knows up to `newest`, does not know.
+    /// Waits until the mesh uses a level above `newest`, the highest that this build supports.
     pub(super) async fn wait_for_unsupported_level(&self, newest: u16) -> String {
         let mut level = self.level.clone();
         let known = level.wait_for(|level| *level > newest).await.map(|level| *level);
         let Ok(level) = known else {
-            // Whoever told levels has ended with the node's log, which says why.
+            // The sender ended together with the log, which reports the reason itself.
             return std::future::pending().await;
         };
         format!("the mesh uses level {level}, this build knows up to {newest}; upgrade it")
     }
 
-    /// Waits for operators' requests and relayed calls under way, at most `longest`.
+    /// Waits up to `timeout` for the admin requests and relayed calls in progress.
     pub(super) async fn drain(self, host: &Host, timeout: Duration) {
         let Self { admin, calls, level: _, trace_stopper, _others: others } = self;
         let drained = async {
             if let Ok(Err(error)) = admin.await {
-                tracing::error!(%error, "operators could not be served");
+                tracing::error!(%error, "the admin API server failed");
             }
             calls.wait_idle().await;
         };

@@ -1,5 +1,5 @@
-//! What the leader latches for a human, where a model asks for it (RES-7): replicas that edges have given up, sites that overbill,
-//! and regions that are down.
+//! The leader latches targets until an operator returns them, if the model's configuration requests it (RES-7):
+//! replicas that edges have given up on, sites that overbill, and regions that are down.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ impl RegionScheduler {
 }
 
 impl MeshObservations {
-    /// Those that the log lacks, each with its reason.
+    /// The latches that are due but not committed yet, each with its cause.
     fn due_latches(&self, catalog: &Catalog, agreed: &Agreed) -> BTreeMap<Latch, LatchCause> {
         let mut alarms = Vec::new();
         for (region, _) in agreed.ids.regions().filter(|(_, site)| agreed.plan.down.contains(*site)) {
@@ -32,12 +32,12 @@ impl MeshObservations {
             alarms.extend(catalog.models.keys().cloned().map(|model| (latch(model), LatchAlarm::RegionDown)));
         }
         let mut due = BTreeMap::new();
-        // An edge with an older plan may not know of a return.
+        // An edge with an older plan may not know that an operator released the latch.
         for observed in self.edges.values().filter(|observed| observed.digest.plan >= agreed.stamp) {
             alarms.extend(
                 observed.digest.overbilling.iter().map(|latch| (latch.clone(), LatchAlarm::Overbilling)),
             );
-            // A placed one is replaced instead.
+            // A placed replica is replaced instead of latched.
             let outages = observed.digest.outages.iter();
             for outage in
                 outages.filter(|one| one.reason.is_none() && !one.replica.as_str().starts_with(PLACED_PREFIX))

@@ -1,4 +1,5 @@
-//! What this node has heard of edges, and the catalog in the scheduler's terms. Told the time; nothing of it is replicated.
+//! This node's observations from edge digests, and the catalog in the scheduler's terms. Callers pass in the time. None
+//! of this state is replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,11 +12,11 @@ use upstream::ModelSpeed;
 use wire::catalog::{Catalog, Model};
 use wire::regions::{ClassId, EdgeObservations, IdMap, PoolId, PoolLoadReport, Site, SiteSet};
 
-/// How long a digest counts.
+/// How long a digest stays valid.
 const DIGEST_TTL: Duration = Duration::from_secs(3);
-/// Between two readings of the catalog.
+/// Interval at which the layout is rebuilt from the catalog.
 const LAYOUT_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// Microseconds for which the plan pays a thousand nano-dollars: a second for a cent, as edges do by default.
+/// Microseconds of latency that the plan equates with 1,000 nano-dollars: one second per cent, like the edges' default.
 const PRICE_WEIGHT_US: u64 = 100;
 
 pub(super) type Forecasts = BTreeMap<(Site, ClassId), DemandForecast>;
@@ -26,12 +27,12 @@ pub(super) struct MeshObservations {
     pub(super) layout: MeshLayout,
     pub(super) forecasts: Forecasts,
     monitor: MeshMonitor,
-    /// Pools whose speed is known, and those of them that are placed.
+    /// Pools with a known speed, and those of them that are placed automatically.
     planned: BTreeSet<PoolId>,
     placed: BTreeSet<PoolId>,
-    /// Where latches leave a pool no capacity, whatever is reported.
+    /// Sites where latches leave a pool no capacity, regardless of reports.
     closed: BTreeSet<(PoolId, Site)>,
-    /// Work since the forecasts last learned, in tokens.
+    /// Work tokens since the last forecast step.
     work: BTreeMap<(Site, ClassId), u64>,
     digests: u64,
     next_refresh: Mono,
@@ -73,7 +74,8 @@ impl MeshObservations {
             digest.rtts_us.iter().map(|(site, us)| ((origin, *site), Duration::from_micros((*us).into()))),
         );
         for (pool, seen) in &digest.pools {
-            // A stream keeps order, and a region's edges count each for itself.
+            // Streams are ordered, and each edge of a region has its own sequence numbers, so use the arrival order
+            // instead.
             if let Some(load) = seen.load {
                 self.monitor.record_load(
                     &self.layout,
@@ -97,7 +99,7 @@ impl MeshObservations {
         self.edges.insert(edge.node.clone(), ObservedEdge { region: edge.region.clone(), digest, at: now });
     }
 
-    /// Lets time pass.
+    /// Expires old digests and periodically rebuilds the layout.
     pub(super) fn tick(&mut self, catalog: &Catalog, agreed: &Agreed, now: Mono, at: WallMs) {
         let ids = &agreed.ids;
         self.edges.retain(|_, observed| now < observed.at + DIGEST_TTL);
@@ -117,7 +119,7 @@ impl MeshObservations {
         }
     }
 
-    /// This node's verdicts, where those `in_force` are the log's.
+    /// Returns the regions that this node considers down. `in_force` is the committed set.
     pub(super) fn detect_down_sites(&mut self, in_force: SiteSet, now: Mono) -> SiteSet {
         self.monitor.adopt(in_force);
         self.monitor.detect_down_sites(&self.layout, now)
@@ -157,7 +159,7 @@ impl MeshObservations {
         }
     }
 
-    /// What to plan from.
+    /// Returns the planner's inputs.
     pub(super) fn conditions(&self, now: Mono) -> MeshConditions {
         let mut conditions = self.monitor.conditions(&self.layout, now);
         conditions.pools.retain(|pool, _| self.planned.contains(pool));
@@ -170,7 +172,7 @@ impl MeshObservations {
         conditions
     }
 
-    /// A step of the forecasts is over; gives them, if there are any.
+    /// Ends a forecast step, and returns the forecasts if there are any.
     pub(super) fn update_forecasts(&mut self, at: WallMs) -> Option<&Forecasts> {
         let work = std::mem::take(&mut self.work);
         for of in work.keys() {

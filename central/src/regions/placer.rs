@@ -1,5 +1,5 @@
-//! The leader's part in placement: it lists replicas that drivers call ready, begins the next wave of a rollout when every edge knows
-//! of the last, and in automatic mode solves and applies by itself.
+//! The leader's part of placement. It adds replicas that drivers report ready to the catalog, starts a rollout's next
+//! wave once every edge knows of the previous one, and in automatic mode computes and applies placements.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use super::{PLAN_INTERVAL, RegionScheduler};
 use crate::api;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Between automatic placements: usually, and while a model lacks capacity or what placement rests on has changed.
+/// Interval between automatic placements: normally, and while a model lacks capacity or the inputs have changed.
 const NORMAL_INTERVAL: Duration = Duration::from_secs(300);
 const URGENT_INTERVAL: Duration = Duration::from_secs(10);
-/// A search ends after this long, or after so many steps for each pair of model and region.
+/// A search ends after this long, or after this many steps per (model, region) pair.
 const SEARCH_TIME_LIMIT: Duration = Duration::from_secs(2);
 const STEPS_PER_PAIR: usize = 500;
 
@@ -72,7 +72,7 @@ impl RegionScheduler {
         }
     }
 
-    /// The best placement that is found in [`SEARCH_TIME_LIMIT`], and the way there.
+    /// Returns the best placement found within [`SEARCH_TIME_LIMIT`], and the moves that reach it.
     pub(crate) async fn propose_placement(&self) -> Result<api::ProposalResponse, JoinError> {
         let (catalog, agreed) = self.consensus.read(|state| (state.shared_catalog(), state.regions()));
         let (problem, from) =
@@ -86,7 +86,7 @@ impl RegionScheduler {
             .filter(|(model, pool)| catalog.is_placed(model) && is_unplaced(*pool))
             .map(|(model, _)| model.clone())
             .collect();
-        // A model with nowhere to go stays where it is.
+        // A model that fits nowhere stays where it is.
         let named = |one: &placement::ReplicaMove| {
             Some(RolloutMove {
                 starts: one.change == ReplicaAction::Start,
@@ -131,7 +131,7 @@ fn solve(problem: &PlacementProblem, host: &Host) -> placement::PlacementProposa
 }
 
 impl MeshObservations {
-    /// What the log lacks. Replicas were last listed in the epoch `listed`.
+    /// The commands that are due. `listed` is the epoch in which replicas were last added to the catalog.
     fn due_commands(&self, catalog: &Catalog, agreed: &Agreed, listed: Epoch) -> Vec<Command> {
         let fleets = self.fleets(agreed);
         let charged = fleets.iter().filter(|(region, (edge, _))| {
@@ -148,7 +148,7 @@ impl MeshObservations {
         commands
     }
 
-    /// Regions of the last rollout that do not run what they are to, or are not heard.
+    /// The regions of the last rollout that have not reached their goal or are not reporting.
     pub(super) fn lagging<'a>(&self, catalog: &Catalog, agreed: &'a Agreed) -> Vec<&'a RegionName> {
         let fleets = self.fleets(agreed);
         let is_met = |region, goal| {
@@ -165,7 +165,7 @@ impl MeshObservations {
             .collect()
     }
 
-    /// Whether a rollout makes headway, and is best left alone.
+    /// Whether a rollout is making progress and should not be disturbed.
     fn is_rollout_progressing(&self, catalog: &Catalog, agreed: &Agreed) -> bool {
         let (fleets, lagging) = (self.fleets(agreed), self.lagging(catalog, agreed));
         let works = |region| fleets.get(region).is_some_and(|(_, fleet)| fleet.problems.is_empty());
@@ -189,7 +189,7 @@ fn meets_goal(fleet: &Fleet, goal: &PlacementGoal, catalog: &Catalog) -> bool {
             .all(|one| one.stage == ReplicaStage::Ready && version(&one.model) == Some(&one.version))
 }
 
-/// What makes the catalog list a region's ready replicas, unless it does.
+/// The command that updates the catalog to a region's ready replicas; `None` if it already matches.
 fn catalog_update(catalog: &Catalog, region: &RegionName, fleet: &Fleet) -> Option<Command> {
     let ready = || {
         fleet.replicas.iter().filter(|one| one.stage == ReplicaStage::Ready && catalog.is_placed(&one.model))

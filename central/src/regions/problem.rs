@@ -1,6 +1,8 @@
-//! The mesh as a problem of placement: the GPUs that edges tell, what runs on them, and the demand of the coming hour (PLC-3, PLC-5).
+//! Builds the placement problem from the GPUs that edges report, the replicas on them, and the coming hour's demand
+//! (PLC-3, PLC-5).
 //!
-//! A region that is down or ordered away is no part of it: others take its demand, and what it runs is left for its return.
+//! A region that is down or drained by an order is excluded: others take its demand, and its replicas are left running
+//! for its return.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +17,15 @@ use wire::regions::{ClassId, Fleet, PlacedReplica, PoolId, ReplicaStage, Site, S
 
 use super::observations::MeshObservations;
 
-/// A GPU is worth having where it spares as many microseconds to all the work it can do: a tenth of its capacity, 100 ms nearer.
+/// A GPU pays off if it saves this many microseconds over all the work that it can do, for example 100 ms for a tenth
+/// of its capacity.
 const GPU_COST_US: u64 = 10_000;
-/// Calls that come at all count as this part of a replica's capacity at least, so that a model is never left without one.
+/// Any non-zero demand counts as at least a replica's capacity divided by this, so that a model is never left without a
+/// replica.
 const MIN_DEMAND_DIVISOR: u32 = 10;
 
 impl MeshObservations {
-    /// Each region's fleet, and the edge that has it: the one that had it before, should there be several.
+    /// Each region's fleet and the edge that manages it. If several edges report one, the previous manager wins.
     pub(super) fn fleets(&self, agreed: &Agreed) -> BTreeMap<&RegionName, (&Name, &Fleet)> {
         let mut fleets = BTreeMap::new();
         for (edge, observed) in &self.edges {
@@ -39,7 +43,7 @@ impl MeshObservations {
         fleets
     }
 
-    /// The problem, and what runs in its regions.
+    /// Returns the placement problem and the replicas that currently run in its regions.
     pub(super) fn problem(
         &self,
         catalog: &Catalog,
@@ -88,7 +92,7 @@ impl MeshObservations {
                 ..ModelProfile::default()
             };
             for (site, region, _, fleet) in &fleets {
-                // One that replaces another version is no more than the goal has.
+                // Cap at the goal, so that a replica that replaces another version is not counted as an extra.
                 let goal_count = agreed
                     .placement
                     .goals
@@ -129,7 +133,7 @@ impl MeshObservations {
         )
     }
 
-    /// What is asked now or foreseen, whichever is more.
+    /// The larger of current and forecast demand, by origin and class.
     fn rates(
         &self,
         pool: PoolId,
@@ -196,7 +200,8 @@ fn region_with_cost(site: Site, fleet: &Fleet, models: &[ModelProfile]) -> Regio
     RegionResources { gpu_cost: work.unwrap_or(0) * u64::from(fleet.cost_percent) / 100, ..region }
 }
 
-/// One that still starts is planned anew, so that no stop comes before it.
+/// Whether a replica is serving. One that is still starting is planned again, so that no stop is ordered before it is
+/// ready.
 fn is_serving(placed: &PlacedReplica, catalog: &Catalog) -> bool {
     placed.stage == ReplicaStage::Ready
         && catalog

@@ -1,4 +1,4 @@
-//! Regions, the plan and placement by name, as operators are shown them.
+//! Renders regions, the plan and the placement for the admin API, with names instead of ids.
 
 use std::collections::BTreeMap;
 

@@ -15,7 +15,7 @@ use wire::frame::FrameKind;
 
 use super::ProviderRelay;
 
-/// Interval at which a node without a majority checks whether it has one again.
+/// Interval at which a node without a quorum checks whether it has one again.
 const QUORUM_RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The credentials of every region at one log position.
@@ -26,7 +26,7 @@ pub(super) struct RegionCredentials {
 }
 
 impl RegionCredentials {
-    /// Collects them from central's state. `open` decrypts a credential.
+    /// Collects the credentials from central's state. `open` decrypts one.
     pub(super) fn new(
         stamp: Stamp,
         catalog: &Catalog,
@@ -79,7 +79,7 @@ impl ProviderRelay {
     /// Nothing is sent while `is_current` is false, that is, while this node has no contact with a majority.
     ///
     /// # Errors
-    /// [`MeshError`] when the edge is gone.
+    /// [`MeshError`] if the edge has disconnected.
     pub(crate) async fn deliver(
         &self,
         host: &Host,
@@ -90,7 +90,7 @@ impl ProviderRelay {
         let (stopped, mut issued) = (sender.stopped(), self.shared.issued.subscribe());
         let sending = async {
             loop {
-                // A node without a majority may still hold credentials that have been withdrawn.
+                // A node without a quorum may still hold credentials that have been withdrawn.
                 while !is_current() {
                     host.sleep(QUORUM_RECHECK_INTERVAL).await;
                 }

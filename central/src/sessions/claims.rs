@@ -1,5 +1,5 @@
-//! Edges' claims to idempotency keys on their way to the log, one stream each. An edge hears only what was committed, and its
-//! name is that of its certificate.
+//! Commits edges' claims on idempotency keys to the log, one stream per request. An edge receives only committed
+//! results, and its name comes from its certificate.
 
 use base::Name;
 use central_core::{Command, CommandReply};
@@ -10,7 +10,7 @@ use wire::idempotency::{ClaimRequest, ClaimResponse, MAX_CONCLUSIONS};
 use crate::consensus::Consensus;
 use crate::sessions::EdgeSessions;
 
-/// Answers one ask of `edge`. A node without a majority says so at once, so that the edge asks another.
+/// Serves one claim request from `edge`. A node without a quorum declines at once, so that the edge tries another.
 pub(crate) async fn serve(
     consensus: &Consensus,
     sessions: &EdgeSessions,
@@ -38,7 +38,7 @@ async fn commit(consensus: &Consensus, edge: &Name, request: ClaimRequest) -> Op
     match consensus.propose(Command::Claims { edge: edge.clone(), request }).await {
         Ok(CommandReply::Claims(verdict)) => Some(verdict),
         other => {
-            tracing::debug!(%edge, ?other, "a claim was not taken; the edge asks again");
+            tracing::debug!(%edge, ?other, "failed to commit a claim; the edge will retry");
             None
         }
     }

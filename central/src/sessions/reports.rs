@@ -1,5 +1,6 @@
-//! Edges' counters on their way to the log: those of all sessions together, a few proposals at a time. Counters are
-//! cumulative, so that rows of one edge that wait are merged, the newest winning, and what is lost is told again.
+//! Batches the counter reports of all sessions into log proposals, with a few proposals in flight at a time. Counters
+//! are cumulative, so an edge's pending rows are merged with the newest winning, and the edge repeats any that are
+//! lost.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,17 +14,18 @@ use wire::ledger::CreditReport;
 
 use crate::consensus::Consensus;
 
-/// How long a first report waits for others when calls wait for its credit. The leader gathers for 10 ms more.
+/// Batching delay when calls are waiting for credit. The leader batches for another 10 ms.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
-/// How long it waits when none does: entries cost every member, and edges tell their counters four times a second.
+/// Additional batching delay when no call is waiting. Every entry costs every member, and edges report four times per
+/// second.
 const IDLE_BATCH_DELAY: Duration = Duration::from_millis(45);
 
-/// Proposals under way at once: with a round trip of 200 ms, one each 25 ms.
+/// Maximum proposals in flight: one every 25 ms at a round-trip time of 200 ms.
 const MAX_PROPOSALS_IN_FLIGHT: usize = 8;
-/// Rows in one proposal: about 0.6 MiB, and at most three times that in the grants that answer it.
+/// Maximum rows per proposal: about 0.6 MiB, and at most three times that for the resulting grants.
 const MAX_ROWS: usize = 8_192;
 
-/// Reports that wait. An edge may report for an incarnation that ended beside its current one.
+/// Reports that are not proposed yet. An edge may report for an ended incarnation as well as its current one.
 type PendingReports = BTreeMap<(Name, Incarnation), CreditReport>;
 
 /// Collects reports and proposes them.
@@ -37,7 +39,7 @@ pub(super) struct ReportBatcher {
 struct ReportQueue {
     reports: Lock<PendingReports>,
     non_empty: Notify,
-    /// One with calls that wait is among them.
+    /// Notified when a pending report has calls waiting for credit.
     urgent: Notify,
 }
 
@@ -48,7 +50,7 @@ impl ReportBatcher {
         Self { queue, _proposer: host.spawn("session-reports", proposing).abort_on_drop() }
     }
 
-    /// Takes an edge's counters.
+    /// Queues an edge's report.
     pub(super) fn enqueue(&self, edge: &Name, report: CreditReport) {
         let is_urgent = report.rows.iter().any(|row| row.shortfall > Amount::ZERO);
         let mut reports = self.queue.reports.lock();
@@ -87,14 +89,14 @@ async fn propose(host: Host, consensus: Consensus, queue: Arc<ReportQueue>) {
         drop(host.spawn("session-report", async move {
             let command = Command::Reports(reports);
             if let Err(error) = consensus.propose(command).await {
-                tracing::debug!(%error, "counters of edges were not taken; the edges tell them again");
+                tracing::debug!(%error, "failed to commit edge reports; the edges will resend them");
             }
             drop(slot);
         }));
     }
 }
 
-/// Takes the rows of one proposal: the oldest of each report, in equal shares.
+/// Removes the rows for one proposal: an equal share of each report, oldest first.
 fn take_batch(pending: &mut PendingReports) -> Vec<(Name, CreditReport)> {
     let total: usize = pending.values().map(|report| report.rows.len()).sum();
     let share = if total <= MAX_ROWS { MAX_ROWS } else { (MAX_ROWS / pending.len().max(1)).max(1) };
@@ -107,7 +109,7 @@ fn take_batch(pending: &mut PendingReports) -> Vec<(Name, CreditReport)> {
     batch
 }
 
-/// Lays a newer report over one that waits.
+/// Merges a newer report into a pending one.
 fn merge(known: &mut CreditReport, newer: CreditReport) {
     if known.era != newer.era {
         *known = newer;

@@ -1,4 +1,4 @@
-//! One control session, from hello to its end.
+//! Serves one control session, from its `Hello` to its end.
 
 mod mutants;
 
@@ -16,20 +16,20 @@ use wire::frame::FrameKind;
 use super::table::{NewSession, OutgoingItem};
 use super::{EdgeSessions, HELLO_TIMEOUT, QUEUE_CAPACITY, encoded, unavailable};
 
-/// Batches of receipts and last words of one edge that may wait for the log. More are dropped: the edge keeps what was
-/// not acknowledged and sends it again.
+/// Maximum receipt batches and final reports per edge that wait for the log. Further ones are dropped; the edge retains
+/// and resends whatever is not acknowledged.
 const MAX_QUEUED_SETTLEMENTS: usize = 8;
 
 /// How long a session's last message may take to reach the edge.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a node that drains serves no session.
+/// The reason that a draining node gives for refusing a session.
 const STOPPING: &str = "this central node is stopping";
 
-/// Why a session ended, in words for the log.
+/// The reason why a session ended, for the log.
 type EndReason = String;
 
-/// What a session needs while it lasts; giving it up detaches the edge.
+/// The state of an active session. Dropping it detaches the edge.
 struct ActiveSession {
     sessions: EdgeSessions,
     edge: Name,
@@ -64,7 +64,7 @@ impl EdgeSessions {
             (false, true) => None,
         };
         if let Some(why) = elsewhere {
-            tracing::debug!(%edge, why, "an edge is sent to another central node");
+            tracing::debug!(%edge, why, "redirecting an edge to another central node");
             return refuse(&mut sender, why).await;
         }
         // Streams between edges negotiate no level, so an older edge is kept out of the mesh altogether.
@@ -88,9 +88,9 @@ impl EdgeSessions {
         let first = receiver.expect::<ToCentral>(FrameKind::TO_CENTRAL);
         match self.shared.host.timeout(HELLO_TIMEOUT, first).await {
             Ok(Ok(ToCentral::Hello(hello))) => Ok(hello),
-            Ok(Ok(_other)) => Err("its first message is another".to_owned()),
+            Ok(Ok(_other)) => Err("unexpected first message".to_owned()),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(Elapsed) => Err("nothing came in time".to_owned()),
+            Err(Elapsed) => Err("timed out".to_owned()),
         }
     }
 
@@ -128,7 +128,8 @@ impl EdgeSessions {
         let registration =
             Registration { edge: session.edge.clone(), region: connection.peer().region.clone(), hello };
         let mut reading = std::pin::pin!(read(session, receiver));
-        // An edge that goes before it is registered takes the proposal with it: a late one would supersede a successor.
+        // If the edge disconnects before it is registered, cancel the proposal: a late one would supersede the edge's
+        // next process.
         tokio::select! {
             biased;
             end = &mut reading => return end,
@@ -150,13 +151,13 @@ impl EdgeSessions {
             Ok(CommandReply::Registered(incarnation)) => {
                 tracing::info!(edge = %session.edge, boot = session.boot, %incarnation, "an edge is attached");
             }
-            // The effect of the same entry carries the last word.
+            // An effect of the same entry sends the session's last message.
             Ok(_superseded) => {}
             Err(error) => self.close(session, &error.to_string()),
         }
     }
 
-    /// Ends a session with a word to its edge.
+    /// Ends a session and sends its edge the reason.
     fn close(&self, session: &ActiveSession, why: &str) {
         if let Some(last) = encoded(&unavailable(why)) {
             self.shared.table.lock().end(&session.edge, session.boot, last);
@@ -165,7 +166,7 @@ impl EdgeSessions {
 }
 
 fn ended(end: Result<EndReason, runtime::JoinError>) -> EndReason {
-    end.unwrap_or_else(|_gone| "its writer broke off".to_owned())
+    end.unwrap_or_else(|_gone| "the session's writer was aborted".to_owned())
 }
 
 async fn refuse(sender: &mut FrameSender, why: &str) {
@@ -175,7 +176,7 @@ async fn refuse(sender: &mut FrameSender, why: &str) {
     }
 }
 
-/// Hands messages to the edge in order.
+/// Writes queued messages to the edge in order.
 async fn write(host: Host, mut sender: FrameSender, mut outgoing: mpsc::Receiver<OutgoingItem>) -> EndReason {
     while let Some(next) = outgoing.recv().await {
         let sent = match next {
@@ -186,7 +187,7 @@ async fn write(host: Host, mut sender: FrameSender, mut outgoing: mpsc::Receiver
             },
             OutgoingItem::Last(payload) => {
                 return match send_last(&mut sender, payload).await {
-                    Ok(()) => "it was told to go".to_owned(),
+                    Ok(()) => "central closed the session".to_owned(),
                     Err(error) => error.to_string(),
                 };
             }
@@ -195,7 +196,7 @@ async fn write(host: Host, mut sender: FrameSender, mut outgoing: mpsc::Receiver
             return error.to_string();
         }
     }
-    "another session took its place, or it did not read".to_owned()
+    "replaced by another session, or the edge stopped reading".to_owned()
 }
 
 async fn send_last(sender: &mut FrameSender, payload: Bytes) -> Result<(), MeshError> {
@@ -203,13 +204,13 @@ async fn send_last(sender: &mut FrameSender, payload: Bytes) -> Result<(), MeshE
     sender.finish()?;
     let read = sender.stopped();
     if let Some(host) = runtime::current() {
-        // An edge that does not read its last message learns from the stream's end.
+        // An edge that does not read the last message still sees the stream end.
         let _read = host.timeout(CLOSE_TIMEOUT, read).await;
     }
     Ok(())
 }
 
-/// Takes what the edge says until it says no more.
+/// Reads and handles the edge's messages until the session ends.
 async fn read(session: &ActiveSession, mut receiver: FrameReceiver) -> EndReason {
     loop {
         let message = match receiver.recv().await {
@@ -256,23 +257,23 @@ fn handle_message(session: &ActiveSession, message: ToCentral) {
         ToCentral::Health(health) => {
             sessions.table.lock().update_status(&session.edge, session.boot, |status| status.health = health);
         }
-        ToCentral::Hello(_again) => tracing::debug!(edge = %session.edge, "an edge said hello twice"),
-        // Its reader ends the session.
+        ToCentral::Hello(_again) => tracing::debug!(edge = %session.edge, "an edge sent a second hello"),
+        // Handled by `read`, which ends the session.
         ToCentral::Bye => {}
     }
 }
 
 fn queue_settlement(session: &ActiveSession, command: Command) {
     if session.settlements.try_send(command).is_err() {
-        tracing::debug!(edge = %session.edge, "settlements wait already; the edge sends this one again");
+        tracing::debug!(edge = %session.edge, "the settlement queue is full; the edge will resend");
     }
 }
 
-/// Proposes settlements one after the other. The acknowledgement is an effect of the entry.
+/// Proposes settlements sequentially. The acknowledgement is an effect of the entry.
 async fn settle(sessions: EdgeSessions, mut queue: mpsc::Receiver<Command>) {
     while let Some(command) = queue.recv().await {
         if let Err(error) = sessions.shared.consensus.propose(command).await {
-            tracing::debug!(%error, "a settlement was not taken; the edge sends it again");
+            tracing::debug!(%error, "failed to commit a settlement; the edge will resend it");
         }
     }
 }
@@ -280,7 +281,7 @@ async fn settle(sessions: EdgeSessions, mut queue: mpsc::Receiver<Command>) {
 async fn handle_bye(session: &ActiveSession) -> EndReason {
     let command = Command::Leave { edge: session.edge.clone(), boot: session.boot };
     match session.sessions.shared.consensus.propose(command).await {
-        Ok(_done) => "it left in good order".to_owned(),
-        Err(error) => format!("it left, unnoticed by the log: {error}"),
+        Ok(_done) => "the edge shut down gracefully".to_owned(),
+        Err(error) => format!("the edge shut down, but committing that failed: {error}"),
     }
 }

@@ -1,4 +1,4 @@
-//! Which session speaks for which edge, and what was handed to it. Everything here is short and never waits.
+//! The session table: which session represents which edge, and what it has been sent. No operation here blocks.
 
 use std::collections::BTreeMap;
 
@@ -9,21 +9,22 @@ use wire::control::{EdgeHealth, MissingTokenizer};
 
 use super::update::{ConfigDelta, ConfigUpdate};
 
-/// Processes of one edge that may have a session at once: the newest, and one or more that do not know it yet.
+/// Maximum concurrent sessions per edge: the newest process, and older ones that do not know yet that they are
+/// superseded.
 const MAX_SESSIONS_PER_EDGE: usize = 4;
 
-/// A message on its way to an edge.
+/// An item in a session's outgoing queue.
 #[derive(Clone, Debug)]
 pub(super) enum OutgoingItem {
-    /// More may follow.
+    /// An ordinary message.
     Message(Bytes),
     /// A configuration, which may take several messages.
     Update(ConfigUpdate),
-    /// The session ends behind it.
+    /// The session's last message.
     Last(Bytes),
 }
 
-/// What an edge has been handed.
+/// The versions that have been queued for an edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SentVersions {
     pub(super) catalog: Stamp,
@@ -37,20 +38,18 @@ impl SentVersions {
     }
 }
 
-/// An edge attached to this node, and what it last told.
+/// An edge that is attached to this node, with its last reported status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AttachedEdge {
-    /// Its name.
     pub(crate) edge: Name,
-    /// Its region.
     pub(crate) region: RegionName,
-    /// Newest format level that its build supports.
+    /// The newest format level that the edge supports.
     pub(crate) supported: u16,
-    /// The configuration in force there.
+    /// The configuration that the edge has applied.
     pub(crate) applied: Option<(Stamp, Epoch)>,
-    /// What it sees of itself.
+    /// The edge's own health report.
     pub(crate) health: EdgeHealth,
-    /// The tokenizers that it lacks.
+    /// The tokenizers that the edge lacks.
     pub(crate) missing: Vec<MissingTokenizer>,
 }
 
@@ -59,7 +58,7 @@ struct SessionEntry {
     serial: u64,
     have: Option<(Stamp, Epoch)>,
     queue: mpsc::Sender<OutgoingItem>,
-    /// `None` until its registration committed.
+    /// `None` until the registration has committed.
     sent: Option<SentVersions>,
     status: AttachedEdge,
 }
@@ -67,11 +66,11 @@ struct SessionEntry {
 #[derive(Debug, Default)]
 pub(super) struct SessionTable {
     serial: u64,
-    /// By edge and process: an older process hears that it must stop, and only the newest is live.
+    /// Keyed by edge and boot id. Only the newest process is live; older ones are notified that they must stop.
     sessions: BTreeMap<(Name, u64), SessionEntry>,
 }
 
-/// Who attaches.
+/// The identity and state of an edge that opens a session.
 #[derive(Debug)]
 pub(super) struct NewSession {
     pub(super) edge: Name,
@@ -82,7 +81,7 @@ pub(super) struct NewSession {
 }
 
 impl SessionTable {
-    /// Takes a session in, in the place of the process's earlier one; the serial tells it from later ones.
+    /// Adds a session, replacing the process's earlier one. The returned serial distinguishes it from later sessions.
     pub(super) fn attach(&mut self, new: NewSession, queue: mpsc::Sender<OutgoingItem>) -> u64 {
         self.serial += 1;
         let status = AttachedEdge {
@@ -105,7 +104,7 @@ impl SessionTable {
         self.serial
     }
 
-    /// The sessions of an edge, by process.
+    /// The sessions of an edge, by boot id.
     fn sessions_of(&self, edge: &Name) -> impl Iterator<Item = (u64, &SessionEntry)> {
         let all = (edge.clone(), 0)..=(edge.clone(), u64::MAX);
         self.sessions.range(all).map(|((_edge, boot), session)| (*boot, session))
@@ -118,13 +117,16 @@ impl SessionTable {
         }
     }
 
-    /// What the edge has whose session waits for its registration; `None` when no such session is here.
-    #[expect(clippy::option_option, reason = "an edge may have nothing, and a session may not be here")]
+    /// The configuration version of an edge whose session awaits registration; `None` if there is no such session.
+    #[expect(
+        clippy::option_option,
+        reason = "the session may be absent, and its edge may have no configuration"
+    )]
     pub(super) fn initial_version(&self, edge: &Name, boot: u64) -> Option<Option<(Stamp, Epoch)>> {
         self.sessions.get(&(edge.clone(), boot)).map(|session| session.have)
     }
 
-    /// Newest format level that the process of a session supports.
+    /// The newest format level that a session's process supports.
     pub(super) fn supported(&self, edge: &Name, boot: u64) -> Option<u16> {
         self.sessions.get(&(edge.clone(), boot)).map(|session| session.status.supported)
     }
@@ -156,7 +158,7 @@ impl SessionTable {
         }
     }
 
-    /// Hands a message to the edge's live session, if there is one here.
+    /// Queues a message for the edge's live session, if there is one.
     pub(super) fn send(&mut self, edge: &Name, message: &Bytes) {
         let live = self.sessions_of(edge).filter(|(_boot, session)| session.sent.is_some());
         let boots: Vec<u64> = live.map(|(boot, _session)| boot).collect();
@@ -169,11 +171,11 @@ impl SessionTable {
         self.sessions_of(edge).any(|(_boot, session)| session.sent.is_some())
     }
 
-    /// Hands a message to one session; one that cannot take it is given up.
+    /// Queues a message for one session, and drops the session if its queue is full.
     fn enqueue(&mut self, process: &(Name, u64), message: OutgoingItem) {
         let Some(session) = self.sessions.get(process) else { return };
         if session.queue.try_send(message).is_err() {
-            tracing::warn!(edge = %process.0, "an edge does not read its session; it must attach anew");
+            tracing::warn!(edge = %process.0, "dropping the session of an edge that stopped reading; it must reattach");
             self.sessions.remove(process);
         }
     }
@@ -181,7 +183,7 @@ impl SessionTable {
     /// Ends the session of one process with a last message.
     pub(super) fn end(&mut self, edge: &Name, boot: u64, last: Bytes) {
         if let Some(session) = self.sessions.remove(&(edge.clone(), boot)) {
-            // A full queue ends the session as well.
+            // The session ends even if its queue is full.
             drop(session.queue.try_send(OutgoingItem::Last(last)));
         }
     }
@@ -192,7 +194,7 @@ impl SessionTable {
         }
     }
 
-    /// Ends sessions whose process is no longer the one registered, and those whose welcome may have been missed.
+    /// Ends the sessions of superseded processes, and those that may have missed their `Welcome`.
     pub(super) fn end_outdated(&mut self, boots: &BTreeMap<Name, u64>, superseded: &Bytes, again: &Bytes) {
         self.sessions.retain(|(edge, boot), session| {
             let last = match (boots.get(edge), session.sent) {
@@ -205,7 +207,7 @@ impl SessionTable {
         });
     }
 
-    /// Hands a step of the configuration on; an edge for which it does not fit gets the whole.
+    /// Queues a configuration delta. An edge that is not at the delta's base epoch gets the full configuration.
     pub(super) fn published(&mut self, delta: &ConfigDelta, whole: &ConfigUpdate) {
         self.broadcast(|sent| {
             if delta.stamp <= sent.catalog {
@@ -218,7 +220,7 @@ impl SessionTable {
         });
     }
 
-    /// Hands the whole configuration to edges that have an older one.
+    /// Queues the full configuration for edges that have an older one.
     pub(super) fn send_full_config(&mut self, whole: &ConfigUpdate) {
         let (stamp, epoch) = whole.version();
         self.broadcast(|sent| {
@@ -240,12 +242,12 @@ impl SessionTable {
         });
     }
 
-    /// Only an edge that was handed everything is up to date.
+    /// Queues a heartbeat for the edges that have been sent everything up to `newest`.
     pub(super) fn heartbeat(&mut self, newest: Stamp, message: &Bytes) {
         self.broadcast(|sent| (sent.newest() >= newest).then(|| OutgoingItem::Message(message.clone())));
     }
 
-    /// Asks for each live session's next message.
+    /// Queues the result of `message`, if any, for each live session.
     fn broadcast(&mut self, mut message: impl FnMut(&mut SentVersions) -> Option<OutgoingItem>) {
         let mut messages = Vec::new();
         for (process, session) in &mut self.sessions {
@@ -258,7 +260,7 @@ impl SessionTable {
         }
     }
 
-    /// Notes what an edge told of itself.
+    /// Updates an edge's reported status.
     pub(super) fn update_status(&mut self, edge: &Name, boot: u64, update: impl FnOnce(&mut AttachedEdge)) {
         if let Some(session) = self.sessions.get_mut(&(edge.clone(), boot)) {
             update(&mut session.status);

@@ -1,7 +1,7 @@
 //! Sends a configuration, or the changes to it, to one edge.
 //!
-//! An update only refers to shared data. The session's writer encodes it, so a large one delays no other edge. From level 2
-//! on it goes in parts of bounded size; at level 1 it is a single message.
+//! An update only refers to shared data. The session's writer encodes it, so a large one delays no other edge. From
+//! level 2 on it is sent in parts of bounded size; at level 1 it is a single message.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use wire::frame::FrameKind;
 /// that time.
 const PART_BYTES: usize = 64 * 1024;
 
-/// A configuration for an edge.
+/// A configuration update for an edge.
 #[derive(Clone, Debug)]
 pub(super) enum ConfigUpdate {
     /// The whole configuration.
@@ -36,7 +36,7 @@ pub(super) struct ConfigDelta {
     pub(super) epoch: Epoch,
     /// The changes, epoch by epoch.
     pub(super) steps: Vec<Arc<Vec<Change>>>,
-    /// The resulting configuration, if it is at hand. It replaces changes that exceed a message at level 1.
+    /// The resulting configuration, if available. At level 1 it is sent instead of changes that exceed one message.
     pub(super) result: Option<Arc<Catalog>>,
 }
 
@@ -52,7 +52,7 @@ impl ConfigUpdate {
     /// Writes the update to an edge's session.
     ///
     /// # Errors
-    /// Why the session must end.
+    /// The reason why the session must end.
     pub(super) async fn send(self, host: &Host, sender: &mut FrameSender) -> Result<(), String> {
         if host.formats().in_force() == FIRST_LEVEL {
             let encoded = host.compute(move || self.single_message()).await;
@@ -102,7 +102,7 @@ impl ConfigUpdate {
             return Self::Whole(result, delta.stamp).single_message();
         }
         codec::encode_at(&message, FIRST_LEVEL).map_err(|error| {
-            tracing::error!(%error, "the configuration cannot be encoded for an edge");
+            tracing::error!(%error, "failed to encode the configuration for an edge");
             error.to_string()
         })
     }

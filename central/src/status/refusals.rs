@@ -1,4 +1,4 @@
-//! Who refused a call, and why: the edge that did remembers it for a while.
+//! Finds out which edge refused a call and why. Each edge retains its recent refusals.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -13,25 +13,24 @@ use wire::refusal::RefusalRecord;
 
 use crate::status::StatusCollector;
 
-/// How long an edge may take to answer.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Edges asked at once.
+/// Maximum number of edges queried concurrently.
 const MAX_CONCURRENT_QUERIES: usize = 32;
 
-/// What the edges said of one call.
+/// The result of querying the edges about one call.
 #[derive(Debug)]
 pub(crate) struct RefusalSearch {
-    /// Who refused it, and why.
+    /// The edge that refused the call, and its reason.
     pub(crate) found: Option<(NodeAddr, RefusalRecord)>,
-    /// Edges that were asked and did not answer.
+    /// Edges that were queried and did not respond.
     pub(crate) unresponsive: Vec<Name>,
-    /// How many edges answered.
+    /// Number of edges that responded.
     pub(crate) responded: usize,
 }
 
 impl StatusCollector {
-    /// Asks the edges whether they refused a call, until one did.
+    /// Queries the edges until one reports that it refused the call.
     pub(crate) async fn find_refusal(&self, request: RequestId) -> RefusalSearch {
         let nodes = self.consensus.read(|state: &ReplicatedState| state.registry().nodes());
         let edges = nodes.into_iter().filter(|node| node.role == Role::Edge);
@@ -49,7 +48,7 @@ impl StatusCollector {
                 }
                 Ok(Ok(None)) => search.responded += 1,
                 Ok(Err(error)) => {
-                    tracing::debug!(edge = %edge.name, %error, "an edge does not tell its refusals");
+                    tracing::debug!(edge = %edge.name, %error, "failed to query an edge's refusals");
                     search.unresponsive.push(edge.name);
                 }
                 Err(runtime::Elapsed) => search.unresponsive.push(edge.name),

@@ -1,4 +1,4 @@
-//! Completing a usage store from those of other central nodes, a page at a time.
+//! Backfills a usage store from the stores of other central nodes, one page at a time.
 
 use std::time::Duration;
 
@@ -14,27 +14,27 @@ use super::{UsageError, UsageService, missing_entries};
 use crate::consensus::Consensus;
 use crate::receipt_feed::WriterCommand;
 
-/// How long another node may take for a page.
+/// Timeout of one page request.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long to wait when no other node can help.
+/// Delay before retrying when no other node has the receipts.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A page holds whole log entries, and one entry may charge a crash to every account of an edge. An encoded page
 /// longer than this many bytes is sent in data frames, since it may not fit a message.
 const MAX_SINGLE_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
 
-/// What a store lacks.
+/// A request for the receipts that a store lacks.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct BackfillRequest {
     span: RevisionRange,
     after: Option<BackfillCursor>,
 }
 
-/// Why another node did not help.
+/// Fetching missing receipts from a peer failed.
 #[derive(Debug, thiserror::Error)]
 enum BackfillError {
     #[error(transparent)]
     Mesh(#[from] MeshError),
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     Timeout,
     #[error("{0}")]
     Remote(String),
@@ -43,7 +43,7 @@ enum BackfillError {
 }
 
 impl UsageService {
-    /// Fetches what the store lacks, whenever it lacks something.
+    /// Backfills the store whenever it has a gap.
     pub(super) async fn backfill(self, consensus: Consensus, links: PeerLinks) {
         let mut status = self.status.clone();
         let mut logged = false;
@@ -51,7 +51,7 @@ impl UsageService {
             let wanting = status.wait_for(|status| !status.missing.is_empty() && status.failing.is_none());
             let Ok(entries) = wanting.await.map(|status| missing_entries(&status)) else { return };
             if !logged {
-                tracing::info!(entries, "receipts that the usage store lacks are fetched from other nodes");
+                tracing::info!(entries, "backfilling the usage store from other nodes");
             }
             if self.backfill_once(&consensus, &links).await {
                 tracing::info!("the usage store is complete");
@@ -59,21 +59,19 @@ impl UsageService {
                 continue;
             }
             if !logged {
-                tracing::warn!(
-                    "no other central node has the receipts that the usage store lacks; it asks on"
-                );
+                tracing::warn!("no other central node has the receipts that the usage store lacks; retrying");
             }
             logged = true;
             self.host.sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Asks each other node for what it has; whether nothing is missing then.
+    /// Tries each other node once. Returns whether the store is complete afterwards.
     async fn backfill_once(&self, consensus: &Consensus, links: &PeerLinks) -> bool {
         let status = consensus.status();
         for member in status.members.iter().filter(|member| member.id != status.id) {
             if let Err(error) = self.backfill_from(links, &member.node).await {
-                tracing::debug!(node = %member.node.name, %error, "a node cannot complete the usage store");
+                tracing::debug!(node = %member.node.name, %error, "receipt backfill from a node failed");
             }
         }
         self.status.borrow().missing.is_empty()
@@ -91,12 +89,12 @@ impl UsageService {
             after = self.send_command(|done| WriterCommand::Import { page, done }).await?;
             let still = self.status.borrow().missing.first().copied();
             if after.is_none() && still == gap {
-                return Err(BackfillError::Remote("it gave what was not asked for".to_owned()));
+                return Err(BackfillError::Remote("the page is outside the requested range".to_owned()));
             }
         }
     }
 
-    /// Answers another central node.
+    /// Serves another central node's backfill request.
     pub(crate) async fn serve_backfill(
         &self,
         consensus: &Consensus,
@@ -106,7 +104,7 @@ impl UsageService {
     ) -> Result<(), MeshError> {
         let peer = connection.peer();
         if peer.role != Role::Central {
-            tracing::warn!(peer = %peer.node, "a node that is not central asked the usage store");
+            tracing::warn!(peer = %peer.node, "ignored a backfill request from a node that is not central");
             return Ok(());
         }
         let request: BackfillRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
@@ -129,7 +127,7 @@ impl UsageService {
         let page = self.query_now(move |view| view.export(request.span, request.after)).await;
         page.map_err(|error| {
             if !matches!(error, UsageError::Store(UsageStoreError::Missing(_))) {
-                tracing::warn!(%peer, %error, "another node's usage store could not be helped");
+                tracing::warn!(%peer, %error, "failed to serve a receipt backfill request");
             }
             error.to_string()
         })

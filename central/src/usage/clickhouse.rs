@@ -1,10 +1,10 @@
-//! Receipts for a `ClickHouseConfig` server: the leader gives it what the usage store holds, each receipt once.
+//! Exports receipts to `ClickHouseConfig`. The leader sends each receipt in the usage store exactly once.
 //!
-//! The usage store is the spool. How far it was given is in the log, and so is the batch under way before it is sent
-//! ([`Shipment`]): a batch is the receipts between two places, which are the same at every node, so that whoever leads next
-//! sends the same rows under the same name. A batch whose fate is unknown is looked for before it is sent again, and rows
-//! that came twice all the same are one to whoever asks with `FINAL_RESPONSE_PARAM`. One batch is in flight; while the server is away, receipts
-//! wait in the store, and are kept somewhat longer than otherwise.
+//! The usage store is the spool. The export position is in the log, and each batch is logged before it is sent
+//! ([`Shipment`]). A batch is the receipts between two positions, which are the same on every node, so the next leader
+//! sends the same rows under the same name. A batch with an unknown outcome is looked up before it is resent, and
+//! queries with `FINAL_RESPONSE_PARAM` collapse any rows that still arrive twice. One batch is in flight at a time. While the server
+//! is unavailable, receipts wait in the store and have a longer retention.
 
 mod client;
 mod row;
@@ -26,84 +26,84 @@ use super::{UsageError, UsageService};
 use crate::consensus::{Consensus, ProposeError};
 use client::{ClickHouseClient, ClickHouseError};
 
-/// The most of one batch.
+/// Maximum size of a batch.
 const BATCH_LIMITS: ExportLimits = ExportLimits { receipts: 5_000, bytes: 8 * 1024 * 1024 };
-/// How long receipts gather where they do not fill a batch.
+/// Delay after a batch that was not full.
 const BATCH_DELAY: Duration = Duration::from_secs(5);
-/// Waits after failures.
+/// Backoff after failures.
 const BACKOFF: Backoff = Backoff { first: Duration::from_secs(2), cap: Duration::from_secs(60) };
-/// Between two looks at whether this node leads.
+/// Interval at which a follower checks whether it has become the leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The most receipts that are counted as waiting.
+/// The backlog is counted up to this many receipts.
 const MAX_BACKLOG_COUNT: u64 = 1_000_000;
 
-/// Where receipts go, as configured.
+/// Configuration of the `ClickHouseConfig` export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClickHouseConfig {
     /// The server's HTTP interface.
     pub url: Origin,
-    /// The database, which must be there.
+    /// The database, which must exist.
     pub database: String,
-    /// The table, which is made when it is not there.
+    /// The table, which is created if it does not exist.
     pub table: String,
-    /// Who we are there; `None`: the default user.
+    /// `None` for the default user.
     pub user: Option<String>,
-    /// The file of the user's password.
+    /// The file that holds the user's password.
     pub password_file: Option<PathBuf>,
-    /// Authorities to trust beside the public ones, PEM.
+    /// PEM file of CAs to trust in addition to the public ones.
     pub authorities: Option<PathBuf>,
-    /// How much longer than others receipts are kept that were not taken yet.
+    /// Additional retention of receipts that are not exported yet.
     pub keep_longer: Duration,
 }
 
-/// How it stands, at the node that leads.
+/// The status of the export on the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExportStatus {
-    /// Receipts that wait, counted up to a million.
+    /// Receipts that are not exported yet, counted up to a million.
     pub(crate) behind: u64,
-    /// Why the last attempt failed.
+    /// The error of the last attempt, if it failed.
     pub(crate) failing: Option<String>,
-    /// Receipts that were taken since the start.
+    /// Receipts exported since the node started.
     pub(crate) exported: u64,
-    /// Log entries whose receipts were forgotten before they were taken, since the start.
+    /// Log entries whose receipts were pruned before export, since the node started.
     pub(crate) lost: u64,
 }
 
-/// Why receipts were not taken; all of it is tried again.
+/// An export step failed. Every such failure is retried.
 #[derive(Debug, thiserror::Error)]
 enum ExportError {
     #[error(transparent)]
     Server(#[from] ClickHouseError),
     #[error(transparent)]
     Usage(#[from] UsageError),
-    #[error("the log does not say how far receipts were taken: {0}")]
+    #[error("cannot commit the export position: {0}")]
     Log(#[from] ProposeError),
-    #[error("another node went on from here")]
+    #[error("another node has continued the export")]
     Overtaken,
 }
 
-/// What one step came to.
+/// The result of one export step.
 enum ExportStep {
-    /// Nothing waits.
+    /// There was nothing to export.
     Idle,
-    /// A batch was taken; whether it was full.
+    /// A batch was exported.
     Exported { full: bool },
 }
 
-/// Gives receipts to a server while this node leads.
+/// Exports receipts while this node leads.
 pub(crate) struct ClickHouseExporter {
     host: Host,
     consensus: Consensus,
     usage: UsageService,
     client: ClickHouseClient,
     status: watch::Sender<ExportStatus>,
-    /// The end of the batch that this node put into the log and has not sent.
+    /// The end of the batch that this node has logged but not sent yet.
     unsent: Option<u64>,
     ready: bool,
 }
 
 impl ClickHouseExporter {
-    /// What gives receipts to the server of `options`, and how it stands.
+    /// Creates an exporter for the server in `options`, and a watch of its status.
     fn new(
         host: &Host,
         consensus: &Consensus,
@@ -116,7 +116,7 @@ impl ClickHouseExporter {
         (Self { host: host.clone(), consensus, usage, client, status, unsent: None, ready: false }, receiver)
     }
 
-    /// Starts it; it ends at `stop`.
+    /// Starts the exporter, which runs until `stop`.
     pub(crate) fn start(
         host: &Host,
         consensus: &Consensus,
@@ -141,7 +141,7 @@ impl ClickHouseExporter {
         }
     }
 
-    /// Another node leads.
+    /// Resets the state while another node leads.
     fn reset(&mut self) -> Duration {
         (self.unsent, self.ready) = (None, false);
         self.status.send_modify(|status| (status.behind, status.failing) = (0, None));
@@ -155,7 +155,7 @@ impl ClickHouseExporter {
             Ok(step) => {
                 *round = 0;
                 if self.status.borrow().failing.is_some() {
-                    tracing::info!("ClickHouse takes receipts again");
+                    tracing::info!("ClickHouse export recovered");
                 }
                 self.status.send_modify(|status| status.failing = None);
                 if matches!(step, ExportStep::Exported { full: true }) { Duration::ZERO } else { BATCH_DELAY }
@@ -163,7 +163,7 @@ impl ClickHouseExporter {
             Err(ExportError::Overtaken) => LEADER_CHECK_INTERVAL,
             Err(why) => {
                 if self.status.borrow().failing.is_none() {
-                    tracing::warn!(%why, "ClickHouse takes no receipts; they wait in the usage store");
+                    tracing::warn!(%why, "ClickHouse export failed; receipts wait in the usage store");
                 }
                 self.status.send_modify(|status| status.failing = Some(why.to_string()));
                 *round = round.saturating_add(1);
@@ -192,7 +192,7 @@ impl ClickHouseExporter {
         Ok(ExportStep::Exported { full: count >= BATCH_LIMITS.receipts })
     }
 
-    /// The batch under way, or else the next one.
+    /// The batch in flight, or else the next one.
     async fn next_batch(&self, shipment: &Shipment) -> Result<ExportBatch, UsageError> {
         self.usage.flush(None).await?;
         let (after, upto) = match shipment.is_in_flight() {
@@ -202,7 +202,7 @@ impl ClickHouseExporter {
         self.usage.query_now(move |view| view.export_batch(after, upto, BATCH_LIMITS)).await
     }
 
-    /// Passes over what the store has forgotten, and tells so.
+    /// Skips receipts that the store has pruned, and logs that. Returns whether there were any.
     async fn skip_pruned(&self, shipment: &Shipment, batch: &ExportBatch) -> Result<bool, ExportError> {
         if batch.pruned_upto <= batch.after {
             return Ok(false);
@@ -212,15 +212,15 @@ impl ClickHouseExporter {
         let entries =
             usage_store::entry(batch.pruned_upto).0.saturating_sub(usage_store::entry(batch.after).0);
         if *shipment == Shipment::default() {
-            tracing::info!("ClickHouse gets the receipts that are still kept; older ones are forgotten");
+            tracing::info!("ClickHouse export starts at the oldest retained receipt; older ones were pruned");
         } else {
-            tracing::error!(entries, "receipts were forgotten before ClickHouse took them");
+            tracing::error!(entries, "receipts were pruned before they were exported to ClickHouse");
             self.status.send_modify(|status| status.lost = status.lost.saturating_add(entries));
         }
         Ok(true)
     }
 
-    /// Sends a batch, unless it is there already. What this node did not put into the log just now may be.
+    /// Sends a batch unless the server already has it, which is possible unless this node has just logged it.
     async fn send(&mut self, era: Era, batch: &ExportBatch) -> Result<(), ExportError> {
         if !self.ready {
             self.client.prepare().await?;
@@ -245,7 +245,7 @@ impl ClickHouseExporter {
         let counted = self.usage.query_now(move |view| view.count_after(after, MAX_BACKLOG_COUNT)).await;
         match counted {
             Ok(behind) => self.status.send_modify(|status| status.behind = behind),
-            Err(error) => tracing::debug!(%error, "receipts that wait for ClickHouse cannot be counted"),
+            Err(error) => tracing::debug!(%error, "failed to count the ClickHouse export backlog"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A node's store fed by its log.
+//! Tests a node's usage store as fed by its log.
 
 use base::{Amount, Incarnation, Name, NanoUsd, NodeId, RequestId, Role, Tokens};
 use central_core::{Command, CommandReply, Registration, StateEffect};
@@ -142,7 +142,7 @@ impl SingleNode {
         Self { host, dir }
     }
 
-    /// A group of one, fed into a store.
+    /// Starts a single-node cluster that feeds a store.
     pub(super) async fn start(&self) -> (Consensus, UsageService, AbortOnDrop<()>) {
         let data = self.dir.path().join("data");
         self.host.disk().create_dir_all(&data).await.unwrap();
@@ -187,7 +187,7 @@ async fn register(consensus: &Consensus, edge: &Name) -> Incarnation {
     }
 }
 
-/// An edge's session: batches of `of_one` receipts, one after the other.
+/// Simulates an edge's session that sends batches of `batch_size` receipts sequentially.
 pub(super) async fn bill(consensus: Consensus, edge: Name, batches: u64, batch_size: u64) {
     let incarnation = register(&consensus, &edge).await;
     for first in (0..batches).map(|batch| batch * batch_size) {

@@ -1,4 +1,4 @@
-//! The one task that writes the usage store.
+//! The single task that writes the usage store.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -12,24 +12,23 @@ use usage_store::{EntryReceipts, RevisionRange, StoreLocation, UsageStore, Usage
 use super::StoreHandle;
 use crate::receipt_feed::{FeedError, UsageStoreStatus, WriterCommand};
 
-/// Receipts in one transaction; more only when one entry has more.
+/// Maximum receipts per transaction, exceeded only by a single larger entry.
 const MAX_BATCH: usize = 8_192;
-/// How long receipts may wait for others to be written with; nothing is acknowledged by their being written.
+/// How long receipts wait to be batched. No acknowledgement depends on this write.
 const LINGER: Duration = Duration::from_millis(100);
-/// How often a store that failed is tried again.
+/// Delay before retrying a failed store.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Writes the store.
 #[derive(Debug)]
 pub(super) struct UsageWriter {
     host: Host,
     handle: StoreHandle,
     status: watch::Sender<UsageStoreStatus>,
-    /// Receipts of entries up to here were written, or given up.
+    /// Receipts of entries up to this one were written or skipped.
     from: Revision,
     pending: Vec<(EntryReceipts, OwnedSemaphorePermit)>,
     count: usize,
-    /// When to write what is pending, or to try again.
+    /// When to write the pending receipts, or to retry.
     due: Option<Mono>,
 }
 
@@ -42,7 +41,7 @@ impl UsageWriter {
         Self { host, handle, status, from: Revision(0), pending: Vec::new(), count: 0, due: None }
     }
 
-    /// Writes what it is told until nobody can tell it anything.
+    /// Handles commands until all senders are dropped.
     pub(super) async fn run(mut self, mut items: mpsc::UnboundedReceiver<WriterCommand>) {
         self.flush(None).await;
         loop {
@@ -75,7 +74,7 @@ impl UsageWriter {
                 if !self.is_failing() {
                     self.flush(None).await;
                 }
-                // What could not be written is missing from here on.
+                // Receipts that could not be written become a gap.
                 self.clear_pending();
                 self.from = revision;
                 if !self.is_failing() {
@@ -110,7 +109,7 @@ impl UsageWriter {
         }
     }
 
-    /// Writes what is pending; with `upto`, that is all up to there.
+    /// Writes the pending receipts. With `upto`, records that there are no others up to that entry.
     async fn flush(&mut self, upto: Option<Revision>) {
         let last = self.pending.last().map_or(self.from, |(batch, _permit)| batch.revision);
         let span = RevisionRange::new(self.from, last.max(upto.unwrap_or(last)));
@@ -123,7 +122,7 @@ impl UsageWriter {
         }
     }
 
-    /// Works with the store, and tells how it stands then.
+    /// Runs `work` on the store and publishes the resulting status.
     async fn work<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut UsageStore) -> Result<T, UsageStoreError> + Send + 'static,
@@ -160,7 +159,7 @@ impl UsageWriter {
 
     async fn on_failure(&mut self, error: &UsageStoreError) {
         if !self.is_failing() {
-            tracing::error!(%error, "the usage store cannot be written; receipts wait, and are fetched from other nodes if they cannot");
+            tracing::error!(%error, "the usage store cannot be written; receipts are queued, and any overflow is backfilled later");
         }
         if let (UsageStoreError::Damaged(_), StoreLocation::File(file)) =
             (error, self.handle.location.clone())
@@ -172,7 +171,7 @@ impl UsageWriter {
     }
 }
 
-/// Waits until `due`; without it, for ever.
+/// Waits until `due`, or forever if it is `None`.
 async fn wait(host: &Host, due: Option<Mono>) {
     match due {
         Some(due) => host.sleep_until(due).await,
@@ -180,7 +179,7 @@ async fn wait(host: &Host, due: Option<Mono>) {
     }
 }
 
-/// Renames a damaged store, so that a new one can be made and filled from other nodes.
+/// Renames a corrupt store, so that a new one can be created and backfilled from other nodes.
 async fn set_aside(host: &Host, handle: &StoreHandle, file: &Path) {
     let closing = handle.clone();
     if host.compute(move || drop(closing.store.lock().take())).await.is_err() {

@@ -15,7 +15,7 @@ async fn a_large_change_is_one_epoch_reaches_edges_in_parts_and_can_be_applied_a
     let world = TestMesh::start().await;
     let mut attached = world.edge("e1", 1, None).await;
     assert_eq!(receive(&mut attached).await.0.epoch, Epoch(0));
-    // Long names make more than one log entry of few objects.
+    // Long names make a few objects span more than one log entry.
     let tenants: Vec<_> = (0..6_000).map(|n| json!({ "name": format!("t{n:060}") })).collect();
     let applied = apply(&world, &json!({ "tenants": tenants }).to_string()).await.unwrap();
     assert_eq!(applied.epoch, Epoch(1));

@@ -1,4 +1,4 @@
-//! One central node over loopback, as edges and operators meet it.
+//! Tests one central node over loopback, through its edge and admin interfaces.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
 
@@ -37,7 +37,7 @@ async fn a_change_is_planned_applied_pushed_and_rolled_back() {
     let mut edge = world.edge("e1", 1, None).await;
     let ToEdge::Welcome(welcome) = edge.next().await else { panic!() };
     assert_eq!(welcome.incarnation.0, 1);
-    // Before it can take a call, an edge knows who relays it.
+    // An edge knows the relay nodes before it can accept a call.
     let ToEdge::Nodes { nodes, .. } = edge.next().await else { panic!() };
     assert_eq!(nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>(), ["c1", "e1"]);
     let ToEdge::Snapshot { epoch, objects, .. } = edge.next().await else { panic!() };
@@ -117,7 +117,7 @@ async fn what_cannot_be_applied_changes_nothing_and_says_where() {
 async fn only_operators_come_in() {
     let world = TestMesh::start().await;
     for stranger in ["edge/eu/e1", "central/eu/c2"] {
-        // TLS 1.3 lets the client finish first; the refusal comes with the first answer.
+        // In TLS 1.3 the client finishes first, so the rejection arrives with the first response.
         let mut stream = world.connect_admin(stranger).await.unwrap();
         let refused = stream.read_u8().await.unwrap_err().to_string();
         assert!(refused.contains("alert"), "{stranger}: {refused}");

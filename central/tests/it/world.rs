@@ -1,4 +1,4 @@
-//! A mesh of one central node, and whoever talks to it.
+//! Test harness: a mesh of one central node, with edge and operator clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use wire::frame::FrameKind;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const LOOPBACK: SocketAddr = SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 0));
 
-/// Longer than anything here takes, and shorter than patience with a hanging test.
+/// Longer than any operation here takes, but short enough to fail a hanging test quickly.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct TestMesh {
@@ -57,10 +57,10 @@ impl TestMesh {
         Self::start_on(Host::real()).await
     }
 
-    /// A mesh that was founded by a release of format level 1, and whose node then was upgraded.
+    /// A mesh that a release of format level 1 created, and whose node was then upgraded.
     pub(crate) async fn upgraded_from_level_1() -> Self {
         let old = Self::start_on(Host::real().supporting(1)).await;
-        // Sessions are served once the members are named, which ends the founding.
+        // Sessions are served once the state lists the members, which completes the bootstrap.
         while !matches!(old.open("new", 9, None, 1).await.next().await, ToEdge::Welcome(_)) {
             old.host.sleep(Duration::from_millis(20)).await;
         }
@@ -88,7 +88,7 @@ impl TestMesh {
         let starting = Box::pin(async {
             loop {
                 match CentralNode::start(&host, config(&dir)).await {
-                    // Tasks of the node before let go of its log one after the other.
+                    // The previous node's tasks release its log asynchronously.
                     Err(CentralNodeError::Log(_)) => host.sleep(Duration::from_millis(10)).await,
                     started => return started.unwrap(),
                 }
@@ -157,7 +157,7 @@ impl TestMesh {
         EdgeSession { host, sender, receiver, first: None, _connection: connection, _endpoint: endpoint }
     }
 
-    /// Asks as an operator.
+    /// Sends an admin request.
     pub(crate) async fn admin_request<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -171,7 +171,7 @@ impl TestMesh {
         serde_json::from_slice(&answer).map_err(|error| error.to_string())
     }
 
-    /// Asks as an operator what must be refused.
+    /// Sends an admin request that must be rejected.
     pub(crate) async fn rejected_request(
         &self,
         method: Method,
@@ -193,7 +193,7 @@ impl TestMesh {
         (head.status, body.collect().await.unwrap().to_bytes())
     }
 
-    /// A TLS connection to the operators' door, whose server has answered.
+    /// Opens a TLS connection to the admin listener and waits for the server's response.
     pub(crate) async fn connect_admin(&self, who: &str) -> Result<TlsStream<ByteStream>, String> {
         let expect = ExpectedPeer::role(Role::Central);
         let config = tls::client_config(&self.credentials(who), &expect, &[b"http/1.1"]).unwrap();

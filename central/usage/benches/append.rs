@@ -1,4 +1,4 @@
-//! Receipts per second into a store in a file, in batches as a busy node writes them.
+//! Measures receipts per second into a file-backed store, in batches like those of a busy node.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails to set up shall stop")]
 
@@ -10,7 +10,7 @@ use usage_store::{EntryReceipts, RevisionRange, StoreLocation, UsageStore};
 use wire::catalog::Operation;
 use wire::ledger::{Charge, Outcome, Receipt, ReceiptKind, Usage};
 
-/// Receipts in one transaction, as of 32 entries of 256.
+/// Entries per transaction, each with 256 receipts.
 const ENTRIES: u64 = 32;
 const OF_ONE: u64 = 256;
 

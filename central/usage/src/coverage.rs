@@ -1,25 +1,25 @@
-//! Which entries of the log a store has the receipts of.
+//! Tracks the log entries whose receipts a store has.
 
 use base::Revision;
 use serde::{Deserialize, Serialize};
 
-/// Entries after `after`, up to and with `upto`.
+/// The log entries after `after`, up to and including `upto`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RevisionRange {
-    /// The entry before the first.
+    /// Exclusive lower bound.
     pub after: Revision,
-    /// The last.
+    /// Inclusive upper bound.
     pub upto: Revision,
 }
 
 impl RevisionRange {
-    /// The entries after `after`, up to `upto`.
+    /// Creates the range (`after`, `upto`].
     #[must_use]
     pub const fn new(after: Revision, upto: Revision) -> Self {
         Self { after, upto }
     }
 
-    /// Whether the entry is one of them.
+    /// Whether the range contains the entry.
     #[must_use]
     pub fn contains(&self, revision: Revision) -> bool {
         self.after < revision && revision <= self.upto
@@ -34,7 +34,7 @@ impl RevisionRange {
         (!intersection.is_empty()).then_some(intersection)
     }
 
-    /// What is left of it before and behind `taken`.
+    /// The parts of this range before and after `taken`.
     fn without(&self, taken: &Self) -> impl Iterator<Item = Self> + use<> {
         let before = Self { after: self.after, upto: self.upto.min(taken.after) };
         let behind = Self { after: self.after.max(taken.upto), upto: self.upto };
@@ -42,11 +42,11 @@ impl RevisionRange {
     }
 }
 
-/// All entries up to `head`, less what is missing.
+/// All entries up to `head`, except those in `missing`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Coverage {
     pub(crate) head: Revision,
-    /// In order, none touching another.
+    /// Sorted and non-adjacent.
     pub(crate) missing: Vec<RevisionRange>,
 }
 
@@ -57,7 +57,7 @@ impl Coverage {
         self.missing.iter().chain([&ahead]).filter_map(|lacked| lacked.intersection(span)).collect()
     }
 
-    /// With `span` too; entries between the head and a span beyond it are missing from now on.
+    /// This coverage plus `span`. Entries between the head and a span beyond it become missing.
     pub(crate) fn with(&self, span: &RevisionRange) -> Self {
         let mut missing = self.missing.clone();
         if !span.is_empty() {
@@ -73,7 +73,7 @@ impl Coverage {
         Self { head: self.head.max(span.upto).max(span.after), missing }
     }
 
-    /// How far everything is there, without a gap.
+    /// The last entry up to which there is no gap.
     pub(crate) fn contiguous_head(&self) -> Revision {
         self.missing.first().map_or(self.head, |first| first.after)
     }

@@ -1,4 +1,4 @@
-//! By what totals can be taken apart, and the combination of them that a receipt has.
+//! The dimensions that totals can be grouped by, and a receipt's values for them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,46 +11,46 @@ use wire::ledger::{Outcome, Receipt, ReceiptKind};
 
 use crate::UsageStoreError;
 
-/// A way to take totals apart.
+/// A dimension that totals can be grouped by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Dimension {
-    /// Who pays.
+    /// The paying tenant.
     Tenant,
     /// The application.
     App,
-    /// The key, by name.
+    /// The key's name.
     Key,
-    /// The scenario that the caller said.
+    /// The scenario that the client named.
     Scenario,
     /// The model that served the call, or the requested name if none was tried.
     Model,
     /// The provider, when central served it.
     Provider,
-    /// The provider's key that it was served with.
+    /// The provider key that served the call.
     ProviderKey,
-    /// The region of the edge that took the call.
+    /// The region of the edge that received the call.
     Region,
-    /// The region, or central, that served it.
+    /// The region that served the call, or central.
     ServedBy,
-    /// What was asked to be done.
+    /// The requested operation.
     Operation,
     /// How the call ended.
     Outcome,
-    /// Why, when it did not end well.
+    /// The error code of a failed call.
     Code,
-    /// How the receipt came about.
+    /// The kind of receipt: call, crash or overhead.
     Kind,
     /// The hour, UTC, in which the call ended.
     Hour,
     /// The day, UTC, in which the call ended.
     Day,
-    /// The name that the caller requested: a model, a group or a route.
+    /// The name that the client requested: a model, a group or a route.
     RequestedModel,
 }
 
 impl Dimension {
-    /// All of them.
+    /// Every dimension.
     pub const ALL: &'static [Self] = &[
         Self::Tenant,
         Self::App,
@@ -70,7 +70,7 @@ impl Dimension {
         Self::Day,
     ];
 
-    /// Its name.
+    /// The dimension's name in the admin API.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -112,7 +112,7 @@ impl FromStr for Dimension {
     }
 }
 
-/// A receipt's dimensions but for its time.
+/// A receipt's values for all dimensions except time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Dimensions {
     pub(crate) kind: ReceiptKind,
@@ -135,11 +135,11 @@ pub struct Dimensions {
 pub(crate) const COLUMNS: &str = "kind, tenant, app, key, model, provider, region, served_by, operation, outcome, code, provider_key, scenario, \
      requested_model";
 
-/// How many columns these are.
+/// The number of columns in [`COLUMNS`].
 pub(crate) const COUNT: usize = 14;
 
 impl Dimensions {
-    /// The receipt's.
+    /// Extracts a receipt's dimensions.
     #[must_use]
     pub fn of(receipt: &Receipt) -> Self {
         Self {
@@ -160,7 +160,7 @@ impl Dimensions {
         }
     }
 
-    /// As columns; what there is none of is empty.
+    /// The column values. An absent value is an empty string.
     pub(crate) fn columns(&self) -> [&str; COUNT] {
         [
             kind(self.kind),
@@ -180,7 +180,7 @@ impl Dimensions {
         ]
     }
 
-    /// From columns, the first of which is `first`.
+    /// Reads the columns that start at index `first`.
     pub(crate) fn read(row: &Row<'_>, first: usize) -> Result<Self, UsageStoreError> {
         let text = |at: usize| -> Result<String, UsageStoreError> { Ok(row.get(first + at)?) };
         Ok(Self {
@@ -201,7 +201,7 @@ impl Dimensions {
         })
     }
 
-    /// The dimension's value; empty where there is none, and for times, which are not here.
+    /// The dimension's value. Empty if it is absent, and for the time dimensions, which are not stored here.
     #[must_use]
     pub fn text(&self, dimension: Dimension) -> &str {
         match dimension {
@@ -267,5 +267,5 @@ fn parse_variant<T: Copy>(
 }
 
 fn unknown(text: &str) -> UsageStoreError {
-    UsageStoreError::Damaged(format!("{text:?} is not known here"))
+    UsageStoreError::Damaged(format!("unknown value {text:?}"))
 }

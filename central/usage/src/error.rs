@@ -1,14 +1,14 @@
-//! What a store can refuse, and what that asks of its node.
+//! The errors of a usage store, and how a node recovers from each.
 
 use rusqlite::ErrorCode;
 
-/// Why a store could not do what was asked.
+/// An operation on a usage store failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UsageStoreError {
-    /// The disk has no room; it can be tried again.
+    /// The disk is full. The operation can be retried.
     #[error("no space left for the usage store")]
     Full,
-    /// The file is no database or is damaged; what it held must come from other nodes.
+    /// The file is corrupt or not a database. Its contents must be backfilled from other nodes.
     #[error("the usage store is damaged: {0}")]
     Damaged(String),
     /// A newer build wrote the file.
@@ -16,22 +16,22 @@ pub enum UsageStoreError {
     Newer {
         /// The file's format.
         found: i64,
-        /// This build's.
+        /// The newest format that this build supports.
         known: i64,
     },
-    /// The store lacks what another asks of it.
-    #[error("the usage store lacks the receipts after entry {0} itself")]
+    /// The store lacks the requested receipts.
+    #[error("the usage store lacks the receipts after entry {0}")]
     Missing(u64),
-    /// The question covers too much.
-    #[error("the question covers more than {most} {what}; narrow it")]
+    /// The query exceeds a limit.
+    #[error("the query covers more than {most} {what}; narrow it")]
     QueryTooLarge {
-        /// What there is too much of.
+        /// The quantity that exceeds its limit.
         what: &'static str,
-        /// How much may be.
+        /// The limit.
         most: usize,
     },
-    /// The disk or the database refused; it can be tried again.
-    #[error("the usage store does not work: {0}")]
+    /// The disk or the database failed. The operation can be retried.
+    #[error("the usage store failed: {0}")]
     Failed(String),
 }
 

@@ -1,5 +1,5 @@
-//! What one node's store gives another's that lacks it: receipts of a range of entries, or, of entries whose receipts
-//! are forgotten, the hourly sums.
+//! Backfill pages that one node's store exports to another's: the receipts of a range of entries or, for entries whose
+//! receipts are pruned, the hourly sums.
 
 use std::sync::Arc;
 
@@ -16,30 +16,28 @@ use crate::store::{coverage, entry_of, first_place, save};
 use crate::sums::{self, HourlySums, to_sql_int};
 use crate::{EntryReceipts, ReceiptTotal, RevisionRange, UsageReader, UsageStore, UsageStoreError};
 
-/// Receipts on a page; one entry's are never torn apart.
+/// Receipts per page. An entry's receipts are never split.
 const MAX_RECEIPTS: usize = 2_000;
-/// Sums on a page.
+/// Hourly sums per page.
 const MAX_HOURS: usize = 4_000;
 
-/// Part of what was asked for; never empty-handed.
+/// One page of a backfill. It always makes progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackfillPage {
-    /// All receipts of some entries.
+    /// All receipts of a range of entries.
     Receipts {
-        /// Of which.
         span: RevisionRange,
-        /// Entries with receipts, in order.
+        /// The entries that have receipts, in order.
         batches: Vec<EntryReceipts>,
     },
-    /// Sums of the receipts of all entries up to `pruned`, which are forgotten.
+    /// Sums of the pruned receipts of all entries up to `pruned`.
     Hours {
-        /// The last such entry.
+        /// The last pruned entry.
         pruned: Revision,
-        /// Whether these are the first of these sums.
+        /// Whether this is the first page of the sums.
         first: bool,
-        /// Sums.
         rows: Vec<HourRow>,
-        /// From where to go on; `None`: these were the last.
+        /// The cursor for the next page; `None` on the last page.
         next: Option<BackfillCursor>,
     },
 }
@@ -47,17 +45,15 @@ pub enum BackfillPage {
 /// Sums of one hour and combination of dimensions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HourRow {
-    /// Hours since 1970.
+    /// Hours since the Unix epoch.
     pub hour: i64,
-    /// When the last of the receipts was taken.
+    /// When the last of the receipts was proposed to the log.
     pub last: WallMs,
-    /// Of what.
     pub dimensions: Dimensions,
-    /// The sums.
     pub total: ReceiptTotal,
 }
 
-/// How far a copy of sums is; it means something to the store that gave it, until that store forgets more.
+/// A cursor into the hourly sums. It is valid only at the store that issued it, until that store prunes again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackfillCursor {
     pruned: Revision,
@@ -66,10 +62,10 @@ pub struct BackfillCursor {
 }
 
 impl UsageReader {
-    /// What another store needs to have the receipts of the entries in `span`, or the first part of it.
+    /// Exports the first page that another store needs to cover the entries in `span`.
     ///
     /// # Errors
-    /// [`UsageStoreError::Missing`] when this store lacks the first of them itself.
+    /// [`UsageStoreError::Missing`] if this store lacks the first of those entries too.
     pub fn export(
         &self,
         span: RevisionRange,
@@ -90,11 +86,11 @@ impl UsageReader {
 }
 
 impl UsageStore {
-    /// Takes a page of another store. Gives back how to ask for the rest of the sums; `None` when the page stands for
-    /// itself.
+    /// Imports a page from another store. Returns the cursor for the remaining sums; `None` if the page needs no
+    /// continuation.
     ///
     /// # Errors
-    /// [`UsageStoreError`]: the store is as it was.
+    /// [`UsageStoreError`]; the store is unchanged.
     pub fn import(&mut self, page: &BackfillPage) -> Result<Option<BackfillCursor>, UsageStoreError> {
         match page {
             BackfillPage::Receipts { span, batches } => {
@@ -131,7 +127,7 @@ impl UsageStore {
         Ok(())
     }
 
-    /// Puts the staged sums in the place of everything up to `pruned`.
+    /// Replaces everything up to `pruned` with the staged sums.
     fn adopt(&mut self, pruned: Revision) -> Result<(), UsageStoreError> {
         let covered = self.coverage.with(&RevisionRange::new(Revision(0), pruned));
         let transaction = self.connection.0.transaction()?;
@@ -150,7 +146,7 @@ impl UsageStore {
     }
 }
 
-/// The sums of all receipts before the place `until`.
+/// The sums of all receipts whose `place` is below `until`.
 pub(crate) fn sums_of(connection: &Connection, until: i64) -> Result<HourlySums, UsageStoreError> {
     let mut select = connection.prepare(&format!(
         "SELECT at, dims, taken, {} FROM receipts JOIN dims ON dims.id = receipts.dims WHERE place < ?",
@@ -212,7 +208,7 @@ fn receipts(connection: &Connection, span: RevisionRange) -> Result<BackfillPage
     Ok(BackfillPage::Receipts { span, batches: entries.batches })
 }
 
-/// Receipts in the order of the log, on their way to become batches.
+/// Groups receipts, read in log order, into one batch per entry.
 #[derive(Default)]
 struct BatchBuilder {
     batches: Vec<EntryReceipts>,
@@ -239,7 +235,7 @@ impl BatchBuilder {
     }
 }
 
-/// A receipt as it was found.
+/// A receipt as read from the database.
 pub(crate) struct StoredReceipt {
     pub(crate) place: i64,
     pub(crate) taken: WallMs,
@@ -247,7 +243,7 @@ pub(crate) struct StoredReceipt {
     pub(crate) receipt: Receipt,
 }
 
-/// The beginning of a statement whose rows [`StoredReceipt::read`] understands.
+/// The `SELECT` clause whose rows [`StoredReceipt::read`] decodes.
 pub(crate) fn select() -> String {
     format!(
         "SELECT place, taken, at, request, edges.name, attempts, estimated, input, cached_input, output, cost, charges,
@@ -263,8 +259,9 @@ impl StoredReceipt {
         let unsigned =
             |at: usize| -> Result<u64, UsageStoreError> { Ok(row.get::<_, i64>(at)?.unsigned_abs()) };
         let edge: String = row.get(4)?;
-        let edge =
-            edge.parse().map_err(|_bad| UsageStoreError::Damaged(format!("{edge:?} is no edge's name")))?;
+        let edge = edge
+            .parse()
+            .map_err(|_bad| UsageStoreError::Damaged(format!("{edge:?} is not a valid edge name")))?;
         let dims = Dimensions::read(row, 24)?;
         let charges: String = row.get(11)?;
         let usage = Usage {

@@ -1,5 +1,5 @@
-//! Receipts in the order of the log, for those who take them on: cut by places, so that the same cut is the same receipts at
-//! every store.
+//! Reads receipts in log order for export. Batches are delimited by log position, so the same bounds give the same
+//! receipts in every store.
 
 use base::{Name, Revision, WallMs};
 use rusqlite::Connection;
@@ -10,51 +10,51 @@ use crate::store::{coverage, entry_of, first_place};
 use crate::sums::to_sql_int;
 use crate::{UsageReader, UsageStoreError};
 
-/// What a receipt weighs beside its charges: bytes of it as text, rounded up.
+/// Estimated size of a receipt as text without its charges, in bytes, rounded up.
 const RECEIPT_BYTES: usize = 1_024;
-/// What a charge weighs.
+/// Estimated size of a charge as text, in bytes.
 const CHARGE_BYTES: usize = 128;
 
-/// How large a parcel may be; one receipt always fits.
+/// The size limits of an export batch. A single receipt always fits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExportLimits {
-    /// Receipts.
+    /// Maximum number of receipts.
     pub receipts: usize,
-    /// Bytes of them as text, about.
+    /// Approximate maximum size as text.
     pub bytes: usize,
 }
 
-/// Receipts between two places.
+/// The receipts between two log positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExportBatch {
-    /// Behind this place.
+    /// Exclusive lower bound.
     pub after: u64,
-    /// Up to this place.
+    /// Inclusive upper bound.
     pub upto: u64,
-    /// All receipts between, in order.
+    /// All receipts in the range, in order.
     pub receipts: Vec<PositionedReceipt>,
-    /// Receipts up to this place are forgotten here.
+    /// This store has pruned the receipts up to this position.
     pub pruned_upto: u64,
 }
 
-/// A receipt and where it is.
+/// A receipt with its log position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PositionedReceipt {
-    /// Its place.
+    /// The position in the log.
     pub place: u64,
-    /// When central took it.
+    /// When the receipt's entry was proposed.
     pub taken: WallMs,
-    /// The edge that wrote it.
+    /// The edge that wrote the receipt.
     pub edge: Name,
-    /// The receipt.
     pub receipt: Receipt,
 }
 
 impl UsageReader {
-    /// Receipts behind the place `after`: up to `upto`, or else as many as fit. One that holds none ends where it began.
+    /// Reads the receipts after position `after`: up to `upto`, or else as many as fit. An empty batch ends where it
+    /// began.
     ///
     /// # Errors
-    /// [`UsageStoreError::Missing`] when this store lacks receipts of that range itself.
+    /// [`UsageStoreError::Missing`] if this store lacks receipts in that range.
     pub fn export_batch(
         &self,
         after: u64,
@@ -67,7 +67,7 @@ impl UsageReader {
         if upto.is_some_and(|upto| to_sql_int(upto) > contiguous_end) {
             return Err(UsageStoreError::Missing(coverage.contiguous_head().0));
         }
-        // One more than fit tells whether the last one's entry ends with it.
+        // Read one extra row to learn whether the last receipt ends its entry.
         let max = if upto.is_some() { usize::MAX } else { limits.receipts.saturating_add(1) };
         let sql = format!("{} WHERE place > ? AND place <= ? ORDER BY place LIMIT ?", select());
         let mut select = transaction.prepare(&sql)?;
@@ -89,10 +89,10 @@ impl UsageReader {
         Ok(ExportBatch { after, upto: upto.unwrap_or(last), receipts, pruned_upto })
     }
 
-    /// How many receipts there are behind a place, counted up to `most`.
+    /// Counts the receipts after a position, up to `max`.
     ///
     /// # Errors
-    /// What the database says.
+    /// If the database fails.
     pub fn count_after(&self, after: u64, max: u64) -> Result<u64, UsageStoreError> {
         let sql = "SELECT count(*) FROM (SELECT 1 FROM receipts WHERE place > ? LIMIT ?)";
         let count: i64 = self.0.query_row(sql, (to_sql_int(after), to_sql_int(max)), |row| row.get(0))?;
@@ -100,24 +100,25 @@ impl UsageReader {
     }
 }
 
-/// The entry of a place.
+/// The log entry that contains a position.
 #[must_use]
 pub fn entry(place: u64) -> Revision {
     entry_of(to_sql_int(place))
 }
 
-/// Where a parcel ends whose last receipt is at `last`: at its entry's end, unless the `next` one is of the same entry.
+/// The end of a batch whose last receipt is at `last`: the end of its entry, unless the `next` receipt is in the same
+/// entry.
 fn end_of(last: u64, next: Option<i64>) -> u64 {
     let of = entry_of(to_sql_int(last));
     if next.map(entry_of) == Some(of) { last } else { last_place(of).unsigned_abs() }
 }
 
-/// The last place of an entry.
+/// The last position of an entry.
 fn last_place(of: Revision) -> i64 {
     first_place(Revision(of.0.saturating_add(1))).saturating_sub(1)
 }
 
-/// The first receipt behind `after`, before `behind`, that was taken at `from` or later.
+/// The first receipt after `after` and before `end` whose entry was proposed at `from` or later.
 pub(crate) fn first_unexported(
     connection: &Connection,
     after: i64,

@@ -1,12 +1,12 @@
-//! The usage store: every receipt that central applied, and hourly totals of them, in an embedded database.
+//! The usage store: every receipt that central applied, and hourly totals of them, in an embedded SQLite database.
 //!
-//! Decided here: which receipts are new to this store, what they add to which hour, what it lacks, what it forgets.
-//! Receipts are told apart by their place in the log ([`EntryReceipts::revision`] and their order in it), which is the same on
-//! every central node; a store remembers up to where it has them and which ranges it lacks, in the transaction that
-//! writes them. The same range may therefore come twice, late, or from another node's store: it counts once.
+//! This crate deduplicates receipts, sums them by hour, tracks gaps and prunes old data. A receipt is identified by its
+//! position in the log, called `place` ([`EntryReceipts::revision`] and its order in that entry), which is the same on
+//! every central node. The transaction that writes receipts also records how far the store has got and which ranges it
+//! lacks. A range may therefore arrive twice, late, or from another node's store, and still counts once.
 //!
-//! Nothing here reads a clock, starts a thread or speaks to another node. All calls block on the disk: make them away
-//! from tasks.
+//! This crate reads no clock, starts no thread and uses no network. All calls block on the disk, so do not make them on
+//! async tasks.
 
 mod coverage;
 mod dimensions;
@@ -39,10 +39,10 @@ use base::{Name, Revision, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::ledger::Receipt;
 
-/// Milliseconds of an hour.
+/// Milliseconds per hour.
 pub const HOUR_MS: u64 = 3_600_000;
 
-/// The receipts that one entry of the log made count, with the edges that wrote them.
+/// The receipts that one log entry applied, each with the edge that wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryReceipts {
     /// The entry's index.

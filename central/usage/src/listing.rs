@@ -1,4 +1,4 @@
-//! Receipts one by one: those of a request, or those that fit a filter, newest first.
+//! Lists individual receipts: those of a request, or those that match a filter, newest first.
 
 use base::{Name, RequestId, WallMs};
 use serde::{Deserialize, Serialize};
@@ -10,35 +10,34 @@ use crate::store::user_number;
 use crate::sums::to_sql_int;
 use crate::{UsageReader, UsageStoreError};
 
-/// Receipts that one listing looks at; then it says from where to go on.
+/// Maximum number of receipts that one query scans before it returns a cursor.
 const MAX_SCANNED: usize = 100_000;
 
-/// Which receipts are asked for.
+/// A query for individual receipts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReceiptQuery {
-    /// Those of calls that fit.
     pub filter: UsageFilter,
-    /// Those behind this one.
+    /// Continue after this cursor.
     pub after: Option<ListingCursor>,
-    /// How many at most.
+    /// Maximum number of receipts.
     pub limit: usize,
 }
 
-/// A receipt's place in a listing.
+/// A receipt's position in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListingCursor {
-    /// When its call ended.
+    /// When the call ended.
     pub at: WallMs,
-    /// Its place in the log.
+    /// The receipt's position in the log.
     pub place: i64,
 }
 
-/// Receipts, newest first.
+/// A page of receipts, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReceiptPage {
     /// Receipts and the edges that wrote them.
     pub receipts: Vec<(Name, Receipt)>,
-    /// From where to go on; `None`: there are no more.
+    /// The cursor for the next page; `None` on the last page.
     pub next: Option<ListingCursor>,
 }
 
@@ -46,7 +45,7 @@ impl UsageReader {
     /// The receipts of a request: one for each call that took a hold.
     ///
     /// # Errors
-    /// What the database says.
+    /// If the database fails.
     pub fn receipts_of(
         &self,
         request: RequestId,
@@ -63,10 +62,10 @@ impl UsageReader {
         Ok(receipts)
     }
 
-    /// The receipts that fit, newest first. A page may hold fewer than asked for, and still not be the last.
+    /// Lists the matching receipts, newest first. A page may be short and still not be the last.
     ///
     /// # Errors
-    /// What the database says.
+    /// If the database fails.
     pub fn list(&self, listing: &ReceiptQuery) -> Result<ReceiptPage, UsageStoreError> {
         let dims = matching_dims(&self.0, &listing.filter)?;
         let bound = |at: Option<WallMs>, none: i64| at.map_or(none, |at| to_sql_int(at.as_millis()));

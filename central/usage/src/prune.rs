@@ -1,7 +1,7 @@
-//! Forgetting: receipts after some time, their hourly sums after a longer one, in small steps.
+//! Prunes receipts after their retention period, and hourly sums after a longer one, in small steps.
 //!
-//! Receipts are forgotten in the order of the log, so that "all up to here" says what another store can still get as
-//! receipts and what only as sums.
+//! Receipts are pruned in log order, so one index separates what another store can backfill as receipts from what it
+//! can get only as sums.
 
 use base::{Revision, WallMs};
 
@@ -11,35 +11,35 @@ use crate::store::{IdCache, entry_of, first_place, save};
 use crate::sums::to_sql_int;
 use crate::{HOUR_MS, UsageStore, UsageStoreError};
 
-/// Receipts, or sums, that one step forgets; one entry's receipts are never torn apart.
+/// Receipts or sums deleted per step. An entry's receipts are never split.
 const ROWS_PER_STEP: i64 = 2_000;
 
-/// What is kept.
+/// The data that pruning must retain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PrunePolicy {
     /// Receipts whose entry was proposed at this time or later.
     pub receipts_from: WallMs,
-    /// Hours that began at this time or later, and hours that a receipt came into since. Sums are kept at least as long
-    /// as receipts, whatever stands here.
+    /// Hours that began, or received a receipt, at this time or later. Sums are always retained at least as long as
+    /// receipts.
     pub hours_from: WallMs,
-    /// Receipts that are kept longer.
+    /// Receipts with a longer retention.
     pub unexported: Option<UnexportedReceipts>,
 }
 
-/// Receipts that somebody has not taken yet.
+/// Receipts that are not exported yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnexportedReceipts {
-    /// Those behind this place.
+    /// The receipts after this position.
     pub after: u64,
-    /// Of them those whose entry was proposed at this time or later.
+    /// Limited to those whose entry was proposed at this time or later.
     pub from: WallMs,
 }
 
 impl UsageStore {
-    /// Forgets one step of what need not be kept. Gives back whether there may be more.
+    /// Prunes one step of expired data. Returns whether there may be more.
     ///
     /// # Errors
-    /// [`UsageStoreError`]: the store is as it was.
+    /// [`UsageStoreError`]; the store is unchanged.
     pub fn prune(&mut self, policy: &PrunePolicy) -> Result<bool, UsageStoreError> {
         let receipts =
             self.prune_receipts(to_sql_int(policy.receipts_from.as_millis()), policy.unexported)?;
@@ -75,7 +75,7 @@ impl UsageStore {
             upto = upto.min(Revision(entry_of(kept).0.saturating_sub(1)));
         }
         let end = first_place(Revision(upto.0.saturating_add(1)));
-        // No further than receipts go: who took all of them has lost nothing.
+        // Stop at the last entry with receipts, so that an exporter that has them all sees no loss.
         let Some(last) = place("SELECT max(place) FROM receipts WHERE place < ?", end)? else {
             return Ok(false);
         };

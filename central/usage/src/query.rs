@@ -1,4 +1,4 @@
-//! Totals by any dimensions.
+//! Queries totals, grouped by any dimensions.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,22 @@ use crate::store::user_number;
 use crate::sums::{self, to_sql_int};
 use crate::{Dimension, HOUR_MS, ReceiptTotal, UsageReader, UsageStoreError};
 
-/// Groups that one question may have.
+/// Maximum number of groups in one query.
 const MAX_GROUPS: usize = 100_000;
-/// Sums that one question may look at; some seconds' work.
+/// Maximum number of sums that one query scans, which takes a few seconds.
 const MAX_SUMS: usize = 5_000_000;
 const HOURS_PER_DAY: i64 = 24;
 
-/// Which receipts count.
+/// Selects receipts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UsageFilter {
-    /// Those of calls that ended at this time or later.
+    /// Calls that ended at this time or later.
     pub since: Option<WallMs>,
-    /// Those of calls that ended before this time.
+    /// Calls that ended before this time.
     pub until: Option<WallMs>,
-    /// Those with these values, each of another dimension; times are not among them. Empty means: none.
+    /// Required values, at most one per dimension and none for time. An empty string matches an absent value.
     pub equal: Vec<(Dimension, String)>,
-    /// Those of this end user.
+    /// Calls of this end user.
     pub user: Option<UserHash>,
 }
 
@@ -36,45 +36,44 @@ impl UsageFilter {
     }
 }
 
-/// What totals are asked for.
+/// A query for totals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UsageQuery {
-    /// The dimensions to take them apart by; none: one total.
+    /// The dimensions to group by; empty for a single total.
     pub by: Vec<Dimension>,
-    /// Of which receipts. Times count in whole hours: `since` back to its hour's start, `until` on to its hour's end.
+    /// Times are widened to whole hours: `since` is rounded down and `until` up.
     pub filter: UsageFilter,
-    /// Groups after this one; `None`: from the first.
+    /// Continue after this group; `None` starts at the first.
     pub after: Option<Vec<String>>,
-    /// Groups to give at most.
+    /// Maximum number of groups.
     pub limit: usize,
 }
 
-/// Totals.
+/// A page of totals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TotalsPage {
-    /// Groups in the order of their values.
+    /// Groups, sorted by their values.
     pub groups: Vec<GroupTotal>,
-    /// Whether more follow.
+    /// Whether more groups follow.
     pub more: bool,
-    /// They come from receipts, and those that central took before this time are forgotten.
+    /// Set if the totals come from receipts, and those proposed before this time have been pruned.
     pub kept_from: Option<WallMs>,
 }
 
 /// The total of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupTotal {
-    /// Its value in each dimension asked for, empty where there is none; an hour or day is the count of them since 1970,
-    /// ten digits long.
+    /// The group's value for each requested dimension, empty if absent. An hour or day is its index since the Unix
+    /// epoch, padded to ten digits.
     pub values: Vec<String>,
-    /// The total.
     pub total: ReceiptTotal,
 }
 
 impl UsageReader {
-    /// Totals of what the store has.
+    /// Computes totals over the store's contents.
     ///
     /// # Errors
-    /// [`UsageStoreError::QueryTooLarge`], or what the database says.
+    /// [`UsageStoreError::QueryTooLarge`], or a database failure.
     pub fn totals(&self, query: &UsageQuery) -> Result<TotalsPage, UsageStoreError> {
         let dims = matching_dims(&self.0, &query.filter)?;
         let mut groups: BTreeMap<Vec<String>, ReceiptTotal> = BTreeMap::new();
@@ -117,7 +116,7 @@ impl UsageReader {
     }
 }
 
-/// From when on there are receipts, where some were forgotten.
+/// The proposal time of the oldest retained receipt, if any receipts were pruned.
 fn kept_from(connection: &Connection) -> Result<Option<WallMs>, UsageStoreError> {
     let first = connection.query_row(
         "SELECT min(place), taken FROM receipts WHERE (SELECT pruned FROM meta) > 0",
@@ -146,7 +145,7 @@ fn value(by: Dimension, dims: &Dimensions, hour: i64) -> String {
     }
 }
 
-/// The combinations of dimensions that fit, by number.
+/// The dimension combinations that match the filter, by id.
 pub(crate) fn matching_dims(
     connection: &Connection,
     filter: &UsageFilter,

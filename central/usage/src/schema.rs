@@ -1,7 +1,7 @@
-//! The database's tables, and how a connection to it is set up.
+//! The database schema, its migrations, and connection setup.
 //!
-//! Numbers are 64-bit and signed; money is nano-dollars, times are milliseconds since 1970. A receipt's `place` is its
-//! entry's index in the log times 2²⁰ plus its order in the entry, so that the table is written at its end only.
+//! Numbers are signed 64-bit integers. Money is in nano-dollars and times are Unix milliseconds. A receipt's `place` is
+//! its entry's log index times 2²⁰ plus its order in the entry, so inserts only append to the table.
 
 use rusqlite::Connection;
 
@@ -10,14 +10,15 @@ use crate::UsageStoreError;
 /// The format that this build writes.
 pub(crate) const FORMAT: i64 = 5;
 
-/// Bits of a place that count receipts of one entry. An entry is smaller than 16 MiB, a receipt larger than 16 bytes.
+/// The bits of a `place` that number the receipts of one entry. An entry is smaller than 16 MiB, a receipt larger than
+/// 16 bytes.
 pub(crate) const PLACE_BITS: u32 = 20;
 
-/// How long a connection waits for another one's lock, in milliseconds. Only checkpoints and recovery take one.
+/// How long a connection waits for another's lock, in milliseconds. Only checkpoints and recovery take one.
 const BUSY_MS: u64 = 5_000;
 
-/// `dims` holds each combination of dimensions once. `hours` are the
-/// totals; `base` is the part of them whose receipts were forgotten, `incoming` another node's `base` on its way here.
+/// `dims` holds each combination of dimensions once. `hours` holds the totals, `base` the part of them whose receipts
+/// were pruned, and `incoming` another node's `base` during a backfill.
 const TABLES: &str = "
 CREATE TABLE meta (id INTEGER PRIMARY KEY CHECK (id = 0), head INTEGER NOT NULL, pruned INTEGER NOT NULL);
 INSERT INTO meta VALUES (0, 0, 0);
@@ -40,8 +41,8 @@ CREATE INDEX receipts_at ON receipts (at);
 CREATE INDEX receipts_request ON receipts (request);
 ";
 
-/// From format 1 to 2: kinds of tokens, pieces, and the price a receipt was computed with. Of older receipts they are not
-/// known.
+/// Migration from format 1 to 2: token kinds, per-piece usage, and the price version of a receipt. They are unknown for
+/// older receipts.
 const KINDS: &str = "
 ALTER TABLE receipts ADD COLUMN cache_write INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE receipts ADD COLUMN audio_input INTEGER NOT NULL DEFAULT 0;
@@ -52,8 +53,8 @@ ALTER TABLE receipts ADD COLUMN busy_ms INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE receipts ADD COLUMN price_from INTEGER;
 ";
 
-/// From format 2 to 3: the provider's key is one of the dimensions, which no older receipt knows. What makes a combination
-/// unique cannot be altered in place.
+/// Migration from format 2 to 3: the provider key becomes a dimension, empty for older receipts. The table is rebuilt
+/// because its unique constraint cannot be altered in place.
 const PROVIDER_KEYS: &str = "
 ALTER TABLE dims RENAME TO dims_2;
 CREATE TABLE dims (
@@ -67,7 +68,7 @@ INSERT INTO dims SELECT *, '' FROM dims_2;
 DROP TABLE dims_2;
 ";
 
-/// From format 3 to 4: the scenario is one of the dimensions, and a receipt knows its end user.
+/// Migration from format 3 to 4: the scenario becomes a dimension, and receipts record the end user.
 const SCENARIOS: &str = "
 ALTER TABLE dims RENAME TO dims_3;
 CREATE TABLE dims (
@@ -83,7 +84,7 @@ ALTER TABLE receipts ADD COLUMN user INTEGER;
 CREATE INDEX receipts_user ON receipts (user, at) WHERE user IS NOT NULL;
 ";
 
-/// From format 4 to 5: the requested name is one of the dimensions, and a receipt has more priced kinds of usage.
+/// Migration from format 4 to 5: the requested model becomes a dimension, and receipts get more priced kinds of usage.
 const REQUESTED_MODELS: &str = "
 ALTER TABLE dims RENAME TO dims_4;
 CREATE TABLE dims (
@@ -105,12 +106,12 @@ ALTER TABLE receipts ADD COLUMN web_searches INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE receipts ADD COLUMN service_tier TEXT;
 ";
 
-/// What brings a database from each format to the next.
+/// The migrations from each format to the next.
 const MIGRATIONS: [&str; 4] = [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS];
 
 const SUMS: [&str; 3] = ["hours", "base", "incoming"];
 
-/// Makes the tables of a new database, or brings an older one's to this format; refuses a newer build's.
+/// Creates the tables of a new database or migrates an older one. Rejects a database from a newer build.
 pub(crate) fn prepare(connection: &mut Connection) -> Result<(), UsageStoreError> {
     let found: i64 = connection.query_row("PRAGMA user_version", (), |row| row.get(0))?;
     if found == FORMAT {
@@ -130,7 +131,7 @@ pub(crate) fn prepare(connection: &mut Connection) -> Result<(), UsageStoreError
     Ok(())
 }
 
-/// The tables of format 1.
+/// Creates the tables of format 1.
 fn create_tables(connection: &Connection) -> Result<(), UsageStoreError> {
     connection.execute_batch(TABLES)?;
     for table in SUMS {
@@ -147,7 +148,7 @@ fn create_tables(connection: &Connection) -> Result<(), UsageStoreError> {
     Ok(())
 }
 
-/// Sets up a connection that writes: each transaction is on the disk once it is committed.
+/// Configures a writing connection. Each transaction is durable once committed.
 pub(crate) fn for_writing(connection: &Connection) -> Result<(), UsageStoreError> {
     connection.busy_timeout(std::time::Duration::from_millis(BUSY_MS))?;
     connection.execute_batch(
@@ -157,7 +158,7 @@ pub(crate) fn for_writing(connection: &Connection) -> Result<(), UsageStoreError
     Ok(())
 }
 
-/// Sets up a connection that only reads.
+/// Configures a read-only connection.
 pub(crate) fn for_reading(connection: &Connection) -> Result<(), UsageStoreError> {
     connection.busy_timeout(std::time::Duration::from_millis(BUSY_MS))?;
     connection

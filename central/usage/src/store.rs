@@ -1,4 +1,4 @@
-//! A store: what it has, and how receipts come into it.
+//! Opens a usage store and appends receipts to it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -14,44 +14,44 @@ use crate::schema::{self, PLACE_BITS};
 use crate::sums::{HourlySums, to_sql_int};
 use crate::{EntryReceipts, ReceiptTotal, RevisionRange, UsageStoreError};
 
-/// Numbers of dimensions and edges that are kept in memory.
+/// Maximum number of cached ids of dimension combinations, and of edges.
 const MAX_CACHED_IDS: usize = 65_536;
 
-/// Where a store is.
+/// The location of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreLocation {
-    /// In a file, and in two beside it.
+    /// A database file, with two auxiliary files beside it.
     File(PathBuf),
-    /// In memory, gone with the process.
+    /// In memory; lost when the process ends.
     Memory,
 }
 
-/// The store of one node; there is one writer of a file at a time.
+/// The usage store of one node. A file has one writer at a time.
 #[derive(Debug)]
 pub struct UsageStore {
     pub(crate) connection: UsageReader,
     pub(crate) coverage: Coverage,
-    /// Receipts of entries up to here are forgotten; `base` holds their sums.
+    /// Receipts of entries up to this one are pruned; `base` holds their sums.
     pub(crate) pruned: Revision,
     pub(crate) ids: IdCache,
 }
 
-/// Numbers given to dimensions and edges.
+/// Caches the database ids of dimension combinations and edges.
 #[derive(Debug, Default)]
 pub(crate) struct IdCache {
     dims: BTreeMap<Dimensions, i64>,
     edges: BTreeMap<Name, i64>,
 }
 
-/// A connection to a store, for questions.
+/// A connection for querying a store.
 #[derive(Debug)]
 pub struct UsageReader(pub(crate) Connection);
 
 impl UsageStore {
-    /// Opens the store at `place`, or makes a new one.
+    /// Opens or creates the store at `location`.
     ///
     /// # Errors
-    /// [`UsageStoreError`]; a damaged file or a newer build's is never written to.
+    /// [`UsageStoreError`]. A corrupt file, or one from a newer build, is never written to.
     pub fn open(location: &StoreLocation) -> Result<Self, UsageStoreError> {
         let mut connection = match location {
             StoreLocation::File(path) => Connection::open(path)?,
@@ -63,7 +63,7 @@ impl UsageStore {
         Ok(Self { connection: UsageReader(connection), coverage, pruned, ids: IdCache::default() })
     }
 
-    /// The last entry of the log that this store knows of.
+    /// The last log entry that this store knows of.
     #[must_use]
     pub const fn head(&self) -> Revision {
         self.coverage.head
@@ -75,18 +75,18 @@ impl UsageStore {
         &self.coverage.missing
     }
 
-    /// Receipts of entries up to here are forgotten; their sums are kept.
+    /// Receipts of entries up to this one are pruned; their sums are retained.
     #[must_use]
     pub const fn pruned(&self) -> Revision {
         self.pruned
     }
 
-    /// Takes all receipts of the entries in `span`: `batches`, in order. What the store has already is passed over, and
-    /// entries between its head and `span` are missing from then on. Everything is on the disk when this returns, or
-    /// nothing is. Gives back how many receipts were new.
+    /// Atomically and durably stores `batches`, which are all receipts of the entries in `span`, in order. Entries that
+    /// the store already has are skipped, and those between its head and `span` become missing. Returns the number of
+    /// new receipts.
     ///
     /// # Errors
-    /// [`UsageStoreError`]: the store is as it was.
+    /// [`UsageStoreError`]; the store is unchanged.
     pub fn append(
         &mut self,
         span: RevisionRange,
@@ -101,7 +101,7 @@ impl UsageStore {
             batches.iter().filter(|batch| lacking.iter().any(|part| part.contains(batch.revision))).collect();
         let written = self.write(&fresh, &coverage);
         if written.is_err() {
-            // Numbers given in a transaction that was undone stand for nothing.
+            // Ids assigned in a rolled-back transaction are invalid.
             self.ids = IdCache::default();
         }
         let count = written?;
@@ -130,7 +130,7 @@ impl UsageStore {
         Ok(count)
     }
 
-    /// The store's own connection, for questions.
+    /// The store's own connection, for queries.
     #[must_use]
     pub const fn view(&self) -> &UsageReader {
         &self.connection
@@ -138,7 +138,7 @@ impl UsageStore {
 }
 
 impl UsageReader {
-    /// A connection to the store in the file `path`, to ask while the store is written.
+    /// Opens a connection to the store in the file `path`, for queries concurrent with writes.
     ///
     /// # Errors
     /// [`UsageStoreError`].
@@ -151,7 +151,7 @@ impl UsageReader {
 }
 
 impl IdCache {
-    /// The number of `dims`, given now if it has none.
+    /// The id of `dims`, which is assigned if it has none.
     pub(crate) fn dims(&mut self, connection: &Connection, dims: Dimensions) -> Result<i64, UsageStoreError> {
         if let Some(known) = self.dims.get(&dims) {
             return Ok(*known);
@@ -213,7 +213,7 @@ impl<'a> ReceiptInserter<'a> {
         Ok(Self { connection, statement, ids, charges: String::new() })
     }
 
-    /// Gives back the number of the receipt's dimensions.
+    /// Inserts a receipt and returns the id of its dimensions.
     fn receipt(
         &mut self,
         place: i64,
@@ -256,12 +256,12 @@ impl<'a> ReceiptInserter<'a> {
     }
 }
 
-/// A user's hash as the database holds it, bit for bit.
+/// Converts a user's hash to the database's signed integer, bit for bit.
 pub(crate) const fn user_number(user: UserHash) -> i64 {
     user.0.cast_signed()
 }
 
-/// Charges as JSON: budget, window, amount and overrun of each.
+/// Encodes charges as JSON: budget, window, amount and overrun of each.
 fn encode_charges(charges: &[Charge], out: &mut String) {
     out.clear();
     out.push('[');
@@ -274,12 +274,12 @@ fn encode_charges(charges: &[Charge], out: &mut String) {
     out.push(']');
 }
 
-/// The place of an entry's first receipt.
+/// The position of an entry's first receipt.
 pub(crate) fn first_place(of: Revision) -> i64 {
     to_sql_int(of.0).saturating_mul(1 << PLACE_BITS)
 }
 
-/// The entry of a place.
+/// The log entry that contains a position.
 pub(crate) fn entry_of(place: i64) -> Revision {
     Revision((place >> PLACE_BITS).unsigned_abs())
 }

@@ -8,14 +8,14 @@ use wire::ledger::{Receipt, ReceiptKind};
 
 use crate::{HOUR_MS, UsageStoreError};
 
-/// What receipts sum up to. Sums stop at the largest number that the database can hold, 2⁶³ − 1.
+/// Summed usage of receipts. Sums saturate at 2⁶³ − 1, the database's largest integer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptTotal {
     /// Calls settled.
     pub calls: u64,
-    /// Attempts made for them.
+    /// Upstream attempts of those calls.
     pub attempts: u64,
-    /// Calls whose tokens are our bound because the upstream reported none.
+    /// Calls whose tokens are the gateway's own bound because the upstream reported none.
     pub estimated: u64,
     /// Input tokens, cached ones included.
     pub input: u64,
@@ -23,14 +23,14 @@ pub struct ReceiptTotal {
     pub cached_input: u64,
     /// Output tokens.
     pub output: u64,
-    /// What they cost, in nano-dollars.
+    /// Cost in nano-dollars.
     pub cost: u64,
 }
 
 /// The columns of [`ReceiptTotal`], in the order in which they are written and read.
 pub(crate) const COLUMNS: &str = "calls, attempts, estimated, input, cached_input, output, cost";
 
-/// The same of one receipt that is joined with its dimensions.
+/// The same columns for a single receipt joined with its dimensions.
 pub(crate) const OF_RECEIPT: &str = "kind = 'call', attempts, estimated, input, cached_input, output, cost";
 
 const MAX_SUM: u64 = i64::MAX.unsigned_abs();
@@ -80,20 +80,20 @@ impl ReceiptTotal {
     }
 }
 
-/// A number as the database holds it: the largest it can when it does not fit.
+/// Converts a number to the database's signed integer, saturating.
 pub(crate) fn to_sql_int(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-/// A sum's hour and the number of its dimensions.
+/// A sum's hour and the id of its dimensions.
 type SumKey = (i64, i64);
 
-/// Sums that wait to be written.
+/// Sums that are not written yet.
 #[derive(Debug, Default)]
 pub(crate) struct HourlySums(BTreeMap<SumKey, (ReceiptTotal, i64)>);
 
 impl HourlySums {
-    /// Adds what ended at `at` and was applied at `taken`, both in milliseconds.
+    /// Adds usage that ended at `at` and was applied at `taken`, both in milliseconds.
     pub(crate) fn add(&mut self, at: u64, dims: i64, total: &ReceiptTotal, taken: i64) {
         self.add_cell((to_sql_int(at / HOUR_MS), dims), total, taken);
     }
@@ -104,7 +104,7 @@ impl HourlySums {
         *last = (*last).max(taken);
     }
 
-    /// Adds them to what `table` holds.
+    /// Adds these sums to those in `table`.
     pub(crate) fn write(&self, connection: &Connection, table: &str) -> Result<(), UsageStoreError> {
         if self.0.is_empty() {
             return Ok(());

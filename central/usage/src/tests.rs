@@ -1,6 +1,6 @@
-//! The store against a simple reference, through replays, gaps, foreign pages, crashes and forgetting.
+//! Tests the store against a reference model, through replays, gaps, backfills, crashes and pruning.
 
-#![expect(clippy::disallowed_methods, reason = "these tests tear a database's files")]
+#![expect(clippy::disallowed_methods, reason = "these tests damage a database's files")]
 
 mod crash;
 mod export;
@@ -20,7 +20,7 @@ fn word<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
     text.parse().unwrap()
 }
 
-/// A receipt that differs from others by `seed` in who, what, when and how much.
+/// A receipt whose owner, dimensions, time and amounts depend on `seed`.
 fn receipt(seed: u64) -> Receipt {
     let model: ModelName = word(["alpha", "beta", "gamma"][(seed / 3 % 3) as usize]);
     Receipt {
@@ -71,7 +71,7 @@ fn receipt(seed: u64) -> Receipt {
     }
 }
 
-/// The receipts that entry `revision` made count; every third entry has none.
+/// The receipts of entry `revision`. Every third entry has none.
 fn batch(revision: u64) -> EntryReceipts {
     let count = revision % 3;
     let receipts =
@@ -88,7 +88,7 @@ fn span(after: u64, upto: u64) -> RevisionRange {
     RevisionRange::new(Revision(after), Revision(upto))
 }
 
-/// Every hour and dimension.
+/// A query over all hours and dimensions.
 fn everything() -> UsageQuery {
     let by = Dimension::ALL.to_vec();
     UsageQuery { by, filter: UsageFilter::default(), after: None, limit: usize::MAX }

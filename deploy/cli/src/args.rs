@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line arguments. Doc comments in this module are the `--help` text.
 
 mod bills;
 mod ledger;
@@ -23,26 +23,26 @@ pub(crate) struct CliArgs {
     pub(crate) command: Command,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 done; 1 something failed on this machine; 2 wrong usage; 3 files or configuration are \
-                          invalid, nothing was changed; 4 no central node could be reached; 5 the mesh refused; 6 a check found \
-                          something wrong.";
+const EXIT_CODES: &str = "Exit codes: 0 success; 1 local error; 2 invalid arguments; 3 invalid files or configuration \
+                          (nothing was changed); 4 no central node is reachable; 5 the mesh rejected the request; 6 a check found \
+                          a problem.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make and renew the certificates of the mesh
+    /// Create, inspect and rotate the mesh's mTLS certificates and encryption keys
     Pki {
         #[command(subcommand)]
         command: Pki,
     },
-    /// Run an edge: a region's data plane
+    /// Run an edge node (data plane): serves client requests in one region
     Edge(Node),
-    /// Run a central node: configuration, budgets, provider credentials
+    /// Run a central node (control plane): configuration, budgets and provider credentials
     Central(Node),
-    /// Run a whole mesh on this machine, to try it
+    /// Run a complete demo mesh on this machine
     Up(Up),
-    /// Run a demo model server that speaks OpenAI
+    /// Run a demo model server with an OpenAI-compatible API
     Demo(Demo),
-    /// Show nodes, links, leader, epochs, models and budgets
+    /// Show the state of the mesh: nodes, links, leader, configuration epoch, models and budgets
     Status {
         /// List every row; by default a long list shows only its count and the rows that need attention
         #[arg(long)]
@@ -50,7 +50,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         report: ReportArgs,
     },
-    /// Show where central plans calls to go; with -f, what files would change and why they cannot be applied
+    /// Show the traffic plan; with -f, validate configuration files and preview their changes
     #[command(mut_arg("files", |files| files.required(false)), mut_arg("json", |json| json.conflicts_with("files")))]
     Plan {
         #[command(flatten)]
@@ -60,115 +60,115 @@ pub(crate) enum Command {
     },
     #[command(flatten)]
     Regions(regions::RegionsCommand),
-    /// Make the configuration say what files say, all or nothing, as a new epoch
+    /// Apply configuration files atomically, as a new epoch (configuration version)
     Apply {
         #[command(flatten)]
         files: FileArgs,
-        /// Why; kept with the epoch
+        /// Description of the change, stored with the epoch
         #[arg(long, default_value = "")]
         note: String,
-        /// The epoch you planned on; at another one nothing is changed
+        /// Apply only if the current epoch is this one, such as the epoch you ran `plan` against
         #[arg(long)]
         base: Option<u64>,
         #[command(flatten)]
         reach: AdminArgs,
     },
-    /// Write the configuration in force, in the form that `apply` reads
+    /// Print the current configuration in the format that `apply` reads
     Get {
-        /// One kind, such as models or budgets
+        /// Print only objects of this kind, such as models or budgets
         kind: Option<String>,
-        /// One object's name
+        /// Print only the object with this name
         #[arg(requires = "kind")]
         name: Option<String>,
         #[command(flatten)]
         report: ReportArgs,
     },
-    /// List epochs, newest first
+    /// List epochs (configuration versions), newest first
     Epochs(ReportArgs),
-    /// Put an earlier epoch's content in force again, as a new epoch
+    /// Restore the configuration of an earlier epoch, as a new epoch
     Rollback {
-        /// The earlier epoch
+        /// Epoch to restore, from `portolan epochs`
         epoch: u64,
         #[command(flatten)]
         reach: AdminArgs,
     },
-    /// API keys of callers
+    /// Manage client API keys
     Keys {
         #[command(subcommand)]
         command: Keys,
     },
-    /// The ledger of budgets
+    /// Audit the budget ledger and refund crash charges
     Ledger {
         #[command(subcommand)]
         command: LedgerCommand,
     },
-    /// Show each budget: limit, spent, held at edges, remaining, debt, when its window ends
+    /// Show each budget's window, limit, spend, credit leased to edges, remainder and debt
     Budgets(Budgets),
-    /// Show which edge holds how much credit of which budget
+    /// Show how much of each budget is leased to each edge
     Leases(Leases),
-    /// Show what was used: by tenant, application, key and model since the mesh began, or as asked for
+    /// Show calls, tokens and cost; by default all-time totals per tenant, application, key and model
     Usage(Usage),
-    /// Show the receipts of a request, or those that fit
+    /// Show receipts (per-call billing records) for one request, or all that match the filters
     Receipts(Receipts),
-    /// Providers' bills
+    /// Reconcile a provider's bill with recorded usage
     Bills {
         #[command(subcommand)]
         command: BillsCommand,
     },
-    /// Tell why a call was refused: which edge, which limit or budget, how its budgets stood there and are now
+    /// Explain why a request was rejected: the edge, the limit or budget, and balances then and now
     ExplainRefusal {
-        /// The request, as its answer's x-request-id names it
+        /// Request ID, from the x-request-id response header
         request: RequestId,
         #[command(flatten)]
         report: ReportArgs,
     },
-    /// Raise the format level of messages and stored data, after an upgrade of every node
+    /// Finalize an upgrade of all nodes: enable the newer protocol and storage version (level)
     Level {
-        /// The new level; `portolan status` shows the level in use
+        /// Level to enable; `portolan status` shows the current level
         to: u16,
         #[command(flatten)]
         reach: AdminArgs,
     },
-    /// Central's members
+    /// Manage the members of the central Raft cluster
     Members {
         #[command(subcommand)]
         command: Members,
     },
-    /// Print what of a call reaches targets of another API than its own
+    /// Show which fields survive translation between APIs
     Dialects,
-    /// Presets and mappings of models; needs no mesh
+    /// List presets and test API mappings for models (works offline)
     Models {
         #[command(subcommand)]
         command: ModelsCommand,
     },
-    /// Nodes' configuration files
+    /// Validate node configuration files and tokenizer files
     Config {
         #[command(subcommand)]
         command: Config,
     },
 }
 
-/// How to reach the admin API.
+/// Options for connecting to the admin API.
 #[derive(Debug, Args)]
 pub(crate) struct AdminArgs {
-    /// A mesh of `portolan up`: its directory
+    /// Data directory of a mesh started with `portolan up`
     #[arg(long, value_name = "DIR", conflicts_with_all = ["admin", "credentials"])]
     pub(crate) mesh: Option<PathBuf>,
     /// Admin addresses of central nodes, HOST:PORT, tried in order
     #[arg(long, value_delimiter = ',', requires = "credentials")]
     pub(crate) admin: Vec<String>,
-    /// Directory of the operator's node.pem, node.key and ca.pem
+    /// Directory with the operator's credentials: node.pem, node.key and ca.pem
     #[arg(long, value_name = "DIR", requires = "admin")]
     pub(crate) credentials: Option<PathBuf>,
 }
 
-/// Which budgets.
+/// Options of `portolan budgets`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Budgets {
     #[command(subcommand)]
     pub(crate) command: Option<BudgetsCommand>,
-    /// Only this one
+    /// Show only this budget
     #[arg(long)]
     pub(crate) budget: Option<Name>,
     #[command(flatten)]
@@ -177,31 +177,31 @@ pub(crate) struct Budgets {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BudgetsCommand {
-    /// Charge or credit a budget beside its receipts, as after a look at a provider's bill
+    /// Manually charge or credit a budget, for example after checking a provider's bill
     Correct(CorrectArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).args(["charge", "credit"]))]
 pub(crate) struct CorrectArgs {
-    /// The budget
+    /// Name of the budget
     pub(crate) budget: Name,
-    /// So much more was spent: dollars, tokens or calls
+    /// Add this amount to the spend, in the budget's unit: dollars, tokens or calls
     #[arg(long, value_name = "AMOUNT")]
     pub(crate) charge: Option<String>,
-    /// So much less was spent
+    /// Subtract this amount from the spend
     #[arg(long, value_name = "AMOUNT")]
     pub(crate) credit: Option<String>,
-    /// Of this end user, as the application names them, where each has an account
+    /// End user to correct in a per-user budget, by the name that the application sends
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<String>,
-    /// The window, by its start; the open one unless said
+    /// Start of the budget window to correct [default: the current window]
     #[arg(long, value_name = "START")]
     pub(crate) window: Option<String>,
-    /// Why; kept with the decision
+    /// Reason, stored with the decision
     #[arg(long)]
     pub(crate) reason: String,
-    /// A number of yours for this decision: asked again under it, it is made once
+    /// Idempotency key: repeating the command with the same ID applies it only once
     #[arg(long)]
     pub(crate) id: Option<String>,
     #[command(flatten)]
@@ -210,20 +210,20 @@ pub(crate) struct CorrectArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeasesCommand {
-    /// Say that an edge never comes back: what it holds counts as spent, or is granted again with --refund
+    /// Declare an edge permanently lost: its leased credit counts as spent, unless --refund is given
     Lost {
-        /// The edge
+        /// Name of the edge
         edge: Name,
-        /// Grant again what it did not tell as spent; if it spent it all the same, that is a debt
+        /// Release the credit that the edge did not report as spent; if it did spend it, that becomes debt
         #[arg(long)]
         refund: bool,
-        /// Only this life of it, as `portolan leases` shows
+        /// Only this incarnation (process run) of the edge: the `life` column of `portolan leases`
         #[arg(long)]
         life: Option<u32>,
-        /// Why; kept with the decision
+        /// Reason, stored with the decision
         #[arg(long)]
         reason: String,
-        /// A number of yours for this decision: asked again under it, it is made once
+        /// Idempotency key: repeating the command with the same ID applies it only once
         #[arg(long)]
         id: Option<String>,
         #[command(flatten)]
@@ -231,39 +231,39 @@ pub(crate) enum LeasesCommand {
     },
 }
 
-/// Which leases.
+/// Options of `portolan leases`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Leases {
     #[command(subcommand)]
     pub(crate) command: Option<LeasesCommand>,
-    /// Only of this budget
+    /// Show only leases of this budget
     #[arg(long)]
     pub(crate) budget: Option<String>,
-    /// Only of this edge
+    /// Show only leases held by this edge
     #[arg(long)]
     pub(crate) edge: Option<String>,
-    /// Those too that hold nothing and wait for nothing
+    /// Include leases with no unspent credit and no waiting calls
     #[arg(long)]
     pub(crate) all: bool,
     #[command(flatten)]
     pub(crate) report: ReportArgs,
 }
 
-/// How results are written.
+/// Output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum OutputFormat {
-    /// For people
+    /// Aligned table
     #[default]
     Table,
-    /// For spreadsheets; money in nano-dollars
+    /// CSV, with money in nano-dollars
     Csv,
-    /// For programs; money in nano-dollars
+    /// JSON, with money in nano-dollars
     Json,
 }
 
 impl UsageFilterArgs {
-    /// As asked for by `--format` or `--json`.
+    /// The format selected by `--format` or `--json`.
     pub(crate) const fn format(&self) -> OutputFormat {
         if self.report.json { OutputFormat::Json } else { self.format }
     }
@@ -271,7 +271,7 @@ impl UsageFilterArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct Usage {
-    /// By what to take the totals apart: tenant, app, key, scenario, model, `requested_model`, provider, `provider_key`,
+    /// Group by these dimensions: tenant, app, key, scenario, model, `requested_model`, provider, `provider_key`,
     /// region, `served_by`, operation, outcome, code, kind, hour, day
     #[arg(long, value_name = "DIMENSION", value_delimiter = ',')]
     pub(crate) by: Vec<String>,
@@ -281,64 +281,64 @@ pub(crate) struct Usage {
 
 #[derive(Debug, Args)]
 pub(crate) struct Receipts {
-    /// The request, as its answer's x-request-id names it
+    /// Request ID, from the x-request-id response header
     pub(crate) request: Option<String>,
     #[command(flatten)]
     pub(crate) chosen: UsageFilterArgs,
 }
 
-/// Which calls count, and how they are shown.
+/// Filters and output options shared by `usage` and `receipts`.
 #[derive(Debug, Args)]
 pub(crate) struct UsageFilterArgs {
-    /// Calls that ended since: an instant such as 2026-01-31T12:00:00Z, or how long ago (30m, 24h, 7d)
+    /// Only calls that ended since this time: a timestamp (2026-01-31T12:00:00Z) or an age (30m, 24h, 7d)
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
-    /// Calls that ended before
+    /// Only calls that ended before this time
     #[arg(long, value_name = "TIME")]
     pub(crate) until: Option<String>,
-    /// Calls of this tenant
+    /// Only calls from this tenant
     #[arg(long)]
     pub(crate) tenant: Option<String>,
-    /// Calls of this application
+    /// Only calls from this application
     #[arg(long)]
     pub(crate) app: Option<String>,
-    /// Calls made with this key
+    /// Only calls made with this API key
     #[arg(long)]
     pub(crate) key: Option<String>,
-    /// Calls that said they belong to this scenario
+    /// Only calls that the client tagged with this scenario
     #[arg(long)]
     pub(crate) scenario: Option<String>,
-    /// Calls of this end user, by the name that the application gave; totals of one come from receipts
+    /// Only calls for this end user, as named by the application; totals cover retained receipts only
     #[arg(long)]
     pub(crate) user: Option<String>,
-    /// Calls that this model served
+    /// Only calls served by this model
     #[arg(long)]
     pub(crate) model: Option<String>,
-    /// Calls that requested this model, group or route
+    /// Only calls that requested this model, group or route
     #[arg(long)]
     pub(crate) requested_model: Option<String>,
-    /// Calls that this provider served
+    /// Only calls served by this provider
     #[arg(long)]
     pub(crate) provider: Option<String>,
-    /// Calls that were made with this key of a provider
+    /// Only calls sent with this provider key
     #[arg(long)]
     pub(crate) provider_key: Option<String>,
-    /// Calls that came in at this region
+    /// Only calls that entered the mesh in this region
     #[arg(long)]
     pub(crate) region: Option<String>,
-    /// Calls that ended so: complete, `caller_gone`, cut, failed, lost
+    /// Only calls with this outcome: complete, `caller_gone`, cut, failed, lost
     #[arg(long)]
     pub(crate) outcome: Option<String>,
-    /// Receipts of this kind: call, overhead, crash
+    /// Only receipts of this kind: call, overhead, crash
     #[arg(long)]
     pub(crate) kind: Option<String>,
-    /// At most so many rows
+    /// Maximum number of rows
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     pub(crate) limit: usize,
-    /// Answer even where the asked node lacks receipts
+    /// Return incomplete results instead of failing when the queried node is missing receipts
     #[arg(long)]
     pub(crate) partial: bool,
-    /// How to write the result
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub(crate) format: OutputFormat,
     #[command(flatten)]
@@ -347,7 +347,7 @@ pub(crate) struct UsageFilterArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ReportArgs {
-    /// For programs
+    /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
@@ -356,19 +356,19 @@ pub(crate) struct ReportArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct FileArgs {
-    /// A YAML file, or - for standard input; repeat for more
+    /// YAML configuration file, or - for standard input; can be repeated
     #[arg(short = 'f', long = "file", required = true)]
     pub(crate) files: Vec<PathBuf>,
-    /// Remove what no file mentions
+    /// Delete objects that are in none of the files
     #[arg(long, requires = "files")]
     pub(crate) prune: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Keys {
-    /// Stop a key for good, at every edge, within a second
+    /// Permanently revoke an API key; takes effect at every edge within a second
     Revoke {
-        /// The key's name
+        /// Name of the key
         name: Name,
         #[command(flatten)]
         reach: AdminArgs,
@@ -377,38 +377,38 @@ pub(crate) enum Keys {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Members {
-    /// List the members
+    /// List the central nodes and their roles
     List(ReportArgs),
-    /// Add a node: it learns first and votes once it has caught up
+    /// Add a central node; it joins as a learner and becomes a voter once it has caught up
     Add {
-        /// A number that no member ever had
+        /// Member ID; must never have been used in this cluster
         #[arg(long)]
         id: u64,
-        /// The name in its certificate
+        /// Node name, as in its certificate
         #[arg(long)]
         name: Name,
-        /// The region in its certificate
+        /// Region, as in its certificate
         #[arg(long)]
         region: RegionName,
-        /// Where its mesh endpoint listens
+        /// IP:PORT of the node's mesh endpoint
         #[arg(long)]
         mesh_address: SocketAddr,
-        /// A member that leaves in the same step
+        /// ID of a member to remove in the same step
         #[arg(long)]
         replaces: Option<u64>,
         #[command(flatten)]
         reach: AdminArgs,
     },
-    /// Remove a node for good
+    /// Permanently remove a central node
     Remove {
-        /// Its number
+        /// Member ID
         id: u64,
         #[command(flatten)]
         reach: AdminArgs,
     },
-    /// Let another voter lead
+    /// Transfer leadership to another voter
     Transfer {
-        /// Its number
+        /// Member ID of the new leader
         to: u64,
         #[command(flatten)]
         reach: AdminArgs,
@@ -417,18 +417,18 @@ pub(crate) enum Members {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
-    /// Read a node's configuration file and tell every mistake
+    /// Validate a node's configuration file and the files that it references, and report all errors
     Check {
-        /// Whose: edge or central
+        /// Role of the node: edge or central
         role: Role,
-        /// The file
+        /// Configuration file
         file: PathBuf,
     },
-    /// Check a model's tokenizer.json, and print what models name it by
+    /// Validate a tokenizer.json file and print the reference to use in a model's `tokenizer` field
     Tokenizer {
-        /// The file, called NAME.json
+        /// Tokenizer file, named NAME.json
         file: PathBuf,
-        /// A text file; its tokens are printed, too
+        /// Also count the tokens in this text file
         #[arg(long, value_name = "TEXT")]
         count: Option<PathBuf>,
     },
@@ -436,128 +436,128 @@ pub(crate) enum Config {
 
 #[derive(Debug, Args)]
 pub(crate) struct Node {
-    /// Its configuration file
+    /// Configuration file (TOML)
     #[arg(long)]
     pub(crate) config: PathBuf,
-    /// Which logs, such as info,mesh=debug
+    /// Log filter, such as info,mesh=debug
     #[arg(long, default_value = "info,openraft=error")]
     pub(crate) log: String,
-    /// Logs as JSON, one object a line
+    /// Write logs as JSON, one object per line
     #[arg(long)]
     pub(crate) log_json: bool,
-    /// Stop when standard input ends: whoever started it is gone
+    /// Stop when standard input closes, which means that the parent process has exited
     #[arg(long, hide = true)]
     pub(crate) until_eof: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Up {
-    /// Ports are counted from here (7400, or where a mesh kept with --data was); 0 takes free ones
+    /// Base port; 0 picks free ports [default: 7400, or the ports saved in --data]
     #[arg(long)]
     pub(crate) port: Option<u16>,
-    /// Keep the mesh in this directory and find it there again; without, it is forgotten at the end
+    /// Store the mesh's state in this directory and reuse it [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
-    /// Three to eight regions, such as eu,us,ap,sa: an edge and a demo model server in each, central in the first three
+    /// Three to eight regions (eu,us,ap,sa), each with an edge and a demo model; the first three run central
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub(crate) regions: Vec<RegionName>,
-    /// Delay what goes between regions as the distance between continents does
+    /// Emulate intercontinental network latency between regions
     #[arg(long)]
     pub(crate) wan: bool,
-    /// A real server that speaks OpenAI, to be called through central
+    /// URL of an OpenAI-compatible server to add as a provider, called through central
     #[arg(long, value_name = "URL")]
     pub(crate) upstream: Option<String>,
-    /// A file with the key that the server demands
+    /// File with the API key for the --upstream server
     #[arg(long, value_name = "FILE", requires = "upstream")]
     pub(crate) upstream_key_file: Option<PathBuf>,
-    /// A model of the server; repeat for more. Without, the server is asked
+    /// Model to use from the --upstream server; can be repeated [default: all models that it lists]
     #[arg(long = "upstream-model", value_name = "NAME", requires = "upstream")]
     pub(crate) upstream_models: Vec<ModelName>,
-    /// A directory of tokenizer.json files, each NAME.json, that models may name
+    /// Directory of tokenizer files (NAME.json) that models can reference
     #[arg(long, value_name = "DIR")]
     pub(crate) tokenizers: Option<PathBuf>,
-    /// Send traces of all calls to an OpenTelemetry collector: the root of its OTLP/HTTP endpoint
+    /// Export traces of all calls to an OpenTelemetry collector at this OTLP/HTTP base URL
     #[arg(long, value_name = "URL")]
     pub(crate) traces: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Pki {
-    /// Make the authorities of a new mesh
+    /// Create the certificate authorities (CAs) of a new mesh
     Init {
-        /// Where they are kept. Keep this directory offline: whoever has it can join the mesh
+        /// Directory for the CAs. Keep it offline: anyone who has it can join the mesh
         #[arg(long, default_value = "pki")]
         dir: PathBuf,
-        /// The mesh's name
+        /// Name of the mesh
         #[arg(long)]
         mesh: Name,
-        /// How long the authorities are valid
+        /// Validity of the CAs, in days
         #[arg(long, default_value_t = 3650)]
         days: u32,
     },
-    /// Make a node's credentials, or an operator's
+    /// Issue mTLS credentials for a node or an operator
     Issue {
-        /// Where the authorities are kept
+        /// CA directory, created by `portolan pki init`
         #[arg(long, default_value = "pki")]
         dir: PathBuf,
-        /// What it may do: central, edge or operator
+        /// Role: central, edge or operator
         #[arg(long)]
         role: Role,
-        /// Where it is
+        /// Region of the node or operator
         #[arg(long)]
         region: RegionName,
-        /// Its name, unique in the mesh
+        /// Name of the node or operator, unique in the mesh
         #[arg(long)]
         node: Name,
-        /// Directory for node.pem, node.key and ca.pem
+        /// Output directory for node.pem, node.key and ca.pem
         #[arg(long)]
         out: PathBuf,
-        /// How long the certificate is valid
+        /// Validity of the certificate, in days
         #[arg(long, default_value_t = 90)]
         days: u32,
     },
-    /// Make the certificate of a listener that callers reach
+    /// Issue a TLS certificate for a client-facing listener
     Listener {
-        /// Where the authorities are kept
+        /// CA directory, created by `portolan pki init`
         #[arg(long, default_value = "pki")]
         dir: PathBuf,
-        /// DNS name or IP address under which callers reach it; repeat for more
+        /// DNS name or IP address that clients connect to; can be repeated
         #[arg(long = "name", required = true)]
         names: Vec<String>,
-        /// Directory for listener.pem and listener.key
+        /// Output directory for listener.pem and listener.key
         #[arg(long)]
         out: PathBuf,
-        /// How long the certificate is valid
+        /// Validity of the certificate, in days
         #[arg(long, default_value_t = 90)]
         days: u32,
     },
-    /// Renew credentials in place, with a new key; a running node takes them up within seconds
+    /// Renew credentials in place with a new key; running nodes reload them within seconds
     Rotate {
-        /// Where the authorities are kept
+        /// CA directory, created by `portolan pki init`
         #[arg(long, default_value = "pki")]
         dir: PathBuf,
-        /// Directories with node.pem, node.key and ca.pem
+        /// Credential directories to renew, each with node.pem, node.key and ca.pem
         #[arg(long, num_args = 1.., required_unless_present = "authority")]
         credentials: Vec<PathBuf>,
-        /// Only bring ca.pem up to date: the first of two rounds after a change of authority
+        /// Only update ca.pem; after --authority, do this for every node before renewing certificates
         #[arg(long)]
         trust_only: bool,
-        /// Make a new authority; the old one stays trusted beside it
+        /// Create a new CA; the old CA remains trusted
         #[arg(long, conflicts_with_all = ["credentials", "trust_only"])]
         authority: bool,
-        /// How long the new certificates are valid
+        /// Validity of the new certificates, in days
         #[arg(long, default_value_t = 90)]
         days: u32,
     },
-    /// Make a key that seals providers' credentials at central; the newest seals, all in the file open
+    /// Add a key for encrypting provider credentials at central; the newest encrypts, all decrypt
     SealKey {
-        /// The file, for `seal_keys` of every central node
+        /// Key file to create or extend; set it as `seal_keys` on every central node
         #[arg(long)]
         out: PathBuf,
     },
-    /// Show what certificates say
+    /// Show the subject, validity, issuer and fingerprint of certificates
     Show {
-        /// Certificates (PEM), or directories of them
+        /// PEM certificate files, or directories that contain them
         #[arg(required = true)]
         paths: Vec<PathBuf>,
     },
@@ -565,25 +565,25 @@ pub(crate) enum Pki {
 
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
-    /// Where it listens
+    /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:7499")]
     pub(crate) listen: SocketAddr,
-    /// The name its answers say
+    /// Server name to include in responses
     #[arg(long, default_value = "demo")]
     pub(crate) name: String,
-    /// The region its answers say
+    /// Region to include in responses
     #[arg(long, default_value = "here")]
     pub(crate) region: String,
-    /// The bearer key it demands; without, it lets everybody in
+    /// Bearer key to require [default: no authentication]
     #[arg(long)]
     pub(crate) key: Option<String>,
-    /// Milliseconds until the first token
+    /// Time to first token, in milliseconds
     #[arg(long, default_value_t = 80)]
     pub(crate) first_token_ms: u64,
     /// Tokens per second after the first; 0 sends them all at once
     #[arg(long, default_value_t = 60)]
     pub(crate) tokens_per_s: u32,
-    /// Stop when standard input ends: whoever started it is gone
+    /// Stop when standard input closes, which means that the parent process has exited
     #[arg(long, hide = true)]
     pub(crate) until_eof: bool,
 }

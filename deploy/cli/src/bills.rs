@@ -1,8 +1,8 @@
-//! Providers' bills against what central counted, line by line.
+//! Reconciles a provider's bill with the usage that central recorded.
 //!
-//! A bill is a file of comma-separated values with a heading. It is read whole or refused with every mistake ([`bill`]),
-//! brought to the catalog's names ([`names`]), and compared with totals of the same days or hours ([`reconcile()`]). Nothing here
-//! opens a file or asks a node.
+//! A bill is a CSV file with a header row. It is parsed completely or rejected with all its errors ([`bill`]), its
+//! model names are normalized ([`names`]), and it is compared with the totals of the same days or hours
+//! ([`reconcile()`]). This module does no I/O.
 
 mod bill;
 mod names;

@@ -1,6 +1,6 @@
-//! A client of central's admin API: HTTPS with the operator's certificate, JSON both ways.
+//! Client for central's admin API: JSON over HTTPS, authenticated with the operator's certificate (mTLS).
 //!
-//! Any central node will do; they are tried in the order given until one can be reached and can answer.
+//! Any central node can serve a request. Nodes are tried in the given order until one is reachable and available.
 
 use std::error::Error;
 use std::io;
@@ -21,26 +21,26 @@ use tokio_rustls::TlsConnector;
 
 use crate::failure::{CliError, ExitReason};
 
-/// Until a node has taken the connection.
+/// Timeout for connecting to a node, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Until it has answered; a commit through an election takes seconds.
+/// Base timeout for a response. A commit that spans a leader election takes seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The wait is a second longer for each this many bytes of the request: large files take long to send and to read.
+/// The response timeout grows by one second per this many request bytes: large files are slow to send and parse.
 const BYTES_PER_SECOND: usize = 256 * 1024;
-/// Largest answer: twice the largest request, so that every configuration and its plan fit.
+/// Maximum response size: twice the maximum request size, so that any configuration and its plan fit.
 const MAX_RESPONSE_BYTES: usize = 512 * 1024 * 1024;
 
-/// Speaks to the admin API.
+/// Admin API client that fails over between central nodes.
 pub(crate) struct AdminClient {
     host: Host,
     nodes: Vec<String>,
     tls: TlsConnector,
 }
 
-/// One node did not answer; another may.
+/// A request to one node failed; the next node may succeed.
 struct NodeRequestError {
     message: String,
-    /// Whether TLS refused one side's certificate, which another node will hardly see otherwise.
+    /// Whether TLS rejected either side's certificate. Other nodes will most likely do the same.
     is_certificate_error: bool,
 }
 
@@ -49,7 +49,7 @@ impl NodeRequestError {
         Self { message: message.into(), is_certificate_error: false }
     }
 
-    /// An error with its causes.
+    /// Formats an error with its chain of causes.
     fn from(error: &(dyn Error + 'static)) -> Self {
         let (mut message, mut is_certificate_error) = (String::new(), false);
         let mut next = Some(error);
@@ -77,7 +77,7 @@ fn is_certificate_rejection(cause: &(dyn Error + 'static)) -> bool {
 }
 
 impl AdminClient {
-    /// A client of `nodes` (`host:port`, `https://` allowed) that shows `credentials`.
+    /// Creates a client for `nodes` (`host:port`, optionally with `https://`) that presents `credentials`.
     pub(crate) fn new(
         host: &Host,
         nodes: &[String],
@@ -93,12 +93,10 @@ impl AdminClient {
         })
     }
 
-    /// Asks for `path`.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         self.request(Method::GET, path, Bytes::new()).await
     }
 
-    /// Sends `body` to `path`.
     pub(crate) async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -108,7 +106,6 @@ impl AdminClient {
         self.request(Method::POST, path, body.into()).await
     }
 
-    /// Removes `path`.
     pub(crate) async fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         self.request(Method::DELETE, path, Bytes::new()).await
     }
@@ -124,7 +121,7 @@ impl AdminClient {
             match self.exchange(node, &method, path, body.clone()).await {
                 Ok((status, response)) if status.is_success() => {
                     let malformed =
-                        |error| CliError::local(format!("{node} answered something else: {error}"));
+                        |error| CliError::local(format!("{node} sent an unexpected response: {error}"));
                     return serde_json::from_slice(&response).map_err(malformed);
                 }
                 Ok((status, response)) if status == StatusCode::SERVICE_UNAVAILABLE => {
@@ -143,12 +140,12 @@ impl AdminClient {
                 tried.join("\n  ")
             );
             return Err(CliError::new(ExitReason::Refused, message).hint(
-                "look at the certificate with `portolan pki show`; make an operator's, of this mesh, with `portolan pki issue --role operator`",
+                "inspect the certificate with `portolan pki show`; issue an operator certificate for this mesh with `portolan pki issue --role operator`",
             ));
         }
-        let message = format!("no central node could answer\n  {}", tried.join("\n  "));
+        let message = format!("no central node is available\n  {}", tried.join("\n  "));
         Err(CliError::new(ExitReason::Unreachable, message)
-            .hint("check that central runs, and name its nodes with --admin HOST:PORT,…"))
+            .hint("check that central is running, and list its nodes with --admin HOST:PORT,…"))
     }
 
     async fn exchange(
@@ -188,7 +185,8 @@ impl AdminClient {
         node: &str,
     ) -> Result<tokio_rustls::client::TlsStream<runtime::ByteStream>, NodeRequestError> {
         let parts = node.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let (host, port) = parts.ok_or_else(|| NodeRequestError::new("is not HOST:PORT"))?;
+        let (host, port) =
+            parts.ok_or_else(|| NodeRequestError::new("the address must have the form HOST:PORT"))?;
         let stream = self.host.connect(host, port).await.map_err(|error| NodeRequestError::from(&error))?;
         let name = ServerName::try_from(tls::SERVER_NAME).map_err(|error| NodeRequestError::from(&error))?;
         self.tls.connect(name, stream).await.map_err(|error| NodeRequestError::from(&error))
@@ -196,7 +194,7 @@ impl AdminClient {
 }
 
 fn timed_out(_elapsed: runtime::Elapsed) -> NodeRequestError {
-    NodeRequestError::new("did not answer in time")
+    NodeRequestError::new("timed out")
 }
 
 fn response_error(status: StatusCode, response: &[u8]) -> CliError {
@@ -207,7 +205,7 @@ fn response_error(status: StatusCode, response: &[u8]) -> CliError {
     CliError::new(exit, error_message(status, response))
 }
 
-/// What an error's answer says.
+/// Extracts the message and validation errors from an error response.
 fn error_message(status: StatusCode, response: &[u8]) -> String {
     match serde_json::from_slice::<ErrorResponse>(response) {
         Ok(problem) => {

@@ -1,4 +1,4 @@
-//! The operator's commands: each a client of central's admin API.
+//! Operator commands, which call central's admin API.
 
 mod bills;
 mod budgets;
@@ -28,7 +28,7 @@ use crate::failure::{CliError, CliResult, ExitReason};
 use crate::files::MESH_INFO_FILE;
 use crate::{files, node, out};
 
-/// Of a mesh's facts, what operators need.
+/// The fields of `mesh.json` that are needed to reach the admin API.
 #[derive(Deserialize)]
 struct MeshInfo {
     admin: Vec<String>,
@@ -136,7 +136,7 @@ pub(crate) fn members(command: args::Members) -> CliResult {
     }
 }
 
-/// Runs `work` with a client of the mesh that `reach` names.
+/// Runs `work` with an admin client for the selected mesh.
 fn with_admin<F: Future<Output = CliResult>>(
     reach: &AdminArgs,
     work: impl FnOnce(AdminClient) -> F,
@@ -152,33 +152,37 @@ fn with_admin<F: Future<Output = CliResult>>(
 fn resolve(reach: &AdminArgs) -> Result<(Vec<String>, std::path::PathBuf), CliError> {
     if let Some(dir) = &reach.mesh {
         let path = dir.join(MESH_INFO_FILE);
-        let text = files::read(&path)
-            .map_err(|failure| failure.hint("name the directory of a running `portolan up` with --mesh"))?;
+        let text = files::read(&path).map_err(|failure| {
+            failure.hint("pass the data directory of a running `portolan up` to --mesh")
+        })?;
         let info: MeshInfo = serde_json::from_str(&text)
             .map_err(|error| CliError::new(ExitReason::Invalid, format!("{}: {error}", path.display())))?;
         return Ok((info.admin, info.operator));
     }
     match &reach.credentials {
         Some(credentials) if !reach.admin.is_empty() => Ok((reach.admin.clone(), credentials.clone())),
-        Some(_) | None => Err(CliError::local("which mesh?").hint(
-            "add --mesh DIR for a mesh of `portolan up`, or --admin HOST:PORT,… and --credentials DIR",
+        Some(_) | None => Err(CliError::local("no mesh was specified").hint(
+            "add --mesh DIR for a mesh started with `portolan up`, or --admin HOST:PORT,… and --credentials DIR",
         )),
     }
 }
 
 async fn load_credentials(host: &Host, dir: &Path) -> Result<NodeCredentials, CliError> {
-    const HINT: &str = "make credentials with `portolan pki issue --role operator`";
+    const HINT: &str = "create credentials with `portolan pki issue --role operator`";
     let credentials =
         NodeCredentials::load(host, dir).await.map_err(|error| CliError::local(error).hint(HINT))?;
     let identity = credentials.identity();
     if identity.role != base::Role::Operator {
-        let message = format!("{} holds the certificate of {identity}, who is no operator", dir.display());
+        let message = format!(
+            "{} holds the certificate of {identity}, which does not have the operator role",
+            dir.display()
+        );
         return Err(CliError::new(ExitReason::Refused, message).hint(HINT));
     }
     Ok(credentials)
 }
 
-/// Writes an answer for programs.
+/// Prints a response as JSON.
 fn print_json(response: &impl Serialize) -> CliResult {
     out::line(serde_json::to_string_pretty(response).map_err(CliError::local)?);
     Ok(())

@@ -1,32 +1,32 @@
-//! How a command fails: what is wrong, what mends it, and the exit code for scripts.
+//! Command errors: a message, an optional hint, and an exit code for scripts.
 
 use std::fmt::{self, Display};
 use std::process::ExitCode;
 
-/// Exit codes. Stable: scripts rest on them.
+/// Exit codes. Scripts depend on these values, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExitReason {
-    /// Something failed on this machine.
+    /// A local error.
     Failed = 1,
-    /// The command line is wrong; what the argument parser finds ends so, too.
+    /// Invalid arguments. The argument parser exits with the same code.
     Usage = 2,
     /// Files or configuration are invalid; nothing was changed.
     Invalid = 3,
     /// No central node could be reached.
     Unreachable = 4,
-    /// The mesh refused.
+    /// The mesh rejected the request.
     Refused = 5,
-    /// A check found something wrong, such as a ledger that does not balance.
+    /// A check found a problem, such as a ledger that does not balance.
     CheckFailed = 6,
 }
 
-/// A failed command.
+/// The error of a failed command.
 #[derive(Debug)]
 pub(crate) struct CliError {
     exit: ExitReason,
     message: String,
     hint: Option<String>,
-    /// Whether it was said already.
+    /// Whether the error has already been printed.
     reported: bool,
 }
 
@@ -35,12 +35,12 @@ impl CliError {
         Self { exit, message: message.to_string(), hint: None, reported: false }
     }
 
-    /// Something failed on this machine.
+    /// A local error (exit code 1).
     pub(crate) fn local(message: impl Display) -> Self {
         Self::new(ExitReason::Failed, message)
     }
 
-    /// With what to do about it.
+    /// Adds a hint on how to fix the error.
     pub(crate) fn hint(mut self, hint: impl Display) -> Self {
         self.hint = Some(hint.to_string());
         self
@@ -50,12 +50,12 @@ impl CliError {
         self.exit == exit
     }
 
-    /// What is wrong, without the mend.
+    /// The message without the hint.
     pub(crate) fn message(&self) -> &str {
         &self.message
     }
 
-    /// It was said already; only the exit code is left.
+    /// Marks the error as already printed, so that it only sets the exit code.
     pub(crate) fn reported(mut self) -> Self {
         self.reported = true;
         self
@@ -74,11 +74,10 @@ impl Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error: {}", self.message)?;
         match &self.hint {
-            Some(hint) => write!(f, "\nto mend it: {hint}"),
+            Some(hint) => write!(f, "\nhint: {hint}"),
             None => Ok(()),
         }
     }
 }
 
-/// What a command gives.
 pub(crate) type CliResult = Result<(), CliError>;

@@ -1,6 +1,10 @@
-//! Files that operators keep: certificates, keys, configuration. Each is replaced whole; secrets are their owner's alone.
+//! File access for certificates, keys and configuration. Writes are atomic, and secrets are readable only by their
+//! owner.
 
-#![expect(clippy::disallowed_methods, reason = "an operator's files are the executable's, not a node's")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the command line uses the real file system, outside any node's runtime"
+)]
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -9,26 +13,25 @@ use std::path::{Path, PathBuf};
 
 use crate::failure::{CliError, ExitReason};
 
-/// Where programs read the mesh's facts.
+/// File that describes the running mesh to programs.
 pub(crate) const MESH_INFO_FILE: &str = "mesh.json";
 
-/// Who may read a file.
+/// Read permissions of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadAccess {
-    /// Everyone.
     All,
-    /// Its owner: it holds a secret.
+    /// For secrets.
     Owner,
 }
 
-/// Writes a file, so that its name holds either the old contents or the new.
+/// Replaces a file atomically.
 pub(crate) fn write(path: &Path, text: &str, access: ReadAccess) -> Result<(), CliError> {
     let failed = |error: io::Error| {
-        let hint = "check that the directory exists, is yours to write and has space";
+        let hint = "check that the directory exists, is writable and has free space";
         CliError::local(format!("cannot write {}: {error}", path.display())).hint(hint)
     };
     let beside = temp_path(path);
-    // One left by an earlier run that broke off.
+    // Remove a temporary file left by an interrupted run.
     drop(fs::remove_file(&beside));
     let mode = match access {
         ReadAccess::All => 0o644,
@@ -40,17 +43,15 @@ pub(crate) fn write(path: &Path, text: &str, access: ReadAccess) -> Result<(), C
     fs::rename(&beside, path).map_err(failed)
 }
 
-/// Whether there is anything of that name.
 pub(crate) fn exists(path: &Path) -> bool {
     path.exists()
 }
 
-/// Whether it is a directory.
 pub(crate) fn is_dir(path: &Path) -> bool {
     path.is_dir()
 }
 
-/// Who may do what with a file, in the bits of `chmod`.
+/// The permission bits of a file.
 #[cfg(test)]
 pub(crate) fn mode(path: &Path) -> u32 {
     use std::os::unix::fs::PermissionsExt as _;
@@ -63,7 +64,7 @@ pub(crate) fn read(path: &Path) -> Result<String, CliError> {
         .map_err(|error| CliError::local(format!("cannot read {}: {error}", path.display())))
 }
 
-/// Reads a text file that has at most so many bytes.
+/// Reads a text file of at most `max_bytes`.
 pub(crate) fn read_limited(path: &Path, max_bytes: u64) -> Result<String, CliError> {
     let failed = |error: io::Error| CliError::local(format!("cannot read {}: {error}", path.display()));
     let mut text = String::new();
@@ -71,13 +72,13 @@ pub(crate) fn read_limited(path: &Path, max_bytes: u64) -> Result<String, CliErr
         .and_then(|file| file.take(max_bytes.saturating_add(1)).read_to_string(&mut text))
         .map_err(failed)?;
     if text.len() as u64 > max_bytes {
-        let message = format!("{} has more than {max_bytes} bytes", path.display());
-        return Err(CliError::new(ExitReason::Invalid, message).hint("split it"));
+        let message = format!("{} is larger than {max_bytes} bytes", path.display());
+        return Err(CliError::new(ExitReason::Invalid, message).hint("split it into smaller files"));
     }
     Ok(text)
 }
 
-/// Removes a file; one that is not there is fine.
+/// Removes a file; succeeds if it does not exist.
 pub(crate) fn remove(path: &Path) -> Result<(), CliError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -87,22 +88,22 @@ pub(crate) fn remove(path: &Path) -> Result<(), CliError> {
     }
 }
 
-/// Makes a directory and its parents.
+/// Creates a directory and its parents.
 pub(crate) fn make_dir(path: &Path) -> Result<(), CliError> {
     fs::create_dir_all(path)
-        .map_err(|error| CliError::local(format!("cannot make the directory {}: {error}", path.display())))
+        .map_err(|error| CliError::local(format!("cannot create directory {}: {error}", path.display())))
 }
 
-/// Makes a directory and its parents for their owner only.
+/// Creates a directory and its parents with owner-only access.
 pub(crate) fn make_private_dir(path: &Path) -> Result<(), CliError> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(path)
-        .map_err(|error| CliError::local(format!("cannot make the directory {}: {error}", path.display())))
+        .map_err(|error| CliError::local(format!("cannot create directory {}: {error}", path.display())))
 }
 
-/// Names in a directory; none when it does not exist.
+/// Lists the names in a directory; empty if it does not exist.
 pub(crate) fn list(dir: &Path) -> Result<Vec<String>, CliError> {
     let failed = |error: io::Error| CliError::local(format!("cannot list {}: {error}", dir.display()));
     match fs::read_dir(dir) {
@@ -114,7 +115,7 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<String>, CliError> {
     }
 }
 
-/// Opens a log to append to.
+/// Opens a log file for appending.
 pub(crate) fn append(path: &Path) -> Result<fs::File, CliError> {
     OpenOptions::new()
         .append(true)

@@ -1,7 +1,7 @@
-//! The one executable, `portolan`: a node of the mesh, a whole mesh on this machine, and the operator's commands.
+//! The `portolan` executable: runs a node, a demo mesh on this machine, or an operator command.
 //!
-//! Exit codes: 0 done; 1 something failed on this machine; 2 wrong usage; 3 files or configuration are invalid, nothing
-//! was changed; 4 no central node could be reached; 5 the mesh refused; 6 a check found something wrong.
+//! Exit codes: 0 success; 1 local error; 2 invalid arguments; 3 invalid files or configuration (nothing was changed); 4
+//! no central node is reachable; 5 the mesh rejected the request; 6 a check found a problem.
 
 mod args;
 mod bills;

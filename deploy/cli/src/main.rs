@@ -1,4 +1,4 @@
-//! The executable.
+//! Entry point of the `portolan` executable.
 
 fn main() -> std::process::ExitCode {
     portolan::main()

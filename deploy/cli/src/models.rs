@@ -1,4 +1,4 @@
-//! `portolan models`: presets, and fixtures played through the conversions that nodes use. Nothing is called.
+//! `portolan models`: prints presets, and runs fixtures through the same conversions that nodes use. Works offline.
 
 mod fixture;
 
@@ -45,7 +45,7 @@ fn catalog(paths: &[PathBuf]) -> Result<Catalog, CliError> {
         |path: &PathBuf| Ok(SourceFile { name: path.display().to_string(), text: files::read(path)? });
     let sources: Vec<_> = paths.iter().map(source).collect::<Result<_, CliError>>()?;
     let mut catalog = Catalog::default();
-    // Callers' keys play no part.
+    // API keys are irrelevant here, so their hashes are placeholders.
     let parsed = config::read(&sources, &catalog, &BTreeSet::new(), &|_secret| KeyHash([0; 32]))
         .map_err(|faults| invalid(&faults))?;
     parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));

@@ -1,4 +1,4 @@
-//! A node as a process: a runtime, a host, and a stop that follows signals.
+//! Runs a node as a process: async runtime, logging and shutdown signals.
 
 use std::error::Error;
 use std::future::Future;
@@ -17,7 +17,7 @@ use crate::args::{Demo, Node};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, out};
 
-/// Runs `work` on this process's runtime. Reads of standard input that still wait are left behind.
+/// Runs `work` on a new runtime. Pending reads of standard input are abandoned afterwards.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -28,7 +28,7 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Re
     result
 }
 
-/// Runs an edge until it is told to stop.
+/// Runs an edge until it receives a shutdown signal.
 pub(crate) fn edge(arguments: &Node) -> CliResult {
     with_logging(arguments, || {
         let config = edge_config(&arguments.config)?;
@@ -40,7 +40,7 @@ pub(crate) fn edge(arguments: &Node) -> CliResult {
     })
 }
 
-/// Runs a central node until it is told to stop.
+/// Runs a central node until it receives a shutdown signal.
 pub(crate) fn central(arguments: &Node) -> CliResult {
     with_logging(arguments, || {
         let config = central_config(&arguments.config)?;
@@ -52,7 +52,7 @@ pub(crate) fn central(arguments: &Node) -> CliResult {
     })
 }
 
-/// Reads a node's configuration file, and the files that it names, and tells every mistake.
+/// Validates a node's configuration file and the files that it references, and reports all errors.
 pub(crate) fn check(role: Role, file: &Path) -> CliResult {
     let (credentials, referenced) = match role {
         Role::Edge => {
@@ -81,7 +81,7 @@ pub(crate) fn check(role: Role, file: &Path) -> CliResult {
     match loaded.map(|credentials| credentials.identity()) {
         Ok(identity) if identity.role != role => {
             faults.push(format!(
-                "{} holds the certificate of {identity}, whose role is not {role}",
+                "{} holds the certificate of {identity}, which does not have the role {role}",
                 credentials.display()
             ));
         }
@@ -90,11 +90,11 @@ pub(crate) fn check(role: Role, file: &Path) -> CliResult {
     }
     if !faults.is_empty() {
         let message =
-            format!("{} names files that cannot be used\n  {}", file.display(), faults.join("\n  "));
-        let hint = "make certificates with `portolan pki issue` and `portolan pki listener`, seal keys with `portolan pki seal-key`";
+            format!("{} references files that cannot be used\n  {}", file.display(), faults.join("\n  "));
+        let hint = "create certificates with `portolan pki issue` and `portolan pki listener`, and seal keys with `portolan pki seal-key`";
         return Err(CliError::new(ExitReason::Invalid, message).hint(hint));
     }
-    out::line(format_args!("{} and the files that it names can be used", file.display()));
+    out::line(format_args!("{} and the files that it references are valid", file.display()));
     Ok(())
 }
 
@@ -108,13 +108,13 @@ fn central_config(file: &Path) -> Result<central::config::CentralConfig, CliErro
         .map_err(|error| CliError::new(ExitReason::Invalid, error))
 }
 
-/// A node's error with its causes, and what to do about it.
+/// Converts a node's error, with its chain of causes and an optional hint.
 fn failed(error: &dyn Error, hint: Option<&str>) -> CliError {
     let mut message = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {
         let text = inner.to_string();
-        // Some errors say already what their cause says.
+        // Some errors already include their cause's message.
         if !message.contains(&text) {
             message.push_str(&format!(": {text}"));
         }
@@ -127,7 +127,7 @@ fn failed(error: &dyn Error, hint: Option<&str>) -> CliError {
     }
 }
 
-/// Runs a node with logs. Its failure is their last line.
+/// Runs a node with logging enabled. A fatal error becomes the last log line.
 fn with_logging(arguments: &Node, run: impl FnOnce() -> CliResult) -> CliResult {
     let format = if arguments.log_json { Format::Json } else { Format::Text };
     let logs = telemetry::logs::init(format, &arguments.log).map_err(CliError::local)?;
@@ -137,7 +137,7 @@ fn with_logging(arguments: &Node, run: impl FnOnce() -> CliResult) -> CliResult 
     })
 }
 
-/// Runs a demo model server until it is told to stop.
+/// Runs a demo model server until it receives a shutdown signal.
 pub(crate) fn demo(arguments: Demo) -> CliResult {
     let options = DemoOptions {
         listen: arguments.listen,
@@ -160,15 +160,15 @@ pub(crate) fn demo(arguments: Demo) -> CliResult {
     })
 }
 
-/// What SIGTERM and SIGINT ask for.
+/// Shutdown requests from SIGTERM and SIGINT.
 pub(crate) struct ShutdownSignals {
-    /// The first: stop in good order.
+    /// The first signal requests a graceful shutdown.
     pub(crate) stop: StopToken,
-    /// The second: stop now.
+    /// The second signal requests an immediate stop.
     pub(crate) force: StopToken,
 }
 
-/// Listens for SIGTERM and SIGINT, and with `until_eof` for the end of standard input.
+/// Listens for SIGTERM and SIGINT and, with `until_eof`, for the end of standard input.
 pub(crate) fn signals(host: &Host, until_eof: bool) -> Result<ShutdownSignals, CliError> {
     let failed = |error: io::Error| CliError::local(format!("cannot listen for signals: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
@@ -196,10 +196,10 @@ pub(crate) fn signals(host: &Host, until_eof: bool) -> Result<ShutdownSignals, C
 async fn end_of_input(host: &Host) {
     let read = || {
         let mut buffer = [0; 64];
-        // An error ends the input too.
+        // A read error also counts as the end of input.
         while let Ok(1..) = io::stdin().read(&mut buffer) {}
     };
     if let Err(runtime::JoinError) = host.compute(read).await {
-        tracing::debug!("reading standard input broke off");
+        tracing::debug!("the task reading standard input was aborted");
     }
 }

@@ -1,30 +1,30 @@
-//! The one place that writes to standard output: results go there, everything else to standard error.
+//! All terminal output. Results go to standard output, everything else to standard error.
 //!
-//! A reader that went away (`portolan get | head`) is no error.
+//! A closed pipe (`portolan get | head`) is not an error.
 
 use std::fmt::{Display, Write as _};
 use std::io::{self, Write as _};
 
 use time::OffsetDateTime;
 
-/// Writes a result, and ends the line.
+/// Prints a result followed by a newline.
 pub(crate) fn line(text: impl Display) {
     raw(&format!("{text}\n"));
 }
 
-/// Writes a result as it is.
+/// Prints a result without adding a newline.
 pub(crate) fn raw(text: &str) {
     let mut out = io::stdout().lock();
-    // Nobody is left to tell.
+    // There is nowhere to report a failed write.
     drop(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
 }
 
-/// Writes a remark, and ends the line.
+/// Prints a line to standard error.
 pub(crate) fn stderr_line(text: impl Display) {
     drop(writeln!(io::stderr().lock(), "{text}"));
 }
 
-/// Rows of a table, columns aligned; the first row is the heading.
+/// A table with aligned columns. The first row is the header.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
@@ -39,7 +39,7 @@ impl Table {
         self.rows.push(cells);
     }
 
-    /// The table as comma-separated values (RFC 4180 but for line ends).
+    /// Formats the table as CSV (RFC 4180, but with LF line endings).
     pub(crate) fn csv(&self) -> String {
         let cell = |cell: &String| match cell.contains([',', '"', '\n', '\r']) {
             true => format!("\"{}\"", cell.replace('"', "\"\"")),
@@ -53,7 +53,7 @@ impl Table {
         self.rows.len() <= 1
     }
 
-    /// The table, each line indented by `indent` spaces.
+    /// Formats the table with each line indented by `indent` spaces.
     pub(crate) fn text(&self, indent: usize) -> String {
         let mut widths = Vec::new();
         for (at, cell) in self.rows.iter().flat_map(|row| row.iter().enumerate()) {
@@ -78,7 +78,7 @@ impl Table {
     }
 }
 
-/// Milliseconds since 1970 as a date and time, in UTC.
+/// Formats Unix milliseconds as a UTC date and time.
 pub(crate) fn utc(ms: u64) -> String {
     let at = i64::try_from(ms / 1_000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
     at.map_or_else(

@@ -1,7 +1,7 @@
-//! `portolan pki`: the mesh's authorities and what they sign, as files.
+//! `portolan pki`: manages the files of the mesh's CAs and the certificates that they issue.
 //!
-//! An authority's directory holds `ca.pem` (every trusted authority of nodes, the one that signs first), `ca.key`,
-//! `listeners-ca.pem` and `listeners-ca.key`. A node's directory holds what `mesh::NodeCredentials` reads.
+//! A CA directory holds `ca.pem` (all trusted node CAs, with the signing CA first), `ca.key`, `listeners-ca.pem` and
+//! `listeners-ca.key`. A node's directory holds the files that `mesh::NodeCredentials` reads.
 
 use std::path::Path;
 use std::time::Duration;
@@ -39,7 +39,7 @@ fn perform(host: &Host, command: Pki) -> CliResult {
         Pki::Listener { dir, names, out, days } => listener(host, &dir, &names, &out, days_to_duration(days)),
         Pki::Rotate { dir, authority: true, .. } => rotate_ca(host, &dir),
         Pki::Rotate { dir, credentials, trust_only, days, .. } => {
-            // All or none: a round that stops half-way is hard to tell from one that is done.
+            // Check every directory first: a partly applied rotation is hard to distinguish from a complete one.
             credentials.iter().try_for_each(|node_dir| check_rotation(host, &dir, node_dir, trust_only))?;
             credentials
                 .iter()
@@ -50,27 +50,27 @@ fn perform(host: &Host, command: Pki) -> CliResult {
     }
 }
 
-/// Whether `dir` holds an authority.
+/// Whether `dir` contains a CA.
 pub(crate) fn exists(dir: &Path) -> bool {
     files::exists(&dir.join(CA_KEY))
 }
 
-/// Makes the authorities of a mesh in `dir`.
+/// Creates the CAs of a mesh in `dir`.
 pub(crate) fn init(host: &Host, dir: &Path, mesh: &Name, validity: Duration) -> CliResult {
     if exists(dir) {
-        let hint = "choose another --dir, or renew this one with `portolan pki rotate --authority`";
-        return Err(CliError::local(format!("{} already holds an authority", dir.display())).hint(hint));
+        let hint = "choose another --dir, or rotate this CA with `portolan pki rotate --authority`";
+        return Err(CliError::local(format!("{} already contains a CA", dir.display())).hint(hint));
     }
     files::make_dir(dir)?;
     let authority = pki::create_authority(host, mesh, validity).map_err(pki_error)?;
     let listeners = pki::create_listener_authority(host, mesh, validity).map_err(pki_error)?;
     store(dir, &authority, CA_FILE, CA_KEY)?;
     store(dir, &listeners, LISTENERS_CA, LISTENERS_CA_KEY)?;
-    // Whose authority it is, for those who issue.
+    // Record the mesh name, which `issue` puts into certificates.
     files::write(&dir.join("mesh"), &format!("{mesh}\n"), ReadAccess::All)
 }
 
-/// Makes credentials for a node or an operator in `to`.
+/// Issues credentials for a node or an operator into `to`.
 pub(crate) fn issue(
     host: &Host,
     dir: &Path,
@@ -85,7 +85,7 @@ pub(crate) fn issue(
     store(to, &issued, CERTIFICATE_FILE, KEY_FILE)
 }
 
-/// Makes a listener's certificate in `to`.
+/// Issues a listener certificate into `to`.
 pub(crate) fn listener(
     host: &Host,
     dir: &Path,
@@ -99,7 +99,7 @@ pub(crate) fn listener(
     store(to, &issued, LISTENER, LISTENER_KEY)
 }
 
-/// Makes a key that seals providers' credentials, in front of those that the file has: it seals, all open.
+/// Prepends a new key to the seal key file. The first key encrypts provider credentials; any key can decrypt.
 pub(crate) fn seal_key(host: &Host, path: &Path) -> CliResult {
     let existing = if files::exists(path) { files::read(path)? } else { String::new() };
     let numbers = existing.lines().filter_map(|line| line.split_whitespace().next()?.parse::<u32>().ok());
@@ -112,12 +112,12 @@ pub(crate) fn random_hex(host: &Host) -> String {
     format!("{:032x}{:032x}", host.random_u128(), host.random_u128())
 }
 
-/// The authority of listeners, as callers trust it.
+/// Path of the listener CA certificate, which clients must trust.
 pub(crate) fn listener_ca_path(dir: &Path) -> std::path::PathBuf {
     dir.join(LISTENERS_CA)
 }
 
-/// Whether a node would still be trusted, and trust itself, after a round of rotation.
+/// Checks that after this rotation step the node would still trust its own certificate and be trusted.
 fn check_rotation(host: &Host, dir: &Path, node_dir: &Path, trust_only: bool) -> CliResult {
     let refused = |message: String, hint: &str| Err(CliError::new(ExitReason::Refused, message).hint(hint));
     let new = files::read(&dir.join(CA_FILE))?;
@@ -125,7 +125,7 @@ fn check_rotation(host: &Host, dir: &Path, node_dir: &Path, trust_only: bool) ->
         let read = |name: &str| files::read(&node_dir.join(name));
         if mesh::NodeCredentials::from_pem(host, &read(CERTIFICATE_FILE)?, &read(KEY_FILE)?, &new).is_err() {
             let message = format!(
-                "no authority in {} signed the valid certificate of {}: the node would trust no node like itself",
+                "no CA in {} validates the certificate in {}: the node would stop trusting peers with certificates from the same CA",
                 dir.join(CA_FILE).display(),
                 node_dir.display()
             );
@@ -135,8 +135,8 @@ fn check_rotation(host: &Host, dir: &Path, node_dir: &Path, trust_only: bool) ->
     }
     let signing_ca = first_certificate(&dir.join(CA_FILE))?;
     if !certificates(&node_dir.join(CA_FILE))?.contains(&signing_ca) {
-        let message = format!("{} does not trust the authority that signs now", node_dir.display());
-        let hint = "first let every node trust it: `portolan pki rotate --trust-only --credentials DIR…`";
+        let message = format!("{} does not trust the current signing CA", node_dir.display());
+        let hint = "first add the CA to every node: `portolan pki rotate --trust-only --credentials DIR…`";
         return refused(message, hint);
     }
     Ok(())
@@ -149,8 +149,11 @@ fn rotate(host: &Host, dir: &Path, node_dir: &Path, trust_only: bool, validity: 
     })?;
     let mesh = read_mesh_name(dir)?;
     if identity.mesh != mesh {
-        let message =
-            format!("{} is of mesh {}, the authority of mesh {mesh}", node_dir.display(), identity.mesh);
+        let message = format!(
+            "{} belongs to mesh {}, but the CA belongs to mesh {mesh}",
+            node_dir.display(),
+            identity.mesh
+        );
         return Err(CliError::new(ExitReason::Invalid, message));
     }
     if trust_only {
@@ -165,13 +168,13 @@ fn rotate_ca(host: &Host, dir: &Path) -> CliResult {
     let new = pki::create_authority(host, &mesh, days_to_duration(3650)).map_err(pki_error)?;
     files::write(&dir.join(CA_KEY), &new.key, ReadAccess::Owner)?;
     files::write(&dir.join(CA_FILE), &format!("{}{trusted}", new.certificate), ReadAccess::All)?;
-    out::stderr_line("a new authority signs from now on. In this order, each for every node:");
+    out::stderr_line("Created a new signing CA. Complete each step on every node before starting the next:");
+    out::stderr_line("  1. portolan pki rotate --trust-only --credentials DIR   (nodes trust both CAs)");
     out::stderr_line(
-        "  1. portolan pki rotate --trust-only --credentials DIR   (nodes trust both authorities)",
+        "  2. portolan pki rotate --credentials DIR                (nodes get certificates from the new CA)",
     );
-    out::stderr_line("  2. portolan pki rotate --credentials DIR                (nodes show the new one)");
     out::stderr_line(
-        "  3. remove the old certificate from ca.pem (the last; `portolan pki show` tells), then step 1 again",
+        "  3. remove the old CA from ca.pem (the last certificate; see `portolan pki show`), then repeat step 1",
     );
     Ok(())
 }
@@ -214,15 +217,15 @@ fn store(dir: &Path, issued: &IssuedCertificate, certificate: &str, key: &str) -
 }
 
 fn load(dir: &Path, certificate: &str, key: &str) -> Result<IssuedCertificate, CliError> {
-    let hint = "make one with `portolan pki init`, or say where it is with --dir";
+    let hint = "create a CA with `portolan pki init`, or pass its directory with --dir";
     let read = |name: &str| files::read(&dir.join(name)).map_err(|failure| failure.hint(hint));
     Ok(IssuedCertificate { certificate: read(certificate)?, key: read(key)? })
 }
 
-/// The mesh of an authority.
+/// Reads the name of the mesh that a CA directory belongs to.
 fn read_mesh_name(dir: &Path) -> Result<Name, CliError> {
     let path = dir.join("mesh");
-    let hint = "make an authority with `portolan pki init`, or say where it is with --dir";
+    let hint = "create a CA with `portolan pki init`, or pass its directory with --dir";
     let text = files::read(&path).map_err(|failure| failure.hint(hint))?;
     text.trim()
         .parse()
@@ -230,15 +233,14 @@ fn read_mesh_name(dir: &Path) -> Result<Name, CliError> {
 }
 
 fn first_certificate(path: &Path) -> Result<CertificateDer<'static>, CliError> {
-    certificates(path)?
-        .into_iter()
-        .next()
-        .ok_or_else(|| CliError::new(ExitReason::Invalid, format!("{} holds no certificate", path.display())))
+    certificates(path)?.into_iter().next().ok_or_else(|| {
+        CliError::new(ExitReason::Invalid, format!("{} contains no certificate", path.display()))
+    })
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
     CertificateDer::pem_slice_iter(files::read(path)?.as_bytes()).collect::<Result<_, _>>().map_err(|error| {
-        CliError::new(ExitReason::Invalid, format!("{} is not usable PEM: {error}", path.display()))
+        CliError::new(ExitReason::Invalid, format!("{} is not valid PEM: {error}", path.display()))
     })
 }
 
@@ -262,7 +264,7 @@ mod tests {
         let (host, authority, node) = (Host::real(), dir.path().join("pki"), dir.path().join("e1"));
         init(&host, &authority, &"demo".parse().unwrap(), days_to_duration(10)).unwrap();
         let twice = init(&host, &authority, &"demo".parse().unwrap(), days_to_duration(10)).unwrap_err();
-        assert!(twice.to_string().contains("already holds an authority"), "{twice}");
+        assert!(twice.to_string().contains("already contains a CA"), "{twice}");
 
         let identity: NodeIdentity = "portolan://demo/edge/eu/e1".parse().unwrap();
         issue(&host, &authority, &identity, &node, days_to_duration(5)).unwrap();
@@ -275,7 +277,10 @@ mod tests {
         let before = credentials.expires();
         rotate_ca(&host, &authority).unwrap();
         let early = check_rotation(&host, &authority, &node, false).unwrap_err().to_string();
-        assert!(early.contains("does not trust the authority") && early.contains("--trust-only"), "{early}");
+        assert!(
+            early.contains("does not trust the current signing CA") && early.contains("--trust-only"),
+            "{early}"
+        );
         let both = files::read(&authority.join(CA_FILE)).unwrap();
         let (new, _old) = both.split_at(both.len() / 2);
         files::write(&authority.join(CA_FILE), new, ReadAccess::All).unwrap();

@@ -1,4 +1,5 @@
-//! `portolan config tokenizer`: whether edges can use a model's `tokenizer.json`, and what models name it by.
+//! `portolan config tokenizer`: checks that edges can use a `tokenizer.json`, and prints the reference to it for
+//! models.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -16,19 +17,19 @@ pub(crate) fn check(file: &Path, count: Option<&Path>) -> CliResult {
     let digest = ring::digest::digest(&ring::digest::SHA256, json.as_bytes());
     let digest = ContentDigest::try_from(digest.as_ref()).map_err(CliError::local)?;
     let name = file_reference(file, &digest).ok_or_else(|| {
-        let hint = "call it NAME.json: up to 128 letters, digits, `.`, `_` and `-`, and no `.` first";
-        invalid("no model can name it".to_owned()).hint(hint)
+        let hint = "rename it to NAME.json, where NAME has up to 128 letters, digits, `.`, `_` and `-` and does not start with `.`";
+        invalid("invalid tokenizer file name".to_owned()).hint(hint)
     })?;
     let vocabulary = FileTokenizer::read(json.as_bytes(), digest).map_err(|why| invalid(why.to_string()))?;
     out::line(format_args!("tokenizer: {name}"));
     let Some(text) = count else { return Ok(()) };
     let counted = vocabulary.count(&files::read(text)?);
-    let counted = counted.ok_or_else(|| invalid(format!("it cannot count {}", text.display())))?;
+    let counted = counted.ok_or_else(|| invalid(format!("failed to tokenize {}", text.display())))?;
     out::line(format_args!("tokens: {}", counted.0));
     Ok(())
 }
 
-/// What models name the file by, if they can.
+/// The `NAME@sha256:…` reference to the file, if its name is valid.
 fn file_reference(file: &Path, digest: &ContentDigest) -> Option<String> {
     let mut name = file.file_name()?.to_str()?.strip_suffix(".json")?.to_owned();
     name.push_str("@sha256:");

@@ -1,9 +1,9 @@
-//! `portolan up`: a real mesh on this machine, each node a process of its own: three central nodes, regions with
-//! an edge each, demo model servers in regions and one behind central.
+//! `portolan up`: runs a real mesh on this machine, one process per node: three central nodes, one edge per region,
+//! regional demo model servers, and one demo provider behind central.
 //!
-//! It starts its children by running this executable again, waits until the mesh serves, says what to run next, and
-//! reports children that die. When it stops, they stop: asked first, killed after a while, and by themselves when it is
-//! killed. It touches no process but its own.
+//! Children are started by re-running this executable. `up` waits until the mesh is ready, prints example commands, and
+//! reports children that die. On shutdown it stops them gracefully and kills them after a timeout; if `up` itself is
+//! killed, they stop on their own. It signals no other process.
 
 mod children;
 mod files;
@@ -25,7 +25,7 @@ use children::ChildProcesses;
 use layout::LocalMeshLayout;
 use upstream::DemoUpstream;
 
-/// Marks a directory as a mesh's, so that no other directory is ever written over.
+/// Marker file of a mesh directory. It prevents overwriting an unrelated directory.
 const MARKER_FILE: &str = "portolan-up";
 
 pub(crate) fn run(arguments: &Up) -> CliResult {
@@ -35,7 +35,7 @@ pub(crate) fn run(arguments: &Up) -> CliResult {
         let mut home = MeshDir::open(&host, arguments.data.as_deref()).await?;
         let layout = LocalMeshLayout::choose(&host, home.path(), arguments.port, &arguments.regions).await?;
         let layout = if arguments.wan { layout.with_link_emulator(&host)? } else { layout };
-        // Outlives the nodes, which drain over it.
+        // The emulator must outlive the nodes, which use it while they drain.
         let _links = arguments.wan.then(|| wan::start(&layout)).transpose()?;
         let upstream = DemoUpstream::from_args(&host, arguments).await?;
         let (tokenizers, traces) = (arguments.tokenizers.as_deref(), arguments.traces.as_deref());
@@ -43,9 +43,9 @@ pub(crate) fn run(arguments: &Up) -> CliResult {
         let mut children = ChildProcesses::new(&layout, &mesh)?;
         let setup = MeshSetup { layout: &layout, mesh: &mesh, upstream: upstream.as_ref() };
         let result = serve(&host, &setup, &mut children, &signals.stop).await;
-        out::stderr_line("stopping every process of the mesh; Ctrl-C again kills them…");
+        out::stderr_line("stopping the mesh; press Ctrl-C again to kill its processes…");
         children.stop(&host, &signals.force).await;
-        // Nobody shall look for a mesh that is gone.
+        // Remove `mesh.json` so that commands do not try to reach the stopped mesh.
         disk::remove(&layout.path(disk::MESH_INFO_FILE))?;
         if result.is_err() {
             home.keep();
@@ -88,7 +88,7 @@ async fn serve(
     }
 }
 
-/// The mesh's directory: given and kept, or made for this run and removed after it.
+/// The mesh's data directory: persistent with `--data`, otherwise temporary.
 struct MeshDir {
     path: PathBuf,
     temp_dir: Option<TempDir>,
@@ -100,14 +100,14 @@ impl MeshDir {
         let (path, temp_dir) = match data {
             Some(data) => (Self::claim(data)?, None),
             None => {
-                let failed = |error| CliError::local(format!("cannot make a temporary directory: {error}"));
+                let failed = |error| CliError::local(format!("cannot create a temporary directory: {error}"));
                 let temp_dir = tempfile::Builder::new().prefix("portolan-").tempdir().map_err(failed)?;
                 (temp_dir.path().to_owned(), Some(temp_dir))
             }
         };
         let lock = host.disk().lock(&path.join("lock")).await.map_err(|error| match error.kind() {
             std::io::ErrorKind::WouldBlock => {
-                CliError::local(format!("another `portolan up` runs in {}", path.display()))
+                CliError::local(format!("another `portolan up` is running in {}", path.display()))
                     .hint("stop it, or choose another directory with --data")
             }
             _other => CliError::local(format!("cannot lock {}: {error}", path.join("lock").display())),
@@ -115,14 +115,14 @@ impl MeshDir {
         Ok(Self { path, temp_dir, _lock: lock })
     }
 
-    /// Takes a directory that is new, empty, or this command's from before.
+    /// Claims a directory that is new, empty, or from an earlier `portolan up`.
     fn claim(data: &Path) -> Result<PathBuf, CliError> {
-        let hint = "choose a directory that you may write to with --data";
+        let hint = "choose a writable directory with --data";
         if disk::exists(data) && !disk::is_dir(data) {
             return Err(CliError::local(format!("{} is not a directory", data.display())).hint(hint));
         }
         if !disk::list(data)?.is_empty() && !disk::exists(&data.join(MARKER_FILE)) {
-            let message = format!("{} holds files of something else", data.display());
+            let message = format!("{} is not empty and is not a mesh directory", data.display());
             return Err(CliError::local(message).hint("choose an empty or new directory with --data"));
         }
         disk::make_dir(data).map_err(|failure| failure.hint(hint))?;
@@ -135,10 +135,10 @@ impl MeshDir {
         &self.path
     }
 
-    /// Leaves a directory that was made for this run: its logs tell what went wrong.
+    /// Keeps a temporary directory so that its logs can be inspected after a failure.
     fn keep(&mut self) {
         if let Some(temp_dir) = self.temp_dir.take() {
-            out::stderr_line(format_args!("the mesh's files are left in {}", temp_dir.keep().display()));
+            out::stderr_line(format_args!("the mesh's files were kept in {}", temp_dir.keep().display()));
         }
     }
 }

@@ -1,44 +1,39 @@
-//! What a chat request asks and what the demo model says to it. Knows JSON and token counts, nothing of time or
-//! connections.
+//! Parses chat requests and builds the demo model's replies. No timing or I/O.
 
 use serde_json::{Map, Value, json};
 
 use super::CONTEXT_TOKENS;
 use super::problem::DemoError;
 
-/// Most words of the last user message that the reply says back; long prompts so give long replies.
+/// Maximum number of words echoed from the last user message. Long prompts thus produce long replies.
 const ECHO_WORDS: usize = 1_000;
 
-/// Tokens that a message costs beside its text, as in OpenAI's chat format.
+/// Per-message token overhead, as in OpenAI's chat format.
 const MESSAGE_TOKENS: u64 = 4;
 
-/// What replies name as the configuration that made them.
+/// The `system_fingerprint` of responses.
 const FINGERPRINT: &str = "fp_portolan_demo";
 
-/// A chat request, as far as the demo model reads it.
+/// The fields of a chat request that the demo model uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DemoChatRequest {
-    /// The model name, as asked.
     pub(super) model: String,
-    /// Whether the reply is to be streamed.
     pub(super) stream: bool,
-    /// Whether the stream is to end with its usage.
+    /// Whether the stream ends with a usage chunk.
     pub(super) include_usage: bool,
     max_tokens: u64,
     prompt_tokens: u64,
     last_user_message: String,
 }
 
-/// Who answers, for the parts that every reply repeats.
+/// The server's identity, included in every reply.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ServerIdentity<'a> {
-    /// The server's name.
     pub(super) name: &'a str,
-    /// The server's region.
     pub(super) region: &'a str,
 }
 
-/// A reply, decided as a whole before its first token is due.
+/// A reply, generated completely before its first token is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DemoReply {
     id: String,
@@ -51,7 +46,6 @@ pub(super) struct DemoReply {
 }
 
 impl DemoChatRequest {
-    /// Reads a chat request.
     pub(super) fn parse(request: &Map<String, Value>) -> Result<Self, DemoError> {
         let model = request.get("model").and_then(Value::as_str);
         let model =
@@ -111,7 +105,7 @@ fn max_tokens(request: &Map<String, Value>) -> Result<u64, DemoError> {
     Ok(least)
 }
 
-/// The text of a message: its content, or the text parts of it.
+/// A message's string content, or its text parts joined.
 fn text(message: &Value) -> Result<String, DemoError> {
     match message.get("content") {
         Some(Value::String(text)) => Ok(text.clone()),
@@ -127,13 +121,13 @@ fn text(message: &Value) -> Result<String, DemoError> {
     }
 }
 
-/// One token for each four bytes, as English text gives on average.
+/// Estimates one token per four bytes, the average for English text.
 fn estimate_tokens(text: &str) -> u64 {
     u64::try_from(text.len().div_ceil(4)).unwrap_or(u64::MAX)
 }
 
 impl DemoReply {
-    /// What `voice` says to `ask`; `id` is a drawn number, `created_s` the wall time in seconds.
+    /// Builds the reply to `request`. `id` is random; `created_s` is the Unix time in seconds.
     pub(super) fn new(
         request: &DemoChatRequest,
         server: ServerIdentity<'_>,
@@ -163,12 +157,12 @@ impl DemoReply {
         }
     }
 
-    /// How many tokens the reply has.
+    /// The number of tokens in the reply.
     pub(super) const fn len(&self) -> usize {
         self.tokens.len()
     }
 
-    /// The reply as one object.
+    /// The non-streaming response body.
     pub(super) fn completion(&self) -> Value {
         json!({
             "id": self.id,
@@ -186,17 +180,17 @@ impl DemoReply {
         })
     }
 
-    /// The chunk that opens the stream and names the role.
+    /// The first chunk of the stream, which carries the role.
     pub(super) fn opening(&self) -> Value {
         self.choice(&json!({"role": "assistant", "content": ""}), None)
     }
 
-    /// The chunk of the token at `at`, if there is one.
+    /// The chunk for the token with index `at`, if any.
     pub(super) fn token(&self, at: usize) -> Option<Value> {
         self.tokens.get(at).map(|token| self.choice(&json!({"content": token}), None))
     }
 
-    /// The chunks after the last token: why it ended, and the usage when asked for.
+    /// The final chunks: the finish reason, and usage if requested.
     pub(super) fn closing(&self) -> Vec<Value> {
         let mut chunks = vec![self.choice(&json!({}), Some(self.finish_reason()))];
         if self.include_usage {
@@ -210,7 +204,7 @@ impl DemoReply {
         self.chunk(&json!([choice]), None)
     }
 
-    /// Where usage is asked for, chunks without it say `null`.
+    /// If usage was requested, chunks that do not carry it have `"usage": null`.
     fn chunk(&self, choices: &Value, usage: Option<Value>) -> Value {
         let mut chunk = Map::new();
         chunk.insert("id".to_owned(), Value::from(self.id.as_str()));

@@ -1,5 +1,5 @@
-//! Embeddings without a model: each word has a fixed direction, a text is the unit vector along the sum of its words.
-//! The same text always gives the same vector, and texts that share words lie nearer to each other.
+//! Fake embeddings: each word has a fixed direction, and a text's vector is the normalized sum of its words. The result
+//! is deterministic, and texts that share words are closer to each other.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -7,16 +7,16 @@ use serde_json::{Map, Value, json};
 
 use super::problem::DemoError;
 
-/// Components of a vector when the caller does not say.
+/// Default vector length.
 const DEFAULT_DIMENSIONS: u64 = 256;
 
-/// Most components a caller may ask for: that of the largest public models.
+/// Maximum vector length: that of the largest public models.
 const MAX_DIMENSIONS: u64 = 4096;
 
-/// Most inputs of one request, as at OpenAI.
+/// Maximum number of inputs per request, as at OpenAI.
 const MAX_INPUTS: usize = 2048;
 
-/// The reply to an embeddings request.
+/// Builds the response to an embeddings request.
 pub(super) fn reply(request: &Map<String, Value>) -> Result<Value, DemoError> {
     let model = request.get("model").and_then(Value::as_str);
     let model =
@@ -72,7 +72,7 @@ fn as_base64(vector: &[f32]) -> Value {
     Value::from(STANDARD.encode(bytes))
 }
 
-/// The inputs, each as the hashes of its words or its token numbers.
+/// Each input as a list of word hashes or token IDs.
 fn inputs(input: Option<&Value>) -> Result<Vec<Vec<u64>>, DemoError> {
     let invalid = || {
         DemoError::invalid_param("input", "'input' must be text, texts, or lists of tokens, and not empty.")
@@ -119,7 +119,7 @@ fn unit_vector(words: &[u64], dimensions: u64) -> Vec<f32> {
     if length > 0.0 { sums.iter().map(|sum| sum / length).collect() } else { sums }
 }
 
-/// The component of a word's direction at `at`: a draw of `SplitMix64`, within ±1.
+/// Component `at` of a word's direction: a `SplitMix64` output scaled to ±1.
 fn component(word: u64, at: u64) -> f32 {
     let mut z = word.wrapping_add(at.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

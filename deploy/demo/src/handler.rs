@@ -1,4 +1,4 @@
-//! From a request to its answer: the key, the path, then the pace at which tokens leave.
+//! Handles requests: routing, authentication and token pacing.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use super::chat::{DemoChatRequest, DemoReply, ServerIdentity};
 use super::embedding;
 use super::problem::DemoError;
 
-/// Largest request body, in bytes.
+/// Maximum request body size, in bytes.
 const MAX_BODY: usize = 16 * 1024 * 1024;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// Answers requests; shared by all connections.
+/// Request handler, shared by all connections.
 #[derive(Debug)]
 pub(super) struct DemoHandler {
     host: Host,
     options: DemoOptions,
 }
 
-/// Where a streamed reply stands.
+/// State of a streaming response.
 struct PacedStream {
     host: Host,
     handler: Arc<DemoHandler>,
@@ -41,7 +41,7 @@ struct PacedStream {
     next: StreamStep,
 }
 
-/// What a streamed reply sends next.
+/// The next event of a streaming response.
 #[derive(Clone, Copy)]
 enum StreamStep {
     Opening,
@@ -54,7 +54,6 @@ impl DemoHandler {
         Self { host, options }
     }
 
-    /// The answer to one request.
     pub(super) async fn handle(
         self: Arc<Self>,
         request: Request<Incoming>,
@@ -123,7 +122,7 @@ impl DemoHandler {
         Ok(response)
     }
 
-    /// From the request to the token at `at`.
+    /// Delay from the request to the token with index `at`.
     fn token_delay(&self, at: usize) -> Duration {
         let per_s = u64::from(self.options.tokens_per_s);
         let at = u64::try_from(at).unwrap_or(u64::MAX);
@@ -133,11 +132,11 @@ impl DemoHandler {
 }
 
 impl PacedStream {
-    /// The next events once they are due; `None` at the end.
+    /// Waits until the next events are due and returns them; `None` at the end of the stream.
     async fn next(&mut self) -> Option<String> {
         match self.next {
             StreamStep::Opening => {
-                // Model servers open their stream once the first token is there.
+                // Real model servers start the stream only when the first token is ready.
                 self.host.sleep_until(self.start + self.handler.token_delay(0)).await;
                 self.next = StreamStep::Token(0);
                 Some(event(&self.reply.opening()))

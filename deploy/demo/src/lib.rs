@@ -1,9 +1,9 @@
-//! The demo model server: it speaks OpenAI and answers who it is, so that a demonstration shows which server a call
-//! reached.
+//! Demo model server with an OpenAI-compatible API. Its responses identify the server, which shows where a call was
+//! routed.
 //!
-//! It keeps no state and judges nothing but the shape of a request: any model name is accepted, the reply names the
-//! server, its region and what was asked, and tokens come at the configured pace. It runs on a [`Host`], so that the
-//! simulator runs the same server.
+//! The server is stateless and validates only the shape of a request. It accepts any model name, replies with its name,
+//! its region and the prompt, and emits tokens at the configured rate. It runs on a [`Host`], so the simulator runs the
+//! same code.
 
 mod chat;
 mod embedding;
@@ -23,33 +23,33 @@ use tokio::sync::mpsc;
 
 use handler::DemoHandler;
 
-/// Tokens that its models read; longer prompts are refused.
+/// Context length in tokens; longer prompts are rejected.
 pub const CONTEXT_TOKENS: u64 = 8192;
 
-/// How long replies under way may go on after a stop.
+/// Time allowed for in-flight responses to finish after shutdown begins.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pause after a failed accept, such as one without a free descriptor.
+/// Delay after a failed accept, such as when file descriptors run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// What a demo model server is.
+/// Settings of a demo model server.
 #[derive(Clone, Debug)]
 pub struct DemoOptions {
-    /// Where it listens; port 0 takes a free one.
+    /// Listen address; port 0 picks a free port.
     pub listen: SocketAddr,
-    /// Its name, which its answers say and its list of models holds.
+    /// Server name, included in responses and in the model list.
     pub name: String,
-    /// Its region, which its answers say.
+    /// Region, included in responses.
     pub region: String,
-    /// The bearer key it demands; none lets everybody in.
+    /// Required bearer key; `None` disables authentication.
     pub key: Option<String>,
-    /// From the request to the first token.
+    /// Time to first token.
     pub first_token: Duration,
-    /// Pace of the tokens after the first; zero sends them all at once.
+    /// Token rate after the first token; zero sends all tokens at once.
     pub tokens_per_s: u32,
 }
 
-/// A demo model server that holds its port.
+/// A demo model server that is bound to its port.
 #[derive(Debug)]
 pub struct DemoServer {
     host: Host,
@@ -61,17 +61,17 @@ pub struct DemoServer {
 /// Binds and serves until `stop`.
 ///
 /// # Errors
-/// What the network said to the address.
+/// Fails if the address cannot be bound.
 pub async fn run(host: &Host, options: DemoOptions, stop: StopToken) -> io::Result<()> {
     DemoServer::bind(host, options).await?.run(stop).await;
     Ok(())
 }
 
 impl DemoServer {
-    /// Takes the port; calls wait until [`DemoServer::run`].
+    /// Binds the port. Connections are not served until [`DemoServer::run`].
     ///
     /// # Errors
-    /// What the network said to the address.
+    /// Fails if the address cannot be bound.
     pub async fn bind(host: &Host, options: DemoOptions) -> io::Result<Self> {
         let listener = host.listen(options.listen).await?;
         let addr = listener.local_addr()?;
@@ -79,13 +79,13 @@ impl DemoServer {
         Ok(Self { host: host.clone(), listener, addr, handler })
     }
 
-    /// The address bound.
+    /// The bound address.
     #[must_use]
     pub const fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Serves until `stop`, then lets replies under way end for at most five seconds.
+    /// Serves until `stop`, then gives in-flight responses up to five seconds to finish.
     pub async fn run(self, stop: StopToken) {
         let (alive, mut ended) = mpsc::channel::<()>(1);
         loop {
@@ -102,7 +102,7 @@ impl DemoServer {
             }
         }
         drop((self.listener, alive));
-        // Nothing is ever sent: this ends when the last connection drops its sender.
+        // Nothing is ever sent: `recv` returns when the last connection drops its sender.
         ended.recv().await;
     }
 
@@ -122,7 +122,7 @@ async fn serve_connection(host: &Host, handler: Arc<DemoHandler>, stream: ByteSt
         async move { handler.handle(request).await }
     });
     let connection = http1::Builder::new()
-        // The date would come from the operating system's clock.
+        // The `Date` header would read the system clock instead of the host's.
         .auto_date_header(false)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);

@@ -1,11 +1,11 @@
-//! Errors in OpenAI's shape.
+//! Error responses in OpenAI's format.
 
 use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::CONTEXT_TOKENS;
 
-/// Why a request was not answered.
+/// A rejected request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DemoError {
     pub(super) status: StatusCode,
@@ -15,12 +15,12 @@ pub(super) struct DemoError {
 }
 
 impl DemoError {
-    /// The body has the wrong shape at `param`.
+    /// The parameter `param` is missing or invalid.
     pub(super) fn invalid_param(param: &'static str, message: impl Into<String>) -> Self {
         Self { param: Some(param), ..Self::new(StatusCode::BAD_REQUEST, message) }
     }
 
-    /// The prompt is longer than the model reads.
+    /// The prompt exceeds the context length.
     pub(super) fn context_too_long(tokens: u64) -> Self {
         let message = format!(
             "This model's maximum context length is {CONTEXT_TOKENS} tokens; the messages have {tokens}."
@@ -33,7 +33,7 @@ impl DemoError {
         Self::new(StatusCode::BAD_REQUEST, format!("The body could not be parsed as a JSON object: {error}."))
     }
 
-    /// The body is over the limit of `bytes`, or ended early.
+    /// The body exceeds `bytes` or is truncated.
     pub(super) fn body_too_large(bytes: usize) -> Self {
         Self::new(
             StatusCode::PAYLOAD_TOO_LARGE,
@@ -49,7 +49,7 @@ impl DemoError {
         }
     }
 
-    /// There is nothing at this path.
+    /// The path is unknown.
     pub(super) fn not_found(path: &str) -> Self {
         Self {
             code: Some("unknown_url"),
@@ -57,12 +57,12 @@ impl DemoError {
         }
     }
 
-    /// The path takes other methods.
+    /// The path does not support the method.
     pub(super) fn method_not_allowed() -> Self {
-        Self::new(StatusCode::METHOD_NOT_ALLOWED, "This URL takes another method.")
+        Self::new(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed for this URL.")
     }
 
-    /// The body of the answer.
+    /// The error response body.
     pub(super) fn body_json(&self) -> Value {
         json!({"error": {
             "message": self.message,

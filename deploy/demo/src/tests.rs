@@ -1,4 +1,4 @@
-//! The server over real loopback connections.
+//! Tests of the demo server over real loopback connections.
 
 use http::Request;
 use http_body_util::{BodyExt as _, Full};

@@ -1,7 +1,7 @@
-//! A call's way through five gates, those of node, tenant, application, key and model with every limit that there is, and through
-//! the wallet under five budgets: a hold under each, and its settlement. Criterion tells the mean; what one of a hundred takes is
-//! printed first, for one thread and for two that share gates and wallet as an edge's calls do: holds by the fast path,
-//! settlements under the wallet's lock. Both threads use the same five budgets, which is the worst case.
+//! Benchmarks the admission of a call: five limiters (node, tenant, application, key and model) with every kind of
+//! limit, then a hold and its settlement under five budgets. Criterion reports the mean. The 99th percentile is printed
+//! first, for one thread and for two threads that share limiters and wallet as an edge's calls do: holds use the fast
+//! path and settlements take the wallet's lock. Both threads use the same five budgets, which is the worst case.
 
 #![expect(
     clippy::unwrap_used,
@@ -30,13 +30,13 @@ use wire::control::Welcome;
 
 const BUDGETS: u128 = 5;
 const NOW: Mono = Mono::from_nanos(1_000_000);
-/// What a call holds, and what it costs, under each budget.
+/// A call's hold and actual cost under each budget.
 const HELD: Amount = Amount(40_000);
 const COST: Amount = Amount(1);
-/// Calls of each thread whose times are told.
+/// Timed calls per thread.
 const CALLS: u32 = 200_000;
 
-/// A wallet that has credit for all calls of the benchmark.
+/// A wallet with enough credit for the whole benchmark.
 fn funded() -> Wallet {
     let edge: Name = "edge-eu".parse().unwrap();
     let mut ledger = Ledger::default();
@@ -91,10 +91,10 @@ fn asks(amount: Amount) -> Vec<(BudgetId, Amount)> {
     (1..=BUDGETS).map(|id| (BudgetId(id), amount)).collect()
 }
 
-/// The gates of one call, each locked for itself, as those of an edge are.
+/// The limiters of one call, each with its own lock, as in an edge.
 type Limiters = [Mutex<Limiter>; 5];
 
-/// Gates with limits of every kind that no call of the benchmark comes to.
+/// Limiters with every kind of limit, set so high that the benchmark never reaches them.
 fn limiters() -> Limiters {
     let (calls, tokens) = (Some(1 << 30), Some(1 << 50));
     let limits = Limits {
@@ -108,7 +108,7 @@ fn limiters() -> Limiters {
     std::array::from_fn(|_gate| Mutex::new(Limiter::new(limits)))
 }
 
-/// Passes all gates, or none, and looks how their rates stand.
+/// Acquires all limiters or none, and reads their rate status.
 fn acquire_all(limiters: &Limiters) -> [LimiterPermit; 5] {
     let ask = Cost { is_new_call: true, stream: true, tokens: 1_000 };
     let mut limiters = limiters.each_ref().map(|gate| gate.lock().unwrap());
@@ -124,7 +124,7 @@ fn leave(limiters: &Limiters, entered: &[LimiterPermit; 5]) {
     limiters.iter().zip(entered).for_each(|(gate, entered)| gate.lock().unwrap().release(entered, 900));
 }
 
-/// Takes a hold as an edge's purse does.
+/// Takes a hold the way an edge does.
 fn hold(fast: &FastPath, wallet: &Mutex<Wallet>, amounts: &[(BudgetId, Amount)]) -> WalletHold {
     match fast.take(amounts, NOW) {
         FastPathResult::All(held) => held,
@@ -170,7 +170,8 @@ fn admission(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Times what admits a call, locks included, of threads that share gates and a wallet: the whole, and the hold alone.
+/// Prints percentiles of admission time, including locks, for threads that share limiters and a wallet: in total and
+/// for the hold alone.
 fn print_percentiles(threads: usize) {
     let shared = Arc::new((limiters(), Mutex::new(funded())));
     let start = Arc::new(Barrier::new(threads));

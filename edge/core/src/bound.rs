@@ -1,78 +1,79 @@
-//! The most that a call can cost: what a strict budget must hold before the call is made.
+//! The upper bound on a call's cost, which a strict budget must hold before the call is sent.
 //!
-//! Input: what the dialect can bound from the body's bytes, and never more than the model's context. Output: the
-//! smaller of the caller's cap and the model's, else what the context leaves; times the number of answers. A cap that
-//! the caller did not give, or gave larger than the model's, goes on the wire, or the bound would be a guess. What has
-//! no bound is `None`, never zero.
+//! Input is bounded by the dialect from the body's size, and never exceeds the model's context. Output per choice is
+//! the smaller of the client's cap and the model's, or else the remaining context; it is multiplied by the number of
+//! choices. If the client gave no cap, or one above the model's, the cap is added to the upstream request, because the
+//! bound would otherwise be a guess. An unbounded quantity is `None`, never zero.
 //!
-//! Money: at the price in force when the call is admitted, every token at the dearest rate of its side, in the dearest
-//! tier that the input may reach, for as long as the model's whole time. [`ChargeableExtras`] add fees, dearer rates and further passes.
+//! Cost uses the price in effect at admission. It assumes the highest input and output rates, the most expensive tier
+//! that the input can reach, and the model's full timeout as duration. [`ChargeableExtras`] add fees, higher rates and further
+//! passes.
 
 use base::{Amount, ChargeableExtras, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
 use wire::catalog::{Model, Operation};
 
-/// What is known of a call's size before it is made.
+/// The size of a call, as far as it is known before the call is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallSize {
-    /// The most input tokens that the body can hold, as counted or as its bytes bound them; `None` when nothing does.
+    /// Upper bound on input tokens, from counting or from the body's size; `None` if unbounded.
     pub input: Option<Tokens>,
-    /// The part of it that has no bound then, such as sound of unknown length.
+    /// The part of the input that is unbounded, such as audio of unknown length.
     pub unbounded: Option<&'static str>,
-    /// Input tokens that the body likely has, counted or estimated. Bounds nothing.
+    /// Counted or estimated input tokens. Not a bound.
     pub likely: Tokens,
-    /// Whether that covers all of it: no sound, no file, no picture of unknown size.
+    /// Whether `likely` covers all input: no audio, files or images of unknown size.
     pub likely_is_complete: bool,
-    /// Most output tokens of one answer, as the caller gave it.
+    /// The client's cap on output tokens per choice.
     pub cap: Option<Tokens>,
-    /// Answers wanted; at least 1.
+    /// Number of choices requested; at least 1.
     pub choices: u32,
-    /// Images in the call.
+    /// Number of images in the call.
     pub images: u32,
-    /// Chargeable extras that it asks for, with or without a price.
+    /// Chargeable extras that the call requests, whether or not they have a price.
     pub extras: ChargeableExtras,
 }
 
-/// The most that a call of this size can be and cost at one model.
+/// Upper bounds on the tokens and cost of a call at one model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CostBound {
-    /// Input tokens of all passes.
+    /// Input tokens over all passes.
     pub input: Option<Tokens>,
-    /// The part of the call that has no bound, when `input` has none.
+    /// The part of the input that is unbounded, if `input` is `None`.
     pub unbounded: Option<&'static str>,
-    /// Input tokens that it likely has; within `input`, and no bound.
+    /// Estimated input tokens, at most `input`. Not a bound.
     pub likely: Tokens,
-    /// Whether that covers all of its input.
+    /// Whether `likely` covers all input.
     pub likely_is_complete: bool,
-    /// Output tokens of all answers.
+    /// Output tokens over all choices.
     pub output: Option<Tokens>,
-    /// Images in the call.
+    /// Number of images in the call.
     pub images: u32,
-    /// Money.
+    /// Maximum cost; `None` if unbounded or unpriced.
     pub cost: Option<NanoUsd>,
-    /// What the call costs if its input is as likely, its answers as long as they may be, and no token is of a special kind.
+    /// Cost with the estimated input, the maximum output, and no specially priced tokens.
     pub likely_cost: Option<NanoUsd>,
-    /// Which version of the model's price is in force, by its first instant; `None`: none is.
+    /// Start time of the price version in effect; `None` if no price applies.
     pub price_from: Option<WallMs>,
-    /// The cap to put on the wire, when the caller gave none or a larger one.
+    /// Output cap to add to the upstream request, if the client gave none or a larger one.
     pub wire_cap: Option<Tokens>,
-    /// Chargeable extras that are held.
+    /// Chargeable extras that the bound includes.
     pub extras: ChargeableExtras,
 }
 
-/// What keeps a call from having an amount.
+/// The reasons why a call's cost has no bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MissingBounds {
-    /// The model has no price, or none that has begun.
+    /// The model has no price, or none that is in effect yet.
     pub price: bool,
-    /// Neither the model nor its context bounds this part of the input.
+    /// The part of the input that neither the model nor its context bounds.
     pub input: Option<&'static str>,
-    /// Neither the caller, the model's cap nor its context bound an answer.
+    /// The output is not bounded by the client, the model's cap or its context.
     pub output: bool,
 }
 
 impl CostBound {
-    /// The bound of a call at a model, at the price in force at `at`. `strict` says whether a budget relies on it: only
-    /// then is a cap derived from the context put on the wire.
+    /// Computes the bound of a call at `model`, with the price in effect at `at`. A cap derived from the context is
+    /// sent upstream only if `strict`, which means that a strict budget relies on the bound.
     #[must_use]
     pub fn of(size: &CallSize, operation: Operation, model: &Model, strict: bool, at: WallMs) -> Self {
         let input = input(size, operation, model);
@@ -82,7 +83,7 @@ impl CostBound {
                 (Some(Tokens(0)), None)
             }
             Operation::Chat | Operation::Completions => output_per_choice(size, model, input, strict),
-            // These APIs take no cap: the model's own limit is the bound.
+            // These APIs accept no cap, so the model's own limit is the bound.
             Operation::Realtime => (model.output_cap, None),
             Operation::Images
             | Operation::ImageEdits
@@ -126,13 +127,13 @@ impl CostBound {
         model.price.as_ref()?.at(self.price_from?)
     }
 
-    /// Tokens that the call likely needs: those of its input, and of answers as long as they may be, as far as that is bounded.
+    /// Estimated input tokens plus the maximum output, if that is bounded.
     #[must_use]
     pub fn likely_tokens(&self) -> u64 {
         self.likely.saturating_add(self.output.unwrap_or_default()).0
     }
 
-    /// What a budget of this unit must hold; `None` when nothing bounds it.
+    /// The amount that a budget in `unit` must hold; `None` if unbounded.
     #[must_use]
     pub fn amount(&self, unit: Unit) -> Option<Amount> {
         match unit {
@@ -144,7 +145,7 @@ impl CostBound {
         }
     }
 
-    /// What keeps [`CostBound::amount`] from having a value.
+    /// Explains why [`CostBound::amount`] is `None`.
     #[must_use]
     pub fn missing_bounds(&self, unit: Unit) -> MissingBounds {
         if self.amount(unit).is_some() {
@@ -158,7 +159,7 @@ impl CostBound {
     }
 }
 
-/// The most that a call can cost; tokens without a bound cost nothing where no token does.
+/// The maximum cost. Unbounded tokens are acceptable if tokens are free.
 fn most(
     price: &PriceVersion,
     extras: &ChargeableExtras,
@@ -171,7 +172,7 @@ fn most(
     extras.worst_cases(tokens).map(|most| price.upper_bound(&most)).max()
 }
 
-/// The input and output of all passes, from those of the first. A later pass may also read what an earlier one wrote.
+/// Extends the first pass's input and output to all passes. A later pass may also read an earlier pass's output.
 fn all_passes(
     extras: &ChargeableExtras,
     input: Option<Tokens>,
@@ -192,7 +193,7 @@ fn all_passes(
 
 fn input(size: &CallSize, operation: Operation, model: &Model) -> Option<Tokens> {
     match (size.input, model.context) {
-        // Other calls may have many inputs, each as long as the context.
+        // Calls other than chat can have many inputs, each as long as the context.
         (Some(counted), Some(_)) if operation != Operation::Chat => Some(counted),
         (Some(counted), Some(context)) => Some(counted.min(context)),
         (Some(bound), None) | (None, Some(bound)) => Some(bound),
@@ -200,7 +201,7 @@ fn input(size: &CallSize, operation: Operation, model: &Model) -> Option<Tokens>
     }
 }
 
-/// The most tokens of one answer, and the cap to put on the wire.
+/// Returns the maximum tokens per choice, and the cap to send upstream.
 fn output_per_choice(
     size: &CallSize,
     model: &Model,
@@ -374,7 +375,7 @@ mod tests {
     }
 
     proptest! {
-        /// What goes on the wire caps each answer at no more than what the bound counts.
+        /// The cap sent upstream never allows more output than the bound includes.
         #[test]
         fn the_wire_never_allows_more_than_the_bound_counts(
             given in proptest::option::of(0u64..1_000), most in proptest::option::of(0u64..1_000),

@@ -1,22 +1,22 @@
-//! Whether a model bills the input tokens that its calls were thought to have.
+//! Detects when a model bills a different number of input tokens than was estimated.
 //!
-//! Decided from the sums of one span after another: a mean over tokens, in which a call counts by its size, so that a template's
-//! few tokens around short calls are no alarm. A mean says nothing before [`MIN_CALLS`] calls.
+//! Sums are compared over consecutive windows. Calls are thus weighted by size, so that the few template tokens around
+//! short calls raise no alert. The ratio is used only after [`MIN_CALLS`] calls.
 
 use std::time::Duration;
 
 use base::{Mono, Tokens};
 
-/// How far the mean may be from what is billed, in thousandths: as far as an estimate may be off.
+/// Alert threshold for the ratio, in thousandths. It equals the tolerated error of an estimate.
 pub const ALARM_PER_MILLE: u64 = 150;
 
-/// Calls before a mean says anything.
+/// Calls needed in a window before the ratio is used.
 pub const MIN_CALLS: u32 = 20;
 
-/// How long sums are kept, and how long an alarm that was told is not told again.
+/// Length of a window, and minimum interval between alerts.
 pub const WINDOW: Duration = Duration::from_secs(3_600);
 
-/// One model's.
+/// Estimated and billed input tokens of one model in the current window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeviationTracker {
     window_start: Option<Mono>,
@@ -26,19 +26,19 @@ pub struct DeviationTracker {
     last_alert: Option<Mono>,
 }
 
-/// How a model stands after a call.
+/// A model's deviation after a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeviationStatus {
-    /// Tokens thought of per thousand billed, over the span; `None`: too few calls.
+    /// Estimated tokens per thousand billed in this window; `None` with too few calls.
     pub per_mille: Option<u64>,
-    /// Whether that is too far from a thousand.
+    /// Whether the ratio exceeds the alert threshold.
     pub deviates: bool,
-    /// Whether to tell an operator now.
+    /// Whether to alert the operator now.
     pub should_alert: bool,
 }
 
 impl DeviationTracker {
-    /// A call that was thought to have `likely` input tokens was billed `billed`.
+    /// Records a call that was estimated at `likely` input tokens and billed for `billed`.
     pub fn billed(&mut self, likely: Tokens, billed: Tokens, now: Mono) -> DeviationStatus {
         if self.window_start.is_none_or(|window_start| now.since(window_start) >= WINDOW) {
             *self = Self { window_start: Some(now), last_alert: self.last_alert, ..Self::default() };

@@ -48,12 +48,12 @@ impl Calibration {
         self.input.add(clamped(reported, estimated), estimated.0);
     }
 
-    /// Records the reported output of an answer whose text was `estimated`.
+    /// Records the reported output of a response whose text was `estimated`.
     pub fn observe_output(&mut self, estimated: Tokens, reported: Tokens) {
         self.output.add(clamped(reported, estimated), estimated.0);
     }
 
-    /// Records how long a complete answer of `output` tokens took.
+    /// Records how long a complete response of `output` tokens took.
     pub fn observe_speed(&mut self, output: Tokens, elapsed: Duration) {
         self.speed.add(output.0, micros(elapsed));
     }

@@ -1,15 +1,15 @@
-//! The most output that a model can generate in a given time.
+//! The maximum output that a model can generate in a given time.
 //!
-//! This limits the charge for output that nobody saw or reported, as after a cancellation or a crash.
+//! This limits the charge for output that was neither observed nor reported, as after a cancellation or a crash.
 
 use std::time::Duration;
 
 use base::Tokens;
 
-/// Output tokens per second that one answer is assumed never to exceed. Large hosted models generate 50 to 300.
+/// Output tokens per second that one response is assumed never to exceed. Large hosted models generate 50 to 300.
 pub const MAX_TOKENS_PER_SECOND: u64 = 2_000;
 
-/// The most output tokens that one answer can reach in `elapsed`, rounded up.
+/// The maximum output tokens of one response after `elapsed`, rounded up.
 #[must_use]
 pub fn max_output(elapsed: Duration) -> Tokens {
     let tokens = elapsed.as_micros().saturating_mul(MAX_TOKENS_PER_SECOND.into()).div_ceil(1_000_000);

@@ -1,7 +1,7 @@
-//! What an edge decides, from plain data, a told instant and drawn numbers: who may enter and when, what a call can
-//! cost at most and whether it cost what was thought, which model suits it, where it goes next, whether to try again, and what its credit still pays for.
+//! The edge's decision logic as pure state machines: rate limits, cost bounds and estimates, model scoring, target
+//! selection, retries, and the budget wallet.
 //!
-//! Nothing here does I/O, reads a clock, draws a random number or holds a lock; the edge does all that around it.
+//! This crate does no I/O. The edge passes in the current time and random numbers, and does the locking.
 
 pub mod bound;
 pub mod deviation;

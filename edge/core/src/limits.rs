@@ -1,25 +1,25 @@
-//! Limits of one level (the node, a tenant, an application, a key, a model): calls and tokens in spans of time, calls in
-//! progress, streams in progress.
+//! Rate and concurrency limits of one level (node, tenant, application, key or model): request rates, token rates,
+//! concurrent calls and concurrent streams.
 //!
-//! Decided here: whether a call may enter now and, if not, when the same ask would pass. Each rate is a virtual schedule
-//! ([`RateBucket`]). Tokens are taken by the most that a call can be and settled when it is known what it was. Never decided
-//! here: anything that spans edges; these limits are each edge's own.
+//! A [`Limiter`] decides whether a call may start now and, if not, when the same request would pass. Each rate uses
+//! virtual scheduling (GCRA, see [`RateBucket`]). Tokens are reserved at the call's upper bound and corrected once the actual
+//! usage is known. Limits are enforced per edge, without coordination.
 
 use std::time::Duration;
 
 use base::{Mono, RateBucket};
 use wire::catalog::Limits;
 
-/// What a rate counts, and in which span.
+/// The unit and period of a rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RateKind {
-    /// Calls in a second.
+    /// Requests per second.
     RequestsPerS,
-    /// Calls in a minute.
+    /// Requests per minute.
     RequestsPerMin,
-    /// Tokens in a minute.
+    /// Tokens per minute.
     TokensPerMin,
-    /// Tokens in 24 hours.
+    /// Tokens per 24 hours.
     TokensPerDay,
 }
 
@@ -35,7 +35,7 @@ impl RateKind {
         }
     }
 
-    /// Whether it counts tokens.
+    /// Whether the rate counts tokens rather than requests.
     #[must_use]
     pub const fn counts_tokens(self) -> bool {
         matches!(self, Self::TokensPerMin | Self::TokensPerDay)
@@ -49,7 +49,7 @@ impl RateKind {
         })
     }
 
-    /// Those that limit something.
+    /// The rates that `limits` sets.
     fn of(limits: &Limits) -> impl Iterator<Item = (Self, u64)> {
         let requests = [
             (Self::RequestsPerS, limits.requests_per_s.map(u64::from)),
@@ -61,30 +61,30 @@ impl RateKind {
     }
 }
 
-/// What a call asks of a gate.
+/// The capacity that a call requests from a limiter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
-    /// Whether it enters; false: it did before, and more is known of it now.
+    /// Whether this counts as a new call. False when a call that is already admitted adds details.
     pub is_new_call: bool,
-    /// Whether it is a stream.
+    /// Whether the call takes a stream slot.
     pub stream: bool,
-    /// The most tokens that it can be, as far as that is known.
+    /// Upper bound on the call's tokens, as far as it is known.
     pub tokens: u64,
 }
 
-/// Why a call may not enter.
+/// The limit that rejected a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LimitExceeded {
-    /// Too much in too short a time; the same ask passes at the instant told. [`Mono::FAR`]: never.
+    /// A rate limit. The same request passes at the given instant, or never if that is [`Mono::FAR`].
     Rate(RateKind, Mono),
-    /// As many calls are in progress as may be; one must end first.
+    /// The concurrency limit. Another call must end first.
     Concurrency,
-    /// As many streams are open as may be; one must end first.
+    /// The limit on concurrent streams. Another stream must end first.
     Streams,
 }
 
 impl LimitExceeded {
-    /// When the ask passes as far as rates go; `None` when something in progress must end.
+    /// When the rate limit allows the request; `None` for a concurrency or stream limit.
     #[must_use]
     pub const fn until(self) -> Option<Mono> {
         match self {
@@ -93,51 +93,52 @@ impl LimitExceeded {
         }
     }
 
-    /// The one of two refusals that a caller must know of: the one that lasts longer. A rate outlasts what is in progress,
-    /// which may end at any moment.
+    /// The longer-lasting of two rejections, which is the one to report. A rate limit outlasts a concurrency limit,
+    /// because a call in progress may end at any moment.
     #[must_use]
     pub fn longer(self, other: Self) -> Self {
         if other.until() > self.until() { other } else { self }
     }
 
-    /// The other one of two: that which is over first.
+    /// The shorter-lasting of two rejections.
     #[must_use]
     pub fn shorter(self, other: Self) -> Self {
         if other.until() < self.until() { other } else { self }
     }
 }
 
-/// What a call took at a gate. Hand it back with [`Limiter::release`], or with [`Limiter::undo`] when the call was not made.
+/// The capacity that a call took from a limiter. Return it with [`Limiter::release`], or with [`Limiter::undo`] if the
+/// call was not made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimiterPermit {
     cost: Cost,
-    /// When what it took of each rate comes free.
+    /// When the capacity taken from each rate is replenished, indexed by [`RateKind`].
     free: [Mono; 4],
 }
 
-/// How much of a rate is left.
+/// The current state of one rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RateStatus {
-    /// What may pass in one span.
+    /// Capacity per period.
     pub limit: u64,
-    /// What passes at once.
+    /// Capacity available now.
     pub remaining: u64,
-    /// How long until nothing is used any more, if nothing is added.
+    /// Time until the full capacity is available again, if no more is taken.
     pub reset: Duration,
 }
 
-/// The limits of one level and what is in progress under them.
+/// The limits of one level, and the calls in progress under them.
 #[derive(Clone, Debug)]
 pub struct Limiter {
     limits: Limits,
-    /// Those that limit something; most gates have none.
+    /// Only the configured rates; most limiters have none.
     rates: Box<[(RateKind, RateBucket)]>,
     calls: u32,
     streams: u32,
 }
 
 impl Limiter {
-    /// A gate that nothing has passed yet.
+    /// Creates a limiter with all capacity available.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         let rates = RateKind::of(&limits)
@@ -146,7 +147,7 @@ impl Limiter {
         Self { limits, rates, calls: 0, streams: 0 }
     }
 
-    /// New limits for what is already in progress: lowered ones refuse newcomers and end nothing.
+    /// Changes the limits. Lower limits reject new calls but do not end calls in progress.
     pub fn set_limits(&mut self, limits: Limits, now: Mono) {
         if self.limits == limits {
             return;
@@ -160,10 +161,10 @@ impl Limiter {
         self.limits = limits;
     }
 
-    /// Whether a call may enter now; changes nothing.
+    /// Checks whether a call may start now, without taking capacity.
     ///
     /// # Errors
-    /// [`LimitExceeded`], the worst that stands against it.
+    /// The longest-lasting limit that the call exceeds.
     pub fn check(&self, now: Mono, cost: &Cost) -> Result<(), LimitExceeded> {
         let full = |most: Option<u32>, current| most.is_some_and(|most| current >= most);
         let calls = cost.is_new_call && full(self.limits.concurrency, self.calls);
@@ -182,7 +183,7 @@ impl Limiter {
         in_progress.chain(late).reduce(LimitExceeded::longer).map_or(Ok(()), Err)
     }
 
-    /// Lets a call in that [`Limiter::check`] found nothing against.
+    /// Takes capacity for a call that passed [`Limiter::check`].
     pub fn acquire(&mut self, now: Mono, cost: Cost) -> LimiterPermit {
         let mut permit = LimiterPermit { cost, free: [Mono::ZERO; 4] };
         for (kind, rate) in &mut self.rates {
@@ -195,18 +196,18 @@ impl Limiter {
         permit
     }
 
-    /// A call that entered has ended and was one of so many tokens.
+    /// Releases the permit of a finished call that used `tokens`.
     pub fn release(&mut self, permit: &LimiterPermit, tokens: u64) {
         self.settle(permit, u64::from(permit.cost.is_new_call), tokens);
     }
 
-    /// Frees a call's concurrency and stream slots. Its tokens stay taken until [`Limiter::release`].
+    /// Frees a call's concurrency and stream slots. Its tokens stay reserved until [`Limiter::release`].
     pub fn release_slots(&mut self, permit: &mut LimiterPermit) {
         self.calls = self.calls.saturating_sub(std::mem::take(&mut permit.cost.is_new_call).into());
         self.streams = self.streams.saturating_sub(std::mem::take(&mut permit.cost.stream).into());
     }
 
-    /// A call that entered is not made: it took nothing.
+    /// Returns all capacity of a call that was admitted but not made.
     pub fn undo(&mut self, permit: &LimiterPermit) {
         self.settle(permit, 0, 0);
     }
@@ -228,7 +229,7 @@ impl Limiter {
         (self.calls, self.streams)
     }
 
-    /// How its rates stand.
+    /// The current state of each configured rate.
     pub fn rate_statuses(&self, now: Mono) -> impl Iterator<Item = (RateKind, RateStatus)> {
         self.rates.iter().map(move |(kind, rate)| {
             let reset = rate.full_at().since(now);

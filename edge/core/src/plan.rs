@@ -1,15 +1,15 @@
-//! Which target a call tries, and which next when that failed.
+//! Target selection and failover: which target a call tries first, and which one after a failure.
 //!
-//! A name stands for targets (a route's, ordered or drawn by weight); a target for models (a group's, best first); a
-//! model for paths: replicas of this region, edges of the regions that have replicas (nearest first), its
-//! provider if this edge calls it directly, the central nodes that relay to the provider (nearest first). A node behind a
-//! cut link is reached by a detour through another node.
+//! A model name resolves to targets (a route's, ordered or chosen by weight), a target to models (a group's, best
+//! first), and a model to paths. The paths are, in order: replicas in this region; edges of other regions that have
+//! replicas, nearest first; the provider, if this edge calls it directly; and central nodes that relay to the provider,
+//! nearest first. A node behind a broken link is reached by a detour through another node.
 //!
-//! The plan walks them in that order and skips what failed. It is
-//! asked again after each failure, with the links as they are then. Whether to ask again is [`crate::retry`]'s.
+//! A [`FailoverPlan`] walks these in order and skips those that failed. It is consulted again after each failure, with
+//! the current links. [`crate::retry`] decides whether to try again at all.
 //!
-//! Where [`PARTITION_THRESHOLD`] nodes of one place could not be reached, the place itself is cut off as far as this call can tell:
-//! its other nodes come after everything else, so that they do not use up the tries.
+//! Once [`PARTITION_THRESHOLD`] nodes of one region, or of central, were unreachable, the call assumes a partition and
+//! tries the remaining nodes there last, so that they do not use up its attempts.
 
 mod links;
 mod routes;
@@ -22,10 +22,10 @@ use wire::catalog::{Operation, Residency};
 pub use links::{Detour, Detours, NodeLink, NodeLinks};
 pub use routes::{ModelCandidate, ResolvedRoute, RouteTable};
 
-/// Nodes of one region, or of central, that could not be reached before the others are left for last.
+/// Unreachable nodes in one region, or in central, after which the others there are tried last.
 const PARTITION_THRESHOLD: usize = 2;
 
-/// How a call reaches what serves it.
+/// The way from this edge to an upstream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UpstreamPath {
     /// A replica of this region, called by this node.
@@ -45,7 +45,7 @@ impl UpstreamPath {
         matches!(self, Self::Central(_) | Self::Direct)
     }
 
-    /// The node that calls the upstream; `None` is this one.
+    /// The node that calls the upstream; `None` for this node.
     #[must_use]
     pub fn node(&self) -> Option<&NodeLink> {
         match self {
@@ -54,7 +54,7 @@ impl UpstreamPath {
         }
     }
 
-    /// The path's kind, as metrics and records name it.
+    /// The path's name in metrics and records.
     #[must_use]
     pub const fn as_str(&self) -> &'static str {
         match self {
@@ -66,27 +66,27 @@ impl UpstreamPath {
     }
 }
 
-/// One try: a model and how to reach it.
+/// A model and the path to reach it, for one attempt.
 #[derive(Clone, Debug)]
 pub struct TargetAttempt {
-    /// What is called.
+    /// The model to call.
     pub candidate: Arc<ModelCandidate>,
-    /// How.
+    /// The path to the model.
     pub path: UpstreamPath,
 }
 
-/// What an attempt's failure says about other attempts.
+/// The cause of a failed attempt, which determines the other attempts to skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureCause {
-    /// The node could not be reached: no path through it serves this call.
+    /// The node was unreachable: skip all paths through it.
     Node,
-    /// What serves the model there failed: other nodes would reach the same.
+    /// The upstream failed: skip other nodes that would reach the same upstream.
     Upstream,
-    /// The node does not know the model: others of its place may, and it may serve other models.
+    /// The node does not know the model. Other nodes in its region may, and it may serve other models.
     Configuration,
 }
 
-/// Something that failed for this call.
+/// A node, path or upstream that failed for this call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Exclusion {
     Node(Name),
@@ -98,7 +98,7 @@ enum Exclusion {
     Provider(usize),
 }
 
-/// The walk of one call over what its name stands for.
+/// The targets of one call, and those that have failed so far.
 #[derive(Clone, Debug)]
 pub struct FailoverPlan {
     route: Arc<ResolvedRoute>,
@@ -109,20 +109,20 @@ pub struct FailoverPlan {
 }
 
 impl FailoverPlan {
-    /// A plan for one call. `drawn` is a random number: it alone decides among weighted targets.
+    /// Creates the plan for one call. `random` alone determines the order of weighted targets.
     #[must_use]
     pub fn new(route: Arc<ResolvedRoute>, operation: Operation, random: u64) -> Self {
         Self { route, operation, random, excluded: Vec::new(), residency: Residency::default() }
     }
 
-    /// The same for a call that is bound: no path leads out of `residency`, whatever fails.
+    /// Restricts all paths to `residency`, whatever fails.
     #[must_use]
     pub fn within(self, residency: Residency) -> Self {
         Self { residency, ..self }
     }
 
-    /// The best attempt that has not failed; `None` when there is no other. `usable` says which models the call may
-    /// use at all (those whose cost has a bound, under a strict budget).
+    /// The best attempt that has not failed, if any. `usable` filters the models, for example to those with a bounded
+    /// cost under a strict budget.
     #[must_use]
     pub fn next(&self, links: &NodeLinks, usable: impl Fn(&ModelCandidate) -> bool) -> Option<TargetAttempt> {
         self.choose(links, usable, |candidate, paths, _last_resort| {
@@ -130,7 +130,8 @@ impl FailoverPlan {
         })
     }
 
-    /// Offers `pick` each model in turn with its paths, nearest first, until it takes one; then all again as a last resort.
+    /// Passes each model and its paths, nearest first, to `pick` until it returns a value. A second pass, flagged as
+    /// the last resort, includes nodes that appear partitioned.
     pub fn choose<T>(
         &self,
         links: &NodeLinks,
@@ -145,7 +146,7 @@ impl FailoverPlan {
         })
     }
 
-    /// Takes note that an attempt failed, so that [`FailoverPlan::next`] skips what would fail the same way.
+    /// Records a failed attempt, so that [`FailoverPlan::next`] skips attempts that would fail the same way.
     pub fn record_failure(&mut self, attempt: &TargetAttempt, cause: FailureCause) {
         let model = attempt.candidate.index;
         self.excluded.push(match (&attempt.path, cause) {
@@ -172,7 +173,7 @@ impl FailoverPlan {
         });
     }
 
-    /// How to reach a candidate; nodes of places that seem cut off count only when `doubtful`.
+    /// The paths to a candidate. Nodes that appear partitioned are included only with `last_resort`.
     fn paths(&self, candidate: &ModelCandidate, links: &NodeLinks, last_resort: bool) -> Vec<UpstreamPath> {
         let local = (candidate.local && !self.is_excluded(&Exclusion::Local(candidate.index)))
             .then_some(UpstreamPath::Local);
@@ -215,7 +216,7 @@ impl FailoverPlan {
         direct.into_iter().chain(relays.cloned().map(UpstreamPath::Central))
     }
 
-    /// Whether every node that sees the call on this link is within its residency.
+    /// Whether every node on this link is within the call's residency.
     fn is_resident(&self, link: &NodeLink) -> bool {
         self.residency.allows(&link.region)
             && link.via.as_ref().is_none_or(|via| self.residency.allows(&via.region))

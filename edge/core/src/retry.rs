@@ -1,91 +1,96 @@
-//! Whether a failed attempt is followed by another, and when (RES-3).
+//! Retry policy: whether and when a failed attempt is followed by another (RES-3).
 //!
-//! Nothing is tried again once a byte of the answer reached the caller. What never reached an upstream (no connection,
-//! a broken link) goes elsewhere at once, to as many targets as the plan has within [`MAX_ATTEMPTS`]. An upstream that
-//! answered 429 or 5xx, or took too long, is followed by at most [`MAX_UPSTREAM_RETRIES`] others: at once where the plan
-//! has another target, since waiting protects only the one that refused; at the same target only for 429 and 503 and
-//! after a back-off. Any other 4xx is the caller's and final. A node that does not know the model is given one back-off to
-//! hear of it: a configuration reaches nodes one after the other. Every retry is paid from a [`RetryBudget`] that calls fill,
-//! so that retries stay a small share of the load when much fails at once.
+//! - Nothing is retried once a byte of the response has reached the client.
+//! - An attempt that never reached an upstream (no connection, broken link) fails over immediately, up to
+//!   [`MAX_ATTEMPTS`] attempts.
+//! - After a 429, a 5xx or a timeout from an upstream, at most [`MAX_UPSTREAM_RETRIES`] retries follow. Another target
+//!   is tried immediately, since a backoff protects only the upstream that failed. The same target is retried only for
+//!   429 and 503, after a backoff.
+//! - Any other 4xx is the client's error and is final.
+//! - A node that does not know the model gets one retry after a backoff, because configuration does not reach all nodes
+//!   at once.
+//!
+//! Every retry is paid from a [`RetryBudget`] that calls refill, so retries remain a small share of the load during
+//! widespread failures.
 
 use std::time::Duration;
 
 use base::{Code, Elsewhere, Mono};
 
-/// Attempts of one call, the first included.
+/// Maximum attempts per call, including the first.
 pub const MAX_ATTEMPTS: u16 = 6;
 
-/// Retries after upstreams that may have started work (RES-3: at most 2).
+/// Maximum retries after attempts that an upstream may have started to process (RES-3).
 pub const MAX_UPSTREAM_RETRIES: u16 = 2;
 
-/// First back-off before the same target is asked again (RES-3: 300 ms); doubled each time.
+/// Initial backoff before retrying the same target (RES-3); doubles with each attempt.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(300);
 
-/// The longest back-off and the longest `Retry-After` worth waiting for with a caller on the line.
+/// The longest backoff or `Retry-After` that is worth keeping a client waiting for.
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
-/// How long a call may wait for a place at a model's servers when all of them are full. A caller on the line rather waits
-/// than comes again; beyond this it should know.
+/// How long a call may queue for a slot when all of a model's servers are full. A client prefers waiting to retrying,
+/// but after this long it should get an error.
 pub const MAX_QUEUE_WAIT: Duration = Duration::from_secs(20);
 
-/// What is known of an attempt that failed before its first byte.
+/// An attempt that failed before the first byte of its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailedAttempt {
-    /// What happened.
+    /// The error code.
     pub code: Code,
     /// Whether the upstream may have started work.
     pub reached_upstream: bool,
-    /// When the upstream asked to come back.
+    /// The upstream's `Retry-After`.
     pub retry_after: Option<Duration>,
 }
 
-/// What follows a failed attempt.
+/// The action after a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryDecision {
-    /// Another target, at once; the same one again, when there is no other and that may help.
+    /// Try another target immediately.
     Failover {
-        /// How to ask the same target again; `None`: it would not help.
+        /// How to retry the same target if there is no other; `None` if that would not help.
         same_target: Option<SameTargetRetry>,
     },
-    /// The caller gets the failure.
+    /// Return the error to the client.
     Stop,
 }
 
-/// How a target is asked once more.
+/// How to retry the same target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SameTargetRetry {
-    /// After a back-off.
+    /// After this backoff.
     After(Duration),
-    /// At once, and the call waits there for a place, for [`MAX_QUEUE_WAIT`] at most: nothing else serves the model.
+    /// Immediately, queueing there for a slot for at most [`MAX_QUEUE_WAIT`], because nothing else serves the model.
     Queue,
 }
 
 impl FailedAttempt {
-    /// Whether the node that was asked has no server of the model. One whose servers are out says when to come back.
+    /// Whether the node has no server for the model. A node whose servers are merely ejected sends `Retry-After`.
     #[must_use]
     pub const fn is_unknown_model(&self) -> bool {
         matches!(self.code, Code::NoTarget) && self.retry_after.is_none() && !self.reached_upstream
     }
 
-    /// Whether the target had no place for the call, and nothing was asked of an upstream.
+    /// Whether the target had no free slot, so that no upstream was called.
     const fn is_full(&self) -> bool {
         matches!(self.code, Code::ModelOverloaded) && !self.reached_upstream
     }
 }
 
-/// The retries of one call so far.
+/// The retry state of one call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RetryState {
     attempts: u16,
     upstream_attempts: u16,
-    /// Whether the call already waited for a place.
+    /// Whether the call has already queued for a slot.
     queued: bool,
-    /// Whether it already waited before it asked a target again.
+    /// Whether the call has already backed off.
     backed_off: bool,
 }
 
 impl RetryState {
-    /// Takes note of a failed attempt and says what follows. `drawn` spreads waits.
+    /// Records a failed attempt and decides the next action. `random` provides jitter.
     pub fn on_failure(&mut self, failed: &FailedAttempt, random: u64) -> RetryDecision {
         self.attempts += 1;
         self.upstream_attempts += u16::from(failed.reached_upstream);
@@ -102,12 +107,12 @@ impl RetryState {
         RetryDecision::Failover { same_target: self.backoff(failed, random).map(SameTargetRetry::After) }
     }
 
-    /// The call waits for a place now; it does so once.
+    /// Records that the call queues for a slot, which it may do only once.
     pub const fn mark_queued(&mut self) {
         self.queued = true;
     }
 
-    /// The call waits now before it asks a target again.
+    /// Records that the call backs off before retrying a target.
     pub const fn mark_backed_off(&mut self) {
         self.backed_off = true;
     }
@@ -127,23 +132,23 @@ impl RetryState {
         } else {
             return None;
         };
-        // Between one half and the whole of it, so that calls that failed together do not come back together.
+        // Jitter between 50 % and 100 %, so that calls that failed together do not retry together.
         let share = u32::try_from(random % 512).unwrap_or_default() + 512;
         let wait = failed.retry_after.unwrap_or_default().max(doubled * share / 1024);
         (wait <= MAX_BACKOFF).then_some(wait)
     }
 }
 
-/// Thousandths of a retry that each call adds: retries are at most a fifth of calls in the long run.
+/// Thousandths of a retry that each call deposits: in the long run, retries are at most a fifth of calls.
 const DEPOSIT_PER_CALL: u64 = 200;
 
-/// Retries per second that are there whatever the load.
+/// Retries per second that are allowed regardless of load.
 const MIN_RETRIES_PER_SECOND: u64 = 10;
 
-/// Thousandths that can be saved up: one dead target of many must not fail the calls that were under way.
+/// Maximum balance in thousandths. It must cover the calls in flight when one of many targets dies.
 const MAX_BALANCE: u64 = 1_000_000;
 
-/// A node's allowance of retries, in thousandths of one.
+/// A node's retry budget: a token bucket that counts thousandths of a retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryBudget {
     balance: u64,
@@ -151,18 +156,18 @@ pub struct RetryBudget {
 }
 
 impl RetryBudget {
-    /// A full allowance.
+    /// Creates a full budget.
     #[must_use]
     pub const fn new(now: Mono) -> Self {
         Self { balance: MAX_BALANCE, refilled_at: now }
     }
 
-    /// A call was made.
+    /// Deposits the share of one call.
     pub fn deposit(&mut self) {
         self.balance = (self.balance + DEPOSIT_PER_CALL).min(MAX_BALANCE);
     }
 
-    /// Whether a retry may be made now; takes it from the allowance.
+    /// Withdraws one retry; returns false if the budget is exhausted.
     pub fn try_withdraw(&mut self, now: Mono) -> bool {
         let elapsed = u64::try_from(now.since(self.refilled_at).as_millis()).unwrap_or(u64::MAX);
         self.balance =

@@ -1,34 +1,37 @@
-//! In which order a call tries the models of a group that scores them (RTE-6).
+//! Orders the models of a scored group for one call (RTE-6).
 //!
-//! Each term runs from 0 to 1, the best, and the score is their weighted mean. The first model is drawn among the good, those within
-//! [`SCORE_MARGIN`] of the best, so that edges which see the same do not all do the same; the others follow by score. What is live in it
-//! an edge learns from its own attempts, and forgets, so that a model that is avoided is not avoided for ever.
+//! Each term ranges from 0 to 1 (best), and the score is their weighted mean. The first model is chosen at random among
+//! those within [`SCORE_MARGIN`] of the best, so that edges with the same data do not all pick the same model. The
+//! others follow by score. An edge learns latency and health from its own attempts, and these decay, so that an avoided
+//! model is eventually tried again.
 
 use std::time::Duration;
 
 use base::{Mono, NanoUsd, Tokens};
 use wire::catalog::{ModelRating, ScoreTerm, ScoreWeights};
 
-/// How far below the best score a model's chance falls to nothing.
+/// Distance below the best score at which a model's chance of being first reaches zero.
 const SCORE_MARGIN: f64 = 0.1;
-/// Seconds added to every latency before they are compared: shorter ones are not told apart.
+/// Seconds added to every latency before comparison, so that small differences are ignored.
 const LATENCY_OFFSET_S: f64 = 0.05;
 /// Weight of one attempt in the moving averages.
 const EWMA_WEIGHT: f64 = 0.2;
-/// One attempt counts as at most so many times the usual: it may have had a long input.
+/// A sample counts as at most this multiple of the average, because it may have had a long input.
 const MAX_SAMPLE_RATIO: f64 = 2.0;
-/// A whole answer's time counts as if it had had so many tokens, where its first takes as long as [`FIRST_TOKEN`] others.
+/// The latency of a non-streaming response is normalized to this output length, assuming that the first token takes as
+/// long as [`FIRST_TOKEN`] later ones.
 pub const REFERENCE_OUTPUT: Tokens = Tokens(200);
 const FIRST_TOKEN: f64 = 50.0;
-/// After this long without an attempt a model's latency counts as unknown, and so as good as any, until one is under way.
+/// After this long without an attempt, a model's latency is unknown and counts as the best, until an attempt is in
+/// flight.
 const LATENCY_TTL: Duration = Duration::from_secs(30);
-/// Seconds in which the share of failures halves.
+/// Half-life of the failure rate, in seconds.
 const FAILURE_HALF_LIFE_S: f64 = 10.0;
 
-/// What an edge has seen of one model.
+/// The latency and failure statistics of one model at this edge.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ModelStats {
-    /// Of whole answers and of streams, whose first bytes cannot be compared.
+    /// Non-streaming and streaming, because their times to first byte are not comparable.
     latencies: [LatencyStats; 2],
     failures: f64,
     failures_updated: Mono,
@@ -36,40 +39,41 @@ pub struct ModelStats {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct LatencyStats {
-    /// Seconds until an answer begins.
+    /// Moving average of the time to first byte, in seconds.
     average: Option<f64>,
     sampled: Mono,
     waiting: u32,
-    /// Since when attempts have been waiting without one ending. Of whole answers that says nothing: they may be long.
+    /// Since when attempts have been waiting without any ending. Ignored for non-streaming responses, which may be
+    /// long.
     stalled_since: Mono,
 }
 
-/// How an attempt's wait for its first byte ended.
+/// How an attempt's wait for the first byte ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitOutcome {
-    /// Its answer began; of one that came whole, its output where that is known.
+    /// The response started. Holds the output tokens of a non-streaming response, if known.
     Responded(Option<Tokens>),
-    /// The model could not serve it.
+    /// The model failed.
     Failed,
-    /// It was at fault itself, or its caller left.
+    /// The request was at fault or the client disconnected, so the model's health is unaffected.
     Neutral,
 }
 
-/// A model that a call may use.
+/// The inputs for scoring one model.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScoreInput {
-    /// What the operator says of it.
+    /// The configured quality and weight.
     pub rating: ModelRating,
-    /// What this edge has seen of it.
+    /// The statistics observed at this edge.
     pub stats: ModelStats,
-    /// What the call is expected to cost there; `None` is unknown, and counts as the dearest.
+    /// The call's expected cost; `None` is unknown and scores worst.
     pub cost: Option<NanoUsd>,
-    /// Whether it answered the call's conversation last.
+    /// Whether this model served the previous call of the conversation.
     pub is_warm: bool,
 }
 
 impl ModelStats {
-    /// An attempt is sent. Each is followed by one [`ModelStats::end`].
+    /// Records the start of an attempt. Must be followed by one [`ModelStats::end`].
     pub fn begin(&mut self, stream: bool, now: Mono) {
         let latency_stats = self.latency_stats_mut(stream);
         if latency_stats.waiting == 0 {
@@ -78,7 +82,7 @@ impl ModelStats {
         latency_stats.waiting = latency_stats.waiting.saturating_add(1);
     }
 
-    /// An attempt that `began` then waits no more.
+    /// Records the end of the wait of an attempt that started at `began`.
     pub fn end(&mut self, stream: bool, outcome: WaitOutcome, began: Mono, now: Mono) {
         if outcome != WaitOutcome::Neutral {
             self.record_health(outcome == WaitOutcome::Failed, now);
@@ -90,7 +94,7 @@ impl ModelStats {
                 waited * (REFERENCE_OUTPUT.0 as f64 + FIRST_TOKEN) / (output as f64 + FIRST_TOKEN)
             }
             WaitOutcome::Responded(_) => waited,
-            // Failing fast is not being fast.
+            // A fast failure must not lower the latency.
             WaitOutcome::Failed | WaitOutcome::Neutral
                 if stream && waited > latency_stats.average.unwrap_or(1.0) =>
             {
@@ -105,12 +109,12 @@ impl ModelStats {
             (Some(average + (sample - average) * EWMA_WEIGHT), now);
     }
 
-    /// An answer that had begun broke off.
+    /// Records a response that failed after it had started.
     pub fn record_broken_response(&mut self, now: Mono) {
         self.record_health(true, now);
     }
 
-    /// Whether it holds nothing that a new one lacks.
+    /// Whether the statistics have fully decayed and can be dropped.
     #[must_use]
     pub fn is_expired(&self, now: Mono) -> bool {
         self.waiting() == 0
@@ -126,7 +130,7 @@ impl ModelStats {
             (failures + (f64::from(has_failed) - failures) * EWMA_WEIGHT, now);
     }
 
-    /// A stream that hangs looks ever worse, long before it times out.
+    /// The latency of a stalled stream grows while it waits, long before it times out.
     fn latency(&self, stream: bool, unknown: f64, now: Mono) -> f64 {
         let latency_stats = self.latency_stats(stream);
         let stalled_since = if stream && latency_stats.waiting > 0 {
@@ -160,7 +164,7 @@ impl LatencyStats {
     }
 }
 
-/// The positions of `entrants` in the order in which a call tries them. `drawn` is a random number.
+/// Returns the indexes of `candidates` in the order in which to try them.
 #[must_use]
 pub fn rank(
     candidates: &[ScoreInput],
@@ -321,7 +325,7 @@ mod tests {
         stats
     }
 
-    /// How often the first of `entrants` is tried first by a stream.
+    /// How often the first candidate is ranked first for a stream, in percent.
     fn first_in_percent(candidates: &[ScoreInput], term: ScoreTerm, ms: u64) -> usize {
         let draws = (0..100).map(|step| u32::MAX / 200 * (2 * step + 1));
         draws.filter(|random| rank(candidates, &[(term, 1)].into(), true, at(ms), *random)[0] == 0).count()

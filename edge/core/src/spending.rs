@@ -1,11 +1,11 @@
-//! What a call in progress has come to, against what its strict budgets hold for it.
+//! Compares a running call's usage with the holds of its strict budgets.
 //!
-//! A hold is enough for all that was asked for. A model that ignores its cap may go beyond it; then the call is ended, as no
-//! budget holds anything for more. Within its bounds no call is ever found to be beyond its hold.
+//! A hold covers everything that was requested, so a call within its bounds never exceeds it. A model that ignores its
+//! output cap can; the call is then ended, because no budget covers the excess.
 
 use base::{Amount, BudgetId, PriceVersion, Unit, Usage};
 
-/// What strict budgets hold for one call.
+/// The amounts that strict budgets hold for one call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HoldLimits {
     price: Option<PriceVersion>,
@@ -13,13 +13,13 @@ pub struct HoldLimits {
 }
 
 impl HoldLimits {
-    /// A call at this price, and what is held for it.
+    /// Creates the check for a call with this price and these holds.
     #[must_use]
     pub const fn new(price: Option<PriceVersion>, held: Vec<(BudgetId, Unit, Amount)>) -> Self {
         Self { price, held }
     }
 
-    /// The first budget that holds less than a call comes to that used this.
+    /// The first budget whose hold is less than the cost of `usage`.
     #[must_use]
     pub fn exceeded(&self, usage: &Usage) -> Option<BudgetId> {
         let exceeded = self.held.iter().find(|(_budget, unit, held)| self.amount(*unit, usage) > *held);
@@ -62,7 +62,7 @@ mod tests {
     }
 
     proptest! {
-        /// What was held for a call's bounds is enough for all that it uses within them.
+        /// A hold computed from a call's bounds covers any usage within those bounds.
         #[test]
         fn within_its_bounds_no_call_is_beyond_its_hold(
             rates in (0u64..1 << 40, 0u64..1 << 40, 0u64..1 << 40), above in 0u64..2_000,

@@ -1,19 +1,45 @@
-//! The credit an edge holds, and which calls it pays for.
+//! The edge's side of the budget lease protocol: the credit that this edge has leased, and the calls that it pays for.
 //!
-//! Decided here, told the time and in each budget's unit: whether a call may take a hold under all of its budgets at
-//! once, whether it waits for credit or is refused, how much credit to ask central for and how much to give back. The
-//! law it keeps, per (incarnation, budget, window), at every instant and on whatever the disk holds after a crash:
+//! Central owns each budget and leases parts of it to edges, so an edge admits calls without a round trip and keeps
+//! serving while central is unavailable. Leases never time out: credit counts as used until the edge or an operator
+//! releases it, so clock skew cannot cause overspending.
+//!
+//! # Protocol
+//!
+//! 1. **Register.** Central assigns the process an incarnation ([`Wallet::welcome`]). Credit is tracked in one account
+//!    per (incarnation, budget, window). Nothing is reported until the incarnation is in the journal.
+//! 2. **Report.** [`Wallet::report`] sends each account's cumulative spent and returned amounts, the credit that the
+//!    edge wants, and the shortfall of waiting calls. Rows are numbered and repeated until acknowledged.
+//! 3. **Grant.** Central replies with the cumulative granted amount ([`Wallet::apply_grants`]), and may recall unspent
+//!    credit. All counters only grow, so messages may be lost, duplicated or reordered.
+//! 4. **Hold.** Before a call is sent, it reserves its maximum cost under all its budgets or none
+//!    ([`Wallet::request_hold`]). If credit is short, it waits for a grant or is rejected.
+//! 5. **Settle.** [`Wallet::settle`] charges the actual cost and frees the rest of the hold.
+//! 6. **Return.** Surplus, idle and recalled credit, and that of closed windows, goes back to central. It is unusable
+//!    from the moment of the decision, but is reported only once the decision is durable, so that a crash cannot revive
+//!    it.
+//! 7. **Close.** When an incarnation has durably ended and has no holds left, the edge sends its final report
+//!    ([`Wallet::final_reports`]) and central releases the remaining credit.
+//!
+//! # Crash safety
+//!
+//! Calls are not journaled one by one. Each account has a journaled *ceiling* on its use, and this invariant holds at
+//! every instant and for whatever is on disk after a crash:
 //!
 //! ```text
 //! spent + held ≤ durable ceiling ≤ granted − returned
 //! ```
 //!
-//! A ceiling counts only once it is durable, and is raised ahead of use, so that a call rarely waits for a disk. Credit
-//! given back cannot be spent from the moment of the decision, and is reported only once the decision is durable. The
-//! wallet does no I/O: the shell makes [`JournalRecord`]s durable in the order given and says so by [`Wallet::written`], and
-//! carries reports and grants to and from central in any order, any number of times.
+//! A ceiling counts only once it is durable, and is raised ahead of use so that calls rarely wait for the disk. After a
+//! crash, everything below the ceiling counts as spent; idle accounts and a graceful shutdown therefore lower it to
+//! actual use. A restarted edge can spend the credit above the ceiling without central ([`Wallet::adopt`]).
 //!
-//! Credit below a durable ceiling is put on offer, and most calls take it through the [`FastPath`], without the wallet.
+//! The wallet does no I/O and reads no clock; amounts are in each budget's unit. Its owner writes each
+//! [`JournalRecord`] in order, confirms it with [`Wallet::written`], and carries reports and grants to and from
+//! central.
+//!
+//! Credit below a durable ceiling is published to the [`FastPath`], where most calls take it without locking the
+//! wallet.
 
 mod account;
 mod activity;
@@ -53,64 +79,65 @@ use terms::BudgetSettings;
 use users::UserAccounts;
 use waiting::WaitingCalls;
 
-/// How often demand is measured and counters are reported when nothing presses.
+/// Interval at which demand is measured and non-urgent counters are reported.
 pub const TICK: Duration = Duration::from_millis(250);
-/// Without demand for this long, all unused credit but the standing credit goes back. With a tick and a grant's latency it is elsewhere within 2 s.
+/// After this long without demand, all unused credit except standing credit is returned. Adding a tick and a grant's
+/// latency, other edges can have it within 2 s.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Central's last answer is believed for this long when it says that nothing is left.
+/// How long central's last reply is trusted when it reports that no credit is left.
 const BALANCE_TTL: Duration = Duration::from_secs(1);
-/// Calls waiting for credit at once; more are refused.
+/// Maximum number of calls waiting for credit; further calls are rejected.
 pub const MAX_WAITERS: usize = 20_000;
-/// A report ends with the account that brings it to this many rows; the others follow in the next one.
+/// A report ends with the account that brings it to this many rows. The rest follow in the next report.
 pub const MAX_REPORT_ROWS: usize = 4_096;
 
-/// All credit of one edge.
+/// All credit leased to one edge.
 #[derive(Debug, Default)]
 pub struct Wallet {
     era: Era,
-    /// New holds are taken under it.
+    /// The incarnation under which new holds are taken.
     current: Option<Incarnation>,
-    /// The current one was taken up from the journal: part of what counts as spent may never have been.
+    /// `current` was adopted from the journal, so part of its spent amount may not really have been spent.
     adopted: bool,
-    /// That the current one began is durable, so that credit which comes now is never forgotten with its life.
+    /// The start of `current` is durable, so credit granted from now on cannot be orphaned by a crash.
     start_is_durable: bool,
     /// The highest incarnation known.
     last: Option<Incarnation>,
-    /// Whether a session with central stands.
+    /// Whether a session with central is open.
     attached: bool,
     /// The time at which `attached` last changed, to within a tick.
     session_since: Option<Mono>,
     settings: BudgetSettings,
-    /// Budgets that were used, and end users' accounts of them.
+    /// State of the budgets and end-user accounts that have been used.
     budgets: BTreeMap<BudgetId, Box<BudgetState>>,
     activity: ActiveBudgets,
     fast: Arc<FastPath>,
     users: UserAccounts,
-    /// Earlier incarnations, until central closed them.
+    /// Earlier incarnations that central has not closed yet.
     former: BTreeMap<Incarnation, FormerIncarnation>,
-    /// Large final reports of former incarnations.
+    /// Progress of large final reports.
     pages: BTreeMap<Incarnation, final_pages::FinalReportPages>,
     /// Standing credit of an earlier incarnation that has not been requested again yet.
     renewals: BTreeMap<BudgetId, Amount>,
     waiting: WaitingCalls,
     latency: GrantLatency,
-    /// Records the shell has not yet taken.
+    /// Journal records that the owner has not taken yet.
     outbox: Vec<JournalRecord>,
-    /// Something should be reported before the next tick.
+    /// A report is due before the next tick.
     urgent: bool,
     #[cfg(test)]
     mutant: Option<Mutant>,
 }
 
-/// An incarnation under which no new hold is taken.
+/// An incarnation that takes no new holds.
 #[derive(Debug, Default)]
 struct FormerIncarnation {
     accounts: BTreeMap<(BudgetId, WindowId), LeaseAccount>,
-    /// A record that it never spends again is durable, so that its last word may be sent.
+    /// Its end is durable, so its final report may be sent.
     ended: bool,
 }
 
-/// How long a grant takes from report to arrival.
+/// Moving average of the time from a report to its grant.
 #[derive(Clone, Copy, Debug)]
 struct GrantLatency {
     mean: Duration,
@@ -124,7 +151,7 @@ impl Default for GrantLatency {
     }
 }
 
-/// A hold under each of a call's budgets. It must be settled exactly once.
+/// Credit reserved for one call under each of its budgets. It must be settled exactly once.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a hold that is not settled stays charged"]
 pub struct WalletHold {
@@ -132,88 +159,88 @@ pub struct WalletHold {
     parts: Vec<HoldPart>,
 }
 
-/// How a budget stands at this edge.
+/// The state of a budget at this edge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BudgetStatus {
     /// Credit that no call holds.
     pub free: Amount,
     /// Credit that calls hold.
     pub held: Amount,
-    /// What central said of it last.
+    /// The balance in central's last reply.
     pub last_grant: Option<CentralBalance>,
 }
 
-/// The hold under one budget.
+/// The part of a hold under one budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HoldPart {
-    /// Which budget.
+    /// The budget or end-user account.
     pub budget: BudgetId,
-    /// The window that granted the credit.
+    /// The window in which the credit was granted.
     pub window: WindowId,
-    /// How much is held.
+    /// The reserved amount.
     pub amount: Amount,
 }
 
-/// What a settled hold came to.
+/// The charges that result from settling a hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HoldSettlement {
-    /// The incarnation whose spool takes the receipt; `None` while central never gave one.
+    /// The incarnation whose spool takes the receipt; `None` if central has never assigned one.
     pub incarnation: Option<Incarnation>,
-    /// What each budget paid; budgets that paid nothing are left out.
+    /// The charge to each budget, omitting those that paid nothing.
     pub charges: Vec<Charge>,
 }
 
-/// A waiting call.
+/// Identifies a waiting call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WaitId(u64);
 
-/// The answer to a call that asks for a hold.
+/// The result of requesting a hold.
 #[derive(Debug, PartialEq, Eq)]
 pub enum HoldDecision {
-    /// It has all it asked for.
+    /// The hold was taken in full.
     Granted(WalletHold),
-    /// It waits; [`Wallet::take_decided`] has the answer.
+    /// The call must wait. The result appears in [`Wallet::take_decided`].
     Wait {
-        /// Its place.
+        /// Identifies the waiting call.
         id: WaitId,
-        /// The time of its first [`Wallet::review`].
+        /// When to call [`Wallet::review`] for the first time.
         until: Mono,
     },
-    /// It may not spend.
+    /// The call is rejected.
     Rejected(HoldRejection),
 }
 
-/// Why a call gets no hold.
+/// A rejected request for a hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HoldRejection {
     /// The first budget that cannot pay.
     pub budget: BudgetId,
-    /// Why it cannot.
+    /// The reason.
     pub reason: HoldRejectReason,
 }
 
-/// Why a budget cannot pay.
+/// The reason why a budget cannot pay for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HoldRejectReason {
-    /// Not enough is left of it.
+    /// Too little of the budget remains.
     Exceeded {
-        /// What may be spent in the window.
+        /// The window's limit.
         limit: Amount,
-        /// What is known to be spent.
+        /// The amount known to be spent.
         spent: Amount,
         /// Whether the call waited for credit.
         waited: bool,
     },
-    /// Central could not be asked, or knows no such budget.
+    /// Central is unreachable or does not know the budget.
     Unavailable,
-    /// Credit is there, but no ceiling that covers it could be made durable.
+    /// Credit is available, but a ceiling that covers it could not be made durable.
     Journal,
-    /// Enough is left of it, but calls in progress or other edges hold it.
+    /// Enough of the budget remains, but calls in progress or other edges hold it.
     Busy,
 }
 
 impl Wallet {
-    /// A wallet that knows what the journal proved; its incarnations are former until [`Wallet::adopt`].
+    /// Creates a wallet from the recovered journal. Its incarnations take no holds until [`Wallet::adopt`].
     #[must_use]
     pub fn new(recovered: RecoveredJournal) -> Self {
         let mut wallet = Self { last: recovered.last(), renewals: recovered.unspent(), ..Self::default() };
@@ -223,7 +250,8 @@ impl Wallet {
         wallet
     }
 
-    /// Each budget's open window: credit granted and not returned, spent, held; of end users who are not forgotten.
+    /// For each budget's open window: credit leased (granted minus returned), spent and held. Includes only end users
+    /// that are still tracked.
     pub fn totals(&self) -> impl Iterator<Item = (BudgetId, [Amount; 3])> {
         let mut sums: BTreeMap<BudgetId, [Amount; 3]> = BTreeMap::new();
         for (id, state) in &self.budgets {
@@ -237,7 +265,7 @@ impl Wallet {
         sums.into_iter()
     }
 
-    /// How a budget's open window stands here. `None`: it is not configured, or of a user who is not remembered.
+    /// The state of a budget's open window; `None` if the budget is not configured or the end user is not tracked.
     #[must_use]
     pub fn status(&self, budget: BudgetId) -> Option<BudgetStatus> {
         let unused = || {
@@ -249,7 +277,7 @@ impl Wallet {
         self.budgets.get(&budget).map(|state| state.status()).or_else(unused)
     }
 
-    /// The slow path: decides with all credit of the call's budgets in hand.
+    /// The slow path: decides with the published credit of the call's budgets withdrawn.
     fn request_slow(&mut self, amounts: &[(BudgetId, Amount)], now: Mono) -> HoldDecision {
         self.activate(amounts);
         if let Some(refused) = self.reject_immediately(amounts, now) {
@@ -279,8 +307,8 @@ impl Wallet {
         HoldDecision::Wait { id, until: now + deadlines::REVIEW_INTERVAL }
     }
 
-    /// Settles a hold at what the call cost under each budget; a budget not named paid nothing. What exceeds the hold
-    /// is an overrun.
+    /// Settles a hold at the call's actual cost per budget. A budget missing from `actual` pays nothing, and cost above
+    /// the hold is an overrun.
     pub fn settle(&mut self, held: WalletHold, actual: &[(BudgetId, Amount)]) -> HoldSettlement {
         let incarnation = held.incarnation.or(self.current);
         let mut charges = Vec::with_capacity(held.parts.len());
@@ -301,24 +329,24 @@ impl Wallet {
         HoldSettlement { incarnation, charges }
     }
 
-    /// Answers to calls that waited.
+    /// Takes the results of calls that have finished waiting.
     pub fn take_decided(&mut self) -> Vec<(WaitId, Result<WalletHold, HoldRejection>)> {
         self.waiting.take_decided()
     }
 
-    /// Ends a wait early. `None` when the answer is there already, or was taken.
+    /// Cancels a wait and returns the reason to reject the call; `None` if the call was already decided.
     pub fn cancel_wait(&mut self, id: WaitId) -> Option<HoldRejection> {
         let waiter = self.dequeue(id)?;
         Some(self.rejection(&waiter.amounts))
     }
 
-    /// Whether something should be reported before the next tick.
+    /// Whether a report is due before the next tick.
     #[must_use]
     pub const fn is_urgent(&self) -> bool {
         self.urgent
     }
 
-    /// Whether a session with central stands.
+    /// Whether a session with central is open.
     #[must_use]
     pub const fn is_attached(&self) -> bool {
         self.attached
@@ -337,12 +365,12 @@ impl Wallet {
         &held.parts
     }
 
-    /// What a hold takes, when all of it is there.
+    /// The parts of a hold, if every budget can cover its amount.
     fn fit(&self, amounts: &[(BudgetId, Amount)]) -> Option<Vec<HoldPart>> {
         amounts.iter().map(|(budget, amount)| self.part(*budget, *amount)).collect()
     }
 
-    /// Takes what is there of a hold that is not there as a whole: a planted fault.
+    /// Injected fault: takes the available parts of a hold that does not fit completely.
     fn take_some(&mut self, amounts: &[(BudgetId, Amount)]) {
         for (budget, amount) in amounts {
             let fits = self.part(*budget, *amount).is_some_and(|part| part.amount == *amount);
@@ -352,7 +380,7 @@ impl Wallet {
         }
     }
 
-    /// Takes what is there.
+    /// Reserves `parts`, which must fit.
     fn take(&mut self, amounts: &[(BudgetId, Amount)], parts: Vec<HoldPart>) -> WalletHold {
         let incarnation = self.current.filter(|_current| !parts.is_empty());
         for part in &parts {
@@ -367,7 +395,7 @@ impl Wallet {
         WalletHold { incarnation, parts }
     }
 
-    /// Whether an earlier call waits under one of these budgets and may hope.
+    /// Whether an earlier call is waiting under one of these budgets for credit that may still arrive.
     fn is_blocked(&self, amounts: &[(BudgetId, Amount)]) -> bool {
         amounts
             .iter()
@@ -391,7 +419,7 @@ impl Wallet {
     }
 
     #[cfg(not(test))]
-    #[expect(clippy::unused_self, reason = "a test's variant looks at its planted fault")]
+    #[expect(clippy::unused_self, reason = "the test variant reads the injected fault from self")]
     fn usable(&self, account: &LeaseAccount) -> Amount {
         account.unreserved()
     }
@@ -425,14 +453,14 @@ impl Wallet {
         self.former.get_mut(&incarnation?)?.accounts.get_mut(&(part.budget, part.window))
     }
 
-    /// Serves calls that wait, if the end of a hold made room for one.
+    /// Serves waiting calls after a hold has released credit.
     fn serve_after(&mut self, held: &WalletHold) {
         if !self.waiting.is_empty() {
             self.serve_under(held.parts.iter().map(|part| part.budget));
         }
     }
 
-    /// Serves waiting calls, then gives back the recalled credit of these accounts and plans their records.
+    /// Serves waiting calls, then returns the recalled credit of these accounts and queues their journal records.
     fn rebalance(&mut self, accounts: &[BudgetId]) {
         self.serve();
         for id in accounts {
@@ -443,7 +471,7 @@ impl Wallet {
         }
     }
 
-    /// Wakes a line that changed, and makes its records that are due.
+    /// Wakes a budget that changed, queues its due journal records and publishes its usable credit.
     fn sync(&mut self, id: BudgetId) {
         if let Some(state) = self.budgets.get_mut(&id) {
             self.activity.wake(id, state);
@@ -451,7 +479,7 @@ impl Wallet {
         }
     }
 
-    /// Has a line reported before the next tick, if that is `needed`.
+    /// If `needed`, schedules a budget to be reported before the next tick.
     fn report_soon(&mut self, id: BudgetId, needed: bool) {
         if needed {
             self.urgent = true;
@@ -468,7 +496,7 @@ impl Wallet {
             Some(state) if state.is_over_limit() => state.exceeded(true),
             Some(state) if state.lacks_only_ceiling(*amount) => HoldRejectReason::Journal,
             Some(state) if self.attached && !state.may_be_granted(*amount) => HoldRejectReason::Busy,
-            // Central said that there is enough, and did not give it: its leader may be lost.
+            // Central reported enough credit but did not grant it; it may have lost its leader.
             Some(_) | None => HoldRejectReason::Unavailable,
         };
         HoldRejection { budget: *budget, reason }
@@ -479,7 +507,7 @@ fn asked(amounts: &[(BudgetId, Amount)], budget: BudgetId) -> Amount {
     amounts.iter().find(|(id, _amount)| *id == budget).map_or(Amount::ZERO, |(_id, amount)| *amount)
 }
 
-/// Whether every amount is positive and every budget named once, in ascending order.
+/// Whether every amount is positive and the budgets are unique and in ascending order.
 fn is_normalized(amounts: &[(BudgetId, Amount)]) -> bool {
     amounts.iter().all(|(_budget, amount)| *amount > Amount::ZERO)
         && amounts.is_sorted_by(|(one, _amount), (other, _amount_too)| one < other)
@@ -503,7 +531,7 @@ impl FormerIncarnation {
     }
 }
 
-/// Faults planted in tests, each of which the law's checker must find.
+/// Faults injected in tests. The invariant checker must detect each one.
 #[cfg(test)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mutant {

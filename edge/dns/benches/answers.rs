@@ -1,6 +1,6 @@
-//! The time of one answer, and answers a second over loopback with one thread that asks and one that answers.
+//! Benchmarks the time to answer one query, and queries per second over loopback with one client and one server thread.
 //!
-//! Twelve regions, clients from all over IPv4, and the databases that the arguments name or else a made-up one.
+//! Uses twelve regions, clients from all over IPv4, and the databases given as arguments or else a synthetic one.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, clippy::print_stdout, reason = "a measurement")]
 
@@ -19,7 +19,7 @@ use zone::{
     DnsTransport, DnsZone, EdgeDnsState, EdgeDnsStatus, ProximityMap, QueryOutcome, QuerySource, RttModel,
 };
 
-/// Queries under way at once.
+/// Queries in flight at once.
 const WINDOW: usize = 128;
 
 #[tokio::main(worker_threads = 1)]
@@ -64,7 +64,7 @@ fn handler(host: &Host, config: &DnsConfig, file: &[u8], queries: &[Vec<u8>]) {
     println!("handler: p50 {:?}, p99 {:?}", times[times.len() / 2], times[times.len() / 100 * 99]);
 }
 
-/// The asker never sleeps: waking it would be the server's work, as it is not for an asker on another machine.
+/// The client never sleeps, because waking it would cost the server time that a remote client would not.
 #[expect(clippy::disallowed_methods, reason = "the asker stands outside of every node")]
 fn loopback(host: &Host, server: SocketAddr, queries: &[Vec<u8>]) {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();

@@ -1,4 +1,4 @@
-//! Reads a file within a bound, and tells cheaply whether it changed.
+//! Size-limited file reads, and cheap change detection.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,26 +8,26 @@ use geo::GeoDatabaseError;
 use runtime::{Host, OpenMode};
 use settings::SettingError;
 
-/// Bytes of a database at most, and of its end, where it says when it was built.
+/// Limits for a GeoIP database. Its tail holds the build time, so hashing the tail detects changes.
 pub(crate) const DATABASE: FileLimits = FileLimits { max_bytes: 1 << 30, tail_bytes: 128 << 10 };
 
-/// Bytes of a file of round trips at most; a change may be anywhere.
+/// Limits for the round-trip file. It is hashed completely, because a change may be anywhere.
 pub(crate) const ROUND_TRIPS: FileLimits = FileLimits { max_bytes: 4 << 20, tail_bytes: 4 << 20 };
 
-/// A database or the file of round trips cannot be used.
+/// A GeoIP database or the round-trip file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum GeoFileError {
-    /// The disk does not give it.
+    /// The file cannot be read.
     #[error("cannot read {}", .0.display())]
     Read(PathBuf, #[source] io::Error),
-    /// It is broken.
-    #[error("the database {} is refused; put a whole copy in its place", .0.display())]
+    /// The database is corrupt.
+    #[error("the GeoIP database {} is invalid; replace it with an intact copy", .0.display())]
     Database(PathBuf, #[source] GeoDatabaseError),
-    /// It has mistakes.
+    /// The round-trip file has errors.
     #[error("{}", settings::list_faults(.0))]
     RoundTrips(Vec<SettingError>),
-    /// Working through it ended early.
-    #[error("reading places was broken off")]
+    /// The task that parses the files was aborted.
+    #[error("loading the GeoIP data was aborted")]
     Aborted,
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct FileLimits {
     tail_bytes: usize,
 }
 
-/// A file's length and the checksum of its end; `None` when it cannot be read.
+/// A file's length and the checksum of its tail; `None` if it cannot be read.
 pub(crate) type Fingerprint = Option<(u64, u32)>;
 
 pub(crate) async fn fingerprint(host: &Host, path: &Path, limits: FileLimits) -> Fingerprint {
@@ -53,7 +53,7 @@ pub(crate) async fn read(host: &Host, path: &Path, limits: FileLimits) -> Result
         match usize::try_from(file.size().await?) {
             Ok(len) if len <= limits.max_bytes => file.read_at(0, len).await,
             Ok(_) | Err(_) => {
-                Err(io::Error::other(format!("it is longer than {} MiB", limits.max_bytes >> 20)))
+                Err(io::Error::other(format!("the file is larger than {} MiB", limits.max_bytes >> 20)))
             }
         }
     };

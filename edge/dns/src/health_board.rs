@@ -1,4 +1,4 @@
-//! Where word of edges and regions is left, and from where answers take how each edge stands without a lock.
+//! Collects health reports of edges and regions, and publishes each edge's status for lock-free reads by queries.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use wire::health::HealthReport;
 use zone::config::DnsConfig;
 use zone::{EdgeDnsState, EdgeDnsStatus, EdgeHealthTracker};
 
-/// Between two judgements: what was heard, and silence, show in answers within this.
+/// Interval between evaluations. Reports and missed heartbeats affect answers within this time.
 const EVALUATE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How the edges of a zone are.
+/// The health of the edges in a DNS zone.
 #[derive(Debug)]
 pub struct HealthBoard {
     host: Host,
@@ -33,18 +33,18 @@ impl HealthBoard {
         Self { host: host.clone(), edges, health: Lock::new(health), statuses }
     }
 
-    /// The edges that it wants to hear of, each with the region that the zone has it in.
+    /// The edges whose health is needed, each with its region in the zone.
     #[must_use]
     pub fn edges(&self) -> &[(Name, RegionName)] {
         &self.edges
     }
 
-    /// One of [`Self::edges`], by its number, said how it is.
+    /// Records a health report from the edge with this index in [`Self::edges`].
     pub fn record_health(&self, edge: usize, report: HealthReport) {
         self.health.lock().record_health(edge, report, self.host.now());
     }
 
-    /// For verdicts on whole regions, lost or drained: these, and no others, are out whatever their edges say.
+    /// Sets the regions that are lost or drained. They are excluded whatever their edges report.
     pub fn set_excluded_regions(&self, regions: BTreeSet<RegionName>) {
         self.health.lock().set_excluded_regions(regions);
     }
@@ -56,7 +56,7 @@ impl HealthBoard {
             for (((edge, _), status), logged) in self.edges.iter().zip(&statuses).zip(&mut logged) {
                 let EdgeDnsStatus { state, shed_per_mille, .. } = *status;
                 if logged.replace((state, shed_per_mille)) != Some((state, shed_per_mille)) {
-                    tracing::info!(%edge, ?state, shed_per_mille, "an edge's standing in DNS answers changed");
+                    tracing::info!(%edge, ?state, shed_per_mille, "DNS status of an edge changed");
                     metrics.set_edge_state(edge.as_str(), state == EdgeDnsState::Up, shed_per_mille);
                 }
             }

@@ -1,7 +1,7 @@
-//! An edge as a name server, and what it knows of where addresses are: sockets, files and time around [`zone`].
+//! The edge's authoritative DNS server and GeoIP lookup: the sockets, files and timers around [`zone`].
 //!
-//! [`GeoService`] reads the files and binds the addresses; it then answers, and follows the files, until it is stopped.
-//! All that it learns of edges and regions comes through the [`HealthBoard`]. No answer waits for another node or a disk.
+//! [`GeoService`] loads the files and binds the addresses, then serves queries and reloads changed files until it is
+//! stopped. All health information comes through the [`HealthBoard`]. No query waits for another node or a disk.
 
 mod files;
 mod health_board;

@@ -1,4 +1,4 @@
-//! The atlas and the chart in force: made from files beside the runtime's threads, and replaced whole or not at all.
+//! The current GeoIP data and proximity map. They are built off the async threads and replaced atomically.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -14,15 +14,15 @@ use zone::{ProximityMap, RttModel};
 
 use crate::files::{self, DATABASE, Fingerprint, GeoFileError, ROUND_TRIPS};
 
-/// Between two looks at the files.
+/// Interval between checks for changed files.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Where addresses are, by the databases in force. Cheap to clone.
+/// Looks up the location of an IP address in the current databases. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct GeoLocator(pub(crate) Arc<ArcSwap<GeoMaps>>);
 
 impl GeoLocator {
-    /// Where an address is.
+    /// The location of an address.
     #[must_use]
     pub fn locate(&self, address: IpAddr) -> GeoLocation {
         self.0.load().atlas.locate(address)
@@ -35,7 +35,7 @@ pub(crate) struct GeoMaps {
     pub(crate) proximity: ProximityMap,
 }
 
-/// What maps are made from.
+/// The inputs from which the maps are built.
 #[derive(Debug)]
 pub(crate) struct GeoSources {
     pub(crate) host: Host,
@@ -45,7 +45,7 @@ pub(crate) struct GeoSources {
 }
 
 impl GeoSources {
-    /// Taken before the files are read, so that a change meanwhile is seen at the next look.
+    /// Call this before reading the files, so that a concurrent change is detected by the next check.
     pub(crate) async fn fingerprints(&self) -> Vec<Fingerprint> {
         let mut fingerprints = Vec::new();
         for path in &self.databases {
@@ -69,7 +69,7 @@ impl GeoSources {
         self.compute(move || GeoMaps { proximity: ProximityMap::new(&atlas, &round_trips), atlas }).await
     }
 
-    /// Makes new maps whenever the files differ from those `tried` last.
+    /// Rebuilds the maps whenever the files differ from those last `tried`.
     pub(crate) async fn watch(self, mut tried: Vec<Fingerprint>, locator: GeoLocator, metrics: GeoMetrics) {
         loop {
             self.host.sleep(POLL_INTERVAL).await;
@@ -81,11 +81,11 @@ impl GeoSources {
             let loaded = self.load().await.map(|maps| locator.0.store(Arc::new(maps)));
             metrics.refused.set(loaded.is_err().into());
             match loaded {
-                Ok(()) => tracing::info!("new places of addresses are in force"),
+                Ok(()) => tracing::info!("reloaded the GeoIP data"),
                 Err(error) => {
                     tracing::warn!(
                         error = &error as &dyn std::error::Error,
-                        "places of addresses stay as they were"
+                        "failed to reload the GeoIP data; keeping the previous version"
                     );
                 }
             }

@@ -1,4 +1,4 @@
-//! One query answered from what is in force now, and counted.
+//! Answers one query from the current zone, GeoIP data and edge health, and counts the outcome.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use zone::{DnsZone, QueryOutcome, QuerySource};
 
 use crate::{GeoLocator, HealthBoard};
 
-/// What all sockets share.
+/// Query handler shared by all sockets.
 #[derive(Debug)]
 pub(crate) struct DnsResponder {
     zone: DnsZone,
@@ -29,7 +29,7 @@ impl DnsResponder {
         Self { zone, locator, board, outcomes, limited: metrics.limited.clone() }
     }
 
-    /// The answer, written over `out`, if there is to be one.
+    /// Writes the response into `out`. Returns `None` if the query is dropped.
     pub(crate) fn answer<'o>(
         &self,
         query: &[u8],

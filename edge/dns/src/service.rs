@@ -1,4 +1,4 @@
-//! Start and end: files are read and addresses bound before anything is served, and all tasks end together.
+//! Startup and shutdown. Files are loaded and addresses bound before anything is served, and all tasks stop together.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,21 +18,21 @@ use crate::maps::GeoSources;
 use crate::responder::DnsResponder;
 use crate::{GeoFileError, GeoLocator, HealthBoard, tcp, udp};
 
-/// Ports tried when a free one must be free for TCP and for UDP.
+/// Attempts to find a port that is free for both TCP and UDP.
 const PORT_TRIES: u32 = 16;
 
-/// The service cannot start.
+/// The service failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum GeoStartError {
     /// A file cannot be used.
-    #[error("places of addresses cannot be read")]
+    #[error("cannot load the GeoIP data")]
     File(#[from] GeoFileError),
-    /// The address is taken, not of this machine, or needs a privilege.
+    /// The address is in use, not local, or requires privileges.
     #[error("cannot serve DNS on {0}")]
     Bind(SocketAddr, #[source] io::Error),
 }
 
-/// Places that are read, and a name server, if one is wanted, that is bound and does not answer yet.
+/// Loaded GeoIP data and, if configured, a DNS server that is bound but not yet serving.
 #[derive(Debug)]
 pub struct GeoService {
     sources: GeoSources,
@@ -50,10 +50,10 @@ struct DnsListener {
 }
 
 impl GeoService {
-    /// Reads the files and binds the addresses of a node in region `home`.
+    /// Loads the files and binds the addresses for a node in region `home`.
     ///
     /// # Errors
-    /// [`GeoStartError`] names the file or the address.
+    /// Fails if a file is unusable or an address cannot be bound.
     pub async fn bind(
         host: &Host,
         databases: &[PathBuf],
@@ -77,25 +77,25 @@ impl GeoService {
         Ok(Self { sources, fingerprints, locator, zone, listeners })
     }
 
-    /// The addresses bound, in the configuration's order.
+    /// The bound addresses, in configuration order.
     #[must_use]
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners.iter().map(|listener| listener.at).collect()
     }
 
-    /// Where addresses are.
+    /// The handle for GeoIP lookups.
     #[must_use]
     pub fn locator(&self) -> GeoLocator {
         self.locator.clone()
     }
 
-    /// Where the name server, if there is one, takes word of edges and regions.
+    /// The receiver of health reports, if a DNS server is configured.
     #[must_use]
     pub fn board(&self) -> Option<Arc<HealthBoard>> {
         self.zone.as_ref().map(|(_, board)| Arc::clone(board))
     }
 
-    /// Answers and follows the files until `stop`.
+    /// Serves queries and reloads changed files until `stop`.
     pub async fn run(self, metrics: GeoMetrics, stop: StopToken) {
         let Self { sources, fingerprints, locator, zone, listeners } = self;
         let host = sources.host.clone();

@@ -1,6 +1,6 @@
-//! DNS over TCP (RFC 7766): any number of queries on a connection, answered in order.
+//! DNS over TCP (RFC 7766): any number of queries per connection, answered in order.
 //!
-//! Connections are bounded, and the oldest gives way to a new one, so that holding them open shuts nobody out.
+//! Connections are limited, and a new one evicts the oldest, so holding connections open cannot lock out other clients.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,16 +13,16 @@ use zone::{DnsTransport, QuerySource};
 
 use crate::responder::DnsResponder;
 
-/// A connection ends when so many came after it at its address.
+/// A connection is closed once this many newer ones have been accepted on its listener.
 pub(crate) const MAX_CONNECTIONS: usize = 512;
 
-/// For a query to come and its answer to go.
+/// Timeout for receiving a query and sending its response.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of a query at most: the longest name and ample options.
+/// Maximum query size in bytes: enough for the longest name and ample options.
 const MAX_QUERY_BYTES: u16 = 4_096;
 
-/// After the network refused to accept, such as when no descriptor is left.
+/// Delay after a failed accept, such as when file descriptors run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 pub(crate) async fn serve(host: Host, listener: Box<dyn StreamListener>, responder: Arc<DnsResponder>) {

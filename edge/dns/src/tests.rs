@@ -89,7 +89,7 @@ struct Server {
 }
 
 impl Server {
-    /// In a region without edges, so that the silence of all is held against none.
+    /// Starts in a region without edges, so that the silence of all edges does not mark any as down.
     async fn start() -> Self {
         let (host, dir, metrics) = (Host::real(), TempDir::new().unwrap(), GeoMetrics::default());
         put(dir.path(), "places", database(&[("11.0.0.0/8", country("JP"))])).await;

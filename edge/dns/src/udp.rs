@@ -1,4 +1,4 @@
-//! DNS over UDP: one task a socket, so that a flood takes one core at most, and nothing is queued but by the kernel.
+//! DNS over UDP. There is one task per socket, so a flood uses at most one core, and only the kernel queues datagrams.
 
 use std::future::poll_fn;
 use std::io::IoSliceMut;
@@ -13,13 +13,13 @@ use zone::{DnsTransport, QueryOutcome, QuerySource, RateLimitAction, ResponseRat
 
 use crate::responder::DnsResponder;
 
-/// Datagrams taken at once, before other tasks have their turn.
+/// Datagrams received per batch before yielding to other tasks.
 const BATCH: usize = 32;
 
-/// The kernel may join up to 64 queries of one sender in one buffer.
+/// The kernel may coalesce up to 64 queries from one sender into one buffer.
 const BUFFER: usize = 16 * 1024;
 
-/// After the network refused to receive.
+/// Delay after a receive error.
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 
 pub(crate) async fn serve(
@@ -32,7 +32,8 @@ pub(crate) async fn serve(
     let (mut storage, mut out) = (vec![0; BATCH * BUFFER], Vec::new());
     let mut buffers: Vec<_> = storage.chunks_mut(BUFFER).map(IoSliceMut::new).collect();
     let mut arrivals = [RecvMeta::default(); BATCH];
-    // An answer comes from the address that was asked. Saying which costs the kernel a look-up.
+    // A response must come from the address that was queried. Setting it costs a kernel lookup, so do that only on
+    // wildcard sockets.
     let is_wildcard = socket.local_addr().is_ok_and(|at| at.ip().is_unspecified());
     loop {
         let count = match poll_fn(|cx| socket.poll_recv(cx, &mut buffers, &mut arrivals)).await {
@@ -77,10 +78,10 @@ fn admit(decision: RateLimitAction, responder: &DnsResponder) -> Option<DnsTrans
     }
 }
 
-/// What finds no room is lost, and asked again.
+/// Drops the response if the send buffer is full; the client retries.
 fn send(socket: &dyn AsyncUdpSocket, src_ip: Option<IpAddr>, destination: SocketAddr, contents: &[u8]) {
     let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip };
     if let Err(error) = socket.try_send(&transmit) {
-        tracing::trace!(%error, "a DNS answer was not sent");
+        tracing::trace!(%error, "failed to send a DNS response");
     }
 }

@@ -1,5 +1,5 @@
-//! Chat completions over a WebSocket. Each message is a call, answered in its turn by its chunks and one last message, whose `type` is
-//! `done`, `error` or `cancelled`.
+//! Chat completions over a WebSocket. Each message is one call. Calls run in order, and each produces its chunks and a
+//! final message whose `type` is `done`, `error` or `cancelled`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,10 +20,9 @@ use crate::ingress::{BodyAbortedError, BodyError, CallTarget, headers};
 use crate::pipeline::{HandlerResult, websocket};
 use crate::rejection::Rejection;
 
-/// A socket without a call for so long is closed.
+/// A socket without a call for this long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Calls that may wait for their turn.
 const MAX_QUEUED_CALLS: usize = 8;
 
 type MessageSink = SplitSink<UpgradedSocket, Message>;
@@ -34,7 +33,7 @@ struct MessageReader<'a> {
     queued: VecDeque<Bytes>,
 }
 
-/// Why a socket is closed; `None`: by its caller, or for want of calls.
+/// The error that closes a socket; `None` if the client closed it or it was idle.
 type CloseReason = Option<Rejection>;
 
 pub(super) fn handle(endpoint: EndpointRequest) -> HandlerResult {
@@ -86,7 +85,7 @@ async fn serve(
     }
 }
 
-/// Sends a call's chunks, and gives the type of its `last` message.
+/// Streams a call's chunks and returns the type of its `last` message.
 async fn run_call(
     endpoint: &EndpointRequest,
     request: RequestId,
@@ -138,7 +137,7 @@ impl MessageReader<'_> {
         Ok(())
     }
 
-    /// Takes one message, and says whether it cancels.
+    /// Receives one message. Returns whether it is a cancellation.
     async fn receive(&mut self) -> Result<bool, CloseReason> {
         let message = websocket::receive(self.messages).await?.ok_or(None)?;
         if message.len() < 256 && json_fields(&message).get("type").is_some_and(|kind| kind == "cancel") {
@@ -148,7 +147,7 @@ impl MessageReader<'_> {
             return Err(Some(Rejection::new(
                 Code::QueueFull,
                 format!(
-                    "More than {MAX_QUEUED_CALLS} calls wait on this socket. Await their answers, or open more sockets."
+                    "More than {MAX_QUEUED_CALLS} requests are queued on this socket. Wait for their responses, or open more sockets."
                 ),
             )));
         }

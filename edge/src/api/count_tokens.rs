@@ -1,7 +1,7 @@
-//! How many tokens a call has, without making it: by the model's tokenizer where that is known, else an estimate.
+//! The token counting endpoint: uses the model's tokenizer where it is known, and an estimate otherwise.
 //!
-//! Nothing is charged, and no upstream is asked. The limits of rate of whoever asks apply, each count one request of no
-//! tokens; the model's do not.
+//! Nothing is charged and no upstream is called. Each count is one request of zero tokens under the client's rate
+//! limits; the model's limits do not apply.
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ use crate::pipeline::services::Edge;
 use crate::pipeline::upload::body;
 use crate::rejection::Rejection;
 
-/// The answer to a question for a count.
+/// Handles a token count request.
 ///
 /// # Errors
-/// [`Rejection`]: it is recorded as one of a call.
+/// [`Rejection`], which is recorded like that of a call.
 pub(crate) async fn handle(
     edge: &Arc<Edge>,
     arrival: Arrival,
@@ -72,7 +72,7 @@ async fn count(
     Ok(response)
 }
 
-/// Whether all of it is text.
+/// Whether the input consists of text only.
 fn is_text(call: &ParsedCall, model: &wire::catalog::Model) -> bool {
     let size = call.size(model);
     size.likely_is_complete && size.images == 0

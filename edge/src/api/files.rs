@@ -1,5 +1,5 @@
-//! The paths of OpenAI's Files and Batch APIs. Each request counts as one under its caller's limits, and goes to the edge that its id
-//! names; a list is of all edges.
+//! Routes of OpenAI's Files and Batch APIs. Each request counts once against the client's limits and goes to the edge
+//! named in the object's id. Lists are merged from all edges.
 
 use dialect::ClientApi;
 use dialect::canon::ConversionError;
@@ -70,7 +70,7 @@ fn admit(endpoint: &EndpointRequest) -> Result<(Caller, LimitPermits), Rejection
     ))
 }
 
-/// Of the path, below the collection.
+/// Path segments after the collection name.
 fn segments(endpoint: &EndpointRequest) -> Vec<&str> {
     endpoint.head.uri.path().split('/').skip(3).filter(|segment| !segment.is_empty()).collect()
 }
@@ -91,7 +91,7 @@ async fn query(
     Ok(response)
 }
 
-/// One page. Ids sort by their time.
+/// Returns one page. Ids sort by creation time.
 async fn list(endpoint: &EndpointRequest, query: StoredOperation, default_limit: usize) -> HandlerResult {
     let [limit, after, order, purpose] =
         ["limit", "after", "order", "purpose"].map(|name| ingress::parameter(&endpoint.head.uri, name));

@@ -1,5 +1,5 @@
-//! KServe V2 over gRPC, on the listeners' HTTP/2. tonic frames messages and writes trailers; messages stay encoded, so that fields
-//! which are not known here reach a server of the same protocol.
+//! KServe V2 over gRPC, on the listeners' HTTP/2. tonic frames messages and writes trailers. Messages stay encoded, so
+//! that unknown fields reach a server of the same protocol.
 
 mod codec;
 mod streaming;
@@ -53,8 +53,11 @@ impl StreamingService<Bytes> for GrpcService {
     fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
         let endpoint = self.0.take();
         async {
-            serve(endpoint.ok_or_else(|| Status::internal("the call was served"))?, request.into_inner())
-                .await
+            serve(
+                endpoint.ok_or_else(|| Status::internal("the request was already served"))?,
+                request.into_inner(),
+            )
+            .await
         }
         .boxed()
     }
@@ -91,7 +94,7 @@ async fn serve(
         }
         _other => {
             return Err(Status::unimplemented(
-                "Served are health, metadata, ModelInfer and ModelStreamInfer.",
+                "Supported methods are health, metadata, ModelInfer and ModelStreamInfer.",
             ));
         }
     };
@@ -124,7 +127,7 @@ async fn unary(
     })
 }
 
-/// A server's whole answer as a `ModelInferResponse`, and the headers that go with it.
+/// Buffers a server's response as a `ModelInferResponse`, with its headers.
 async fn buffer_response(
     endpoint: &EndpointRequest,
     answered: Response<ResponseBody>,

@@ -1,4 +1,4 @@
-//! What is not a call: the list of models, and the node's own state for those who watch it.
+//! Informational endpoints: the model list, health checks and metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,7 +23,7 @@ use crate::rejection::Rejection;
 /// The key that was sent.
 type SentKey = Result<KeyHash, AuthError>;
 
-/// Who offers a model that replicas serve.
+/// The `owned_by` value of models served by replicas.
 const DEFAULT_OWNER: &str = "portolan";
 
 #[derive(Serialize)]
@@ -34,7 +34,7 @@ struct ModelEntry<'a> {
     owned_by: &'a str,
 }
 
-/// Every name that the caller may ask for.
+/// Lists the model names that the client may use.
 pub(crate) fn models(edge: &Edge, key: SentKey, api: ClientApi) -> Result<Response<ResponseBody>, Rejection> {
     let caller = identity::identify(key, &edge.snapshots, edge.host.now())?;
     let names = caller.snapshot().offers().names().map(|name| name.as_str());
@@ -51,7 +51,7 @@ pub(crate) fn models(edge: &Edge, key: SentKey, api: ClientApi) -> Result<Respon
     }))
 }
 
-/// One of those names.
+/// Describes one model.
 pub(crate) fn model(
     edge: &Edge,
     key: SentKey,
@@ -73,7 +73,7 @@ pub(crate) fn model(
     Ok(json(body.into()))
 }
 
-/// Whether a caller's key and residency let it call a name.
+/// Whether a client's key and residency allow a model name.
 fn is_offered(caller: &Caller, name: &str) -> bool {
     let residency = caller.residency();
     let is_within = |offer: &Arc<ResolvedRoute>| {
@@ -82,7 +82,7 @@ fn is_offered(caller: &Caller, name: &str) -> bool {
     caller.principal().may_use_model(name) && caller.snapshot().offer(name).is_some_and(is_within)
 }
 
-/// What is told of a name in Gemini's API.
+/// A model's entry in Gemini's format.
 fn gemini_entry<'a>(caller: &Caller, name: &'a str) -> GeminiModelEntry<'a> {
     let offer = caller.snapshot().offer(name);
     let offers = |operation| {
@@ -106,12 +106,12 @@ fn owner<'a>(caller: &'a Caller, name: &str) -> &'a str {
     provider.map_or(DEFAULT_OWNER, |provider| provider.as_str())
 }
 
-/// The process lives.
+/// Liveness check.
 pub(crate) fn health() -> Response<ResponseBody> {
     text(StatusCode::OK, "alive\n".to_owned())
 }
 
-/// Whether the node takes calls, and if not, why.
+/// Readiness check; the body gives the reason if the node is not ready.
 pub(crate) fn ready(edge: &Edge) -> Response<ResponseBody> {
     let why = if edge.draining.is_requested() || edge.lame_duck.load(Ordering::Relaxed) {
         "draining"
@@ -137,7 +137,7 @@ pub(crate) fn metrics(edge: &Edge, headers: &HeaderMap) -> Result<Response<Respo
 }
 
 fn encoding_error() -> Rejection {
-    Rejection::new(Code::Internal, "This node could not write its answer.")
+    Rejection::new(Code::Internal, "This node could not encode its response.")
 }
 
 pub(crate) fn json(body: Bytes) -> Response<ResponseBody> {

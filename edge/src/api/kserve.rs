@@ -1,4 +1,5 @@
-//! KServe V2 over REST. Health and metadata are the mesh's own, from what models declare; only inference goes to a server.
+//! KServe V2 over REST. The edge serves health and metadata from the models' declarations; only inference goes to a
+//! server.
 
 use std::io::Read;
 
@@ -65,7 +66,7 @@ pub(super) fn server_metadata(endpoint: &EndpointRequest) -> Result<ServerMetada
     })
 }
 
-/// Of the first model of that name which takes tensors.
+/// Metadata of the first model of that name that takes tensors.
 pub(super) fn metadata(endpoint: &EndpointRequest, name: &str) -> Result<ModelMetadata, Rejection> {
     let caller = endpoint.caller()?;
     let offer = caller.snapshot().offer(name).filter(|_offer| caller.principal().may_use_model(name));
@@ -90,12 +91,12 @@ pub(super) fn metadata(endpoint: &EndpointRequest, name: &str) -> Result<ModelMe
     })
 }
 
-/// Whether a server answered with a protocol buffer.
+/// Whether a response body is a protocol buffer.
 pub(super) fn is_protobuf(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|kind| kind == grpc::UNFRAMED_MEDIA_TYPE)
 }
 
-/// A server's whole answer, whichever form it has.
+/// Parses a complete response in either encoding.
 pub(super) fn parse_response(headers: &HeaderMap, body: &Bytes) -> Result<InferMessage, Rejection> {
     let read = if is_protobuf(headers) {
         grpc::read(InferDirection::Response, body)
@@ -103,7 +104,7 @@ pub(super) fn parse_response(headers: &HeaderMap, body: &Bytes) -> Result<InferM
         read(InferDirection::Response, headers, body)
     };
     read.map_err(|unfit| {
-        Rejection::new(Code::UpstreamInvalid, format!("The model's answer cannot be converted: {unfit}."))
+        Rejection::new(Code::UpstreamInvalid, format!("The model's response cannot be converted: {unfit}."))
     })
 }
 
@@ -160,7 +161,7 @@ async fn infer(endpoint: &EndpointRequest, model: String, body: RequestBody) -> 
     Ok(Response::from_parts(head, ResponseBody::buffered(written.pieces.concat().into())))
 }
 
-/// The limit is of what comes out.
+/// `limit` applies to the decompressed size.
 fn decompress(
     coding: &HeaderValue,
     body: &[u8],
@@ -173,7 +174,7 @@ fn decompress(
         _other => {
             return Err(Rejection::new(
                 Code::UnsupportedMediaType,
-                "Send the body as it is, or in gzip or deflate.",
+                "Send the body uncompressed, or with gzip or deflate.",
             ));
         }
     };
@@ -182,7 +183,7 @@ fn decompress(
         let mut chunk = Vec::new();
         let read = reader.by_ref().take(64 * 1024).read_to_end(&mut chunk);
         if read.map_err(|_damaged| {
-            Rejection::new(Code::InvalidRequest, "The body is not in its Content-Encoding.")
+            Rejection::new(Code::InvalidRequest, "The body does not match its Content-Encoding.")
         })? == 0
         {
             return Ok(all.finish());

@@ -17,10 +17,10 @@ use crate::pipeline::services::Edge;
 
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// As clients of Anthropic's API know it.
+/// The request id header that clients of Anthropic's API read.
 const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 
-/// Handles one request, a call or a page. Whatever becomes of it, the answer names the request.
+/// Routes one HTTP request to its endpoint. Every response, including an error, carries the request id.
 pub(crate) async fn handle(
     edge: Arc<Edge>,
     kept: Arc<StoredObjects>,

@@ -1,5 +1,5 @@
-//! What outlives a request: resumable streams, files and batches. Each lives at the edge that took it, whose name is in its id; any
-//! other edge asks that one over the mesh (decision 0019).
+//! Objects that outlive a request: resumable streams, files and batches. Each is stored at the edge that created it,
+//! whose name is part of its id; other edges forward requests to that one (decision 0019).
 
 mod batch;
 mod files;
@@ -32,12 +32,12 @@ use resumable::ResumableStreams;
 pub(crate) use resumable::{is_resumable, resumable, resume};
 use store::{ObjectOwner, ObjectStore};
 
-/// How long another edge has to be reached, and to begin its answer.
+/// Timeouts for connecting to another edge, and for the start of its response.
 const PEER_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
 
-/// How often what has expired is removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The resumable streams, files and batches of this edge.
 #[derive(Debug)]
 pub(crate) struct StoredObjects {
     edge: Arc<Edge>,
@@ -47,19 +47,19 @@ pub(crate) struct StoredObjects {
 }
 
 impl StoredObjects {
-    /// Touches no disk yet.
+    /// Does not access the disk.
     pub(crate) fn new(edge: &Arc<Edge>, config: &Config) -> Self {
         let store = ObjectStore::new(&edge.host, edge.uploads.scratch.dir.clone());
         Self { edge: Arc::clone(edge), config: config.files.clone(), store, streams: ResumableStreams::new() }
     }
 }
 
-/// Takes up the batches of an earlier process and removes what expires, until the node drains.
+/// Resumes the batches of an earlier process and removes expired objects, until the node drains.
 pub(crate) async fn maintain(kept: Arc<StoredObjects>) {
     let edge = &kept.edge;
     loop {
         if let Err(error) = async { ObjectStore::open(&kept).await?.sweep().await }.await {
-            tracing::warn!(%error, "the directory of callers' files cannot be used");
+            tracing::warn!(%error, "cannot use the files directory");
         }
         edge.stale_cache.sweep(edge.host.now());
         if edge.host.timeout(SWEEP_INTERVAL, edge.draining.requested()).await.is_ok() {
@@ -68,12 +68,12 @@ pub(crate) async fn maintain(kept: Arc<StoredObjects>) {
     }
 }
 
-/// The edge that keeps what has this id.
+/// The name of the edge that stores the object with this id.
 pub(crate) fn owning_edge(id: &str) -> &str {
     id.trim_start_matches(files::PREFIX).split_once('-').map_or("", |(_number, edge)| edge)
 }
 
-/// Every edge from which a caller may fetch something.
+/// The edges from which residency allows a client to fetch objects.
 pub(crate) fn allowed_edges(edge: &Edge, caller: &Caller) -> BTreeSet<Name> {
     edge.snapshots
         .nodes()
@@ -89,17 +89,17 @@ fn may_fetch(edge: &Edge, caller: &Caller, from: &NodeAddr) -> bool {
         && caller.principal().steering.of_work_in(&from.region).allows(&edge.region)
 }
 
-/// Asks the edge `keeper` in a caller's name.
+/// Runs a client's operation at the edge `owner_edge`.
 pub(crate) async fn query(
     endpoint: &EndpointRequest,
     owner_edge: &str,
     operation: StoredOperation,
 ) -> Result<ResponseBody, Rejection> {
-    // Nothing is brought to a region where it may not be.
+    // Authentication checks residency, so nothing is brought into a region where it is not allowed.
     let caller = endpoint.caller()?;
     let (edge, request) = (&endpoint.edge, StoredRequest { api_key: endpoint.key?, operation });
     let nodes = edge.snapshots.nodes();
-    // What names no other edge is not found here.
+    // An id that names no other edge is looked up locally.
     let other = nodes
         .iter()
         .find(|node| node.role == Role::Edge && node.name.as_str() == owner_edge && node.name != edge.node);
@@ -110,7 +110,7 @@ pub(crate) async fn query(
     let mut receiver = reply.ok_or_else(|| {
         Rejection::new(
             Code::MeshUnreachable,
-            "The node that keeps this cannot be reached. Ask again in a moment.",
+            "The node that stores this object is unreachable. Retry shortly.",
         )
     })??;
     Ok(ResponseBody::streaming(&edge.stall_monitor, |sender| async move {
@@ -124,7 +124,7 @@ pub(crate) async fn query(
     }))
 }
 
-/// Answers another edge.
+/// Serves another edge's request.
 pub(crate) async fn serve(
     kept: &Arc<StoredObjects>,
     peer: &mesh::NodeIdentity,
@@ -196,7 +196,7 @@ async fn execute(
     Ok(ResponseBody::buffered(json.to_string().into()))
 }
 
-/// A change is made whole, whether or not its caller waits for it.
+/// Runs a change to completion, even if its client disconnects.
 async fn run_to_completion(
     edge: &Edge,
     change: impl Future<Output = Result<Value, Rejection>> + Send + 'static,

@@ -1,4 +1,4 @@
-//! A call's hold, and a call that waits for one. Both clean up after themselves when they are dropped.
+//! A call's budget hold, and the wait for one. Both release their resources on drop.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,8 +34,8 @@ impl Hold {
         Self { budgets, request, identity, held: Some(held), waited }
     }
 
-    /// Settles at what the call cost under each budget; one not named paid nothing. Gives back the receipt as spooled,
-    /// its charges filled in.
+    /// Settles at the call's `actual` cost under each budget; budgets that are not listed pay nothing. Returns the
+    /// spooled receipt, with its charges filled in.
     pub fn settle(mut self, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
         match self.held.take() {
             Some(held) => self.budgets.settle(held, receipt, actual),
@@ -43,14 +43,14 @@ impl Hold {
         }
     }
 
-    /// Settles only what is held under the budgets that `actual` names, with a receipt of its own.
+    /// Settles only the budgets listed in `actual`, with a separate receipt.
     pub(crate) fn settle_part(&mut self, receipt: Receipt, actual: &[(BudgetId, Amount)]) {
         let Some(held) = &mut self.held else { return };
         let part = held.split_off(|budget| actual.iter().any(|(named, _cost)| *named == budget));
         self.budgets.update(|state| drop(state.bill(part, receipt, actual)));
     }
 
-    /// Holds anew under budgets whose part was settled, all or none. Says whether they could.
+    /// Holds again under budgets whose part was settled, all or none. Returns whether it succeeded.
     pub(crate) async fn renew(&mut self, amounts: &[(BudgetId, Amount)]) -> bool {
         let more = self.budgets.hold(self.request, self.identity.clone(), amounts).await;
         let Some(mut more) = more.ok().and_then(|mut more| more.held.take()) else { return false };
@@ -59,7 +59,8 @@ impl Hold {
         absorbed
     }
 
-    /// Gives back all that is held, which has paid for nothing, and holds `asks` instead, all or none. Says whether it could.
+    /// Releases everything held, without charge, and holds `amounts` instead, all or none. Returns whether it
+    /// succeeded.
     pub(crate) async fn exchange(&mut self, amounts: &[(BudgetId, Amount)]) -> bool {
         let Some(unused) = self.held.as_mut().map(|held| held.split_off(|_all| true)) else { return false };
         self.budgets.update(|state| drop(state.wallet.settle(unused, &[])));
@@ -77,14 +78,14 @@ impl Hold {
         self.waited
     }
 
-    /// What is held under each budget.
+    /// The amount held under each budget.
     #[must_use]
     pub fn amounts(&self) -> Vec<(BudgetId, Amount)> {
         let parts = self.held.as_ref().map(Wallet::parts).unwrap_or_default();
         parts.iter().map(|part| (part.budget, part.amount)).collect()
     }
 
-    /// The receipt of a call of which nobody said how it ended.
+    /// The receipt of a call whose outcome is unknown.
     fn lost_receipt(&self) -> Receipt {
         let BillingIdentity { tenant, app, key, scenario, user, region } = self.identity.clone();
         let blank = Receipt::blank(ReceiptKind::Call, self.request, self.budgets.shared.host.wall(), region);
@@ -112,7 +113,7 @@ impl Budgets {
         })
     }
 
-    /// Gives back a hold that paid for nothing.
+    /// Releases a hold without charge.
     fn release(&self, held: WalletHold) {
         self.update(|state| {
             drop(state.wallet.settle(held, &[]));
@@ -150,8 +151,8 @@ impl PendingHold {
         Self { budgets, id, until, decision: Some(answer) }
     }
 
-    /// The answer. The wallet decides at each review whether the call goes on waiting; `queue` is the time that it may wait
-    /// for other calls to end.
+    /// Waits for the wallet's decision. At each review the wallet decides whether the call keeps waiting; `queue` is
+    /// how long it may wait for other calls to end.
     pub(super) async fn decision(mut self, queue: Duration) -> Result<WalletHold, BudgetError> {
         while let Some(answer) = &mut self.decision {
             tokio::select! {
@@ -176,7 +177,7 @@ impl PendingHold {
         self.stop_waiting()
     }
 
-    /// Leaves the queue; the answer may have come in the meantime.
+    /// Leaves the queue, taking a decision that may have arrived in the meantime.
     fn stop_waiting(&mut self) -> Result<WalletHold, BudgetError> {
         let gone = BudgetError::Unavailable { budget: BudgetId::default() };
         let Some(mut answer) = self.decision.take() else { return Err(gone) };
@@ -189,7 +190,7 @@ impl PendingHold {
         });
         match refused {
             Some(refused) => Err(self.budgets.reject_waiter(refused)),
-            // Decided between the two looks.
+            // Decided between the two checks.
             None => match answer.try_recv() {
                 Ok(answered) => answered.map_err(|refused| self.budgets.reject_waiter(refused)),
                 Err(_gone) => Err(gone),
@@ -199,7 +200,7 @@ impl PendingHold {
 }
 
 impl Budgets {
-    /// A call that waited goes without a hold.
+    /// Ends a wait that produced no hold.
     fn reject_waiter(&self, refused: HoldRejection) -> BudgetError {
         self.count_closed();
         self.refusal(refused)
@@ -207,7 +208,7 @@ impl Budgets {
 }
 
 impl Drop for PendingHold {
-    /// The caller left: its place or its hold is given up.
+    /// The call was cancelled: leave the queue, or release the hold.
     fn drop(&mut self) {
         if self.decision.is_none() {
             return;

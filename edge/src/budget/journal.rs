@@ -1,7 +1,6 @@
-//! The wallet's journal: its records on a write-ahead log, in order, and what they prove after a restart.
+//! The wallet's journal: a write-ahead log of its records, from which its state is recovered after a restart.
 //!
-//! Decided here: how a record is written down and when the log is rewritten from the wallet's image. Never here: what
-//! a record means.
+//! Encodes records and decides when to compact the log from the wallet's image. The wallet defines what records mean.
 
 use std::path::Path;
 
@@ -13,7 +12,7 @@ use wire::codec;
 
 use crate::budget::StorageError;
 
-/// The kind of every journal record; a new form gets a new kind.
+/// The kind of every journal record; a new format gets a new kind.
 const RECORD_KIND: u8 = 1;
 const OPTIONS: WalOptions = WalOptions { segment_bytes: 4 * 1024 * 1024, max_record: 64 * 1024 };
 /// The log is rewritten once it has grown by the size of its image, and by at least this many payload bytes. A
@@ -30,16 +29,16 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Opens the journal in `dir` under its exclusive lock, and says what it proves.
+    /// Opens the journal in `dir` under its exclusive lock and recovers the wallet's state.
     pub(crate) async fn open(host: &Host, dir: &Path) -> Result<(Self, RecoveredJournal), StorageError> {
         let (wal, found) = Wal::open(host, dir, OPTIONS).await?;
         let records: Result<Vec<JournalRecord>, StorageError> = found.iter().map(decode).collect();
-        // What is there counts as grown, so that a long log is rewritten soon.
+        // Existing records count as growth, so that a long log is rewritten soon.
         let grown = found.iter().map(|record| record.payload.len()).sum();
         Ok((Self { wal, grown, image: 0 }, RecoveredJournal::read(records?)))
     }
 
-    /// Writes records; they are durable when this returns. When it says that the disk is full, nothing was written.
+    /// Writes records durably. After a disk-full error, nothing was written.
     pub(crate) async fn write(&mut self, records: &[JournalRecord]) -> Result<u64, StorageError> {
         let encoded = encode(records)?;
         let bytes = payload_bytes(&encoded);
@@ -63,7 +62,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Writes what waits and lets go of the lock.
+    /// Flushes pending writes and releases the lock.
     pub(crate) async fn close(&self) {
         self.wal.close().await;
     }

@@ -1,4 +1,4 @@
-//! The purse's side of the session with central.
+//! The budget operations that the control session uses: grants in, reports and receipts out.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ impl Budgets {
         (state.wallet.to_resume(), state.wallet.last())
     }
 
-    /// Spends what the journal proves to be left, central being away. Whether there was anything to take up.
+    /// Starts to spend the credit recorded in the journal while central is unavailable. Returns whether there was an
+    /// incarnation to resume.
     pub(crate) fn adopt(&self) -> bool {
         self.update(|state| state.wallet.adopt())
     }
@@ -30,13 +31,13 @@ impl Budgets {
         });
     }
 
-    /// Each budget's open window (granted and not returned, spent, held), and the receipts central has not yet.
+    /// Each budget's current window (granted and not returned, spent, held), and the number of unacknowledged receipts.
     pub(crate) fn balances(&self) -> (Vec<(BudgetId, [Amount; 3])>, usize) {
         let state = self.shared.state.lock();
         (state.wallet.totals().collect(), state.spool.unacknowledged())
     }
 
-    /// How often central asked for credit back since the last look, and what it got.
+    /// Central's credit recalls since the last call, and the amounts returned.
     pub(crate) fn take_recalls(&self) -> BTreeMap<BudgetId, RecallStats> {
         self.shared.state.lock().wallet.take_recalls()
     }
@@ -58,7 +59,7 @@ impl Budgets {
         })
     }
 
-    /// Last words that may be sent: all receipts of their incarnation are durable.
+    /// Final reports that may be sent, because all receipts of their incarnation are durable.
     pub(crate) fn final_reports(&self) -> Vec<FinalReport> {
         let mut state = self.shared.state.lock();
         let with_count = |final_report: FinalReport| {
@@ -98,7 +99,7 @@ impl Budgets {
         self.shared.link.notify_one();
     }
 
-    /// Takes no more holds; what is settled is reported for the last time.
+    /// Stops taking holds and prepares the final report.
     pub(crate) fn retire(&self) {
         self.update(|state| state.wallet.retire());
         self.shared.link.notify_one();
@@ -113,7 +114,7 @@ impl Budgets {
             && state.spool.is_empty()
     }
 
-    /// Waits until central should hear something.
+    /// Waits until there is something to send to central.
     pub(crate) async fn wait_for_update(&self) {
         self.shared.link.notified().await;
     }

@@ -1,9 +1,9 @@
-//! Receipts from the call's end until central has applied them: kept in order per incarnation, sent only once durable,
-//! forgotten once acknowledged.
+//! The receipt spool: keeps receipts from settlement until central has applied them. They are ordered per incarnation,
+//! sent only once durable, and dropped once acknowledged.
 //!
-//! Decided here: each receipt's position, which receipts may be sent, and which part of the log may go. A position is
-//! given once; it is sent only when a crash can no longer take it back. Receipts of calls that ended before central
-//! gave the edge any incarnation wait under incarnation 0 and are taken over by the first one.
+//! Each receipt gets a position exactly once, and is sent only when a crash can no longer undo that. Receipts of calls
+//! that ended before the edge had any incarnation wait under incarnation 0 and move to the first real one. This module
+//! also decides which part of the log can be purged.
 
 mod disk;
 pub(crate) mod intents;
@@ -18,44 +18,32 @@ use wire::ledger::{Receipt, ReceiptBatch};
 pub(crate) use disk::SpoolLog;
 use intents::IntentLog;
 
-/// Holds receipts until an incarnation takes them over. Central never gives it.
+/// Placeholder for receipts that have no incarnation yet. Central never assigns it.
 const UNASSIGNED: Incarnation = Incarnation(0);
-/// Receipts kept at once; beyond, no call is admitted.
+/// At this many unacknowledged receipts, no call is admitted.
 const MAX_RECEIPTS: usize = 1_000_000;
 /// Charges in one batch, about 40 bytes each, so that a batch fits a message however many budgets a call has.
 const MAX_BATCH_CHARGES: usize = 16_384;
 
-/// A log record. The enum grows at its end only.
+/// A record of the spool's log. New variants go at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SpoolEntry {
     /// A receipt at its position.
-    Receipt {
-        /// Whose spool.
-        incarnation: Incarnation,
-        /// Where in it.
-        position: u64,
-        /// The receipt.
-        receipt: Arc<Receipt>,
-    },
-    /// Receipts before `next` are applied for ever.
+    Receipt { incarnation: Incarnation, position: u64, receipt: Arc<Receipt> },
+    /// Central has durably applied the receipts before `next`.
     Acked {
-        /// Whose spool.
         incarnation: Incarnation,
-        /// The first that may not be applied.
+        /// The first position that may not be applied yet.
         next: u64,
     },
-    /// Unassigned receipts belong to this incarnation, the one at position 0 at position `base`.
+    /// Moves the unassigned receipts to this incarnation.
     Assigned {
-        /// Whose they are.
         incarnation: Incarnation,
-        /// Where the first of them goes.
+        /// The new position of the receipt at position 0.
         base: u64,
     },
-    /// The incarnation is closed for ever.
-    Closed {
-        /// Which.
-        incarnation: Incarnation,
-    },
+    /// The incarnation is permanently closed.
+    Closed { incarnation: Incarnation },
 }
 
 /// All receipts that central has not acknowledged.
@@ -64,10 +52,10 @@ pub(crate) struct ReceiptSpool {
     tracks: BTreeMap<Incarnation, IncarnationQueue>,
     /// Entries not yet handed to the log.
     pending: Vec<SpoolEntry>,
-    /// Entries ever made, and how many of them are durable.
+    /// The number of entries ever created, and how many of them are durable.
     created: u64,
     durable: u64,
-    /// For batches of entries in the log: the first entry's number, and a log number not above its record's.
+    /// For each written batch: its first entry number, and a lower bound on its log sequence numbers.
     floors: VecDeque<(u64, u64)>,
     unacknowledged: usize,
     /// Records each entry before it is synced.
@@ -85,9 +73,9 @@ struct IncarnationQueue {
 #[derive(Debug)]
 struct QueuedReceipt {
     receipt: Arc<Receipt>,
-    /// The entry that must be durable before it may be sent.
+    /// The number of the entry that must be durable before the receipt is sent.
     due: u64,
-    /// The entry that holds it.
+    /// The number of the entry that contains the receipt.
     logged: u64,
 }
 
@@ -107,7 +95,7 @@ impl ReceiptSpool {
         self.tracks.iter().map(|(incarnation, track)| (*incarnation, track.next))
     }
 
-    /// Takes a receipt; `None`: no incarnation yet.
+    /// Adds a receipt; `incarnation` is `None` if there is none yet.
     pub(crate) fn push(&mut self, incarnation: Option<Incarnation>, receipt: Arc<Receipt>) {
         let incarnation = incarnation.unwrap_or(UNASSIGNED);
         let track = self.tracks.entry(incarnation).or_default();
@@ -115,7 +103,7 @@ impl ReceiptSpool {
         self.add(SpoolEntry::Receipt { incarnation, position, receipt });
     }
 
-    /// This incarnation is the first; receipts that waited for one are its.
+    /// Moves any unassigned receipts to this incarnation.
     pub(crate) fn assign(&mut self, incarnation: Incarnation) {
         self.intents.began(incarnation);
         let track = self.tracks.entry(incarnation).or_default();
@@ -125,21 +113,22 @@ impl ReceiptSpool {
         }
     }
 
-    /// Receipts before `next` are applied.
+    /// Records that central applied the receipts before `next`.
     pub(crate) fn acked(&mut self, incarnation: Incarnation, next: u64) {
         if self.tracks.get(&incarnation).is_some_and(|track| track.acked < next.min(track.next)) {
             self.add(SpoolEntry::Acked { incarnation, next });
         }
     }
 
-    /// The incarnation is closed for ever.
+    /// Records that the incarnation is permanently closed.
     pub(crate) fn closed(&mut self, incarnation: Incarnation) {
         if self.tracks.contains_key(&incarnation) || self.intents.is_recovered(incarnation) {
             self.add(SpoolEntry::Closed { incarnation });
         }
     }
 
-    /// Receipts to send next, from `from` on, at most `most` of them and about [`MAX_BATCH_CHARGES`] charges; only durable ones.
+    /// The next durable receipts from position `from`: at most `limit`, with about [`MAX_BATCH_CHARGES`] charges at
+    /// most.
     pub(crate) fn batch(&self, incarnation: Incarnation, from: u64, limit: usize) -> Option<ReceiptBatch> {
         let track = self.tracks.get(&incarnation).filter(|_track| incarnation != UNASSIGNED)?;
         let first = from.max(track.acked);
@@ -168,17 +157,17 @@ impl ReceiptSpool {
         durable.then_some(track.next)
     }
 
-    /// Receipts and marks kept because central has not acknowledged them.
+    /// The number of receipts that central has not acknowledged.
     pub(crate) const fn unacknowledged(&self) -> usize {
         self.unacknowledged
     }
 
-    /// Whether nothing is kept that central has not acknowledged.
+    /// Whether central has acknowledged everything.
     pub(crate) const fn is_empty(&self) -> bool {
         self.unacknowledged == 0
     }
 
-    /// Whether no more receipts should come.
+    /// Whether the spool is at its receipt limit.
     pub(crate) const fn is_full(&self) -> bool {
         self.unacknowledged >= MAX_RECEIPTS
     }
@@ -188,7 +177,7 @@ impl ReceiptSpool {
         !self.pending.is_empty()
     }
 
-    /// Up to `most` entries for the log, in order.
+    /// Takes up to `limit` entries for the log, in order.
     pub(crate) fn take_pending(&mut self, limit: usize) -> Vec<SpoolEntry> {
         let rest = self.pending.split_off(limit.min(self.pending.len()));
         std::mem::replace(&mut self.pending, rest)
@@ -200,7 +189,7 @@ impl ReceiptSpool {
         self.durable = self.durable.saturating_add(count as u64);
     }
 
-    /// The log may forget what is below this number, once [`ReceiptSpool::image`] is in it.
+    /// The sequence number below which the log can be purged, once it contains [`ReceiptSpool::image`].
     pub(crate) fn floor(&self) -> Option<u64> {
         let fronts = self.tracks.values().filter_map(|track| track.items.front());
         let oldest = fronts.map(|item| item.logged).min().unwrap_or(self.durable);
@@ -208,18 +197,18 @@ impl ReceiptSpool {
         self.floors.get(before.checked_sub(1)?).map(|(_first, floor)| *floor)
     }
 
-    /// Forgets where records that were purged lay.
+    /// Drops the floors of purged records.
     pub(crate) fn purged(&mut self, floor: u64) {
         let old = self.floors.partition_point(|(_first, of)| *of < floor);
         self.floors.drain(..old);
     }
 
-    /// What the log must hold beside the receipts that are kept.
+    /// The entries that the log must keep in addition to unacknowledged receipts.
     pub(crate) fn image(&self) -> Vec<SpoolEntry> {
         self.incarnations().map(|(incarnation, next)| SpoolEntry::Acked { incarnation, next }).collect()
     }
 
-    /// Makes an entry: its effect now, its record when the log takes it.
+    /// Applies an entry now and queues it for the log.
     fn add(&mut self, entry: SpoolEntry) {
         self.apply(&entry, self.created);
         match &entry {
@@ -235,7 +224,7 @@ impl ReceiptSpool {
         self.pending.push(entry);
     }
 
-    /// Replays an entry that the log holds, in the record of this number.
+    /// Replays the log record with sequence number `seq`.
     fn replay(&mut self, entry: &SpoolEntry, seq: u64) {
         self.apply(entry, self.created);
         self.created = self.created.saturating_add(1);
@@ -273,10 +262,10 @@ impl ReceiptSpool {
 }
 
 impl IncarnationQueue {
-    /// Puts an item at its position; one that is acknowledged or known is left out. Returns how many were put.
+    /// Inserts an item at its position, unless it is acknowledged or already present. Returns the number inserted.
     fn put(&mut self, position: u64, item: QueuedReceipt) -> usize {
         if position > self.next && self.items.is_empty() {
-            // What came before was acknowledged and purged.
+            // Earlier receipts were acknowledged and purged.
             (self.acked, self.next) = (position, position);
         }
         if position != self.next {
@@ -287,7 +276,7 @@ impl IncarnationQueue {
         1
     }
 
-    /// Forgets what is before `next`. Returns how many items went.
+    /// Removes the items before `next` and returns their number.
     fn remove_before(&mut self, next: u64) -> usize {
         let mut removed = 0;
         while self.acked < next && self.items.pop_front().is_some() {

@@ -1,4 +1,4 @@
-//! The purse on a real disk, with central played by the ledger in place.
+//! Budgets on a real disk, with an in-process ledger as central.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -78,7 +78,7 @@ async fn a_caller_who_leaves_the_queue_leaves_nothing_held() {
         tokio::pin!(hold);
         assert!(futures_util::poll!(&mut hold).is_pending());
         world.exchange().await;
-        // Decided in the meantime, and never looked at.
+        // Decided in the meantime, but never collected.
     }
     assert_eq!(world.purse.open_calls(), 0);
     assert!(world.purse.batch(Incarnation(1), 0, 10).is_none());
@@ -132,7 +132,7 @@ async fn a_restart_without_central_spends_what_the_journal_proves_and_no_more() 
     let hold = hold.unwrap();
     world.settled().await;
     let dead = world.purse.clone();
-    // The process ends with the call in flight: what that cost may be anything up to the ceiling.
+    // The process ends with the call in flight, so its cost may be anything up to the ceiling.
     let (host, ledger) = world.die().await;
     let ceiling = ceiling(&dead);
 

@@ -1,7 +1,8 @@
-//! Keeps the purse: writes its records and receipts to disk in order, and lets its wallet measure time.
+//! The background task of the budgets: writes journal records and receipts to disk in order, and drives the wallet's
+//! timers.
 //!
-//! A disk without room stops strict calls, is said in the log, and is tried again until it has room. A disk that fails
-//! ends the node: what it holds can no longer be trusted to grow.
+//! While the disk is full, calls under strict budgets are rejected, an error is logged and the write is retried. Any
+//! other disk error stops the node, because it can no longer record spend reliably.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::budget::spool::SpoolLog;
 /// Pause before a full disk is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// The purse's connection to disk and time.
+/// Writes the journal and the spool, and ticks the wallet.
 #[derive(Debug)]
 pub struct BudgetWriter {
     budgets: Budgets,
@@ -29,7 +30,7 @@ impl BudgetWriter {
         Self { budgets, journal, log }
     }
 
-    /// Keeps the purse until asked to stop; then writes what waits. Stop it after all calls have settled.
+    /// Runs until `stop`, then flushes pending writes. Stop it only after all calls have settled.
     ///
     /// # Errors
     /// [`StorageError`] when a disk failed; the node must end.
@@ -166,13 +167,13 @@ async fn wait(work: &tokio::sync::Notify, stop: &StopToken) {
 
 async fn wait_for_space(budgets: &Budgets, full: &AtomicBool, log: &'static str) {
     if !full.swap(true, Ordering::Relaxed) {
-        tracing::error!(log, "no room on disk: strict calls are refused until there is");
+        tracing::error!(log, "disk full; rejecting requests under strict budgets until space is freed");
     }
     budgets.shared.host.sleep(RETRY_DELAY).await;
 }
 
 fn clear_full_flag(full: &AtomicBool, log: &'static str) {
     if full.swap(false, Ordering::Relaxed) {
-        tracing::info!(log, "the disk has room again: strict calls are served");
+        tracing::info!(log, "disk space is available again; serving requests under strict budgets");
     }
 }

@@ -1,6 +1,7 @@
-//! The table `[placement]`: a region's GPUs, and what starts and stops model servers on them.
+//! The `[placement]` table: a region's GPUs and the driver that starts and stops model servers on them.
 //!
-//! Commands stand here and not in the mesh's configuration, so that whoever may change models cannot run programs on edges.
+//! Commands are configured here and not in the mesh's configuration, so that permission to change models does not allow
+//! running programs on edges.
 
 use std::path::PathBuf;
 
@@ -8,64 +9,63 @@ use base::template;
 use egress::Origin;
 use settings::{FieldReader, SettingValue, path, positive, text};
 
-/// What templates may name.
+/// Placeholders allowed in templates.
 pub(crate) const PLACEHOLDERS: [&str; 8] =
     ["model", "version", "replica", "region", "node", "gpus", "gpu_count", "port"];
 
-/// A region's pool.
+/// A region's GPU pool and its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementConfig {
     /// Each machine's name and its GPUs.
     pub nodes: Vec<(String, u8)>,
     /// Memory of each GPU, in GB.
     pub gpu_gb: u32,
-    /// What a GPU costs here, in percent of the usual.
+    /// GPU cost in this region, as a percentage of the standard cost.
     pub cost_percent: u16,
-    /// Replicas get the lowest port from here on that no other has.
+    /// Each replica gets the lowest unused port from this one up.
     pub first_port: u16,
-    /// What carries a placement out.
     pub driver: PlacementDriver,
 }
 
-/// What starts and stops replicas (PLC-4).
+/// The mechanism that starts and stops replicas (PLC-4).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlacementDriver {
     /// Programs on this machine.
     Process {
-        /// Starts a server, and ends without waiting for that to end.
+        /// Command that starts a server and exits without waiting for it.
         start: Vec<String>,
-        /// Stops it; succeeds also when it does not run.
+        /// Command that stops the server; must also succeed if it is not running.
         stop: Vec<String>,
-        /// Root of its API.
+        /// Template of the server's base URL.
         url: String,
     },
-    /// Deployments of a cluster.
+    /// Kubernetes Deployments.
     Kubernetes(KubernetesConfig),
-    /// Somebody else's service.
+    /// An external service.
     Webhook(DriverApi),
 }
 
-/// Where replicas are pods.
+/// The Kubernetes cluster whose pods are replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KubernetesConfig {
-    /// Its API server.
+    /// The cluster's API server.
     pub api: DriverApi,
-    /// Of the Deployments.
+    /// Namespace of the Deployments.
     pub namespace: String,
     /// Template of a Deployment's name.
     pub deployment: String,
-    /// Where pods serve.
+    /// Port on which the pods serve.
     pub port: u16,
 }
 
-/// A service that speaks JSON over HTTP.
+/// A JSON-over-HTTP service that a driver calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DriverApi {
-    /// Its root.
+    /// Base URL.
     pub url: Origin,
     /// File of a bearer token; read for each request, since such tokens are rotated.
     pub token_file: Option<PathBuf>,
-    /// PEM file of authorities to trust beside the public ones.
+    /// PEM file of CAs to trust in addition to the public ones.
     pub ca_file: Option<PathBuf>,
 }
 

@@ -1,4 +1,4 @@
-//! Each part of the file, one function a table.
+//! Parses `edge.toml`, with one function per table.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use super::{
     TracesConfig,
 };
 
-/// Long enough for most answers, and less than orchestrators wait before they kill (Kubernetes: 30 s by default).
+/// Long enough for most responses, and shorter than orchestrators' grace periods (30 s by default in Kubernetes).
 const DEFAULT_DRAIN: Duration = Duration::from_secs(25);
 
-/// Record files kept, of 64 MiB each.
+/// Number of record files retained, of 64 MiB each.
 const DEFAULT_RECORD_FILES: u32 = 16;
 
 pub(super) fn config(file: &str, contents: &str) -> Result<Config, ConfigError> {
@@ -74,7 +74,7 @@ fn root(fields: &mut FieldReader<'_, '_>) -> Option<Config> {
     let geo = fields.mapping("geo", zone::config::databases);
     let dns = fields.mapping("dns", zone::config::dns);
     if geo == Some(None) && dns != Some(None) {
-        fields.invalid("dns", "needs places; add a table [geo] with `databases = [\"city.mmdb\"]`");
+        fields.invalid("dns", "needs geolocation; add a table [geo] with `databases = [\"city.mmdb\"]`");
     }
     let placement = fields.mapping("placement", super::placement::read);
     let data = data?;
@@ -98,7 +98,7 @@ fn root(fields: &mut FieldReader<'_, '_>) -> Option<Config> {
     })
 }
 
-/// A field that was read as if it could be absent and may not be.
+/// Reports an error if a field that was parsed as optional is absent.
 fn require<T>(
     fields: &mut FieldReader<'_, '_>,
     name: &str,
@@ -132,7 +132,7 @@ fn ingress(fields: &mut FieldReader<'_, '_>) -> Option<IngressConfig> {
         fields.invalid("http3", "needs TLS; add `tls = { certificate = \"…\", key = \"…\" }` or remove it");
     }
     let public_port = fields.optional("public_port", whole);
-    // They name tenants and money: not for whoever reaches a public address.
+    // Metrics name tenants and spend, so they are off by default on public addresses.
     let private = listen.is_some_and(|at| at.ip().is_loopback());
     let metrics = fields.or("metrics", flag, private);
     let tls = tls?;
@@ -191,7 +191,7 @@ fn guard(fields: &mut FieldReader<'_, '_>) -> Option<NodeLimits> {
     })
 }
 
-/// Room for two of the longest bodies at least, so that one always finds room in a node at rest.
+/// At least twice the largest body, so that one body always fits on an idle node.
 fn held_bytes(fields: &mut FieldReader<'_, '_>, body_bytes: Option<usize>, defaults: usize) -> Option<usize> {
     let least = body_bytes?.saturating_mul(2);
     let held = fields.or("held_bytes", byte_limit, defaults.max(least))?;
@@ -259,7 +259,7 @@ fn millis(value: &SettingValue) -> Result<Duration, String> {
     ranged(value, 1, 86_400_000).map(Duration::from_millis)
 }
 
-/// A time in milliseconds that may be none, up to an hour.
+/// A duration in milliseconds, from zero to an hour.
 fn millis_or_zero(value: &SettingValue) -> Result<Duration, String> {
     ranged(value, 0, 3_600_000).map(Duration::from_millis)
 }
@@ -276,7 +276,7 @@ fn tokens(value: &SettingValue) -> Result<u64, String> {
     ranged(value, 1, 1_000_000_000_000_000)
 }
 
-/// HTTP/1.1 needs 8 KiB of buffer; more than 1 MiB of headers is no request.
+/// HTTP/1.1 needs a buffer of 8 KiB; no legitimate request has more than 1 MiB of headers.
 fn header_bytes(value: &SettingValue) -> Result<u32, String> {
     ranged(value, 8 * 1024, 1024 * 1024).and_then(narrow)
 }
@@ -286,7 +286,7 @@ fn body_bytes(value: &SettingValue) -> Result<usize, String> {
     ranged(value, 1024, 1024 * 1024 * 1024).and_then(narrow)
 }
 
-/// Beyond 1 TiB it is no bound.
+/// A byte limit of at most 1 TiB; anything larger would limit nothing.
 fn byte_limit(value: &SettingValue) -> Result<usize, String> {
     ranged(value, 2 * 1024, 1024 * 1024 * 1024 * 1024).and_then(narrow)
 }

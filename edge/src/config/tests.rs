@@ -1,4 +1,4 @@
-//! Configuration files, right and wrong.
+//! Tests of valid and invalid configuration files.
 
 use super::*;
 
@@ -51,7 +51,7 @@ fn every_fault_is_told_at_once_with_its_place_and_mend() {
         "ingress[0].listen: is required",
         "ingress[0].http3: needs TLS",
         "edge.toml:9:14: guard.body_bytes: must be a whole number",
-        "edge.toml:11:12: traces.endpoint: is no collector's address",
+        "edge.toml:11:12: traces.endpoint: is not a collector URL",
     ] {
         assert!(told.contains(expected), "{expected} is not in\n{told}");
     }

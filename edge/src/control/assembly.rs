@@ -1,4 +1,4 @@
-//! Builds the next configuration from central's messages, and puts it in force.
+//! Assembles the next configuration from central's messages and installs it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use wire::control::CatalogPart;
 use crate::budget::Budgets;
 use crate::snapshot::{ConfigSnapshot, SnapshotStore};
 
-/// Most objects of a configuration whose parts are arriving: four times what central accepts.
+/// Limit for a configuration that arrives in parts: four times what central accepts.
 const MAX_OBJECTS: usize = 2_000_000;
 
-/// Budgets handed to the purse at once. Requests wait for its lock meanwhile.
+/// Budgets updated per acquisition of the wallet's lock, which blocks requests.
 const BUDGETS_PER_UPDATE: usize = 1_024;
 
-/// The configuration that one session's messages build.
+/// Assembles a configuration from one session's messages.
 #[derive(Debug, Default)]
 pub(super) struct ConfigAssembler {
     /// The result of the parts so far, and whether they are parts of a snapshot.
@@ -28,7 +28,7 @@ impl ConfigAssembler {
     /// Adds a part.
     ///
     /// # Errors
-    /// Why the session must end.
+    /// The reason for ending the session.
     pub(super) fn add_part(&mut self, current: &ConfigSnapshot, add_part: CatalogPart) -> Result<(), String> {
         let catalog = self.extended(current, add_part.is_snapshot, add_part.changes)?;
         if catalog.object_count() > MAX_OBJECTS {
@@ -38,10 +38,10 @@ impl ConfigAssembler {
         Ok(())
     }
 
-    /// Concludes a snapshot.
+    /// Completes a snapshot.
     ///
     /// # Errors
-    /// Why the session must end.
+    /// The reason for ending the session.
     pub(super) fn snapshot(
         &mut self,
         current: &ConfigSnapshot,
@@ -51,10 +51,10 @@ impl ConfigAssembler {
         Ok(Catalog { epoch, ..self.extended(current, true, objects.into_iter().map(Change::Put))? })
     }
 
-    /// Concludes the changes from epoch `from` to `epoch`.
+    /// Completes the changes from epoch `from` to `epoch`.
     ///
     /// # Errors
-    /// Why the session must end.
+    /// The reason for ending the session.
     pub(super) fn delta(
         &mut self,
         current: &ConfigSnapshot,
@@ -86,7 +86,7 @@ impl ConfigAssembler {
     }
 }
 
-/// Puts configurations in force in the snapshot and in the purse. Cheap to clone.
+/// Installs configurations in the snapshot store and the wallet. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct ConfigInstaller {
     snapshots: SnapshotStore,
@@ -107,7 +107,7 @@ impl ConfigInstaller {
         if !self.snapshots.accepts(stamp) {
             return;
         }
-        // The purse knows a budget for as long as any snapshot in force names it.
+        // The wallet must know a budget for as long as the current snapshot names it.
         add_budgets(&self.budgets, before.catalog(), catalog);
         self.snapshots.install(stamp, catalog.clone(), now);
         remove_budgets(&self.budgets, before.catalog(), catalog);
@@ -115,7 +115,7 @@ impl ConfigInstaller {
     }
 }
 
-/// Tells the purse of the budgets that are new or changed in `new`.
+/// Gives the wallet the budgets that are new or changed in `new`.
 pub(super) fn add_budgets(budgets: &Budgets, old: &Catalog, new: &Catalog) {
     let changed: Vec<_> = old.budgets.diff(&new.budgets).filter_map(|budget| budget.new).collect();
     for batch in changed.chunks(BUDGETS_PER_UPDATE) {

@@ -17,7 +17,7 @@ fn path(data: &Path) -> PathBuf {
     data.join("level")
 }
 
-/// Puts the saved level in force.
+/// Restores the saved level.
 pub(super) async fn restore(host: &Host, data: &Path) {
     match host.disk().read(&path(data)).await {
         Ok(bytes) => match std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse().ok()) {

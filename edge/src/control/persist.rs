@@ -1,4 +1,4 @@
-//! The last snapshot on disk: whole or absent, checked, with the time at which central last proved it current.
+//! Persists the last snapshot atomically, with a checksum and the time at which central last confirmed it as current.
 //!
 //! File at level 1: `PSNP`, format version, CRC32C of the rest (both big-endian u32), then the encoded contents. The first
 //! release reads only this form, so each change rewrites it. From level 2 on, changes are [`appended`].
@@ -27,7 +27,7 @@ use appended::SnapshotAppender;
 const MAGIC: &[u8; 4] = b"PSNP";
 const VERSION: u32 = 1;
 const HEADER: usize = 12;
-/// The time of proof is written down this often when nothing else changes.
+/// Interval at which the confirmation time is saved when nothing else changes.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ impl From<SavedSnapshot> for SnapshotFileV1 {
     }
 }
 
-/// Puts the snapshot on disk in force, if there is a good one.
+/// Installs the snapshot on disk, if there is a valid one.
 pub(super) async fn restore(host: &Host, path: &Path, snapshots: &SnapshotStore, budgets: &Budgets) {
     let bytes = match host.disk().read(path).await {
         Ok(bytes) => bytes,
@@ -86,7 +86,7 @@ pub(super) async fn restore(host: &Host, path: &Path, snapshots: &SnapshotStore,
     }
 }
 
-/// Writes each new snapshot down, for ever.
+/// Saves each new snapshot; never returns.
 pub(super) fn persist(
     host: &Host,
     path: &Path,
@@ -100,7 +100,7 @@ pub(super) fn persist(
             // A refresh is due or something changed; both are a reason to write.
             let _changed = host.timeout(REFRESH_INTERVAL, changes.next()).await;
             if let Err(error) = write(&host, &path, &snapshots, &mut appender).await {
-                tracing::warn!(%error, path = %path.display(), "cannot write the snapshot down");
+                tracing::warn!(%error, path = %path.display(), "cannot save the snapshot");
             }
         }
     }
@@ -137,7 +137,6 @@ async fn write(
     Ok(())
 }
 
-/// Encodes away from the tasks.
 async fn encode_on_compute_pool(
     host: &Host,
     encode: impl FnOnce() -> Result<Bytes, codec::CodecError> + Send + 'static,
@@ -147,7 +146,7 @@ async fn encode_on_compute_pool(
     encoded.map_err(std::io::Error::other)
 }
 
-/// Writes a file of this format, whole or not at all.
+/// Writes a file of this format atomically.
 pub(crate) async fn store(host: &Host, path: &Path, saved: &(impl Serialize + Sync)) -> std::io::Result<()> {
     replace(host, path, format(saved).map_err(std::io::Error::other)?).await
 }

@@ -1,5 +1,5 @@
-//! Runs one session over one mesh stream. Reading and writing go on side by side, so that neither end can block the
-//! other by not reading.
+//! Runs one session over one mesh stream. Reads and writes are concurrent, so that neither end can block the other by
+//! not reading.
 
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use wire::frame::FrameKind;
 use super::SessionEnd;
 use super::session::{ControlSession, SessionStep};
 
-/// Central has this long to welcome the edge, elections included; then another node is tried.
+/// Time for central to accept the edge, including an election; then another node is tried.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(3);
-/// Central speaks four times a second; after this silence the session is given up, so that another stands within a second.
+/// Central sends four messages a second. After this much silence the session is abandoned, so that another is
+/// established within a second.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(800);
-/// Messages are gathered at least this long, so that a burst of calls makes few reports.
+/// Messages are batched for at least this long, so that a burst of calls produces few reports.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,7 +26,7 @@ pub(super) async fn run(host: &Host, session: &ControlSession, connection: &Mesh
     let (mut sender, mut receiver) = match opened {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return SessionEnd::Lost(error.to_string()),
-        Err(runtime::Elapsed) => return SessionEnd::Lost("central opens no stream".to_owned()),
+        Err(runtime::Elapsed) => return SessionEnd::Lost("timed out opening the control stream".to_owned()),
     };
     tokio::select! {
         biased;
@@ -45,7 +46,9 @@ async fn read(host: &Host, session: &ControlSession, receiver: &mut FrameReceive
             Ok(Ok(None)) if session.has_left() => return SessionEnd::Left,
             Ok(Ok(None)) => return SessionEnd::Lost("central ended the session".to_owned()),
             Ok(Err(error)) => return SessionEnd::Lost(error.to_string()),
-            Err(runtime::Elapsed) => return SessionEnd::Lost("central is silent".to_owned()),
+            Err(runtime::Elapsed) => {
+                return SessionEnd::Lost("timed out waiting for a message from central".to_owned());
+            }
         };
         if frame.kind != FrameKind::TO_EDGE {
             continue;

@@ -1,4 +1,4 @@
-//! What is said in a session with central: messages in, messages out, told the time, no stream in sight.
+//! The control protocol as a state machine: it consumes and produces messages and does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,15 +17,14 @@ use crate::budget::Budgets;
 use crate::snapshot::SnapshotStore;
 use crate::tokenize::TokenCounter;
 
-/// Receipts in one message.
 const RECEIPTS_PER_MESSAGE: usize = 256;
-/// Receipts under way at once, per incarnation; central lets eight messages wait.
+/// Unacknowledged receipts per incarnation; central queues up to eight messages.
 const MAX_RECEIPTS_IN_FLIGHT: u64 = 1_536;
-/// Receipts and last words that were not answered are sent again after this long: the leader may have failed.
+/// Unacknowledged receipts and final reports are resent after this long, because the leader may have failed.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(2);
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// One edge's side of its sessions.
+/// The edge's side of its sessions with central.
 #[derive(Debug)]
 pub(super) struct ControlSession {
     host: Host,
@@ -43,14 +42,14 @@ pub(super) struct ControlSession {
 #[derive(Debug, Default)]
 struct SessionState {
     welcomed: bool,
-    /// A session was welcomed once in this process's life.
+    /// Whether any session of this process has been accepted.
     ever_welcomed: bool,
     leaving: bool,
     bye: bool,
     nodes: Stamp,
     applied: Option<(Stamp, Epoch)>,
     assembler: ConfigAssembler,
-    /// A configuration that has arrived whole and is not yet in force.
+    /// A fully received configuration that is not installed yet.
     assembled: Option<(Stamp, Catalog)>,
     sent: BTreeMap<Incarnation, ReceiptSendState>,
     final_reports: BTreeMap<Incarnation, Mono>,
@@ -60,7 +59,7 @@ struct SessionState {
     rtts: NodeRtts,
 }
 
-/// How far receipts were sent in this session.
+/// Send position of one incarnation's receipts in this session.
 #[derive(Clone, Copy, Debug)]
 struct ReceiptSendState {
     next: u64,
@@ -68,10 +67,9 @@ struct ReceiptSendState {
     advanced_at: Mono,
 }
 
-/// What a message from central comes to.
+/// The next step after a message from central.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionStep {
-    /// The session goes on.
     Continue,
     /// The identity was taken by another process.
     Superseded,
@@ -126,7 +124,7 @@ impl ControlSession {
         self.state.lock().welcomed
     }
 
-    /// The session is over; the next begins anew.
+    /// Clears the state of the session that ended.
     pub(super) fn reset(&self) {
         let mut state = self.state.lock();
         state.welcomed = false;
@@ -138,7 +136,7 @@ impl ControlSession {
         self.budgets.detached();
     }
 
-    /// Begins to leave: nothing is taken any more, everything is settled and given back.
+    /// Starts to leave: takes no more holds, then settles and returns all credit.
     pub(super) fn leave(&self) {
         self.state.lock().leaving = true;
         self.budgets.retire();
@@ -149,25 +147,25 @@ impl ControlSession {
         self.state.lock().bye
     }
 
-    /// Without any session since the start: takes up the journal's newest incarnation. Whether there was one.
+    /// Resumes the journal's newest incarnation if there has been no session since startup. Returns whether it did.
     pub(super) fn resume_journal(&self) -> bool {
         !self.state.lock().ever_welcomed && self.budgets.adopt()
     }
 
-    /// Waits until central should hear something.
+    /// Waits until there is something to send to central.
     pub(super) async fn wait_for_update(&self) {
         self.budgets.wait_for_update().await;
     }
 
-    /// Round trips, for the next health message.
+    /// Stores round-trip times for the next health message.
     pub(super) fn set_rtts(&self, rtts: NodeRtts) {
         self.state.lock().rtts = rtts;
     }
 
-    /// Takes a message from central. A configuration is in force only after [`ControlSession::take_installation`].
+    /// Handles a message from central. A configuration takes effect only through [`ControlSession::take_installation`].
     ///
     /// # Errors
-    /// Why the session must end, in words.
+    /// The reason for ending the session.
     pub(super) fn incoming(&self, message: ToEdge) -> Result<SessionStep, String> {
         match message {
             ToEdge::Welcome(welcome) => {
@@ -213,14 +211,14 @@ impl ControlSession {
         &self.level_raised
     }
 
-    /// The tokenizers that are missing, when central knows of others.
+    /// The missing tokenizers, if they differ from what central was last sent.
     pub(super) fn missing_tokenizers(&self) -> Option<Arc<Vec<MissingTokenizer>>> {
         let missing = self.token_counter.missing();
         let known = std::mem::replace(&mut self.state.lock().missing, Arc::clone(&missing));
         (known != missing).then_some(missing)
     }
 
-    /// What to tell central now.
+    /// The messages that are due now.
     pub(super) fn outgoing(&self) -> Vec<ToCentral> {
         let now = self.host.now();
         let mut state = self.state.lock();
@@ -292,15 +290,15 @@ impl ControlSession {
         Ok(())
     }
 
-    /// The work that puts a configuration in force, if the last message completed one. It takes long for a large change,
-    /// and must end before the next message is taken.
+    /// The job that installs a configuration, if the last message completed one. It can be slow for a large change, and
+    /// must finish before the next message is handled.
     pub(super) fn take_installation(&self) -> Option<impl FnOnce() + Send + use<>> {
         let (stamp, catalog) = self.state.lock().assembled.take()?;
         let (installer, now) = (self.installer.clone(), self.host.now());
         Some(move || installer.install(stamp, &catalog, now))
     }
 
-    /// Notes the configuration in force for the next message to central.
+    /// Records the installed configuration for the next message to central.
     pub(super) fn installed(&self) {
         let snapshot = self.snapshots.load();
         self.state.lock().applied = Some((snapshot.stamp(), snapshot.epoch()));

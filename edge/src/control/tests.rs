@@ -1,4 +1,4 @@
-//! Sessions against central's real state, one entry per message, with a network that forgets on demand.
+//! Sessions against central's real state machine, one log entry per message, over a network that can drop messages.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -116,11 +116,11 @@ async fn an_edge_without_central_starts_from_disk_and_spends_what_its_journal_pr
     assert_eq!((row.receipts, row.crash, row.outstanding), (Amount(4), Amount(0), Amount(0)), "{row:?}");
 }
 
-/// One central node in one piece: what it is told is committed at once.
+/// A single central node that commits every message at once.
 struct Central {
     state: ReplicatedState,
     revision: u64,
-    /// Nothing that it is told arrives.
+    /// Drops all messages to central.
     deaf: bool,
     superseded: bool,
 }
@@ -185,7 +185,7 @@ impl Central {
         edge.session.take_installation().unwrap()();
     }
 
-    /// Lets time pass and both ends speak, `rounds` quarters of a second.
+    /// Advances time by `rounds` quarters of a second and exchanges messages.
     async fn talk(&mut self, edge: &Edge, rounds: usize) {
         for _round in 0..rounds * 5 {
             edge.host.sleep(Duration::from_millis(50)).await;
@@ -307,7 +307,7 @@ impl Edge {
         assert!(self.host.timeout(Duration::from_secs(70), keeping).await.is_err());
     }
 
-    /// The process ends; calls in flight are unknown for ever.
+    /// Ends the process with its calls still in flight.
     async fn stop(self) {
         self.session.reset();
         self.stopper.stop();

@@ -1,4 +1,4 @@
-//! A request's body, read whole within a size and a time.
+//! Reads request bodies within size, time and memory limits.
 
 use std::time::Duration;
 
@@ -11,44 +11,37 @@ use runtime::Host;
 
 use super::quic::H3RecvStream;
 
-/// A body that cannot be had.
+/// A request body could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BodyError {
-    /// It is longer than allowed.
     #[error("the body exceeds {limit} bytes")]
-    TooLarge {
-        /// Bytes allowed.
-        limit: usize,
-    },
-    /// It did not arrive in time.
+    TooLarge { limit: usize },
     #[error("the body took longer than {0:?}")]
     Timeout(Duration),
-    /// It broke off.
-    #[error("the body broke off")]
+    #[error("the body was truncated")]
     Truncated,
-    /// The node holds as many bodies as it can.
+    /// The node's memory budget for bodies is exhausted.
     #[error(transparent)]
     MemoryExhausted(#[from] MemoryFullError),
 }
 
-/// What a node takes of one body.
+/// Limits on one request body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BodyLimits<'a> {
-    /// Its length in bytes.
+    /// Maximum length in bytes.
     pub(crate) limit: usize,
-    /// How long it may take to arrive.
     pub(crate) timeout: Duration,
-    /// Where it is held, as long as the call keeps it.
+    /// The budget that the body counts against while the call retains it.
     pub(crate) memory: &'a MemoryBudget,
 }
 
-/// A request's body as it arrives.
+/// An incoming request body.
 pub(crate) enum RequestBody {
     /// Over HTTP/1.1 or HTTP/2.
     Hyper(Incoming),
     /// Over HTTP/3.
     Quic(Box<h3::server::RequestStream<H3RecvStream, Bytes>>),
-    /// At hand: a door made the call.
+    /// Already in memory, because an endpoint made the call.
     Buffered(Option<Bytes>),
 }
 
@@ -57,17 +50,17 @@ impl std::fmt::Debug for RequestBody {
         match self {
             Self::Hyper(_) => f.write_str("Hyper"),
             Self::Quic(_) => f.write_str("Quic"),
-            Self::Buffered(_) => f.write_str("Whole"),
+            Self::Buffered(_) => f.write_str("Buffered"),
         }
     }
 }
 
 impl RequestBody {
-    /// Reads the whole body. `announced` is its `Content-Length`: one that is too long is refused before a byte is
-    /// asked for, so that a caller that waits for `100 Continue` sends nothing; so is one that finds no room.
+    /// Reads the whole body. If `content_length` exceeds the limit or the free memory, the request is rejected before
+    /// any read, so a client that waits for `100 Continue` sends nothing.
     ///
     /// # Errors
-    /// [`BodyError`]; what arrives later is not read.
+    /// [`BodyError`]; the rest of the body is not read.
     pub(crate) async fn read(
         mut self,
         host: &Host,
@@ -115,7 +108,7 @@ impl RequestBody {
         }
     }
 
-    /// The next piece of data; trailers are dropped.
+    /// The next chunk of data; trailers are dropped.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         match self {
             Self::Buffered(body) => Ok(body.take()),

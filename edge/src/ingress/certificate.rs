@@ -1,4 +1,4 @@
-//! A listener's certificate, read from files and read again when they change, without a restart.
+//! A listener's TLS certificate, reloaded without a restart when its files change.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,6 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::config::TlsFiles;
 
-/// How often the files are looked at.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A listener's certificate cannot be used.
@@ -25,33 +24,26 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 pub enum TlsError {
     /// A file cannot be read.
     #[error("cannot read {}", path.display())]
-    Read {
-        /// Which file.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// A file is not the PEM it should be.
-    #[error("{} is no PEM file of {wanted}", path.display())]
+    Read { path: PathBuf, source: io::Error },
+    /// A file is not valid PEM of the expected kind.
+    #[error("{} is not a PEM file with {wanted}", path.display())]
     Pem {
-        /// Which file.
         path: PathBuf,
-        /// What it should hold.
+        /// The expected contents.
         wanted: &'static str,
     },
-    /// The certificate and the key do not fit each other, or TLS cannot use them.
+    /// The certificate does not match the key, or TLS cannot use them.
     #[error("the certificate in {} cannot be used with the key in {}", certificate.display(), key.display())]
     Pair {
         /// The chain's file.
         certificate: PathBuf,
         /// The key's file.
         key: PathBuf,
-        /// Why.
         source: rustls::Error,
     },
 }
 
-/// The certificate in force. Cheap to clone; all clones see a change.
+/// The current certificate. All clones see a reload.
 #[derive(Clone, Debug)]
 pub(crate) struct ListenerCertificate {
     files: TlsFiles,
@@ -66,7 +58,7 @@ impl ListenerCertificate {
         Ok(Self { files, current, read: Arc::new(ArcSwap::from_pointee(read)) })
     }
 
-    /// Follows the files until `stop`. Broken ones are told once and the certificate in force stays.
+    /// Reloads the files until `stop`. Invalid files are logged once, and the current certificate stays in use.
     pub(crate) async fn watch(&self, host: &Host, stop: &StopToken) {
         while !stop.is_requested() {
             tokio::select! {
@@ -89,7 +81,7 @@ impl ListenerCertificate {
     async fn reload(&self, host: &Host) -> Result<bool, TlsError> {
         let read = match read(host, &self.files).await {
             Ok(read) => read,
-            // Renewal may replace the files at this moment; the next look tells.
+            // A renewal may be replacing the files right now; the next check will see them.
             Err(_absent_for_now) => return Ok(false),
         };
         if **self.read.load() == read {
@@ -100,7 +92,7 @@ impl ListenerCertificate {
         Ok(true)
     }
 
-    /// TLS for byte streams: HTTP/2 or HTTP/1.1, as the caller's ALPN prefers.
+    /// TLS over TCP: HTTP/2 or HTTP/1.1, chosen by ALPN.
     pub(crate) fn tcp_config(&self) -> Result<ServerConfig, rustls::Error> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&version::TLS13, &version::TLS12])?
@@ -110,7 +102,7 @@ impl ListenerCertificate {
         Ok(config)
     }
 
-    /// TLS for QUIC: HTTP/3, without early data (a replayed call would be paid twice).
+    /// TLS for QUIC: HTTP/3, without early data, because a replayed call would be billed twice.
     pub(crate) fn quic_config(&self) -> Result<ServerConfig, rustls::Error> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&version::TLS13])?

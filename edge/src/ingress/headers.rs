@@ -6,74 +6,73 @@ use ring::digest;
 
 use super::query;
 
-/// Names the conversation, so that its calls meet a warm cache.
+/// Identifies the conversation, so that its calls reach a warm prompt cache.
 const SESSION: &str = "x-portolan-session";
 
 /// Names the scenario.
 pub(crate) const SCENARIO: &str = "x-portolan-scenario";
 
-/// Says how pressing the call is; never more than its key may say.
+/// Sets the call's priority, up to that of its key.
 pub(crate) const PRIORITY: &str = "x-portolan-priority";
 
-/// Names the end user: whatever the application knows them by.
+/// Identifies the end user, by any id that the application chooses.
 pub(crate) const USER: &str = "x-portolan-user";
 
-/// The header that asks and answers.
+/// Name of both the request and the response header.
 pub(crate) const DEBUG: HeaderName = HeaderName::from_static("x-portolan-debug");
 
-/// Asks for it, and says whether it is so.
+/// Requests a resumable stream; in the response, reports whether it is one.
 pub(crate) const RESUMABLE: &str = "x-portolan-resumable";
 
-/// Tells callers which thresholds their call reached.
+/// The response header that lists the thresholds that a call reached.
 pub(crate) const BUDGET: HeaderName = HeaderName::from_static("x-portolan-budget");
 
-/// Says how: `counted`, or `estimated` where no tokenizer of the model is known, or media have no exact size.
+/// `counted`, or `estimated` if the tokenizer is unknown or media have no exact size.
 pub(crate) const COUNT: HeaderName = HeaderName::from_static("x-portolan-count");
 
 pub(crate) const ERROR: &str = "x-portolan-error";
 
-/// Says what answered in place of the route's targets.
+/// Names the fallback that produced the response.
 pub(crate) const FALLBACK: HeaderName = HeaderName::from_static("x-portolan-fallback");
 
-/// Tells the caller.
+/// The response header that lists the lost fields.
 pub(crate) const LOST: HeaderName = HeaderName::from_static("x-portolan-lost");
 
-/// Names the request that the answer was made for.
+/// Carries the id of the request that produced the response.
 pub(crate) const ORIGINAL_REQUEST_HEADER: HeaderName = HeaderName::from_static("x-portolan-original-request");
 
-/// Says `local` when the key was checked at this edge only.
+/// Set to `local` if the key was checked at this edge only.
 pub(crate) const SCOPE_HEADER: HeaderName = HeaderName::from_static("x-portolan-idempotency");
 
-/// How many edges did not answer for a list.
+/// Carries the number of edges that did not respond to a list request.
 pub(crate) const UNREACHED_HEADER: &str = "x-portolan-unreached";
 
-/// Gives the usage that a whole answer is charged when that is an estimate.
+/// Carries the usage charged for a non-streaming response, if that is an estimate.
 pub(crate) const USAGE_HEADER: HeaderName = HeaderName::from_static("x-portolan-usage");
 
-/// On whose behalf a call is made, beside its key's.
+/// Values of the attribution headers: scenario, end user, priority and session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Attribution {
-    /// The scenario it belongs to.
     pub(crate) scenario: Option<Name>,
-    /// The end user, by a hash; calls that name none are of one user.
+    /// Hash of the end user; calls that name none count as one user.
     pub(crate) user: u64,
-    /// How pressing it is at most.
+    /// Requested priority; the key's priority caps it.
     pub(crate) priority: Priority,
-    /// The conversation that it belongs to, by a hash.
+    /// Hash of the conversation id.
     pub(crate) session: Option<u64>,
 }
 
 impl Attribution {
-    /// The end user, when the caller named one.
+    /// The end user, if the client named one.
     pub(crate) fn named_user(&self) -> Option<UserHash> {
         (self.user != ANONYMOUS_USER).then_some(UserHash(self.user))
     }
 }
 
-/// On whose behalf a request says that it is made.
+/// Parses the attribution headers.
 ///
 /// # Errors
-/// [`InvalidHeaderError`] when a header is malformed.
+/// [`InvalidHeaderError`] if a header is malformed.
 pub(crate) fn parse_attribution(headers: &HeaderMap) -> Result<Attribution, InvalidHeaderError> {
     Ok(Attribution {
         scenario: scenario(headers)?,
@@ -83,7 +82,7 @@ pub(crate) fn parse_attribution(headers: &HeaderMap) -> Result<Attribution, Inva
     })
 }
 
-/// The end user, known by 63 bits of a hash.
+/// Parses the user header into 63 bits of its hash.
 fn user(headers: &HeaderMap) -> Result<u64, InvalidHeaderError> {
     let mut values = headers.get_all(USER).iter();
     let Some(value) = values.next() else { return Ok(ANONYMOUS_USER) };
@@ -94,10 +93,10 @@ fn user(headers: &HeaderMap) -> Result<u64, InvalidHeaderError> {
     Ok(UserHash::of_digest(digest::digest(&digest::SHA256, name).as_ref()).0)
 }
 
-/// The scenario that a request says it belongs to.
+/// Parses the scenario header.
 ///
 /// # Errors
-/// [`InvalidHeaderError`] when it is no name.
+/// [`InvalidHeaderError`] unless it is one valid name.
 fn scenario(headers: &HeaderMap) -> Result<Option<Name>, InvalidHeaderError> {
     let mut values = headers.get_all(SCENARIO).iter();
     let Some(value) = values.next() else { return Ok(None) };
@@ -108,7 +107,7 @@ fn scenario(headers: &HeaderMap) -> Result<Option<Name>, InvalidHeaderError> {
     }
 }
 
-/// How pressing a request says that it is.
+/// Parses the priority header.
 fn priority(headers: &HeaderMap) -> Result<Priority, InvalidHeaderError> {
     let mut values = headers.get_all(PRIORITY).iter();
     let Some(value) = values.next() else { return Ok(Priority::default()) };
@@ -119,18 +118,18 @@ fn priority(headers: &HeaderMap) -> Result<Priority, InvalidHeaderError> {
     }
 }
 
-/// A header that says something that it cannot.
+/// A request header is malformed; holds its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the header {0} is malformed")]
 pub(crate) struct InvalidHeaderError(pub(crate) &'static str);
 
-/// Whether a request asks for its hops, attempts and timings.
+/// Whether a request asks for debug output: hops, attempts and timings.
 pub(crate) fn requests_debug(headers: &HeaderMap, uri: &Uri) -> bool {
     let by_header = headers.get(DEBUG).is_some_and(|value| value.as_bytes() == b"true");
     by_header || query(uri).any(|pair| pair == "debug=true")
 }
 
-/// Stands for the end users of calls that name none.
+/// The user hash of calls that name no end user.
 const ANONYMOUS_USER: u64 = 1;
 
 #[cfg(test)]

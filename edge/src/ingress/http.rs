@@ -1,4 +1,4 @@
-//! One TCP connection: TLS or cleartext, then HTTP/1.1 or HTTP/2.
+//! Serves one TCP connection: TLS or cleartext, then HTTP/1.1 or HTTP/2.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -25,32 +25,32 @@ use super::paths::HEADER_READ_FACTOR;
 use super::response::UpgradeHandler;
 use super::{ConnectionInfo, RequestBody};
 
-/// How often a silent HTTP/2 connection is asked whether it lives, and how long it may take to answer.
+/// Interval and timeout of keep-alive pings on an idle HTTP/2 connection.
 const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(20));
 
-/// A connection of HTTP/2 or HTTP/3 without a call for so long is closed in good order.
+/// An HTTP/2 or HTTP/3 connection without a call for this long is closed gracefully.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What an HTTP/2 caller may send ahead on one stream: a body of ordinary size in one go.
+/// HTTP/2 flow-control window per stream: enough for an ordinary body at once.
 const STREAM_WINDOW: u32 = 256 * 1024;
 
-/// What an HTTP/2 caller may send ahead on a connection.
+/// HTTP/2 flow-control window per connection.
 const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
-/// What waits to be sent on one HTTP/2 stream before its source must wait.
+/// Bytes buffered per HTTP/2 stream before backpressure reaches the source.
 const SEND_BUFFER: usize = 64 * 1024;
 
-/// What an HTTP/1.1 connection buffers; hyper keeps to it for reading and writing.
+/// hyper's read and write buffer limit for an HTTP/1.1 connection.
 const HTTP1_BUFFER: usize = 64 * 1024;
 
-/// Runs tasks of HTTP/2 streams on the host, and knows whether there are any.
+/// Runs the tasks of HTTP/2 streams on the host and tracks whether any are active.
 #[derive(Clone, Debug)]
 struct StreamExecutor {
     host: Host,
     streams: Arc<StreamTracker>,
 }
 
-/// Every task of a stream holds it.
+/// Held by every stream task, so its reference count shows the active streams.
 #[derive(Debug, Default)]
 struct StreamTracker {
     started: AtomicU64,
@@ -72,10 +72,10 @@ where
     }
 }
 
-/// Serves a connection until it ends; asked to stop, it ends what is in progress and takes nothing new.
+/// Serves a connection until it ends. After `stop`, it finishes requests in progress and accepts no new ones.
 ///
-/// What a connection needs for a while only, or in one protocol only, is boxed: its task stays small, and there are as
-/// many as callers.
+/// State that is needed only briefly or by one protocol is boxed to keep the task small, since there is one per
+/// connection.
 pub(super) async fn serve(
     stream: ByteStream,
     tls: Option<TlsAcceptor>,
@@ -100,8 +100,8 @@ pub(super) async fn serve(
     }
 }
 
-/// What comes before a connection's first request, within its time and only while the node takes anything new. How it
-/// fails is the caller's business, and frequent on a public port.
+/// Runs the handshake before a connection's first request, until the header timeout or `stop`. Failures are common on a
+/// public port and are logged only at debug level.
 pub(super) async fn handshake<T>(
     listener: &ListenerContext,
     stop: &StopToken,
@@ -115,11 +115,11 @@ pub(super) async fn handshake<T>(
     match handshake {
         Ok(Ok(handshake)) => Some(handshake),
         Ok(Err(error)) => {
-            tracing::debug!(%error, "a connection broke before its first request");
+            tracing::debug!(%error, "connection failed before its first request");
             None
         }
         Err(Elapsed) => {
-            tracing::debug!("a connection took too long to begin");
+            tracing::debug!("connection handshake timed out");
             None
         }
     }
@@ -143,7 +143,7 @@ async fn serve_http<S>(
         HttpVersion::Http2 => http2(stream, listener, connection_info, stop).await,
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection broke");
+        tracing::debug!(%error, "connection failed");
     }
 }
 

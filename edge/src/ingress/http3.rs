@@ -1,4 +1,4 @@
-//! One QUIC connection: HTTP/3, a task a request.
+//! Serves one QUIC connection: HTTP/3, with one task per request.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -24,19 +24,19 @@ use super::quic::{self, StreamStopSignals};
 use super::response::ResponseBody;
 use crate::config::NodeLimits;
 
-/// A connection without a packet for so long is gone.
+/// A connection without a packet for this long is closed.
 const QUIC_IDLE_TIMEOUT_MS: u32 = 30_000;
 
-/// Packets flow at least this often while a call is open, so that silence of a model is not silence of the line.
+/// Keep-alive interval, so that a slow model does not make the connection time out.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// What a caller may send ahead on one stream.
+/// Flow-control window per stream.
 const STREAM_WINDOW: u32 = 256 * 1024;
 
-/// Streams of HTTP/3's own: control, QPACK's two, and room for unknown ones (RFC 9114 §6.2).
+/// HTTP/3's own streams: control, two for QPACK, and spares for unknown types (RFC 9114 §6.2).
 const MAX_UNI_STREAMS: u32 = 8;
 
-/// More than QUIC lets a caller open; counts those in progress.
+/// More than QUIC lets a client open; the permits only count streams in progress.
 const STREAM_PERMITS: usize = 65_536;
 const ALL_STREAMS: u32 = 65_536;
 
@@ -80,7 +80,7 @@ fn transport(limits: &NodeLimits) -> TransportConfig {
     config
 }
 
-/// Serves a connection until it ends; asked to stop, it ends what is in progress and takes nothing new.
+/// Serves a connection until it ends. After `stop`, it finishes requests in progress and accepts no new ones.
 pub(super) async fn serve(
     incoming: quinn::Incoming,
     listener: Arc<ListenerContext>,
@@ -98,7 +98,7 @@ pub(super) async fn serve(
     builder.send_grease(false).max_field_section_size(u64::from(headers));
     let mut h3 = match builder.build(quic).await {
         Ok(h3) => h3,
-        Err(error) => return tracing::debug!(%error, "an HTTP/3 connection broke"),
+        Err(error) => return tracing::debug!(%error, "HTTP/3 connection failed"),
     };
     let streams = Arc::new(Semaphore::new(STREAM_PERMITS));
     let mut draining = false;
@@ -116,7 +116,7 @@ pub(super) async fn serve(
             () = stop.requested(), if !draining => {
                 draining = true;
                 if let Err(error) = h3.shutdown(0).await {
-                    return tracing::debug!(%error, "an HTTP/3 connection broke");
+                    return tracing::debug!(%error, "HTTP/3 connection failed");
                 }
             }
             _all = streams.acquire_many(ALL_STREAMS), if draining => return,
@@ -129,7 +129,7 @@ pub(super) async fn serve(
     }
 }
 
-/// One request. Whatever is in progress is dropped as soon as the caller no longer reads its answer.
+/// Serves one request. The work is dropped as soon as the client stops reading the response.
 async fn serve_request(
     incoming: IncomingRequest,
     listener: Arc<ListenerContext>,
@@ -150,7 +150,7 @@ async fn serve_request(
         () = &mut gone => return,
         () = respond(request, reply, &listener) => {}
     }
-    // Until the caller has all of it: a connection that closes earlier would take the rest along.
+    // Wait until the client has everything: closing the connection earlier would discard the rest.
     let _late: Result<(), Elapsed> = listener.host.timeout(listener.limits.stall_timeout, gone).await;
 }
 
@@ -162,7 +162,7 @@ async fn respond(request: Request<RequestBody>, mut reply: ResponseStream, liste
     }
 }
 
-/// `None` when the answer broke off, here or there.
+/// Returns `None` if either side aborted the response.
 async fn send(
     reply: &mut ResponseStream,
     head: ::http::Response<()>,

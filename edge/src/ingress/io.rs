@@ -1,4 +1,4 @@
-//! A caller's byte stream: bytes read ahead are given back first, and a caller that takes nothing for too long is gone.
+//! A client's byte stream, with protocol sniffing and a write timeout for clients that stop reading.
 
 use std::future::Future;
 use std::io;
@@ -11,10 +11,10 @@ use runtime::{ByteStream, Host};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// What every HTTP/2 connection begins with (RFC 9113 §3.4).
+/// The HTTP/2 connection preface (RFC 9113 §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A byte stream with bytes read ahead and a limit on how long a write may stand still.
+/// A byte stream with a read-ahead buffer and a timeout on blocked writes.
 pub(crate) struct ClientIo<S = ByteStream> {
     io: S,
     read_ahead: Bytes,
@@ -25,11 +25,11 @@ pub(crate) struct ClientIo<S = ByteStream> {
 
 impl<S> std::fmt::Debug for ClientIo<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Wire").field("stalled", &self.stalled.is_some()).finish_non_exhaustive()
+        f.debug_struct("ClientIo").field("stalled", &self.stalled.is_some()).finish_non_exhaustive()
     }
 }
 
-/// Which HTTP a cleartext connection speaks.
+/// The HTTP version of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HttpVersion {
     Http1,
@@ -41,7 +41,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ClientIo<S> {
         Self { io, read_ahead: Bytes::new(), host: host.clone(), timeout, stalled: None }
     }
 
-    /// Reads just enough to tell HTTP/2 by prior knowledge from HTTP/1.1; the bytes are given back by later reads.
+    /// Reads just enough to distinguish prior-knowledge HTTP/2 from HTTP/1.1. Later reads return these bytes first.
     pub(crate) async fn sniff(&mut self) -> io::Result<HttpVersion> {
         let mut read = BytesMut::with_capacity(4 * 1024);
         let version = loop {
@@ -59,7 +59,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ClientIo<S> {
         Ok(version)
     }
 
-    /// Times how long a write stands still.
+    /// Fails a write that has been blocked for longer than the timeout.
     fn check_stall<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.stalled = None;
@@ -85,7 +85,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientIo<S> {
         buf.put_slice(self.read_ahead.get(..len).unwrap_or_default());
         self.read_ahead.advance(len);
         if self.read_ahead.is_empty() {
-            // What was read ahead is not kept as long as the connection.
+            // Free the buffer instead of keeping it for the connection's lifetime.
             self.read_ahead = Bytes::new();
         }
         Poll::Ready(Ok(()))

@@ -1,5 +1,4 @@
-//! All addresses that callers reach a node at: bound early, served until told to stop, and never more connections at
-//! once than the node can carry.
+//! Client listeners: bound early, served until shutdown, and limited to the node's maximum number of connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,45 +18,30 @@ use super::shares::TenantShares;
 use super::{ClientLocation, ConnectionInfo, RequestHandler, http, http3};
 use crate::config::{IngressConfig, NodeLimits, TlsFiles};
 
-/// Ports tried when a free one must be free for TCP and for UDP.
+/// Attempts to find an ephemeral port that is free for both TCP and UDP.
 const PORT_TRIES: u32 = 16;
 
-/// Pause after the network refused to accept, such as when no descriptor is left.
+/// Delay after `accept` fails, for example when file descriptors run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// An address cannot be served.
+/// A listener cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// The address is taken or not of this machine.
+    /// The address is in use or does not belong to this machine.
     #[error("cannot listen on {at}")]
-    Unavailable {
-        /// Which address.
-        at: SocketAddr,
-        /// Why.
-        source: io::Error,
-    },
+    Unavailable { at: SocketAddr, source: io::Error },
     /// QUIC cannot be served.
     #[error("cannot serve HTTP/3 on {at}: {why}")]
-    Quic {
-        /// Which address.
-        at: SocketAddr,
-        /// Why.
-        why: String,
-    },
+    Quic { at: SocketAddr, why: String },
     /// The certificate cannot be used.
     #[error("cannot serve TLS on {at}")]
-    Tls {
-        /// Which address.
-        at: SocketAddr,
-        /// Why.
-        source: Box<TlsError>,
-    },
+    Tls { at: SocketAddr, source: Box<TlsError> },
     /// TLS cannot be set up.
     #[error("cannot set up TLS")]
     Setup(#[from] rustls::Error),
 }
 
-/// What every connection of one listener shares.
+/// State shared by all connections of one listener.
 #[derive(Clone)]
 pub(super) struct ListenerContext {
     pub(super) host: Host,
@@ -71,7 +55,7 @@ pub(super) struct ListenerContext {
 }
 
 impl ListenerContext {
-    /// The door as a connection from `peer` has it, which is counted by its country.
+    /// The context for a connection from `peer`. Also counts the connection by country.
     pub(super) fn for_peer(self: &Arc<Self>, peer: SocketAddr) -> Arc<Self> {
         let country = self.geo.as_ref().and_then(|(places, metrics)| {
             let country = places.locate(peer.ip()).country;
@@ -134,7 +118,7 @@ impl Listeners {
         self.bound.iter().map(|bound| bound.at).collect()
     }
 
-    /// Serves until `stop`, then waits until every connection has ended what it had in progress.
+    /// Serves until `stop`, then waits until every connection has finished its requests.
     pub(crate) async fn run(self, handler: &RequestHandler, metrics: &EdgeMetrics, stop: StopToken) {
         let (mut tasks, shares) = (Vec::new(), TenantShares::new(&self.limits));
         for bound in self.bound {
@@ -159,7 +143,7 @@ impl Listeners {
             tasks.push(self.host.spawn("accept", accept));
         }
         for task in tasks {
-            // A task that ended early ended because its listener did.
+            // A task ends early only if its listener did.
             let _ended: Result<(), JoinError> = task.await;
         }
         drop(self.connection_slots.acquire_many(self.limits.connections).await);
@@ -286,11 +270,11 @@ async fn accept_quic(
             accepted = udp.accept() => accepted,
         };
         let Some(incoming) = accepted else { return };
-        // Under load an address must prove itself first: forged ones cost a packet each and no place.
+        // Under load, require address validation first: a spoofed address then costs one packet and no slot.
         let is_under_load = slots.available_permits() < context.limits.connections as usize / 2;
         if is_under_load && !incoming.remote_address_validated() {
             if let Err(error) = incoming.retry() {
-                tracing::debug!(%error, "a QUIC address cannot be asked to prove itself");
+                tracing::debug!(%error, "failed to send a QUIC retry packet");
             }
             continue;
         }
@@ -307,7 +291,7 @@ async fn accept_quic(
 fn try_acquire_slot(slots: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
     let permit = Arc::clone(slots).try_acquire_owned().ok();
     if permit.is_none() {
-        tracing::warn!("a connection was turned away: as many are open as the node takes");
+        tracing::warn!("connection refused: the node is at its connection limit");
     }
     permit
 }

@@ -1,4 +1,4 @@
-//! What a request is by its path: a call of one operation in one API, or a page; and in which form its caller is told.
+//! Matches a request's path to an operation or endpoint, and determines the API format of its response.
 
 use dialect::gemini::ResponseFraming;
 use dialect::{ClientApi, ClientFormat};
@@ -9,46 +9,40 @@ use wire::catalog::Operation;
 
 use super::ConnectionInfo;
 
-/// A request that is not served.
+/// The reason why a request's path, method or headers are not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PathError {
-    /// There is no such path.
     #[error("no such path")]
     NotFound,
-    /// It asks for a response that would have been stored.
+    /// The request is for a stored response of the Responses API, and none are stored.
     #[error("no response is stored")]
     StoredResponse,
-    /// The path takes other methods.
+    /// Holds the allowed methods.
     #[error("the path takes {0} only")]
     MethodNotAllowed(&'static str),
-    /// Its headers are too large.
     #[error("the headers exceed {limit} bytes")]
-    HeadersTooLarge {
-        /// Bytes allowed.
-        limit: u32,
-    },
+    HeadersTooLarge { limit: u32 },
 }
 
-/// What a request asks for.
+/// The route that a request's path matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PathMatch {
-    /// A model's work.
+    /// A call to a model.
     Call(CallTarget),
-    /// What is more than one call and its answer.
+    /// A protocol that is more than one call and its response.
     Endpoint(Endpoint),
-    /// The list of what can be asked for.
+    /// The list of models.
     Models,
     /// One entry of that list.
     Model(String),
-    /// Whether the process lives.
+    /// Liveness check.
     Health,
-    /// Whether the node takes calls.
+    /// Readiness check.
     Ready,
-    /// Metrics.
     Metrics,
 }
 
-/// A protocol with rules of its own.
+/// An endpoint that handles its own protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
     ChatSocket,
@@ -60,41 +54,39 @@ pub(crate) enum Endpoint {
     Resume,
 }
 
-/// A call, as its path says it.
+/// The API, operation and model that a call's path specifies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CallTarget {
-    /// In which form its caller is told.
+    /// The response format.
     pub(crate) form: ClientFormat,
-    /// What is wanted.
     pub(crate) verb: CallKind,
     /// The model, in APIs whose paths name it.
     pub(crate) model: String,
 }
 
-/// What a call wants of its model.
+/// The kind of call that a path selects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum CallKind {
-    /// An answer; the body may ask for a stream.
+    /// A chat completion; the body may request streaming.
     #[default]
     Chat,
-    /// An answer as a stream.
+    /// A chat completion whose path requests streaming.
     ChatStream,
-    /// The number of the call's tokens.
     CountTokens,
-    /// Vectors of texts.
+    /// Embeddings.
     Embed,
-    /// Vectors of several contents of Gemini's.
+    /// Gemini's batch embeddings.
     EmbedBatch,
-    /// Tensors, as a message of gRPC.
+    /// Tensor inference in a unary gRPC call.
     Grpc,
-    /// The same, within a stream.
+    /// Tensor inference within a gRPC stream.
     GrpcStream,
     /// An operation that only one API has.
     Other(Operation),
 }
 
 impl CallKind {
-    /// What the model does; counting is of a conversation.
+    /// The model operation; token counting applies to chat.
     pub(crate) const fn operation(self) -> Operation {
         match self {
             Self::Chat | Self::ChatStream | Self::CountTokens => Operation::Chat,
@@ -104,7 +96,7 @@ impl CallKind {
         }
     }
 
-    /// What fingerprints of requests hold of it; the same in every release.
+    /// The value that request fingerprints include. Must not change between releases.
     pub(crate) const fn fingerprint_byte(self) -> u8 {
         match self {
             Self::Chat => 0,
@@ -119,11 +111,12 @@ impl CallKind {
     }
 }
 
-/// Whether a request's target and headers stay within `limit`, counted as HTTP/2 and HTTP/3 do (RFC 9113 §6.5.2): names,
-/// values and 32 bytes for each. Connections read up to [`HEADER_READ_FACTOR`] times as much, so that the refusal can be worded.
+/// Checks that a request's target and headers are within `limit`, counted as in HTTP/2 and HTTP/3 (RFC 9113 §6.5.2):
+/// names, values and 32 bytes per field. Connections read up to [`HEADER_READ_FACTOR`] times as much, so that the
+/// client gets a proper error.
 ///
 /// # Errors
-/// [`PathError::HeadersTooLarge`] when they do not.
+/// [`PathError::HeadersTooLarge`] if they are not.
 pub(crate) fn check_header_size(head: &Parts, limit: u32) -> Result<(), PathError> {
     let target = head.uri.path_and_query().map_or(0, |target| target.as_str().len());
     let fields =
@@ -132,14 +125,14 @@ pub(crate) fn check_header_size(head: &Parts, limit: u32) -> Result<(), PathErro
     if size > limit as usize { Err(PathError::HeadersTooLarge { limit }) } else { Ok(()) }
 }
 
-/// How much more of headers than allowed is read.
+/// Multiple of the header limit that a connection reads.
 pub(super) const HEADER_READ_FACTOR: u32 = 2;
 
-/// What a field counts besides its bytes.
+/// Bytes counted per header field in addition to its name and value.
 const FIELD_OVERHEAD_BYTES: usize = 32;
 
-/// In which form a caller is told, whatever becomes of the request: by the path, and where several APIs share it, or none
-/// has it, by what only one API's clients send.
+/// The format of a request's response, including errors. The path decides; if several APIs or none have that path,
+/// API-specific headers do.
 pub(crate) fn form(uri: &Uri, headers: &HeaderMap) -> ClientFormat {
     let path = uri.path();
     let verb = model_in_path(path).and_then(|name| Some(gemini_verb(&name)?.1));
@@ -164,10 +157,10 @@ pub(crate) fn form(uri: &Uri, headers: &HeaderMap) -> ClientFormat {
     ClientFormat { api, framing, include_usage: false }
 }
 
-/// What a request asks for.
+/// Matches a request's method and path.
 ///
 /// # Errors
-/// [`PathError`] when there is no such path or it takes other methods.
+/// [`PathError`] if the path is unknown or does not allow the method.
 pub(crate) fn match_path(
     method: &Method,
     uri: &Uri,
@@ -191,7 +184,7 @@ pub(crate) fn match_path(
             let name = model_in_path(other).ok_or(PathError::NotFound)?;
             match gemini_verb(&name) {
                 Some((model, verb)) => PathMatch::Call(CallTarget { form, verb, model: model.to_owned() }),
-                // Of this API's operations, there are more than are served.
+                // Gemini's API has operations that are not served.
                 None if form.api == ClientApi::Gemini && method == Method::POST => {
                     return Err(PathError::NotFound);
                 }
@@ -216,7 +209,7 @@ pub(crate) fn match_path(
     }
 }
 
-/// The door that a request comes by, if by any. Each knows its own methods and paths.
+/// The endpoint that handles a request, if any. Each checks its own methods and subpaths.
 pub(crate) fn match_endpoint(head: &Parts) -> Option<Endpoint> {
     let path = head.uri.path();
     let below = |root| path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
@@ -247,13 +240,13 @@ fn operation(path: &str) -> Option<Operation> {
     }
 }
 
-/// The value of a member of a request's query.
+/// The decoded value of a query parameter.
 pub(crate) fn parameter(uri: &Uri, name: &str) -> Option<String> {
     let value = query(uri).find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
     Some(percent_decode_str(value).decode_utf8_lossy().into_owned())
 }
 
-/// Where Cohere's newer clients ask.
+/// The rerank path of Cohere's newer clients.
 const RERANK_V2: &str = "/v2/rerank";
 const CHAT: &str = "/v1/chat/completions";
 const RESPONSES: &str = "/v1/responses";
@@ -261,19 +254,19 @@ const EMBEDDINGS: &str = "/v1/embeddings";
 const MESSAGES: &str = "/v1/messages";
 const COUNT: &str = "/v1/messages/count_tokens";
 
-/// The members of a request's query, as they came.
+/// The undecoded `name=value` pairs of the query.
 pub(crate) fn query(uri: &Uri) -> impl Iterator<Item = &str> {
     uri.query().unwrap_or_default().split('&')
 }
 
-/// What a path names below the list of models: clients encode slashes and colons, or do not.
+/// The model name after the models prefix, decoded: clients may or may not encode slashes and colons.
 fn model_in_path(path: &str) -> Option<String> {
     let name = path.strip_prefix("/v1/models/").or_else(|| path.strip_prefix("/v1beta/models/"))?;
     let name = percent_decode_str(name).decode_utf8_lossy().into_owned();
     Some(name).filter(|name| !name.is_empty())
 }
 
-/// The model, and what Gemini's API wants of it.
+/// Splits Gemini's `model:method`.
 fn gemini_verb(name: &str) -> Option<(&str, CallKind)> {
     let (model, verb) = name.rsplit_once(':')?;
     let verb = match verb {

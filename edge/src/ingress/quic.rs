@@ -1,5 +1,5 @@
-//! quinn's streams as HTTP/3 needs them, with one thing more: word of a caller that no longer reads, at once and not
-//! only at the next write, so that a call which waits for its first byte is cancelled too.
+//! Adapts quinn's streams to `h3`. It also signals at once, and not only at the next write, when a client stops
+//! reading, so that a call that is waiting for its first byte is cancelled too.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -23,17 +23,17 @@ const READ_CHUNK_BYTES: usize = 16 * 1024;
 type BoxedStreams<T> = Pin<Box<dyn Stream<Item = Result<T, ConnectionError>> + Send + Sync>>;
 type BidiPair = (quinn::SendStream, quinn::RecvStream);
 
-/// Completes when a caller no longer reads its answer.
+/// Resolves when the client stops reading the response.
 pub(crate) type StoppedFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A stream's signal, kept by the stream until its request is taken up.
+/// A stream's stop signal, owned by the stream until its request handler takes it.
 type StreamStopSignal = Arc<Lock<Option<StoppedFuture>>>;
 
-/// Signals of a connection's streams.
+/// The stop signals of a connection's streams.
 #[derive(Clone, Default)]
 pub(crate) struct StreamStopSignals(Arc<Lock<Vec<PendingSignal>>>);
 
-/// A signal that nobody took yet.
+/// A signal that no handler has taken yet.
 type PendingSignal = (StreamId, Weak<Lock<Option<StoppedFuture>>>);
 
 impl StreamStopSignals {
@@ -45,7 +45,7 @@ impl StreamStopSignals {
         signal.upgrade()?.lock().take()
     }
 
-    /// Keeps the signal as long as its stream stands, and forgets those of streams that are gone.
+    /// Registers a signal for the lifetime of its stream, and removes those of closed streams.
     fn put(&self, id: StreamId, stopped: StoppedFuture) -> StreamStopSignal {
         let signal = Arc::new(Lock::new(Some(stopped)));
         let mut waiting = self.0.lock();
@@ -55,7 +55,7 @@ impl StreamStopSignals {
     }
 }
 
-/// A connection.
+/// A QUIC connection for `h3`.
 pub(crate) struct H3Connection {
     opener: StreamOpener,
     bidi: BoxedStreams<BidiPair>,
@@ -220,7 +220,7 @@ impl<B: Buf> quic::SendStream<B> for H3BidiStream<B> {
     }
 }
 
-/// The caller's direction.
+/// The receiving half of a stream.
 pub(crate) struct H3RecvStream {
     stream: quinn::RecvStream,
     id: StreamId,
@@ -261,7 +261,7 @@ impl quic::RecvStream for H3RecvStream {
     }
 }
 
-/// Our direction.
+/// The sending half of a stream.
 pub(crate) struct H3SendStream<B> {
     stream: quinn::SendStream,
     id: StreamId,
@@ -319,7 +319,7 @@ const fn stream_error(connection_error: ConnectionFailed) -> StreamFailed {
 }
 
 fn ended() -> ConnectionFailed {
-    ConnectionFailed::InternalError("no more streams come".to_owned())
+    ConnectionFailed::InternalError("the connection accepts no more streams".to_owned())
 }
 
 fn connection_failed(error: ConnectionError) -> ConnectionFailed {

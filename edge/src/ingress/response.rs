@@ -1,8 +1,8 @@
-//! What goes back to a caller: a head and either whole bytes or a flow of pieces.
+//! Response bodies: either buffered bytes or a stream of chunks.
 //!
-//! A flow is produced by one future that runs inside the body itself: it is polled only when the connection takes
-//! more (that is the backpressure), and it is dropped with the connection (that is the cancellation). No task and no
-//! channel stand between an upstream's chunk and the caller's socket.
+//! A stream is produced by one future that runs inside the body. It is polled only when the connection can take more,
+//! which gives backpressure, and it is dropped with the connection, which gives cancellation. No task or channel sits
+//! between an upstream's chunk and the client's socket.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -17,21 +17,20 @@ use runtime::Lock;
 
 use super::stalls::{BodyProducer, StallMonitor};
 
-/// How a flow ended.
+/// The way in which a streaming body ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BodyEnd {
-    /// Everything was said.
     Complete,
-    /// The answer is broken off; the connection must show it, since nothing in the body can.
+    /// The body is incomplete. The connection or stream is reset, because the body cannot signal that itself.
     Aborted,
 }
 
-/// The answer is broken off.
+/// A response body ended before it was complete.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the answer broke off")]
+#[error("the response body was aborted")]
 pub(crate) struct BodyAbortedError;
 
-/// An answer's body.
+/// The body of a response to a client.
 #[derive(Debug)]
 pub(crate) struct ResponseBody(BodyKind);
 
@@ -41,11 +40,11 @@ enum BodyKind {
     BodyStream(BodyStream),
     /// Messages and trailers; over HTTP/2 only.
     Grpc(Lock<tonic::body::Body>),
-    /// None: another protocol follows; over HTTP/1.1 only.
+    /// No body: another protocol follows. HTTP/1.1 only.
     Upgrade(Lock<Option<UpgradeHandler>>),
 }
 
-/// What a connection goes on with after `101 Switching Protocols`.
+/// Takes over a connection after `101 Switching Protocols`.
 pub(super) struct UpgradeHandler(pub(super) Box<dyn FnOnce(Upgraded) -> BoxFuture<'static, ()> + Send>);
 
 impl std::fmt::Debug for UpgradeHandler {
@@ -61,15 +60,15 @@ struct BodyStream {
     ended: bool,
 }
 
-/// Where a piece waits between the future that made it and the poll that takes it.
+/// Holds one chunk between the producer and the poll that takes it.
 type ChunkSlot = Arc<Lock<Option<Bytes>>>;
 
-/// The producing side of a flow.
+/// The producing side of a streaming body.
 #[derive(Debug)]
 pub(crate) struct BodySender(ChunkSlot);
 
 impl BodySender {
-    /// Hands over a piece; ready once the connection took it. Never hand over a piece before the last was taken.
+    /// Sends a chunk; resolves once the connection has taken it. Must be awaited before the next send.
     pub(crate) fn send(&self, chunk: Bytes) -> SendFuture<'_> {
         if !chunk.is_empty() {
             *self.0.lock() = Some(chunk);
@@ -78,7 +77,7 @@ impl BodySender {
     }
 }
 
-/// Waits until a piece was taken. The flow polls its future again after each piece, so that no waker is needed.
+/// Resolves once a chunk was taken. Needs no waker, because the body polls its producer again after each chunk.
 #[derive(Debug)]
 pub(crate) struct SendFuture<'a>(&'a ChunkSlot);
 
@@ -91,12 +90,12 @@ impl Future for SendFuture<'_> {
 }
 
 impl ResponseBody {
-    /// A body that is here already.
+    /// A body that is already in memory.
     pub(crate) const fn buffered(bytes: Bytes) -> Self {
         Self(BodyKind::Buffered(Some(bytes)))
     }
 
-    /// A body that `produce` hands over piece by piece, until its caller takes nothing for longer than `flows` allow.
+    /// A body that `produce` sends chunk by chunk. `stall_monitor` cancels it if the client stops reading.
     pub(crate) fn streaming<F>(stall_monitor: &StallMonitor, produce: impl FnOnce(BodySender) -> F) -> Self
     where
         F: Future<Output = BodyEnd> + Send + 'static,
@@ -115,7 +114,8 @@ impl ResponseBody {
         Self(BodyKind::Grpc(Lock::new(body)))
     }
 
-    /// No body: `session` gets the connection, and runs in its task, so that it is counted and drained as that.
+    /// No body: `session` takes over the connection and runs in its task, so it is counted and drained with the
+    /// connection.
     pub(crate) fn upgrade<F: Future<Output = ()> + Send + 'static>(
         session: impl FnOnce(Upgraded) -> F + Send + 'static,
     ) -> Self {
@@ -128,12 +128,12 @@ impl ResponseBody {
         if let BodyKind::Upgrade(session) = &self.0 { session.lock().take() } else { None }
     }
 
-    /// The next piece; `None` at the end.
+    /// The next chunk; `None` at the end.
     pub(crate) async fn next_chunk(&mut self) -> Result<Option<Bytes>, BodyAbortedError> {
         std::future::poll_fn(|cx| self.poll_chunk(cx)).await.transpose()
     }
 
-    /// All of it, held in `room`.
+    /// Buffers the whole body within `memory`.
     pub(crate) async fn read_to_end(
         mut self,
         memory: &egress::MemoryBudget,
@@ -148,7 +148,7 @@ impl ResponseBody {
         Ok(all.finish())
     }
 
-    /// The whole body, when it is here already.
+    /// The whole body, if it is buffered.
     pub(crate) const fn as_buffered(&self) -> Option<&Bytes> {
         match &self.0 {
             BodyKind::Buffered(bytes) => bytes.as_ref(),
@@ -164,7 +164,7 @@ impl ResponseBody {
         }
     }
 
-    /// The next piece; `None` at the end.
+    /// Polls for the next chunk; `None` at the end.
     pub(crate) fn poll_chunk(
         &mut self,
         cx: &mut Context<'_>,

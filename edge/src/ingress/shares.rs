@@ -1,7 +1,7 @@
-//! Keeps one tenant from taking all of an edge's connections, or all of its places for calls.
+//! Keeps one tenant from taking all of an edge's connections or call slots.
 //!
-//! A tenant's share of each is that of a [`MemoryBudget`]. With one tenant in the mesh there is nobody to protect, and nothing is
-//! counted. Memory for bodies, uploads and resumable streams is shared the same way where it is taken.
+//! A tenant's share of each is computed by a [`MemoryBudget`]. With only one tenant in the mesh, nothing is counted.
+//! Memory for bodies, uploads and resumable streams is shared in the same way where it is reserved.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,7 +19,7 @@ pub(crate) struct TenantShares {
     pub(crate) calls: Option<MemoryBudget>,
 }
 
-/// A connection's place in a tenant's share. It counts for the tenant of its first authenticated request.
+/// A connection's slot in a tenant's share. It counts for the tenant of its first authenticated request.
 #[derive(Debug)]
 pub(crate) struct ConnectionShare {
     pub(crate) shares: TenantShares,

@@ -1,8 +1,8 @@
-//! Answers in progress, so that a caller who takes nothing of its own is told apart from a model that says nothing.
+//! Cancels streaming responses whose client has stopped reading, without mistaking a slow model for a stalled client.
 //!
-//! A connection that stands still shows at its socket; a stream of a connection that moves (HTTP/2, HTTP/3) does not: a
-//! caller may simply grant no more window. Each flow notes at which tick it handed over its last piece; one that is not
-//! asked for the next within so many ticks is dropped, with the upstream's work behind it. No clock is read per piece.
+//! A stalled connection shows at its socket, but a stalled HTTP/2 or HTTP/3 stream does not: the client may just grant
+//! no more window. Each body therefore records the tick at which it delivered its last chunk. If it is not polled again
+//! within [`TICKS_PER_TIMEOUT`] ticks, it is dropped, which cancels the upstream request. No clock is read per chunk.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,15 +15,15 @@ use runtime::{Host, Lock, StopToken};
 
 use super::response::BodyEnd;
 
-/// Ticks that a caller's patience is divided into.
+/// Ticks per stall timeout.
 const TICKS_PER_TIMEOUT: u32 = 8;
 
-/// Nothing is owed: the flow waits for its source.
+/// The body is waiting for its source, not for the client.
 const NOT_WAITING: u32 = 0;
 
 type ProducerFuture = Pin<Box<dyn Future<Output = BodyEnd> + Send>>;
 
-/// All answers in progress. Cheap to clone.
+/// Tracks all streaming responses in progress. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StallMonitor(Arc<StallMonitorInner>);
 
@@ -34,17 +34,17 @@ struct StallMonitorInner {
     producers: Lock<Vec<Weak<BodyProducer>>>,
 }
 
-/// What produces one answer.
+/// The future that produces one streaming body.
 pub(crate) struct BodyProducer {
     work: Lock<Option<ProducerFuture>>,
-    /// The tick at which a piece was handed over and no next one asked for since; else [`NOT_WAITING`].
+    /// The tick at which a chunk was delivered, if the body has not been polled since; else [`NOT_WAITING`].
     delivered: AtomicU32,
     monitor: StallMonitor,
 }
 
 impl std::fmt::Debug for BodyProducer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Worker").field("owed", &self.delivered).finish_non_exhaustive()
+        f.debug_struct("BodyProducer").field("delivered", &self.delivered).finish_non_exhaustive()
     }
 }
 
@@ -59,7 +59,7 @@ impl StallMonitor {
         producer
     }
 
-    /// Drops what its callers take nothing of for longer than `patience`, until `stop`.
+    /// Cancels responses that are not read for longer than `timeout`, until `stop`.
     pub(crate) async fn watch(self, host: Host, timeout: Duration, stop: StopToken) {
         while !stop.is_requested() {
             tokio::select! {
@@ -83,8 +83,8 @@ impl StallMonitor {
         for producer in live {
             let delivered = producer.delivered.load(Ordering::Relaxed);
             if delivered != NOT_WAITING && now.wrapping_sub(delivered) > TICKS_PER_TIMEOUT {
-                tracing::debug!("a caller takes nothing of its answer; the call is cancelled");
-                // Dropped outside of the lock: it settles the call.
+                tracing::debug!("client stopped reading the response; cancelling the call");
+                // Dropped outside the lock, because dropping settles the call.
                 let work = producer.work.lock().take();
                 drop(work);
             }
@@ -93,7 +93,7 @@ impl StallMonitor {
 }
 
 impl BodyProducer {
-    /// Goes on with the work. Work that was taken away is broken off.
+    /// Polls the producer. One that was cancelled aborts the body.
     pub(super) fn poll(&self, cx: &mut Context<'_>) -> Poll<BodyEnd> {
         self.delivered.store(NOT_WAITING, Ordering::Relaxed);
         let mut work = self.work.lock();
@@ -105,7 +105,7 @@ impl BodyProducer {
         polled
     }
 
-    /// A piece was handed over.
+    /// Records that a chunk was delivered.
     pub(super) fn delivered(&self) {
         self.delivered
             .store(self.monitor.0.tick.load(Ordering::Relaxed).max(NOT_WAITING + 1), Ordering::Relaxed);

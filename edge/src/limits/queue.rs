@@ -1,9 +1,8 @@
-//! Streamed calls that wait for others to end: as many calls or streams as may be are in progress under a limit of their
-//! tenant, application, key or model.
+//! Queue of streaming calls that wait for a concurrency or stream slot of their tenant, app, key or model.
 //!
-//! All that wait at a node are in one line, since a call needs a place at every level at once; whatever ends, those whose
-//! turn it is are looked at in order, and the first that passes everywhere gets its places. Calls that are no streams,
-//! and those over a rate, are told at once: they do not wait here.
+//! A node has one queue, because a call needs a slot at every level at once. Whenever a slot is freed, waiters are
+//! checked in order, and the first that passes all its limiters gets its permits. Non-streaming calls and calls over a
+//! rate limit are rejected at once.
 
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
@@ -18,31 +17,31 @@ use telemetry::metrics::EdgeMetrics;
 
 use crate::limits::{LimitLevel, LimitPermits, LimitRefusal, LimitRequest, RateLimitStatus};
 
-/// A stream holds its body while it waits, which the room for bodies bounds, too.
+/// A queued stream keeps its body, so the body memory budget also bounds the queue.
 const QUEUE_BOUNDS: QueueLimits =
     QueueLimits { total: 1_024, per_tenant: 256, batch_aging: Duration::from_secs(10) };
 
-/// The line. Cheap to clone; all clones are the same.
+/// Streams that wait for a concurrency slot. Clones share one queue.
 #[derive(Clone, Debug)]
 pub(crate) struct LimitQueue {
     host: Host,
     queue: Arc<FairQueue<Vec<ModelLimitRequest>, LimitGrant>>,
 }
 
-/// Everything that a call asks for when it goes to one of its route's models.
+/// All limit requests of a call if it goes to one model of its route.
 #[derive(Debug)]
 pub(crate) struct ModelLimitRequest {
-    /// Which; `None` when none can be reached.
+    /// Index of the model; `None` if no model is reachable.
     pub(crate) model: Option<usize>,
     pub(crate) limit_requests: Vec<LimitRequest>,
 }
 
-/// A call that passed.
+/// The result of passing all limiters.
 #[derive(Debug)]
 pub(crate) struct LimitGrant {
     pub(crate) permits: LimitPermits,
     pub(crate) rate_limits: RateLimitStatus,
-    /// Models before the one at which it passed: those over their limits.
+    /// Models that were skipped because they are at their limits.
     pub(crate) limited_models: Vec<usize>,
 }
 
@@ -52,10 +51,10 @@ impl LimitQueue {
         Self { host: host.clone(), queue: Arc::new(queue) }
     }
 
-    /// Takes a place at every level: at the model that comes first of those whose limits let the call pass.
+    /// Acquires a slot at every level, for the first model whose limits allow it.
     ///
     /// # Errors
-    /// [`LimitRefusal`]: what stands against it at the model where it passes first.
+    /// [`LimitRefusal`] for the model that becomes available soonest.
     pub(crate) fn try_acquire<W: Borrow<ModelLimitRequest>>(
         &self,
         candidates: impl Iterator<Item = W>,
@@ -86,10 +85,10 @@ impl LimitQueue {
         )
     }
 
-    /// Waits until a call that `limited` passes, as long as `waiter` does.
+    /// Queues a call that was refused with `limited`, until the deadline of `waiter`.
     ///
     /// # Errors
-    /// [`LimitRefusal`] when it did not pass in time, or when too many wait already.
+    /// [`LimitRefusal`] on timeout, or if the queue is full.
     pub(crate) async fn wait(
         &self,
         waiter: QueueRequest,
@@ -106,9 +105,9 @@ impl LimitQueue {
         }
     }
 
-    /// A place may be free, or limits have changed: lets those pass whose turn it is.
+    /// Admits queued calls in order. Call it when a slot is freed or limits change.
     pub(crate) fn wake_waiters(&self) {
-        // Gates found full: all who wait are streams, and whoever else needs one of these need not be looked at.
+        // Limiters found full. All waiters are streams, so any other waiter that needs one of these can be skipped.
         let mut full = BTreeSet::new();
         let retry_at = self.queue.dispatch(|candidates, now| {
             let common = candidates.first().map(|candidate| &candidate.limit_requests).into_iter().flatten();
@@ -137,7 +136,8 @@ impl LimitQueue {
     }
 }
 
-/// What a call lacks that other tenants want, too: the place at its first model. All other limits are its tenant's own.
+/// The limiter that a call competes for with other tenants: that of its first model. All others belong to its own
+/// tenant.
 fn contended_limiter(candidates: &[ModelLimitRequest], now: Mono) -> ResourceId {
     let mut limit_requests =
         candidates.first().map(|candidate| &candidate.limit_requests).into_iter().flatten();
@@ -171,7 +171,7 @@ mod tests {
         let second = room.waits("many", Priority::Interactive).await;
         let other = room.waits("few", Priority::Interactive).await;
         drop(held);
-        // It was the turn of `few`; whoever leaves between two places loses none.
+        // It was the turn of `few`; a waiter that leaves between two grants loses no slot.
         let passed = other.await.unwrap().unwrap();
         drop(passed);
         drop(first);
@@ -237,7 +237,7 @@ mod tests {
         drop(second.await.unwrap().unwrap());
     }
 
-    /// One gate and those who wait before it.
+    /// One limiter and its queue.
     struct Room {
         hall: LimitQueue,
         gate: SharedLimiter,
@@ -278,7 +278,7 @@ mod tests {
             self.hall.host.spawn("waits", self.enters(tenant, priority))
         }
 
-        /// A call that waits once this returns.
+        /// Starts a call and returns once it is queued.
         async fn waits(
             &self,
             tenant: &str,

@@ -1,7 +1,7 @@
 //! Credentials of the providers and replicas that this edge calls itself.
 //!
-//! Every central node sends the region's whole set, and the newest counts. The set is stored encrypted (`file`), so that an edge
-//! restarted while central is down can still use it.
+//! Every central node sends the region's whole set, and the newest wins. The set is stored encrypted (`file`), so that
+//! an edge restarted while central is down can still use it.
 
 mod file;
 

@@ -1,6 +1,8 @@
-//! The edge's part in GeoDNS: every edge tells who asks how it is, and one that is a name server asks all of its zone.
+//! The edge's part in GeoDNS: every edge reports its health on request, and an edge that is a name server monitors all
+//! edges of its zone.
 //!
-//! Word goes over the links between edges; central's verdicts and operators' orders can only take edges out.
+//! Health reports travel over the links between edges. Central's verdicts and operators' orders can only remove edges
+//! from DNS answers.
 
 use std::sync::{Arc, Weak};
 
@@ -16,7 +18,7 @@ use crate::api::info;
 use crate::config::Config;
 use crate::pipeline::services::Edge;
 
-/// Reads the places and binds the name server, where they are wanted.
+/// Loads the geolocation databases and binds the name server, if configured.
 pub(crate) async fn bind(
     host: &Host,
     config: &Config,
@@ -26,7 +28,7 @@ pub(crate) async fn bind(
     GeoService::bind(host, databases, config.dns.as_ref(), home).await.map(Some)
 }
 
-/// Serves until `stop`, which comes after the drain: an edge that leaves sends callers to the others meanwhile.
+/// Serves DNS until `stop`, which comes after the drain, so that a draining edge directs clients to the others.
 pub(crate) fn start(service: Option<GeoService>, edge: &Arc<Edge>, links: &PeerLinks, stop: &StopToken) {
     let Some(service) = service else { return };
     let mut monitors = Vec::new();
@@ -50,7 +52,7 @@ pub(crate) fn start(service: Option<GeoService>, edge: &Arc<Edge>, links: &PeerL
     }));
 }
 
-/// Keeps regions that are down, drained or shifted out of the answers.
+/// Keeps regions that are down, drained or shifted out of the DNS answers.
 async fn follow_verdicts(edge: Arc<Edge>, board: Arc<HealthBoard>) {
     loop {
         board.set_excluded_regions(edge.dispatcher.regions().excluded_regions());
@@ -58,14 +60,14 @@ async fn follow_verdicts(edge: Arc<Edge>, board: Arc<HealthBoard>) {
     }
 }
 
-/// Tells a name server how this edge is, for as long as both are there.
+/// Streams this edge's health to a name server until either stops.
 pub(crate) async fn report_health(
     host: Host,
     edge: Weak<Edge>,
     mut sender: FrameSender,
     draining: StopToken,
 ) {
-    // Ahead of calls' bodies: a busy link is not to pass for a silent one.
+    // Sent ahead of call bodies, so that a busy link is not mistaken for a silent one.
     sender.set_priority(1);
     while let Some(vitals) = edge.upgrade().map(|edge| health(&edge)) {
         if sender.send(FrameKind::RPC_REPLY, &vitals).await.is_err() {
@@ -79,7 +81,7 @@ pub(crate) async fn report_health(
     }
 }
 
-/// Listens to one edge of the zone.
+/// Receives the health reports of one edge of the zone.
 struct HealthMonitor {
     board: Arc<HealthBoard>,
     number: usize,
@@ -99,13 +101,13 @@ impl HealthMonitor {
                 && self.is_in_region(&link.peer().region, &mut warned)
                 && let Err(error) = self.receive_reports(&link).await
             {
-                tracing::debug!(edge = %self.name, %error, "an edge of the zone is not heard");
+                tracing::debug!(edge = %self.name, %error, "lost the health reports of an edge in the DNS zone");
             }
             edge.host.sleep(REPORT_INTERVAL).await;
         }
     }
 
-    /// Calls keep no link to edges of the own region, so it is asked for here.
+    /// Dials the edge if necessary: calls keep no links to edges of the same region.
     fn link(&self, edge: &Edge, links: &PeerLinks) -> Option<MeshConnection> {
         links.prepare(
             edge.snapshots.nodes().iter().find(|node| node.name == self.name && node.role == Role::Edge)?,
@@ -113,11 +115,11 @@ impl HealthMonitor {
         links.live(&self.name)
     }
 
-    /// An edge that the zone has in the wrong region would get callers whose name is bound to that region.
+    /// An edge listed under the wrong region would receive clients of that region's DNS name.
     fn is_in_region(&self, certified: &RegionName, warned: &mut bool) -> bool {
         let agrees = *certified == self.region;
         if !agrees && !std::mem::replace(warned, true) {
-            tracing::error!(edge = %self.name, %certified, "`dns.regions` has an edge in another region than its certificate; it counts as down");
+            tracing::error!(edge = %self.name, %certified, "`dns.regions` lists an edge under a different region than its certificate; treating it as down");
             self.board.record_health(self.number, HealthReport { ready: false, load_per_mille: 0 });
         }
         agrees

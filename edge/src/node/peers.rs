@@ -1,9 +1,8 @@
-//! Calls from other nodes: a peer region's edge asks for this region's replicas.
+//! Serves streams from other nodes, mainly calls that a peer region's edge forwards to this region's replicas.
 //!
-//! The mesh lets in verified edges and central nodes only; an edge serves its own replicas and nothing else, so that a
-//! forwarded call is never forwarded again. It also passes on the detours of other edges, whose next hop is a plain call.
-//! One that drains ends what it has and refuses what is new, with a word to the
-//! sender, who takes another path at once.
+//! The mesh admits only verified edges and central nodes. An edge serves only its own replicas, so a forwarded call is
+//! never forwarded again. It also relays other edges' detours, whose next hop is a plain call. A draining edge finishes
+//! its calls and declines new ones, so that the sender takes another path at once.
 
 use std::sync::Arc;
 
@@ -18,7 +17,7 @@ use crate::api::stored::{self, StoredObjects};
 use crate::node::dns;
 use crate::pipeline::services::{Edge, WaitGroup};
 
-/// What other nodes are answered from.
+/// The state needed to serve other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerServer {
     pub(crate) egress: Egress,
@@ -39,7 +38,7 @@ pub(crate) async fn serve(host: Host, endpoint: MeshEndpoint, server: PeerServer
     }
 }
 
-/// Forwards another edge's stream to a third node, or declines it when this node drains and so has no `place` for it.
+/// Forwards another edge's stream to a third node, or declines it if this node is draining and so has no `permit`.
 async fn detour(
     edge: Arc<Edge>,
     origin: MeshConnection,
@@ -89,7 +88,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 let (refusals, connection) = (server.edge.refusals.clone(), connection.clone());
                 drop(host.spawn("refusal", async move {
                     if let Err(error) = refusals.serve_lookup(&connection, sender, receiver).await {
-                        tracing::debug!(%error, "an answer about a refusal was not wanted any more");
+                        tracing::debug!(%error, "failed to serve a refusal lookup");
                     }
                 }));
             }
@@ -97,7 +96,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 let (idempotency, connection) = (Arc::clone(&server.edge.idempotency), connection.clone());
                 drop(host.spawn("replay", async move {
                     if let Err(error) = idempotency.serve_replay(&connection, sender, receiver).await {
-                        tracing::debug!(%error, "a stored answer was not wanted any more");
+                        tracing::debug!(%error, "failed to serve a cached response");
                     }
                 }));
             }
@@ -106,7 +105,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                     (Arc::clone(&server.kept), connection.peer().clone(), server.calls.try_enter());
                 drop(host.spawn("kept", async move {
                     if let Err(error) = stored::serve(&kept, &peer, sender, receiver).await {
-                        tracing::debug!(%error, "what is kept here was not wanted any more");
+                        tracing::debug!(%error, "failed to serve a stored object");
                     }
                     drop(permit);
                 }));
@@ -129,7 +128,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Credentials(_)
             | StreamPurpose::Detour(_)
             | StreamPurpose::Regions => {
-                tracing::warn!(peer = %connection.peer(), "an edge answers calls only");
+                tracing::warn!(peer = %connection.peer(), "rejected a kind of stream that edges do not serve");
             }
         }
     }

@@ -1,8 +1,9 @@
-//! Carries central's placement out in this region (PLC-4, PLC-7).
+//! Carries out central's placement plan in this region (PLC-4, PLC-7).
 //!
-//! A replica's life is one function: its driver starts it, it answers real inferences, central lists it, and in the end central takes
-//! it off the list, its last call at any edge of the region ends, and its driver stops it. Which life begins or ends is `roster`'s to
-//! say. The roster is on disk before a driver is asked, so a restart forgets no server; without central nothing is started or retired.
+//! `run_replica` is a replica's whole lifecycle: the driver starts it, it serves warm-up inferences, and central lists
+//! it. Later central unlists it, its last call at any edge of the region ends, and the driver stops it. `roster`
+//! decides which replicas start and stop. The roster is saved before the driver is called, so a restart forgets no
+//! server. Without central, nothing is started or retired.
 
 mod drivers;
 mod kubernetes;
@@ -31,28 +32,29 @@ use crate::pipeline::services::Edge;
 use roster::{ReplicaRoster, RosterEntry};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a model is left alone after its driver failed.
+/// Delay before a model is retried after its driver failed.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
-/// How long a stop may take, and a start beyond three times the model's `load_s`.
+/// Timeout of a stop, and of a start in addition to three times the model's `load_s`.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(60);
-/// A replica that is out for this long is replaced.
+/// A replica that has been ejected for this long is replaced.
 const REPLACE_AFTER: Duration = Duration::from_secs(60);
-/// Inferences that a replica answers before any caller's: the first ones compile kernels and fill caches.
+/// Inferences before the first client call; the first ones compile kernels and fill caches.
 const WARM_UP_CALLS: usize = 3;
 
+/// Starts and stops this region's replicas through the configured driver.
 struct PlacementAgent {
     edge: Arc<Edge>,
     config: PlacementConfig,
     tls: UpstreamTls,
     path: PathBuf,
     roster: Lock<ReplicaRoster>,
-    /// Held while the roster, or a count of it, is written somewhere, so that an older one overwrites no newer.
+    /// Held while the roster or a replica count is written, so that an older value never overwrites a newer one.
     writing: Mutex<()>,
-    /// The last of each model that is not as wanted, and until when it is left alone.
+    /// The latest problem of each model that is not in its desired state, and the time of its next retry.
     problems: Lock<BTreeMap<ModelName, (String, Mono)>>,
 }
 
-/// Places replicas until the edge drains, if it has a driver. They run on without it.
+/// Places replicas until the edge drains, if it has a driver. Replicas keep running without the edge.
 pub(crate) async fn start(edge: &Arc<Edge>, config: &Config) -> Result<(), String> {
     let (Some(placement), path) = (&config.placement, config.data.join("replicas")) else { return Ok(()) };
     let roster = match edge.host.disk().read(&path).await {
@@ -114,7 +116,7 @@ impl PlacementAgent {
         }
     }
 
-    /// Retires what is too much, and gives what is to start.
+    /// Retires surplus replicas and returns those to start.
     fn reconcile(&self, wanted: &BTreeMap<ModelName, u16>) -> Vec<RosterEntry> {
         let (snapshot, now, mut roster) =
             (self.edge.snapshots.load(), self.edge.host.now(), self.roster.lock());
@@ -170,7 +172,7 @@ impl PlacementAgent {
         while let Err(why) = host
             .timeout(DRIVER_TIMEOUT, self.stop(&entry))
             .await
-            .unwrap_or_else(|_late| Err("no end in time".to_owned()))
+            .unwrap_or_else(|_late| Err("timed out".to_owned()))
         {
             self.report_problem(model, format!("{name} did not stop: {why}"));
             host.sleep(RETRY_DELAY).await;
@@ -182,10 +184,10 @@ impl PlacementAgent {
         tracing::info!(%model, replica = %name, "a replica is stopped");
     }
 
-    /// Starts, verifies and warms a replica, unless it is called off.
+    /// Starts, verifies and warms up a replica, unless the start is cancelled.
     async fn bring_up(&self, entry: &RosterEntry) -> Result<(), String> {
         let (snapshot, host) = (self.edge.snapshots.load(), &self.edge.host);
-        let model = snapshot.catalog().models.get(&entry.placed.model).ok_or("its model is gone")?;
+        let model = snapshot.catalog().models.get(&entry.placed.model).ok_or("its model was removed")?;
         let load_time =
             Duration::from_secs(model.serving.placement.as_ref().map_or(0, |needs| needs.load_s.into()));
         let (timeout, mut overdue) =
@@ -234,7 +236,7 @@ impl PlacementAgent {
         self.update_entry(&entry.placed.name, |entry| entry.placed = placed).await
     }
 
-    /// Waits until it is retired, or dead.
+    /// Waits until the replica is retired or has failed for too long.
     async fn wait_until_retired(&self, model: &ModelName, name: &Name) {
         let (host, digest) = (&self.edge.host, &self.edge.dispatcher.regions().digest);
         let mut alive = host.now();
@@ -243,16 +245,16 @@ impl PlacementAgent {
                 alive = host.now();
             }
             if host.now() >= alive + REPLACE_AFTER {
-                return tracing::warn!(%model, replica = %name, "a replica has long failed; it is replaced");
+                return tracing::warn!(%model, replica = %name, "a replica has been failing for too long; replacing it");
             }
             host.sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Waits until no edge of the region uses it. Calls have deadlines, so that comes.
+    /// Waits until no edge of the region uses the replica. This ends, because calls have deadlines.
     async fn drain(&self, model: &ModelName, name: &Name) {
         let (dispatcher, key) = (&self.edge.dispatcher, replica_key(model, name));
-        // Long enough for word of it that is on its way, from central or from a neighbour.
+        // Long enough for updates in transit from central or from another edge.
         self.edge.host.sleep(8 * POLL_INTERVAL).await;
         while dispatcher.egress().in_flight().contains_key(&key)
             || dispatcher.regions().neighbours.lock().in_flight(key).is_some()
@@ -281,7 +283,7 @@ impl PlacementAgent {
     }
 
     fn report_problem(&self, model: &ModelName, why: String) {
-        tracing::warn!(%model, why, "placement is held up");
+        tracing::warn!(%model, why, "placement is blocked");
         self.problems.lock().insert(model.clone(), (why, self.edge.host.now() + RETRY_DELAY));
     }
 }

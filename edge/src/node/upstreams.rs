@@ -33,8 +33,8 @@ pub(super) fn providers(catalog: &Catalog, home: &RegionName, credentials: &Cred
         .collect()
 }
 
-/// Every replica of `home` that is not latched. One whose URL cannot be used is left out and told; one that needs a credential is
-/// left out until that arrives.
+/// Every replica of `home` that is not latched. One with an invalid URL is skipped and logged; one that needs a
+/// credential is skipped until that arrives.
 pub(super) fn replicas(
     catalog: &Catalog,
     home: &RegionName,

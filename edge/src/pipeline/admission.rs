@@ -1,9 +1,11 @@
-//! Whether a call may be made now: the limits of the node, the tenant, the application, the key and the model, then its
-//! budgets.
+//! Admission control: the stage where rate limits, concurrency limits and budgets are checked.
 //!
-//! What a call takes is a guard: dropping it gives the place back, and a hold that is dropped settles at its full
-//! amount. Limits are this node's own and work without central; budgets are asked last, since what they hold others
-//! cannot spend.
+//! [`admit`] runs two steps. `acquire_limits` checks the limiters of the node, tenant, app, key and model atomically
+//! (`LimitPermits::acquire`); a streaming request that lacks only a concurrency slot queues for one. `hold_budgets`
+//! then holds the request's worst-case cost under every budget that pays for it.
+//!
+//! Everything acquired is a guard that is released on drop. Limits are enforced per edge and work without central.
+//! Budgets come last, because credit that is held cannot be spent by other requests.
 
 pub(crate) mod shares;
 mod shortfall;
@@ -32,17 +34,17 @@ use crate::snapshot::SharedLimiter;
 use crate::snapshot::budgets::PayingBudget;
 use shortfall::{LoweredCap, Shortfall};
 
-/// Why a call may not be made now.
+/// The reason why a call was not admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AdmissionError {
-    /// A limit.
+    /// A rate or concurrency limit was reached.
     Limit(Box<LimitRefusal>),
-    /// A budget does not pay: which one, when it is one of several, and what the call may need of it at most.
+    /// A budget refused. Carries that budget, where known, and the call's worst-case amount under it.
     Budget(BudgetError, Option<(Arc<Budget>, Amount)>),
 }
 
 impl AdmissionError {
-    /// The budget that does not pay.
+    /// Name of the budget that refused.
     pub(crate) fn budget(&self) -> Option<Name> {
         match self {
             Self::Budget(_why, Some((budget, _most))) => Some(budget.name.clone()),
@@ -50,14 +52,14 @@ impl AdmissionError {
         }
     }
 
-    /// The limit that does not let the call pass, as records name it.
+    /// The limit that refused, in the `level.resource` form of call records.
     pub(crate) fn limit(&self) -> Option<String> {
         let Self::Limit(_) = self else { return None };
         let (level, what) = self.level_and_resource();
         Some(format!("{level}.{what}"))
     }
 
-    /// The level that refuses, and what is short there.
+    /// The level that refused and the resource that ran out, as metric labels.
     pub(crate) fn level_and_resource(&self) -> (&'static str, &'static str) {
         match self {
             Self::Limit(limited) if limited.queue_full.is_some() => (limited.level.as_str(), "queue"),
@@ -79,7 +81,7 @@ impl AdmissionError {
     }
 }
 
-/// Credit that is, or may be, elsewhere.
+/// Resource label for credit that is, or may be, leased elsewhere.
 const CREDIT: &str = "credit";
 
 const fn resource_name(refused: LimitExceeded) -> &'static str {
@@ -90,35 +92,35 @@ const fn resource_name(refused: LimitExceeded) -> &'static str {
     }
 }
 
-/// Everything a call took before it may be made.
+/// The limiter slots and budget holds of an admitted call.
 #[derive(Debug)]
 pub(crate) struct AdmissionPermit {
-    /// Taken out when it is settled.
+    /// `None` once the call is settled.
     pub(crate) hold: Option<Hold>,
     pub(crate) hold_amounts: Vec<(BudgetId, Amount)>,
     pub(crate) payers: Vec<PayingBudget>,
-    /// What its caller is told of its budgets.
+    /// Budget notices for the response headers.
     pub(crate) notices: Vec<HeaderValue>,
     /// The output cap, if it was lowered to fit a budget.
     pub(crate) lowered_cap: Option<LoweredCap>,
-    /// The tightest rates of its caller, as they stood when it was admitted.
+    /// The client's tightest rate limits at the time of admission.
     pub(crate) rate_limits: RateLimitStatus,
-    /// Behind the gates of the node, the tenant, the application and the key.
+    /// Slots in the node, tenant, app and key limiters.
     caller_limits: LimitPermits,
-    /// Behind that of the model that was tried last, or will be first.
+    /// Slot in the limiter of the model that was tried last, or will be tried first.
     model_limits: Option<LimitPermits>,
 }
 
 impl AdmissionPermit {
-    /// Whether it had to wait for credit.
+    /// Whether the call had to wait for credit.
     pub(crate) fn waited(&self) -> bool {
         self.hold.as_ref().is_some_and(Hold::waited)
     }
 
-    /// Passes the gate of the model that is tried next; of a model that was tried before it, the call was one of no tokens.
+    /// Acquires the limiter of the next model to try. The previous model's limiter counts one request of zero tokens.
     ///
     /// # Errors
-    /// [`LimitRefusal`] says when.
+    /// [`LimitRefusal`] if that model is at its limit.
     pub(crate) fn switch_model(
         &mut self,
         limit_request: LimitRequest,
@@ -134,7 +136,7 @@ impl AdmissionPermit {
         Ok(())
     }
 
-    /// Has the budgets of another route hold for the call, in place of those of the one that failed. Says whether they do.
+    /// Replaces the failed route's holds with holds for `route`. Returns whether its budgets accepted them.
     pub(crate) async fn exchange_hold(
         &mut self,
         edge: &Edge,
@@ -165,7 +167,7 @@ impl AdmissionPermit {
         self.model_limits.iter_mut().for_each(LimitPermits::release_slots);
     }
 
-    /// The call was made, and was one of so many tokens.
+    /// Reports the call's actual token count to its limiters.
     pub(crate) fn settle(&mut self, tokens: Tokens) {
         self.caller_limits.settle(tokens.0);
         if let Some(model) = &mut self.model_limits {
@@ -174,11 +176,11 @@ impl AdmissionPermit {
     }
 }
 
-/// Lets a call pass, or says why not and when. Models whose own limits or budgets refuse are left out of its route while
-/// others are left.
+/// Checks a call against its limits, then its budgets. A model whose own limit or budget refuses is removed from the
+/// route, as long as another model remains.
 ///
 /// # Errors
-/// [`AdmissionError`]; nothing stays taken then.
+/// [`AdmissionError`]; everything acquired so far is released.
 pub(crate) async fn admit(
     edge: &Edge,
     arrival: &Arrival,
@@ -204,7 +206,7 @@ pub(crate) async fn admit(
     })
 }
 
-/// Has a call pass its limits. A stream waits for others to end, where that is all that it needs.
+/// Checks the rate and concurrency limits. A stream that lacks only a concurrency slot queues for one.
 async fn acquire_limits(
     edge: &Edge,
     arrival: &Arrival,
@@ -230,8 +232,8 @@ async fn acquire_limits(
     }
 }
 
-/// The models to which a call may go, in order, and what it asks for on the way to each. Where none can be reached, it asks
-/// for the rest all the same.
+/// The limit requests for each reachable model of the route, in order. If no model is reachable, yields one entry for
+/// the other levels.
 fn model_limit_requests<'a>(
     edge: &'a Edge,
     caller: &'a Caller,
@@ -251,7 +253,8 @@ fn model_limit_requests<'a>(
     })
 }
 
-/// What a call asks of each gate, in the order of their levels. It entered the node's when it arrived; more is known now.
+/// The call's request to each limiter, in level order. The node's limiter counted the request on arrival; only its
+/// stream and tokens are added here.
 fn limit_requests(
     edge: &Edge,
     caller: &Caller,
@@ -272,10 +275,10 @@ fn limit_requests(
     limit_requests
 }
 
-/// Has a request that is no call, and asks no model, pass the limits of rate of whoever sends it.
+/// Checks the tenant, app and key limits for a request that uses no model.
 ///
 /// # Errors
-/// [`AdmissionError`] says why not.
+/// [`AdmissionError`] if a limit is reached.
 pub(crate) fn check_caller_limits(
     edge: &Edge,
     caller: &Caller,
@@ -297,7 +300,7 @@ pub(crate) fn check_caller_limits(
     Ok((passes, allowance))
 }
 
-/// What a call asks of the gate of one of its route's models.
+/// The call's request to the limiter of one model of its route.
 pub(crate) fn model_limit_request(
     caller: &Caller,
     route: &CallRoute,
@@ -309,10 +312,10 @@ pub(crate) fn model_limit_request(
     Some(LimitRequest { level: LimitLevel::Model, limiter: Arc::clone(limiter), cost })
 }
 
-/// A call's budget holds with their amounts, the notices for its caller, and a lowered output cap.
+/// A call's budget holds with their amounts, the notices for its client, and a lowered output cap.
 type BudgetHolds = (Hold, Vec<(BudgetId, Amount)>, Vec<HeaderValue>, Option<LoweredCap>);
 
-/// Has every budget hold the most that a call may need.
+/// Holds the call's worst-case cost under every budget that pays for it.
 async fn hold_budgets(
     edge: &Edge,
     arrival: &Arrival,
@@ -372,7 +375,7 @@ fn billing_identity(edge: &Edge, arrival: &Arrival, caller: &Caller, route: &Cal
     }
 }
 
-/// A budget, and what the call may need of it at most.
+/// The budget `id` and the call's worst-case amount under it.
 fn budget_and_amount(
     id: BudgetId,
     payers: &[PayingBudget],
@@ -383,7 +386,7 @@ fn budget_and_amount(
     Some((Arc::clone(&payer.budget), *most))
 }
 
-/// The budget that does not pay.
+/// The budget that refused.
 const fn budget(refusal: &BudgetError) -> Option<BudgetId> {
     match refusal {
         BudgetError::Exceeded { budget, .. }

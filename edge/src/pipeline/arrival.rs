@@ -1,4 +1,4 @@
-//! A call as it arrived: its head is here, its body still on its way.
+//! The first stage of a call: its request head has arrived, and its body has not been read.
 
 use std::sync::Arc;
 
@@ -19,48 +19,43 @@ use crate::pipeline::idempotency::{self, ClaimGuard};
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
-/// A call as it arrived; its body is still on its way.
+/// A call whose request head has arrived and whose body has not been read.
 #[derive(Debug)]
 pub(crate) struct Arrival {
-    /// Which call.
     pub(crate) request: RequestId,
-    /// When its first byte came in.
+    /// Arrival time on the monotonic clock.
     pub(crate) started: Mono,
-    /// The same, on the wall clock.
+    /// Arrival time on the wall clock.
     pub(crate) at: WallMs,
-    /// What its path says of it.
+    /// The API and operation, parsed from the path.
     pub(crate) target: CallTarget,
-    /// What to do.
     pub(crate) operation: Operation,
-    /// Its caller's key, as the key is known.
+    /// Hash of the API key that was sent.
     pub(crate) key: Result<KeyHash, AuthError>,
-    /// How it came in.
     pub(crate) connection: Arc<ConnectionInfo>,
-    /// The request's headers.
     pub(crate) headers: HeaderMap,
-    /// On whose behalf, as its caller says.
     pub(crate) attribution: Attribution,
-    /// The hash of its idempotency key.
+    /// Hash of the idempotency key.
     pub(crate) idempotency_key: Option<ShortDigest>,
-    /// Its claim to that key, once it has it.
+    /// The claim on that key, once it is granted.
     pub(crate) claim: Option<Arc<ClaimGuard>>,
-    /// Whether its caller gets the head of its answer: it came by no door.
+    /// Whether the client receives the response headers; false for calls made by an endpoint such as a WebSocket.
     pub(crate) client_sees_headers: bool,
-    /// Where its answer is kept against an outage, if its route does so.
+    /// The call's entry in the stale-if-error cache, if its route uses that.
     pub(crate) stale_slot: Option<Arc<StaleCacheSlot>>,
-    /// Whether hops, attempts and timings are asked for.
+    /// Whether the client requested debug output.
     pub(crate) debug: bool,
-    /// This call's place in its trace.
+    /// The call's trace context.
     pub(crate) trace: TraceContext,
-    /// The caller's span.
+    /// The client's span id.
     pub(crate) parent: Option<u64>,
-    /// The node's own limits, taken.
+    /// The call's slot in the node's limiter.
     pub(crate) _node_permits: LimitPermits,
     /// The call's slot in its tenant's share of the node's calls, once the caller is known.
     pub(crate) share: Option<egress::BodyBuffer>,
 }
 
-/// The request is a call: it takes one of the node's places before a byte of its body is read.
+/// Starts a call: takes a slot of the node's limiter before any of the body is read.
 pub(crate) fn arrive(
     edge: &Edge,
     request: RequestId,
@@ -78,7 +73,7 @@ pub(crate) fn arrive(
             edge.metrics.denied(&denied);
             denied.into_rejection(started, at, target.form.api)
         })?;
-    // Whatever becomes of it, the node had to look at it.
+    // The request counts against the node's rate limit whatever its outcome.
     pass.settle(0);
     let (trace, parent) = trace(edge, &headers);
     let connection = Arc::clone(connection);
@@ -106,7 +101,8 @@ pub(crate) fn arrive(
     })
 }
 
-/// The call's place in its caller's trace, or a new trace. A trace that no span of ours goes to is left as it came.
+/// The call's trace context and parent span: a child of the client's trace, or a new trace. A context that this node
+/// does not trace is propagated unchanged.
 fn trace(edge: &Edge, headers: &HeaderMap) -> (TraceContext, Option<u64>) {
     let inbound = headers.get("traceparent").and_then(|value| TraceContext::parse(value.to_str().ok()?));
     match inbound {

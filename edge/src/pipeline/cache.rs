@@ -1,5 +1,5 @@
-//! Whole answers, kept to be given again: to the repeat of a call with an idempotency key, or when no model answers (`fallback`).
-//! In memory only, bounded in bytes and in time, and given only to the API key that they were for.
+//! In-memory cache of complete responses, for idempotent replays and for the stale-if-error fallback. It is bounded in
+//! bytes and in time, and serves a response only to the API key that requested it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,16 +15,17 @@ use wire::idempotency::ReplayedResponse;
 
 use crate::ingress::{BodyEnd, BodySender, ResponseBody, StallMonitor, headers};
 
-/// The longest body that is kept, in bytes: a stream of some 15,000 events.
+/// Largest cached body, in bytes: a stream of about 15,000 events.
 const MAX_BODY_BYTES: usize = 4 * 1024 * 1024;
-/// Bytes of all answers of one store; the oldest goes first.
+/// Total bytes of one cache; the oldest entry is evicted first.
 const MAX_CACHE_BYTES: usize = 128 * 1024 * 1024;
-/// Bytes of all its answers that are being copied as they flow, or were fetched and are on their way to a caller.
+/// Total bytes of responses that are being copied while they stream, or were fetched from another edge and are being
+/// sent.
 const MAX_COPYING_BYTES: usize = 64 * 1024 * 1024;
-/// What an answer takes beside its headers and body, in bytes.
+/// Bytes counted per entry in addition to its headers and body.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 
-/// Answers, each by an API key and a `K`.
+/// Cached responses, keyed by API key and `K`.
 #[derive(Debug)]
 pub(crate) struct ResponseCache<K> {
     entries: Lock<CacheEntries<(KeyHash, K)>>,
@@ -33,7 +34,7 @@ pub(crate) struct ResponseCache<K> {
 
 #[derive(Debug)]
 struct CacheEntries<K> {
-    /// With since and until when.
+    /// Each response with its insertion and expiry times.
     by_key: BTreeMap<K, (CachedResponse, Mono, Mono)>,
     by_age: BTreeSet<(Mono, K)>,
     bytes: usize,
@@ -47,7 +48,7 @@ impl<K> Default for ResponseCache<K> {
 }
 
 impl<K: Copy + Ord> ResponseCache<K> {
-    /// Keeps an answer for `lifetime` at most, in place of the one before.
+    /// Stores a response for at most `lifetime`, replacing any previous one.
     pub(crate) fn put(&self, key: (KeyHash, K), cached: CachedResponse, now: Mono, lifetime: Duration) {
         let mut entries = self.entries.lock();
         entries.remove(&key);
@@ -61,14 +62,14 @@ impl<K: Copy + Ord> ResponseCache<K> {
         }
     }
 
-    /// An answer and its age.
+    /// An unexpired response and its age.
     pub(crate) fn get(&self, key: (KeyHash, K), now: Mono) -> Option<(CachedResponse, Duration)> {
         let entries = self.entries.lock();
         let (answer, since, _) = entries.by_key.get(&key).filter(|(.., until)| now < *until)?;
         Some((answer.clone(), now.since(*since)))
     }
 
-    /// Drops what is too old.
+    /// Removes expired entries.
     pub(crate) fn sweep(&self, now: Mono) {
         let mut entries = self.entries.lock();
         let expired: Vec<_> =
@@ -76,8 +77,9 @@ impl<K: Copy + Ord> ResponseCache<K> {
         expired.iter().for_each(|key| entries.remove(key));
     }
 
-    /// Hands a response on, and a copy of it to `keep`, which lives until the body has ended. One that is too long, breaks off or finds
-    /// no room is not copied. An event stream that ends with an error event is: whether it was whole, its call's receipt tells.
+    /// Passes a response through and gives a copy to `on_complete`, which lives until the body ends. A body that is too
+    /// long, is truncated or exceeds the memory budget is not copied. A stream that ends with an error event is copied;
+    /// the call's receipt shows whether it was complete.
     pub(crate) fn tee(
         &self,
         flows: &StallMonitor,
@@ -85,7 +87,7 @@ impl<K: Copy + Ord> ResponseCache<K> {
         on_complete: impl Fn(ReplayedResponse) + Send + 'static,
     ) -> Response<ResponseBody> {
         let head = head(&response);
-        // The bytes are copied: they may hold room that is meant for calls in progress.
+        // Copy the bytes: the originals may count against the memory budget of calls in progress.
         let on_complete = move |body: &[u8]| {
             on_complete(ReplayedResponse { body: Bytes::copy_from_slice(body), ..head.clone() })
         };
@@ -120,7 +122,7 @@ async fn copy(
     while let Some(frame) = body.frame().await {
         let Ok(Ok(chunk)) = frame.map(http_body::Frame::into_data) else { return BodyEnd::Aborted };
         copy.take_if(|copy| copy.len() + chunk.len() > MAX_BODY_BYTES || copy.push(chunk.clone()).is_err());
-        // Clients hang up at this event, which may be before the body ends.
+        // Clients disconnect at this event, possibly before the body ends.
         if let Some(whole) = copy.take_if(|_copy| dialect::openai::ends_with_done(&chunk)) {
             on_complete(&whole.finish());
         }
@@ -132,7 +134,7 @@ async fn copy(
     BodyEnd::Complete
 }
 
-/// What is kept of an answer's head: what describes the body, and nothing of limits or timings, which were of that moment.
+/// The status and the headers that describe the body. Rate limit and timing headers would be out of date in a replay.
 fn head(response: &Response<ResponseBody>) -> ReplayedResponse {
     let header =
         |name: HeaderName| Some((name.to_string(), response.headers().get(name)?.as_bytes().to_vec()));
@@ -149,16 +151,16 @@ fn head(response: &Response<ResponseBody>) -> ReplayedResponse {
     ReplayedResponse { status: response.status().as_u16(), headers, body: Bytes::new() }
 }
 
-/// An earlier request's answer.
+/// The cached response to an earlier request.
 #[derive(Clone, Debug)]
 pub(crate) struct CachedResponse {
-    /// The earlier request.
+    /// The request that produced it.
     pub(crate) request: RequestId,
     pub(crate) stored: ReplayedResponse,
 }
 
 impl CachedResponse {
-    /// The answer once more, all at once, with `marks` that say why.
+    /// Builds the replay as one buffered body, with `extra_headers` that mark it as such.
     pub(crate) fn into_response(
         self,
         extra_headers: impl IntoIterator<Item = (HeaderName, HeaderValue)>,

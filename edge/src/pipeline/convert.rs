@@ -1,9 +1,9 @@
-//! A call in its caller's dialect, and the same call as a target is sent it.
+//! Parses a call in the client's dialect and converts it for each target.
 //!
-//! Same-dialect calls are not rebuilt: the caller's bytes go on, with the model's name, a cap and the wish for usage put
-//! in where they differ; everything unknown passes untouched, and fields without a price are dropped. Answers of the same dialect need no conversion at all. A
-//! target of another dialect is sent what is written from the canonical call, which is read from the bytes so patched; what
-//! it cannot express is refused by the field's name, or dropped and told.
+//! A same-dialect call is not rebuilt: the client's bytes are forwarded with the model name, output cap and usage
+//! option patched in. Unknown fields pass untouched, unpriced ones are dropped, and the response needs no conversion.
+//! For another dialect, the patched bytes are parsed into the canonical call and serialized again; a field that the
+//! target cannot express is rejected by name, or dropped and reported.
 
 mod foreign;
 pub(crate) mod losses;
@@ -48,52 +48,48 @@ use response::ResponseTranslator;
 use tensors::TensorRequest;
 use write::SerializedCall;
 
-/// Tokens that OpenAI's template puts around a message, its role included, and before the answer (OpenAI cookbook, "How to
+/// Tokens that OpenAI's template adds per message, including its role, and before the reply (OpenAI cookbook, "How to
 /// count tokens with tiktoken").
 const TOKENS_PER_MESSAGE: u64 = 4;
 const TOKENS_PER_REPLY: u64 = 3;
-/// Tokens that an image likely has at a model without `image_tokens`: a screenshot or a scaled photo at most providers.
+/// Typical tokens of a screenshot or scaled photo, for models without `image_tokens`.
 const LIKELY_IMAGE_TOKENS: Tokens = Tokens(1_500);
-/// Bytes of a body below which its input is read too fast to wait for a cache.
+/// Below this body size, prefill is too fast for a prompt cache to matter.
 const MIN_CACHEABLE_BYTES: usize = 2_048;
 
-/// A body that is no call, or none for some model.
+/// The request body is invalid, or cannot be converted for a model.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ParseError {
-    /// It is not JSON by its header.
     #[error("the content type is not JSON")]
     MediaType,
-    /// It is compressed.
     #[error("the body has a content encoding")]
     Encoded,
-    /// It is not what the operation takes.
     #[error("the body is malformed")]
     Body(#[source] BadRequestError),
-    /// It is no call of its API, or none that another could carry.
-    #[error("the body is no call")]
+    /// The body is invalid in its own API, or cannot be expressed in another.
+    #[error("the body is not a valid request")]
     Invalid(#[from] ConversionError),
-    /// It has a recording that cannot be used.
     #[error("the recording cannot be used")]
     Audio(#[from] BadAudioError),
 }
 
-/// A call whose body was read.
+/// A call whose body has been parsed.
 #[derive(Debug)]
 pub(crate) struct ParsedCall {
     operation: Operation,
     form: ClientFormat,
-    /// Texts are embedded one by one, or as a list, where its API tells the two apart.
+    /// Single or batch embedding, in APIs that distinguish them.
     batch: EmbedMethod,
-    /// What its caller said, where that was in another API than OpenAI's; `body` is its form in that one.
+    /// The original request if its API is not OpenAI's; `body` then holds the OpenAI form.
     foreign: Option<ForeignCall>,
-    /// What it has that is no JSON; `body` has its other fields.
+    /// Files or tensors; `body` holds the other fields.
     attachment: Option<Box<Attachment>>,
-    /// The name that is offered, where it asks for a dated one that is not.
+    /// The configured model name, if the client asked for a dated variant that is not configured.
     undated: Option<String>,
     body: Bytes,
     scanned: ScannedRequest,
     input_tokens: InputTokens,
-    /// Features it uses that are off.
+    /// Features that the call uses but that are disabled.
     disabled_features: BTreeSet<CallFeature>,
 }
 
@@ -106,16 +102,16 @@ enum Attachment {
 /// How a call uses a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FeatureUse {
-    /// It can be made without.
+    /// The call can be made without the feature.
     Optional,
-    /// Without it, it were another call.
+    /// Removing the feature would change the call's meaning.
     Required,
 }
 
-/// Whether the body's headers allow to read it; asked before the body is.
+/// Checks, before the body is read, that the headers announce unencoded JSON.
 ///
 /// # Errors
-/// [`ParseError`] says why not.
+/// [`ParseError`] for another media type or an encoding.
 pub(crate) fn check_json_headers(headers: &HeaderMap) -> Result<(), ParseError> {
     check_unencoded(headers)?;
     if headers.get(CONTENT_TYPE).is_none_or(|value| is_json(value.as_bytes())) {
@@ -125,18 +121,18 @@ pub(crate) fn check_json_headers(headers: &HeaderMap) -> Result<(), ParseError> 
     }
 }
 
-/// Whether a call is to be read as a form. Edits of images may be JSON too.
+/// Whether the body is a multipart form. Image edits may also be JSON.
 pub(crate) fn is_multipart(operation: Operation, headers: &HeaderMap) -> bool {
     operation.takes_audio() || (operation.is_multipart() && check_json_headers(headers).is_err())
 }
 
-/// Whether the body comes as it is.
+/// Checks that the body has no content or transfer encoding other than `chunked`.
 pub(crate) fn check_unencoded(headers: &HeaderMap) -> Result<(), ParseError> {
     let plain = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"identity");
     if headers.get(CONTENT_ENCODING).is_some_and(|value| !plain(value)) {
         return Err(ParseError::Encoded);
     }
-    // The last coding is `chunked`, or the length would be unknown; one before it is not ours to undo.
+    // The last coding is `chunked`, or the length would be unknown; earlier codings are not supported.
     if headers.get_all(TRANSFER_ENCODING).iter().any(|value| !is_chunked(value.as_bytes())) {
         return Err(ParseError::Encoded);
     }
@@ -152,10 +148,10 @@ fn is_json(value: &[u8]) -> bool {
     essence.eq_ignore_ascii_case(b"application/json")
 }
 
-/// Reads a call from its body.
+/// Parses a call from a buffered body.
 ///
 /// # Errors
-/// [`ParseError`] says what is wrong and how to mend it.
+/// [`ParseError`] with the cause and a hint.
 pub(crate) fn read_buffered(
     target: &CallTarget,
     headers: &HeaderMap,
@@ -168,7 +164,7 @@ pub(crate) fn read_buffered(
     Ok(ParsedCall { attachment: Some(Box::new(Attachment::Tensors(tensors))), ..read(target, fields)? })
 }
 
-/// Reads a call from its form.
+/// Parses a call from a multipart form.
 pub(crate) async fn read_multipart(
     target: &CallTarget,
     form: MultipartForm,
@@ -179,7 +175,7 @@ pub(crate) async fn read_multipart(
     Ok(ParsedCall { attachment: Some(Box::new(Attachment::Files(files))), ..call })
 }
 
-/// Reads a call that is JSON.
+/// Parses a JSON call.
 pub(crate) fn read(target: &CallTarget, body: Bytes) -> Result<ParsedCall, ParseError> {
     let operation = target.verb.operation();
     let (foreign, body) = match target.form.api {
@@ -205,12 +201,12 @@ pub(crate) fn read(target: &CallTarget, body: Bytes) -> Result<ParsedCall, Parse
 }
 
 impl ParsedCall {
-    /// The name asked for.
+    /// The requested model name.
     pub(crate) fn model(&self) -> &str {
         self.undated.as_ref().unwrap_or(&self.scanned.model)
     }
 
-    /// Finds its name among `offers`. A call that only its own API can carry is refused unless a model there speaks that.
+    /// Resolves the model name. A call that cannot be converted is rejected unless some model speaks its API.
     pub(crate) fn resolve(&mut self, offers: &RouteTable) -> Result<(), ConversionError> {
         self.undated = Some(offers.resolve(&self.scanned.model))
             .filter(|name| *name != self.scanned.model)
@@ -222,14 +218,14 @@ impl ParsedCall {
         if models.any(|candidate| self.is_native(&candidate.model)) { Ok(()) } else { Err(unfit.clone()) }
     }
 
-    /// Whether a model's answers are handed on in the caller's own API.
+    /// Whether a model's responses are already in the client's API.
     fn is_native(&self, model: &Model) -> bool {
         match (self.form.api, model.dialect) {
             (ClientApi::Anthropic, Dialect::Anthropic) | (ClientApi::Gemini, Dialect::Gemini) => {
                 self.operation == Operation::Chat
             }
             (_, Dialect::Anthropic | Dialect::Gemini) => false,
-            // An adapter's vectors are numbers, whatever was asked for.
+            // An adapter always returns vectors as numbers, whatever encoding was requested.
             (api, dialect) => {
                 api == ClientApi::Openai
                     && (dialect == Dialect::Openai || self.operation != Operation::Embeddings)
@@ -242,7 +238,7 @@ impl ParsedCall {
         self.foreign.as_ref().map_or(&self.scanned.priced, ForeignCall::priced)
     }
 
-    /// Whether a model can be sent the caller's own bytes.
+    /// Whether a model can be sent the client's own bytes.
     fn can_pass_through(&self, model: &Model) -> bool {
         match &self.foreign {
             Some(foreign) => self.is_native(model) && foreign.is_scanned(),
@@ -250,12 +246,11 @@ impl ParsedCall {
         }
     }
 
-    /// Whether its answer goes to the caller as it comes.
+    /// Whether the response is forwarded as it arrives.
     pub(crate) fn streams_response(&self) -> bool {
         self.stream() || self.operation == Operation::Speech
     }
 
-    /// What to do.
     pub(crate) const fn operation(&self) -> Operation {
         self.operation
     }
@@ -265,20 +260,20 @@ impl ParsedCall {
         self.scanned.stream
     }
 
-    /// A hash of how its conversation began, where that is long enough for a cache to matter.
+    /// A hash of the conversation's start, if the body is long enough for prompt caching.
     pub(crate) fn prefix_hash(&self) -> Option<u64> {
         let texts = (self.operation == Operation::Chat && self.body.len() >= MIN_CACHEABLE_BYTES)
             .then(|| openai::conversation_prefix(&self.body))?;
         Some(texts.iter().fold(0, |hash, text| crc32c::crc32c_append(hash, text.as_bytes())).into())
     }
 
-    /// What its answer repeats of it.
+    /// Request fields that the response repeats.
     pub(crate) fn echo(&self) -> EchoedSettings {
         let repeated = self.foreign.as_ref().filter(|_foreign| self.form.api == ClientApi::Responses);
         repeated.and_then(ForeignCall::chat).map(EchoedSettings::from_call).unwrap_or_default()
     }
 
-    /// In which form its caller is told.
+    /// The response format that the client expects.
     pub(crate) const fn form(&self) -> ClientFormat {
         self.form
     }
@@ -288,7 +283,7 @@ impl ParsedCall {
         self.batch
     }
 
-    /// Length of the body in bytes, as it came.
+    /// Length of the body as received, in bytes.
     pub(crate) fn len(&self) -> usize {
         match self.attachment.as_deref() {
             Some(Attachment::Files(files)) => files.len(),
@@ -297,7 +292,7 @@ impl ParsedCall {
         }
     }
 
-    /// Counts how much it says to the models that `offer` may come to.
+    /// Counts the input tokens for each model of `offer`.
     pub(crate) async fn count_tokens(
         &mut self,
         token_counter: &TokenCounter,
@@ -307,9 +302,9 @@ impl ParsedCall {
         self.input_tokens = token_counter.count_input(host, self.operation, &self.body, offer).await;
     }
 
-    /// How it uses a feature; `None`: not at all.
+    /// How the call uses a feature, if it does.
     pub(crate) fn uses(&self, feature: CallFeature) -> Option<FeatureUse> {
-        // Of a call that could not be read, nothing can be ruled out.
+        // A call that could not be converted may use any feature.
         if self.foreign.as_ref().is_some_and(|foreign| foreign.conversion_error().is_some()) {
             return Some(FeatureUse::Required);
         }
@@ -332,17 +327,16 @@ impl ParsedCall {
         }
     }
 
-    /// From now on it goes without these.
+    /// Disables these features for the rest of the call.
     pub(crate) fn disable_features(&mut self, features: &BTreeSet<CallFeature>) {
         self.disabled_features.extend(features);
     }
 
-    /// What it goes without.
     pub(crate) const fn disabled_features(&self) -> &BTreeSet<CallFeature> {
         &self.disabled_features
     }
 
-    /// How large it is for a model.
+    /// The call's input and output size at a model.
     pub(crate) fn size(&self, model: &Model) -> CallSize {
         let facts = &self.scanned.facts;
         if self.operation == Operation::Infer {
@@ -366,7 +360,7 @@ impl ParsedCall {
         let likely =
             self.input_tokens.likely(model).saturating_add(Tokens(framing)).saturating_add(likely_media);
         let likely = facts.characters.map_or(likely, |spoken| Tokens(spoken as u64));
-        // What the model is sent beyond the call's form in OpenAI's API.
+        // Bytes that the model receives in addition to the OpenAI form.
         let added = match model.dialect {
             Dialect::Anthropic | Dialect::Gemini | Dialect::Bedrock => {
                 self.foreign.as_ref().map(|foreign| foreign.extra_bytes(self.is_native(model), facts))
@@ -390,7 +384,7 @@ impl ParsedCall {
             input: input.ok(),
             unbounded: input.err(),
             likely,
-            // What a model says of sound and files is the most that they come to.
+            // A model's configured sizes for audio and files are upper bounds, not estimates.
             likely_is_complete: matches!(self.operation, Operation::Chat | Operation::Embeddings)
                 && input.is_ok()
                 && facts.audio.parts == 0
@@ -408,7 +402,7 @@ impl ParsedCall {
     }
 }
 
-/// What the media of a call come to at most at a model.
+/// Upper bounds on the tokens of a call's media at a model.
 fn media(facts: &InputSize, model: &Model) -> MediaTokenBounds {
     let sounds = model.audio.and_then(|audio| {
         let length = facts.audio.max_duration_ms(audio.least_kbps).zip(audio.tokens_per_s);
@@ -423,47 +417,45 @@ fn media(facts: &InputSize, model: &Model) -> MediaTokenBounds {
     }
 }
 
-/// A call as one target is sent it.
+/// A call converted for one target.
 #[derive(Debug)]
 pub(crate) struct OutboundCall {
     pub(crate) head: CallHead,
     pub(crate) body: Payload,
-    /// What the target's API cannot carry of it.
+    /// Fields that the target's API cannot carry.
     pub(crate) losses: LossReport,
-    /// How the answer is told, where the target speaks another API than the caller.
+    /// Set if the target's API differs from the client's.
     pub(crate) translation: Option<ResponseTranslator>,
 }
 
-/// Why a target is sent nothing.
+/// The reason why a call cannot be sent to a target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OutboundError {
-    /// Nothing is left of the call's time.
-    #[error("the call's time is over")]
+    #[error("the request deadline has passed")]
     DeadlineExceeded,
     /// The target's API cannot express the call.
-    #[error("the call cannot be said in the target's API")]
+    #[error("the request cannot be expressed in the target's API")]
     Unsupported(#[source] ParseError),
 }
 
-/// What an attempt is told beside the call.
+/// Per-attempt inputs of the conversion.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AttemptParams {
-    /// From 1.
+    /// Starts at 1.
     pub(crate) number: u16,
-    /// Its place in the call's trace.
     pub(crate) trace: TraceContext,
-    /// So much is gone of the call's whole time.
+    /// Time already used of the call's total timeout.
     pub(crate) elapsed: Duration,
-    /// How long the call may wait for a place there.
+    /// How long the call may queue for a slot at the target.
     pub(crate) queue_timeout: Duration,
     /// A hash of the call's tenant and conversation.
     pub(crate) session: Option<u64>,
 }
 
-/// The call for one target.
+/// Converts a call for one target.
 ///
 /// # Errors
-/// [`OutboundError`] says why there is none.
+/// [`OutboundError`] if the deadline has passed or the target cannot express the call.
 pub(crate) fn outbound(
     arrival: &Arrival,
     caller: &Caller,
@@ -476,7 +468,7 @@ pub(crate) fn outbound(
     let model = &attempt.candidate.model;
     let mut timeouts = remaining(model.timeouts, elapsed).ok_or(OutboundError::DeadlineExceeded)?;
     if call.operation == Operation::Realtime {
-        // A session is silent for as long as its caller is.
+        // A realtime session is idle for as long as its client is.
         timeouts.idle_ms = timeouts.total_ms;
     }
     let target = egress::target_of(model.dialect);
@@ -578,7 +570,7 @@ mod tests {
         let held = |dialect| {
             call.size(&Model { dialect, ..fixtures::model("m", "http://127.0.0.1:1") }).input.unwrap().0
         };
-        // Its own API is sent the JSON around them too.
+        // A model of the same API also receives the surrounding JSON.
         for (dialect, more) in
             [(Dialect::Anthropic, 9_546), (Dialect::Gemini, 9_500), (Dialect::Bedrock, 9_500)]
         {
@@ -627,7 +619,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a message says, a strict budget holds at least its tokens, and no more than a token for each byte.
+        /// For any message, a strict budget holds at least its tokens and at most one token per byte.
         #[test]
         fn a_counted_bound_lies_between_the_tokens_and_the_bytes(said in ".{0,300}", role in "system|user|tool") {
             let content = serde_json::Value::from(said.as_str());
@@ -641,7 +633,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// The same of a tokenizer of a file, which may make more tokens of a text than it has bytes.
+        /// The same for a tokenizer file, which may produce more tokens than the text has bytes.
         #[test]
         fn a_bound_by_a_file_is_never_below_the_tokens(said in "[a-c 1ü\u{1d160}\u{fb2c}]{0,300}", role in "user|tool") {
             let plain = serde_json::Value::from(said.as_str()).to_string();
@@ -656,7 +648,7 @@ mod tests {
         }
     }
 
-    /// A call's sizes: at a model of a known tokenizer that bounds its images, and at one of which nothing is known.
+    /// A call's sizes at a model with a known tokenizer and image bound, and at one with neither.
     async fn sizes(messages: &str) -> [CallSize; 2] {
         let unknown = fixtures::model("m", "http://127.0.0.1:1");
         let known = Model {

@@ -1,9 +1,13 @@
-//! Where a call goes, one attempt after another, until one answers: a replica of this region, a peer region's edge, a
-//! provider called directly, or central's relay.
+//! Dispatch and retries: sends attempts until one responds. An attempt goes to a replica in this region, a peer
+//! region's edge, a provider directly, or central's relay.
 //!
-//! Nothing of an answer has reached the caller while this runs: an attempt that fails here is followed by the next
-//! path or target at once (`edge_core::retry` says when not). Once it returns an answer, nothing is tried again.
-//! Dropping it cancels the attempt in progress, at every hop.
+//! `Dispatcher::decide_retry` decides each retry. It applies the policy in `edge_core::retry` and takes one retry from
+//! the node's retry budget. A retry goes at once to the next path or model. If none is left, the call queues at the
+//! first target that was full, or retries the same target after a backoff. Within one attempt, `hedge` may race a
+//! second copy in another region.
+//!
+//! No response byte reaches the client during dispatch, and nothing is retried once it has returned a response.
+//! Dropping the future cancels the attempt in progress at every hop.
 
 mod first_byte;
 mod hedge;
@@ -33,7 +37,7 @@ use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::rejection::Rejection;
 pub(crate) use first_byte::{RemainingBody, StartedResponse};
 
-/// What attempts are made with.
+/// Sends attempts to upstreams and other nodes, and decides on retries.
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
     host: Host,
@@ -70,17 +74,17 @@ impl Dispatcher {
         }
     }
 
-    /// What this edge knows of regions.
+    /// This edge's view of regions.
     pub(crate) const fn regions(&self) -> &Arc<RegionSteering> {
         &self.regions
     }
 
-    /// What this edge has seen of models that are scored.
+    /// Observations of scored models.
     pub(crate) const fn scores(&self) -> &ModelScores {
         &self.scores
     }
 
-    /// What talks to this region's replicas.
+    /// The client for this region's replicas.
     pub(crate) const fn egress(&self) -> &Egress {
         &self.egress
     }
@@ -97,22 +101,22 @@ impl Dispatcher {
         self.view.load()
     }
 
-    /// The way to other nodes.
+    /// Connections to other nodes.
     pub(crate) const fn mesh(&self) -> &mesh::PeerLinks {
         &self.links
     }
 
-    /// Room for whole answers.
+    /// Memory budget for buffered responses.
     pub(crate) fn response_memory(&self) -> &egress::MemoryBudget {
         self.egress.response_memory()
     }
 
-    /// Round trips of the links that stand.
+    /// Round-trip times of the connected links.
     pub(crate) fn rtts(&self) -> Vec<(Name, Duration)> {
         self.links.rtts()
     }
 
-    /// This region's model servers that are out after failures.
+    /// The number of this region's model servers that the circuit breaker has ejected.
     pub(crate) fn ejected_instances(&self) -> u64 {
         self.egress.instances().iter().filter(|instance| !instance.serving).count() as u64
     }
@@ -123,17 +127,17 @@ impl Dispatcher {
         self.egress.serves(wire::call::ServeAt::Replicas, model)
     }
 
-    /// Whether a link to an edge of a region stands.
+    /// Whether a link to an edge of a region is connected.
     #[cfg(test)]
     pub(crate) fn reaches(&self, region: &str) -> bool {
         let links = self.view.load();
         links.edges().iter().any(|link| link.region.as_str() == region && link.rtt.is_some())
     }
 
-    /// Tries until something answers. What each attempt came to goes into the call's account.
+    /// Sends attempts until one responds, and records each in the call's state.
     ///
     /// # Errors
-    /// [`Rejection`]: the last failure, or that there was nothing to try.
+    /// [`Rejection`] with the last failure, or because there was no target.
     pub(crate) async fn dispatch(
         &self,
         call: &ParsedCall,
@@ -144,7 +148,7 @@ impl Dispatcher {
         let mut tries = RetryState::default();
         let mut next = self.next(route);
         let (mut last, mut limit_error, mut conversion_error) = (None, None, None);
-        // The first target that had no place: the one to wait at.
+        // The first target that had no free slot; the call queues there if all else fails.
         let mut full = None;
         while let Some((mut planned, queue_timeout)) = next {
             let attempt = &planned.attempt;
@@ -181,7 +185,7 @@ impl Dispatcher {
             };
             state.on_attempt_failed(&failed);
             let mut failed = *failed;
-            // Its body is in the target's API, and no error of the caller's.
+            // The error body is in the target's API, which the client would not understand.
             failed.failure.body.take_if(|_| is_translated);
             let tried = attempt_result(&failed);
             route.failed(&planned.attempt, culprit(&planned.attempt.path, &tried));
@@ -214,7 +218,7 @@ impl Dispatcher {
         route.next(&self.view.load(), &self.regions).map(|planned| (planned, Duration::ZERO))
     }
 
-    /// One attempt, until its answer has begun. Where a second copy of it answers first, `leg` becomes that one's.
+    /// Runs one attempt until its response starts. If a hedge responds first, `planned` is replaced by the hedge.
     async fn attempt(
         &self,
         planned: &mut PlannedAttempt,
@@ -226,7 +230,7 @@ impl Dispatcher {
         let OutboundCall { head, body, losses, translation } = outbound;
         state.begin_attempt(&planned.attempt, bound, losses);
         if !state.record_intent(head.queue_timeout_ms > 0) {
-            let why = "This node's disk cannot record the call. Send it again in a moment.";
+            let why = "This node cannot record the request on its disk. Retry shortly.";
             return Err(CallError::aborted(Code::StorageFull, why, false));
         }
         let mut in_flight = self.regions.begin(planned, &head);
@@ -235,7 +239,7 @@ impl Dispatcher {
         let scored_attempt = self.scores.begin(&planned.attempt.candidate, &head.tenant, score_context);
         let memory = self.egress.response_memory().for_tenant(&head.tenant);
         let sent = if planned.may_fail_over() {
-            // Boxed, so that calls with nowhere else to go do not carry its state.
+            // Boxed, so that calls with no alternative do not carry its state.
             Box::pin(self.send_hedged((planned, &mut in_flight), (head, body), route, state)).await
         } else {
             self.send(&planned.attempt.path, (head, body), Some(state)).await
@@ -270,7 +274,8 @@ impl Dispatcher {
         started
     }
 
-    /// The next attempt of a call that has lost time already: it waits for a dial only when no link that stands leads on.
+    /// Chooses the next attempt after a failure. The call has lost time already, so connected links are preferred to
+    /// dialling.
     fn next_after_failure(&self, route: &mut CallRoute) -> Option<PlannedAttempt> {
         let links = self.view.load();
         let is_connected = |link: &NodeLink| self.links.live(link.first_hop()).is_some();
@@ -285,7 +290,7 @@ impl Dispatcher {
         }
     }
 
-    /// The planted fault: a timer for a second attempt that the first one's answer did not stop.
+    /// Injected bug for mutation testing: a retry timer that the first response did not cancel.
     fn ask_again(&self, outbound: OutboundCall) {
         let (host, egress) = (self.host.clone(), self.egress.clone());
         drop(self.host.spawn("asked-again", async move {
@@ -315,7 +320,7 @@ impl Dispatcher {
         convert::outbound(&open.arrival, &open.caller, call, target, attempt)
     }
 
-    /// One copy of an attempt; a second one has no account to leave word in.
+    /// Sends one copy of an attempt. A hedge passes no `state`, so its progress is not tracked.
     async fn send(
         &self,
         path: &UpstreamPath,
@@ -354,7 +359,7 @@ impl Dispatcher {
                 match self.host.timeout(timeout, self.links.connect(&address)).await {
                     Ok(Ok(connection)) => connection,
                     Ok(Err(error)) => {
-                        tracing::debug!(node = %link.node, %error, "a link does not stand");
+                        tracing::debug!(node = %link.node, %error, "failed to connect to a mesh node");
                         return Err(unreachable(link, false));
                     }
                     Err(_late) => return Err(unreachable(link, false)),
@@ -367,8 +372,8 @@ impl Dispatcher {
         self.egress.forward(&connection, head, body, state.and_then(CallState::progress_mut)).await
     }
 
-    /// Whether another attempt may follow: `None` if not, else how the same target may be tried again. An attempt that
-    /// `is_free` never left this process, so the next one takes nothing from the retry budget.
+    /// Decides whether to retry: `None` if not, else how the same target may be tried again. An attempt that `is_free`
+    /// never left this process, so its retry does not use the retry budget.
     fn decide_retry(
         &self,
         tries: &mut RetryState,
@@ -378,7 +383,7 @@ impl Dispatcher {
         let now = self.host.now();
         match tries.on_failure(attempt_result, now.as_nanos()) {
             RetryDecision::Stop => None,
-            // A call that found no place has cost nobody anything.
+            // A call that found no free slot has caused no upstream work.
             RetryDecision::Failover { same_target: Some(SameTargetRetry::Queue) } => {
                 Some(Some(SameTargetRetry::Queue))
             }
@@ -388,8 +393,8 @@ impl Dispatcher {
         }
     }
 
-    /// There is no other target: the first that had no place for the call, where it now waits for one, or else the same
-    /// again after the wait that may help.
+    /// Retries when no other target is left: queues at the first target that was full, or repeats the same attempt
+    /// after a backoff.
     async fn retry_same_target(
         &self,
         attempt: PlannedAttempt,
@@ -420,7 +425,7 @@ fn attempt_result(failed: &CallError) -> Tried {
     }
 }
 
-/// Whether a failure speaks against the node that was asked, what it knows, or what serves the model there.
+/// Attributes a failure to the node that was called, its configuration, or its upstream.
 const fn culprit(path: &UpstreamPath, attempt_result: &Tried) -> FailureCause {
     match attempt_result.code {
         // Central may reach a provider that this edge cannot, or have a newer credential.
@@ -436,14 +441,11 @@ const fn culprit(path: &UpstreamPath, attempt_result: &Tried) -> FailureCause {
 }
 
 fn no_target() -> Rejection {
-    Rejection::new(
-        Code::NoTarget,
-        "No server of this model can be reached at the moment. Send the call again in a moment.",
-    )
+    Rejection::new(Code::NoTarget, "No server for this model is reachable. Retry shortly.")
 }
 
 fn deadline_exceeded() -> Rejection {
-    Rejection::new(Code::DeadlineExceeded, "The call's time was over before a model answered.")
+    Rejection::new(Code::DeadlineExceeded, "The request timed out before a model responded.")
 }
 
 fn unreachable(link: &NodeLink, reached: bool) -> Box<CallError> {
@@ -455,7 +457,7 @@ fn unreachable(link: &NodeLink, reached: bool) -> Box<CallError> {
     CallError::aborted(Code::MeshUnreachable, message, reached)
 }
 
-/// Where nothing could be reached, the caller is told what kept the call from places that work.
+/// Adds the reason, such as data residency, that kept the call from targets that might have worked.
 fn explain_unavailable(rejection: Rejection, steering_context: &SteeringContext) -> Rejection {
     let residency = &steering_context.residency;
     match (rejection.code(), steering_context.unavailable_reason) {
@@ -463,8 +465,8 @@ fn explain_unavailable(rejection: Rejection, steering_context: &SteeringContext)
             if residency.regions().is_some() =>
         {
             let message = format!(
-                "No server of this model is available within your data residency ({residency}), and the call was sent nowhere else. {}",
-                why.unwrap_or("Send it again in a moment.")
+                "No server for this model is available within your data residency ({residency}), and the request was not sent elsewhere. {}",
+                why.unwrap_or("Retry shortly.")
             );
             Rejection::new(Code::ResidencyUnavailable, message).retry_after(Duration::from_secs(1))
         }

@@ -1,4 +1,4 @@
-//! The words, one conversion a stage.
+//! Converts each stage's errors to client-facing messages.
 
 mod idempotency;
 
@@ -24,33 +24,33 @@ use crate::pipeline::routing::RouteError;
 use crate::pipeline::settle::BudgetStop;
 use crate::rejection::Rejection;
 
-/// When to come back after a limit on what is in progress: when something ends, nobody knows.
+/// The retry delay when the real one is unknown, as after a concurrency limit.
 pub(super) const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Why a stream ends that broke off. No finish is invented.
+/// The error that ends a truncated stream. A finish reason is never invented.
 pub(crate) fn truncated(code: Code) -> Rejection {
     Rejection::new(code, cut_message(code))
 }
 
-/// Why a stream ends for which a budget holds no more.
+/// The error that ends a stream that has used up its hold.
 pub(crate) fn budget_stopped(stop: &BudgetStop) -> Rejection {
     Rejection::new(Code::BudgetExceeded, stopped_message(stop))
 }
 
-/// What a caller is told whose stream broke off.
+/// The message for a truncated stream.
 const fn cut_message(code: Code) -> &'static str {
     match code {
-        Code::UpstreamTimeout => "The model stopped sending; the answer is incomplete.",
-        Code::DeadlineExceeded => "The call's time is over; the answer is incomplete.",
-        Code::MeshUnreachable => "The connection to the model's region broke off; the answer is incomplete.",
-        _any_other => "The model's answer broke off; it is incomplete.",
+        Code::UpstreamTimeout => "The model stopped sending; the response is incomplete.",
+        Code::DeadlineExceeded => "The request timed out; the response is incomplete.",
+        Code::MeshUnreachable => "The connection to the model's region was lost; the response is incomplete.",
+        _any_other => "The model's response was cut off; it is incomplete.",
     }
 }
 
-/// What the caller of a stream is told for which a budget holds no more.
+/// The message for a stream that has used up its hold.
 fn stopped_message(budget_stop_message: &BudgetStop) -> String {
     format!(
-        "The model wrote more than it was asked for, and budget {} holds no more for this call; the answer is incomplete.",
+        "The model exceeded its output limit, and budget {} cannot cover more of this request; the response is incomplete.",
         budget_stop_message.budget
     )
 }
@@ -60,11 +60,11 @@ impl From<PathError> for Rejection {
         match error {
             PathError::NotFound => Self::new(
                 Code::NotFound,
-                "There is no such path. Conversations go to /v1/chat/completions, /v1/responses, /v1/messages or /v1beta/models/MODEL:generateContent; GET /v1/models lists what can be asked for.",
+                "There is no such path. Chat requests go to /v1/chat/completions, /v1/responses, /v1/messages or /v1beta/models/MODEL:generateContent; GET /v1/models lists the available models.",
             ),
             PathError::StoredResponse => Self::new(
                 Code::NotFound,
-                "No response is stored here. Keep its `output`, and send that in the `input` of the next call.",
+                "Responses are not stored. Keep the `output`, and send it in the `input` of the next request.",
             ),
             PathError::HeadersTooLarge { limit } => {
                 Self::new(Code::HeadersTooLarge, format!("The headers exceed the limit of {limit} bytes."))
@@ -86,7 +86,7 @@ impl From<InvalidHeaderError> for Rejection {
         };
         Self::new(
             Code::InvalidRequest,
-            format!("The header `{name}` is not {expected}. Mend it or leave it out."),
+            format!("The header `{name}` must be {expected}. Correct it or leave it out."),
         )
     }
 }
@@ -113,14 +113,13 @@ impl From<AuthError> for Rejection {
             AuthError::Revoked => {
                 Self::new(Code::InvalidKey, "The API key was revoked. Ask your operator for a new one.")
             }
-            AuthError::NoConfiguration => Self::new(
-                Code::ConfigStale,
-                "This node has no configuration yet. Send the call again in a moment.",
-            )
-            .retry_after(DEFAULT_RETRY_AFTER),
+            AuthError::NoConfiguration => {
+                Self::new(Code::ConfigStale, "This node has no configuration yet. Retry shortly.")
+                    .retry_after(DEFAULT_RETRY_AFTER)
+            }
             AuthError::ResidencyDenied => Self::new(
                 Code::ResidencyDenied,
-                "Your tenant's data residency does not let this region take the call, or none from where you are. Call the address that your operator gave you for your regions.",
+                "Your tenant's data residency does not allow this region to serve the request, or not from your location. Use the address that your operator gave you for your regions.",
             ),
             AuthError::Stale => Self::new(
                 Code::ConfigStale,
@@ -142,13 +141,12 @@ impl From<BodyError> for Rejection {
                 format!("The body did not arrive within {} seconds.", within.as_secs()),
             ),
             BodyError::Truncated => {
-                Self::new(Code::InvalidRequest, "The body broke off before its end; send the call again.")
+                Self::new(Code::InvalidRequest, "The request body was truncated. Send the request again.")
             }
-            BodyError::MemoryExhausted(_full) => Self::new(
-                Code::Overloaded,
-                "This node holds as many bodies of calls as it can. Send the call again in a moment.",
-            )
-            .retry_after(DEFAULT_RETRY_AFTER),
+            BodyError::MemoryExhausted(_full) => {
+                Self::new(Code::Overloaded, "This node has no memory left for request bodies. Retry shortly.")
+                    .retry_after(DEFAULT_RETRY_AFTER)
+            }
         }
     }
 }
@@ -191,7 +189,7 @@ impl From<BodyAbortedError> for Rejection {
 
 impl From<std::io::Error> for Rejection {
     fn from(error: std::io::Error) -> Self {
-        tracing::warn!(%error, "the directory of callers' files cannot be used");
+        tracing::warn!(%error, "cannot use the files directory");
         Self::new(Code::StorageFull, "This node cannot use its disk at the moment. Send the request again.")
             .retry_after(DEFAULT_RETRY_AFTER)
     }
@@ -213,7 +211,7 @@ impl From<RouteError> for Rejection {
         match error {
             RouteError::ModelNotFound => Self::new(
                 Code::ModelNotFound,
-                "There is no model, alias, route or group of that name. GET /v1/models lists what can be asked for.",
+                "There is no model, alias, route or group of that name. GET /v1/models lists the available names.",
             )
             .with_param("model"),
             RouteError::OutsideResidency(residency) => Self::new(Code::ResidencyDenied, format!("The model is not served within your data residency ({residency}). Ask for another model.")).with_param("model"),
@@ -230,7 +228,7 @@ RouteError::Forbidden => Self::new(
             RouteError::Unbounded { budget, model, lacks } => Self::new(
                 Code::UnboundedCost,
                 format!(
-                    "The strict budget {budget} pays for this call, but its cost has no upper bound: {}",
+                    "The strict budget {budget} pays for this request, but its cost has no upper bound: {}",
                     unbounded(&model, lacks)
                 ),
             ),
@@ -238,7 +236,7 @@ RouteError::Forbidden => Self::new(
     }
 }
 
-/// What is missing, and what helps: the caller can bound a call's size, but only the operator can price a model.
+/// Describes what is missing and the fix: the client can bound a call's size, but only the operator can price a model.
 fn unbounded(model: &ModelName, lacks: MissingBounds) -> String {
     let chosen = |given: [Option<String>; 3]| given.into_iter().flatten().collect::<Vec<_>>().join(" and ");
     let price = || lacks.price.then(|| "`price`".to_owned());
@@ -246,7 +244,7 @@ fn unbounded(model: &ModelName, lacks: MissingBounds) -> String {
     let missing = chosen([
         lacks.price.then(|| "no `price`".to_owned()),
         lacks.input.map(|part| format!("no {} (which bounds `{part}`)", bounding_setting(part))),
-        output("no `output_cap`, while the call has no `max_tokens`"),
+        output("no `output_cap`, while the request has no `max_tokens`"),
     ]);
     let text_only = lacks.input.map(|_part| "text only".to_owned());
     let caller = chosen([None, text_only, output("`max_tokens`")]);
@@ -256,7 +254,7 @@ fn unbounded(model: &ModelName, lacks: MissingBounds) -> String {
     format!("model {model} has {missing}. {hint} your operator to give the model {operator}.")
 }
 
-/// What of a model bounds a part of a call.
+/// The model settings that bound a part of a call.
 fn bounding_setting(part: &str) -> &'static str {
     match part {
         "input_audio" => "`audio` or `context`",
@@ -266,7 +264,7 @@ fn bounding_setting(part: &str) -> &'static str {
 }
 
 impl AdmissionError {
-    /// The words; `now` and `wall` say when to come back.
+    /// Builds the client's error; `now` and `wall` determine the retry advice.
     pub(crate) fn into_rejection(self, now: Mono, wall: WallMs, api: ClientApi) -> Rejection {
         match self {
             Self::Limit(limited) => {
@@ -277,50 +275,56 @@ impl AdmissionError {
     }
 }
 
-/// A limit that does not let a call pass, also one that was admitted and goes to another model.
+/// The error for a rate or concurrency limit, at admission or when an admitted call moves to another model.
 pub(crate) fn limit_rejection(limited: &LimitRefusal, now: Mono) -> Rejection {
     let limit_name = match limited.level {
-        LimitLevel::Node => "this node takes",
-        LimitLevel::Tenant => "your tenant may send",
-        LimitLevel::App => "your application may send",
-        LimitLevel::Key => "this API key may send",
-        LimitLevel::Model => "this model takes here",
+        LimitLevel::Node => "this node",
+        LimitLevel::Tenant => "your tenant",
+        LimitLevel::App => "your application",
+        LimitLevel::Key => "this API key",
+        LimitLevel::Model => "this model on this node",
     };
     let code = |defaults| match limited.level {
         LimitLevel::Node => Code::Overloaded,
         LimitLevel::Tenant | LimitLevel::App | LimitLevel::Key | LimitLevel::Model => defaults,
     };
     if let Some(after) = limited.queue_full {
-        let message = format!("More calls at once than {limit_name}, and too many wait already.");
+        let message = format!("The concurrency limit of {limit_name} is reached, and the queue is full.");
         return Rejection::new(Code::QueueFull, message).retry_after(after);
     }
     match limited.refused {
-        LimitExceeded::Rate(_per, Mono::FAR) => {
-            Rejection::new(code(Code::RateLimited), format!("No calls at all are what {limit_name}."))
-        }
+        LimitExceeded::Rate(_per, Mono::FAR) => Rejection::new(
+            code(Code::RateLimited),
+            format!("The rate limit of {limit_name} allows no requests."),
+        ),
         LimitExceeded::Rate(per, when) => {
             let more = match per {
-                RateKind::RequestsPerS => "calls a second",
-                RateKind::RequestsPerMin => "calls a minute",
-                RateKind::TokensPerMin => "tokens a minute",
-                RateKind::TokensPerDay => "tokens a day",
+                RateKind::RequestsPerS => "requests per second",
+                RateKind::RequestsPerMin => "requests per minute",
+                RateKind::TokensPerMin => "tokens per minute",
+                RateKind::TokensPerDay => "tokens per day",
             };
-            Rejection::new(code(Code::RateLimited), format!("More {more} than {limit_name}."))
-                .retry_after(when.since(now))
+            Rejection::new(
+                code(Code::RateLimited),
+                format!("Rate limit exceeded: too many {more} for {limit_name}."),
+            )
+            .retry_after(when.since(now))
         }
-        LimitExceeded::Concurrency => {
-            Rejection::new(code(Code::ConcurrencyLimited), format!("More calls at once than {limit_name}."))
-                .retry_after(DEFAULT_RETRY_AFTER)
-        }
-        LimitExceeded::Streams => {
-            Rejection::new(code(Code::ConcurrencyLimited), format!("More streams at once than {limit_name}."))
-                .retry_after(DEFAULT_RETRY_AFTER)
-        }
+        LimitExceeded::Concurrency => Rejection::new(
+            code(Code::ConcurrencyLimited),
+            format!("Too many concurrent requests for {limit_name}."),
+        )
+        .retry_after(DEFAULT_RETRY_AFTER),
+        LimitExceeded::Streams => Rejection::new(
+            code(Code::ConcurrencyLimited),
+            format!("Too many concurrent streams for {limit_name}."),
+        )
+        .retry_after(DEFAULT_RETRY_AFTER),
     }
 }
 
 fn budget_rejection(refusal: &BudgetError, short: Option<&(Arc<Budget>, Amount)>, wall: WallMs) -> Rejection {
-    let name = short.map_or("of this call", |(budget, _most)| budget.name.as_str());
+    let name = short.map_or("of this request", |(budget, _most)| budget.name.as_str());
     match refusal {
         BudgetError::Exceeded { limit, spent, .. } => {
             exhausted_rejection(exceeded_message(short, *limit, *spent, wall), short, wall)
@@ -331,38 +335,39 @@ fn budget_rejection(refusal: &BudgetError, short: Option<&(Arc<Budget>, Amount)>
         BudgetError::Unavailable { .. } => Rejection::new(
             Code::BudgetUnavailable,
             format!(
-                "This node has no more credit of the budget {name}, and could not get any from central in time. Nothing was spent; send the call again in a moment."
+                "This node has no more credit of the budget {name}, and could not get any from central in time. Nothing was spent; retry shortly."
             ),
         )
         .retry_after(DEFAULT_RETRY_AFTER),
         BudgetError::Busy { .. } => Rejection::new(
             Code::RateLimited,
             format!(
-                "The budget {name} is not exhausted, but calls in progress or other nodes hold what is left of it. Nothing was spent; send the call again, or with a smaller `max_tokens`."
+                "The budget {name} is not exhausted, but requests in progress or other nodes hold what is left of it. Nothing was spent; retry, or use a smaller `max_tokens`."
             ),
         )
         .retry_after(DEFAULT_RETRY_AFTER),
         BudgetError::QueueFull { .. } => Rejection::new(
             Code::RateLimited,
-            "Too many calls of this tenant wait for credit at this node. Nothing was spent; send the call again in a moment.",
+            "Too many requests of this tenant are waiting for credit at this node. Nothing was spent; retry shortly.",
         )
         .retry_after(DEFAULT_RETRY_AFTER),
         BudgetError::DiskSlow { .. } => Rejection::new(
             Code::BudgetUnavailable,
             format!(
-                "This node's disk was too slow to put credit of the budget {name} to use. Nothing was spent; send the call again in a moment."
+                "This node's disk was too slow to record credit of the budget {name}. Nothing was spent; retry shortly."
             ),
         )
         .retry_after(DEFAULT_RETRY_AFTER),
         BudgetError::StorageFull => Rejection::new(
             Code::StorageFull,
-            "This node cannot write receipts at the moment and serves no call that a budget pays for. Send the call again; another node may take it.",
+            "This node cannot write receipts at the moment, so it rejects requests that a budget pays for. Retry; another node may serve it.",
         )
         .retry_after(DEFAULT_RETRY_AFTER),
     }
 }
 
-/// What comes free by itself soon is a rate, and clients may try again; the rest they must not.
+/// A budget that refills soon is reported as a rate limit, which clients retry; any other as exhausted, which they must
+/// not.
 fn exhausted_rejection(message: String, short: Option<&(Arc<Budget>, Amount)>, wall: WallMs) -> Rejection {
     match short.and_then(|(budget, most)| time_until_available(budget, *most, wall)) {
         Some(after) => Rejection::new(Code::RateLimited, message).retry_after(after),
@@ -370,21 +375,21 @@ fn exhausted_rejection(message: String, short: Option<&(Arc<Budget>, Amount)>, w
     }
 }
 
-/// What all tenants spend together is told to none of them.
+/// Whether all tenants share the budget, in which case its spend is not disclosed.
 const fn is_shared(budget: &Budget) -> bool {
     matches!(budget.scope, BudgetScope::Provider(_) | BudgetScope::Overhead(_) | BudgetScope::Model(None, _))
 }
 
-/// When a budget starts anew.
+/// A sentence about when a budget resets.
 fn reset_message(budget: &Budget, wall: WallMs) -> String {
     match (budget.window, budget.window_end(budget.window_at(wall))) {
-        (_, Some(end)) => format!("It starts anew at {} UTC.", utc(end)),
-        (Window::Rolling { .. }, None) => "It comes free again as time passes.".to_owned(),
-        (_, None) => "It does not start anew.".to_owned(),
+        (_, Some(end)) => format!("It resets at {} UTC.", utc(end)),
+        (Window::Rolling { .. }, None) => "It refills gradually.".to_owned(),
+        (_, None) => "It does not reset.".to_owned(),
     }
 }
 
-/// A budget that refuses from some share of its limit on.
+/// The message for a budget threshold that rejects calls.
 fn threshold_message(
     name: &str,
     short: Option<&(Arc<Budget>, Amount)>,
@@ -394,23 +399,25 @@ fn threshold_message(
     wall: WallMs,
 ) -> String {
     let calls = match feature {
-        None => "calls",
-        Some(CallFeature::Tools) => "calls that demand a tool",
-        Some(CallFeature::Images) => "calls with images",
-        Some(CallFeature::Audio) => "calls with sound",
-        Some(CallFeature::Choices) => "calls for several answers",
-        Some(CallFeature::Reasoning) => "calls that reason",
+        None => "requests",
+        Some(CallFeature::Tools) => "requests that require a tool",
+        Some(CallFeature::Images) => "requests with images",
+        Some(CallFeature::Audio) => "requests with audio",
+        Some(CallFeature::Choices) => "requests for several choices",
+        Some(CallFeature::Reasoning) => "requests with reasoning",
     };
     let Some((budget, _most)) = short else { return format!("The budget {name} refuses {calls}.") };
     let reset = reset_message(budget, wall);
     if is_shared(budget) {
-        return format!("So much of the budget {name} is spent that it refuses {calls}. {reset}");
+        return format!("The budget {name} has reached a threshold at which it refuses {calls}. {reset}");
     }
     let (limit, spent) = (budget.unit.show(limit), budget.unit.show(spent));
-    format!("So much of the budget {name} is spent that it refuses {calls}: {spent} of {limit}. {reset}")
+    format!(
+        "The budget {name} has reached a threshold at which it refuses {calls}: {spent} of {limit}. {reset}"
+    )
 }
 
-/// How long a caller waits at most for `most` of a budget of a minute or of a span that moves; others are not waited for.
+/// The longest wait until `most` of a per-minute or rolling budget is available; `None` for other windows.
 fn time_until_available(budget: &Budget, most: Amount, wall: WallMs) -> Option<Duration> {
     match budget.window {
         Window::Minute => {
@@ -418,7 +425,7 @@ fn time_until_available(budget: &Budget, most: Amount, wall: WallMs) -> Option<D
             Some(Duration::from_millis(end.as_millis().saturating_sub(wall.as_millis())))
         }
         Window::Rolling { seconds } if most <= budget.limit => {
-            // Four fifths of the limit come free in each span.
+            // Four fifths of the limit refill in each span.
             let share =
                 u128::from(most.0) * 5 * u128::from(seconds) / (u128::from(budget.limit.0.max(1)) * 4);
             Some(Duration::from_secs(u64::try_from(share).unwrap_or(u64::MAX).clamp(1, u64::from(seconds))))
@@ -427,20 +434,21 @@ fn time_until_available(budget: &Budget, most: Amount, wall: WallMs) -> Option<D
     }
 }
 
-/// Whether nothing is left, the call alone is too large for what is left, or others hold it: each has another mend.
+/// The message for an insufficient budget. The hint depends on whether nothing is left, the call is larger than the
+/// rest, or other calls hold it.
 fn exceeded_message(
     short: Option<&(Arc<Budget>, Amount)>,
     limit: Amount,
     spent: Amount,
     wall: WallMs,
 ) -> String {
-    let Some((budget, most)) = short else { return "A budget of this call is exhausted.".to_owned() };
+    let Some((budget, most)) = short else { return "A budget of this request is exhausted.".to_owned() };
     let (name, left) = (&budget.name, limit.saturating_sub(spent));
     let show = |amount| budget.unit.show(amount);
     let reset = reset_message(budget, wall);
     if is_shared(budget) {
         return format!(
-            "The budget {name}, which all tenants share, has too little left for this call. Choose another model, or ask your operator. {reset}"
+            "The budget {name}, which all tenants share, has too little left for this request. Choose another model, or ask your operator. {reset}"
         );
     }
     let span = match budget.window {
@@ -452,11 +460,11 @@ fn exceeded_message(
         Window::Rolling { seconds } => format!("in any {seconds} s"),
     };
     let (limit, spent) = (show(limit), show(spent));
-    // What is spent of it is a sum over all spans.
+    // A rolling budget's spend is a sum over all spans, so it is not shown.
     if matches!(budget.window, Window::Rolling { .. }) {
         let most = show(*most);
         return format!(
-            "This call may need up to {most} of the budget {name} ({limit} {span}), of which at most a fifth is free at once, and less now. {reset}"
+            "This request may need up to {most} of the budget {name} ({limit} {span}), of which at most a fifth is free at once, and less now. {reset}"
         );
     }
     if left == Amount::ZERO {
@@ -470,16 +478,16 @@ fn exceeded_message(
     };
     if left < *most {
         return format!(
-            "This call may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent and {} are left. Send {hint}. {reset}",
+            "This request may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent and {} are left. Send {hint}. {reset}",
             show(left)
         );
     }
     format!(
-        "This call may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent, and calls in progress hold too much of the rest. Send it again when some have ended{smaller}. {reset}"
+        "This request may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent, and requests in progress hold too much of the rest. Retry when some have finished{smaller}. {reset}"
     )
 }
 
-/// A date and time as people read it, to the second.
+/// Formats a UTC date and time, to the second.
 fn utc(at: WallMs) -> String {
     let seconds = at.as_millis() / 1_000;
     let (days, of_day) = (seconds / 86_400, seconds % 86_400);

@@ -1,8 +1,9 @@
-//! What a caller gets when every target of its route has failed (RES-6): the answer that the same call got before, else one of the
-//! route's last resort, else the failure.
+//! Fallbacks for a call whose targets have all failed (RES-6): a cached response to the same request, else the route's
+//! fallback model (`last_resort`), else the error.
 //!
-//! A route opts into each. A call is admitted by its targets alone; the last resort is routed and paid for when it is needed.
-//! Neither hides the outage: the answer is marked, and the call's record has every failed attempt.
+//! A route opts into each. Admission considers only the regular targets; the fallback model is routed and its budgets
+//! are held when it is needed. Neither hides the outage: the response is marked, and the call record lists every failed
+//! attempt.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,35 +29,36 @@ use crate::rejection::Rejection;
 const CACHED: &str = "cached";
 const FALLBACK_MODEL: &str = "last-resort";
 
-/// The hash of a call's path and body, and of the models that its route led to: a model that is withdrawn takes its answers along.
+/// Hashes of a call's path and body, and of its route's models, so that withdrawing a model invalidates its responses.
 pub(crate) type StaleCacheKey = (ShortDigest, u32);
 
-/// A call's place among the answers that are kept against an outage. Its account and the copy of its answer share it; when both
-/// are done, an answer that was whole takes the place.
+/// A call's entry in the stale-if-error cache, shared by the call's state and the copy of its response. When both are
+/// done, a complete response is stored.
 #[derive(Debug)]
 pub(crate) struct StaleCacheSlot {
     edge: Arc<Edge>,
     key: (KeyHash, StaleCacheKey),
     request: RequestId,
     lifetime: Duration,
-    /// Whether its caller takes an old answer.
+    /// Whether the client accepts a cached response.
     accepts_stale: bool,
     is_complete: AtomicBool,
     is_degraded: AtomicBool,
     response: Lock<Option<ReplayedResponse>>,
 }
 
-/// An old answer that stands in.
+/// A cached response that replaces an error.
 #[derive(Debug)]
 pub(crate) struct StaleResponse {
     pub(crate) cached: CachedResponse,
     age: Duration,
 }
 
-/// Goes on after `rejection`. Where an old answer stands in, the account has it, and the rejection stays for the receipt.
+/// Tries the fallbacks after `rejection`. A cached response is put into `state`, and the rejection is still returned
+/// for the receipt.
 ///
 /// # Errors
-/// `rejection`, also where the last resort fails too: it tells of what was asked for.
+/// The original `rejection`, even if the fallback model fails too, because it describes the requested model.
 pub(crate) async fn fall_back(
     edge: &Edge,
     call: &mut ParsedCall,
@@ -101,8 +103,9 @@ async fn try_fallback_model(
 }
 
 impl StaleCacheSlot {
-    /// The slot of a call whose path and body hash to `fingerprint`; `None` where its route keeps no answers, where an old one could not
-    /// be marked, where its caller forbids keeping one, and for an upload, whose contents are not hashed.
+    /// The slot for a call whose path and body hash to `fingerprint`. `None` if the route does not cache, a cached
+    /// response could not be marked, the client sent `no-store`, or the call is an upload, whose contents are not
+    /// hashed.
     pub(crate) fn of(
         edge: &Arc<Edge>,
         arrival: &Arrival,
@@ -116,7 +119,7 @@ impl StaleCacheSlot {
         {
             return None;
         }
-        // In any order, so that a change of preference keeps them.
+        // Order-independent, so that reordering a route keeps its cache entries.
         let models = offer
             .candidates()
             .map(|one| crc32c::crc32c(one.model.name.as_str().as_bytes()))
@@ -133,24 +136,23 @@ impl StaleCacheSlot {
         }))
     }
 
-    /// The call gets less than it asked for, by a threshold or from the last resort: that is not kept.
+    /// Excludes the response from the cache, because a threshold or the fallback model degraded it.
     pub(crate) fn mark_degraded(&self) {
         self.is_degraded.store(true, Ordering::Relaxed);
     }
 
-    /// The call was answered to its end.
     pub(crate) fn mark_complete(&self) {
         self.is_complete.store(true, Ordering::Relaxed);
     }
 
-    /// Passes the call's answer on, copied as it goes.
+    /// Passes the response through while copying it.
     pub(crate) fn tee(self: Arc<Self>, response: Response<ResponseBody>) -> Response<ResponseBody> {
         let edge = Arc::clone(&self.edge);
         edge.stale_cache
             .tee(&edge.stall_monitor, response, move |answer| *self.response.lock() = Some(answer))
     }
 
-    /// The route's lifetime may have been shortened since an answer was kept.
+    /// The route's lifetime may have been shortened since the response was cached.
     fn stale(&self) -> Option<StaleResponse> {
         let (cached, age) = self.edge.stale_cache.get(self.key, self.edge.host.now())?;
         (self.accepts_stale && age < self.lifetime).then_some(StaleResponse { cached, age })
@@ -172,7 +174,7 @@ impl Drop for StaleCacheSlot {
 }
 
 impl StaleResponse {
-    /// The answer, marked, with its age in seconds (RFC 9111, section 5.1).
+    /// The response with the fallback header and its age in seconds (RFC 9111, section 5.1).
     pub(crate) fn response(&self) -> Response<ResponseBody> {
         self.cached.clone().into_response([
             (headers::FALLBACK, HeaderValue::from_static(CACHED)),

@@ -1,8 +1,8 @@
-//! `Idempotency-Key`: one call and one charge for a key, whichever edges its repeats reach (IETF
+//! `Idempotency-Key`: one call and one charge per key, whichever edges its retries reach (IETF
 //! draft-ietf-httpapi-idempotency-key-header).
 //!
-//! Decided here, before a call is admitted: whether it is the first with its key, which central commits, and else what the
-//! repeat gets: the first answer, or the reason why not. Calls without the header never come here.
+//! Before admission, this stage claims the key, which central commits. A retry gets the first response, or an error
+//! that explains why it cannot. Calls without the header skip the stage.
 
 mod guard;
 mod keys;
@@ -34,13 +34,12 @@ pub(crate) use request::{HEADER, fingerprint, key};
 pub(crate) const REPLAYED: (HeaderName, HeaderValue) =
     (HeaderName::from_static("idempotent-replayed"), HeaderValue::from_static("true"));
 
-/// How long an answer is kept: longer than the ten minutes after which OpenAI's and Anthropic's clients give a call up and repeat it.
+/// Longer than the ten minutes after which OpenAI's and Anthropic's clients time out and retry.
 const RESPONSE_TTL: Duration = Duration::from_secs(15 * 60);
 
-/// How often expired answers are dropped when nobody asks for any.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What an edge knows of idempotency keys.
+/// An edge's idempotency keys and cached responses.
 #[derive(Debug)]
 pub(crate) struct IdempotencyStore {
     host: Host,
@@ -49,36 +48,34 @@ pub(crate) struct IdempotencyStore {
     responses: ResponseCache<RequestId>,
 }
 
-/// What a call with a key may go on to.
+/// The result of claiming an idempotency key.
 #[derive(Debug)]
 pub(crate) enum ClaimOutcome {
-    /// It is the first, and has the key.
+    /// The call is the first, and owns the key.
     First(Arc<ClaimGuard>),
-    /// It repeats a call whose answer is at hand.
+    /// The call is a retry, and the first response is available.
     Repeat(CachedResponse),
 }
 
-/// Why a call with a key is neither made nor replayed.
+/// The reason why a call with a key is neither executed nor replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum IdempotencyError {
-    /// The first request is not over.
+    /// The first request has not finished.
     #[error("{0} is in progress")]
     InProgress(RequestId),
     /// The first request had another path or body.
-    #[error("{0} asked for something else")]
+    #[error("{0} had a different path or body")]
     Mismatch(RequestId),
-    /// The first request is over, and its answer cannot be had.
+    /// The first request has finished, and its response is unavailable.
     #[error("{0} used the key")]
     Used(RequestId, Outcome),
-    /// Central has no room for the key.
     #[error("there are too many keys")]
     Full,
-    /// Central cannot be asked.
-    #[error("central cannot be asked")]
+    #[error("central is unavailable")]
     Unavailable,
 }
 
-/// Claims a call's key, or finds what its repeat gets. Cancel safe: a claim that is given up is released.
+/// Claims a call's key, or finds the response to replay. Cancel safe: an abandoned claim is released.
 ///
 /// # Errors
 /// [`IdempotencyError`]; the call must not be dispatched.
@@ -95,7 +92,7 @@ pub(crate) async fn claim_key(
     }
     let mut guard = ClaimGuard::new(edge, claim.clone(), api_key);
     let verdict = {
-        // Too many claims are no sign that central is away: no tenant falls back for that.
+        // Too many claims do not mean that central is unavailable, so they never trigger the local fallback.
         let _slot =
             store.remote.acquire_slot(&claim.key.tenant).await.ok_or(IdempotencyError::Unavailable)?;
         guard.claim_at_central().await
@@ -133,7 +130,7 @@ async fn repeat(
     }
     let (store, replay) = (&edge.idempotency, ReplayRequest { request: first.request, api_key });
     let stored_response = match first.outcome {
-        // A caller has its answer before central hears that the call is over.
+        // A client has its response before central learns that the call has finished.
         None | Some(Outcome::Complete) if first.edge == edge.node => store.stored(replay),
         None | Some(Outcome::Complete) => {
             store.remote.fetch(&first.edge, replay, &store.responses.copying).await
@@ -150,7 +147,7 @@ async fn repeat(
 }
 
 impl IdempotencyStore {
-    /// Knows no key yet. Until `stop`, it reports conclusions to central and drops expired answers.
+    /// Starts empty. Until `stop`, reports conclusions to central and evicts expired responses.
     pub(crate) fn start(host: &Host, remote: IdempotencyClient, stop: StopToken) -> Arc<Self> {
         let (keys, responses) = Default::default();
         let started = Arc::new(Self { host: host.clone(), remote, keys, responses });
@@ -171,7 +168,7 @@ impl IdempotencyStore {
         self.remote.flush().await;
     }
 
-    /// Answers another edge that asks for a stored answer.
+    /// Serves another edge's request for a cached response.
     pub(crate) async fn serve_replay(
         &self,
         connection: &MeshConnection,
@@ -179,11 +176,11 @@ impl IdempotencyStore {
         mut receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
         if connection.peer().role != Role::Edge {
-            tracing::warn!(peer = %connection.peer(), "a node that is no edge asked for a stored answer");
+            tracing::warn!(peer = %connection.peer(), "rejected a request for a cached response from a node that is not an edge");
             return Ok(());
         }
         let replay: ReplayRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
-        // The body follows in data frames, which share its bytes however many ask at once.
+        // The body follows in data frames, which share its bytes among concurrent requests.
         let mut head = self
             .stored(replay)
             .filter(|_| self.remote.snapshots.may_send(&replay.api_key, &connection.peer().region));

@@ -1,4 +1,4 @@
-//! The record of one call, from the times its account holds anyway.
+//! Builds call records, the per-request log entries, from the timings in a call's state.
 
 pub(crate) mod debug;
 pub(crate) mod metrics;
@@ -21,7 +21,7 @@ use crate::pipeline::convert::losses;
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::SettledCall;
 
-/// Where a call was served, as receipts and records say it.
+/// The `served_by` value of receipts and records.
 pub(crate) fn served_by(path: &UpstreamPath) -> String {
     match path {
         UpstreamPath::Local => "local".to_owned(),
@@ -31,7 +31,7 @@ pub(crate) fn served_by(path: &UpstreamPath) -> String {
     }
 }
 
-/// Keeps the record of a call whose account was closed.
+/// Records a settled call, subject to sampling.
 pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
     let (open, receipt) = (closed.open, closed.receipt);
     let total = closed.ended.since(open.arrival.started);
@@ -75,25 +75,25 @@ pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
     });
 }
 
-/// What is known of a call that was not admitted.
+/// Details collected before admission, for recording a call that is not admitted.
 #[derive(Debug, Default)]
 pub(crate) struct RequestDetails {
-    /// When its caller was.
+    /// The time at which the client was authenticated.
     pub(crate) identified: Option<Mono>,
     pub(crate) requested_model: Option<ModelName>,
     pub(crate) stream: bool,
     pub(crate) bytes_in: u64,
-    /// The hash of its path and body, when it has an idempotency key or its route keeps answers.
+    /// Hash of the path and body, if the call has an idempotency key or its route caches responses.
     pub(crate) fingerprint: Option<ShortDigest>,
     /// The budget that refused it.
     pub(crate) budget: Option<Name>,
-    /// The limit that did.
+    /// The limit that refused it.
     pub(crate) limit: Option<String>,
-    /// How its budgets stood when it was refused.
+    /// The status of its budgets at the time of the refusal.
     pub(crate) budget_statuses: Vec<BudgetAtRefusal>,
 }
 
-/// Keeps the record of a call that was never admitted.
+/// Records a call that was not admitted.
 pub(crate) fn record_rejected(
     edge: &Edge,
     arrival: &Arrival,
@@ -119,7 +119,7 @@ pub(crate) fn record_rejected(
     });
 }
 
-/// Keeps the record of a call that got an earlier one's answer.
+/// Records a call that got a replayed response.
 pub(crate) fn replayed(
     edge: &Edge,
     arrival: &Arrival,
@@ -143,7 +143,7 @@ pub(crate) fn replayed(
     });
 }
 
-/// How a call that was not admitted ended.
+/// The outcome of a call that was not admitted.
 pub(crate) fn outcome(code: Code) -> Outcome {
     if code == Code::CallerGone { Outcome::CallerGone } else { Outcome::Failed }
 }

@@ -1,5 +1,5 @@
-//! OpenAI's Realtime API. The session is one call: admitted and dispatched before the handshake is accepted, and paid for response by
-//! response. It ends when its budgets do not hold for another.
+//! OpenAI's Realtime API. A session is one call: it is admitted and dispatched before the handshake is accepted, and
+//! billed per response. It ends when its budgets cannot hold another response.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::pipeline::settle::CallState;
 use crate::pipeline::{HandlerResult, errors, respond, websocket};
 use crate::rejection::Rejection;
 
-/// How long a response that is cancelled has to tell what it used; else it is charged its bounds.
+/// Time for a cancelled response to report its usage; otherwise it is charged an estimate.
 const FINAL_USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Dropped, it closes its account.
+/// Relays one session's events. Settles the call on drop.
 struct RealtimeRelay {
     edge: Arc<Edge>,
     call: ParsedCall,
@@ -37,11 +37,11 @@ struct RealtimeRelay {
     uplink: Uplink,
     lines: lines::LineSplitter,
     session: RealtimeSession,
-    /// For the server; nothing more is read of the caller until it is sent.
+    /// An event for the server; nothing more is read from the client until it is sent.
     unsent: Option<Bytes>,
     /// Whether the budgets hold for another response.
     is_held: bool,
-    /// Why it ended, if not in good order.
+    /// The error that ended the session, if any.
     code: Option<Code>,
 }
 
@@ -91,7 +91,7 @@ impl RealtimeRelay {
         tokio::join!(biased; self.wind_down(), websocket::close(&edge, socket, why));
     }
 
-    /// The server's events come first: a caller cannot keep its bills from being read.
+    /// Server events have priority, so that a client cannot keep its usage from being read.
     async fn relay(&mut self, socket: &mut UpgradedSocket) -> Result<(), Rejection> {
         let (edge, uplink) = (Arc::clone(&self.edge), self.uplink.clone());
         let mut tick = pin!(edge.host.sleep(edge.node_limits.keep_alive));
@@ -126,18 +126,18 @@ impl RealtimeRelay {
         }
         Err(Rejection::new(
             Code::BudgetExceeded,
-            "A budget of this session does not hold for another response. Opening a new one tells which.",
+            "A budget of this session cannot cover another response. Open a new session to see which one.",
         ))
     }
 
-    /// What the caller is told of its own event.
+    /// Queues a client event for the server. Returns an error event if it is rejected.
     fn on_client_event(&mut self, event: Bytes) -> Vec<Message> {
         let refused =
             self.session.on_client_event(event).map(|unsent| self.unsent = unsent).err().map(Rejection::from);
         refused.map(|why| text(realtime::error(why.code(), why.message()))).into_iter().collect()
     }
 
-    /// The events in a piece, paid for.
+    /// Splits a chunk into events for the client, and bills each finished response.
     async fn on_server_chunk(&mut self, chunk: &[u8]) -> Result<Vec<Message>, Rejection> {
         let (mut events, mut messages, invalid) =
             (Vec::new(), Vec::new(), || errors::truncated(Code::UpstreamInvalid));
@@ -155,7 +155,7 @@ impl RealtimeRelay {
         Ok(messages)
     }
 
-    /// Cancels what is under way, and hears what it used.
+    /// Cancels responses in progress and waits for their usage.
     async fn wind_down(mut self) {
         let (host, mut cancelled) = (self.edge.host.clone(), None);
         let winding = async {

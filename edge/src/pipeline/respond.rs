@@ -1,4 +1,4 @@
-//! An answer on its way to the caller.
+//! Sends a response to the client.
 //!
 //! What comes of a target that speaks another API than the caller is translated first (`convert::response`). An answer at hand
 //! goes whole, with its length. An event stream goes event by event, as its caller takes it: a slow caller slows the
@@ -40,13 +40,13 @@ use closing::ClosingEvents;
 /// complete, so its receipt should be written first, in case the process dies.
 const TAIL_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Keeps nginx and its kin from holding a stream back.
+/// Disables response buffering in nginx and similar proxies.
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-/// The answer's head and body for the caller. Closes the account: now, at the end of the stream, or when it is dropped.
+/// Builds the client's response. The call is settled now, at the end of the stream, or when the body is dropped.
 ///
 /// # Errors
-/// The [`Rejection`] that the call came to; its account is closed.
+/// The call's [`Rejection`]; the call has been settled.
 pub(crate) fn respond(
     edge: &Arc<Edge>,
     dispatched: Result<StartedResponse, Rejection>,
@@ -92,7 +92,7 @@ pub(crate) fn respond(
     Ok(response)
 }
 
-/// Closes the account of a whole answer, and returns the answer with the estimate if one is charged.
+/// Settles a buffered response, and returns it with the estimated usage if that is what was charged.
 fn settle_buffered(mut state: CallState, tail: CallTail, body: Bytes, headers: &mut HeaderMap) -> Bytes {
     let api = form(&state).api;
     let has_usage = state.view().is_some_and(|open| match open.arrival.operation {
@@ -109,7 +109,7 @@ fn usage_header(usage: &Usage) -> Option<HeaderValue> {
     format!("estimated; input={}; output={}", usage.input.0, usage.output.0).try_into().ok()
 }
 
-/// No model answered, so the call costs nothing, also where an old answer stands in.
+/// No model responded, so the call costs nothing, even if a cached response is served.
 fn respond_without_model(
     edge: &Edge,
     mut state: CallState,
@@ -126,14 +126,15 @@ fn respond_without_model(
     Ok(response)
 }
 
-/// Closes the account of a call that came to no answer.
+/// Settles a call that got no response.
 pub(crate) fn settle_failure(edge: &Edge, mut state: CallState, rejection: Rejection) -> Rejection {
     let debug_info = debug::header(edge, &state, None);
     state.settle_failure(rejection.code(), rejection.status());
     rejection.with_debug_header(debug_info)
 }
 
-/// A stream's head before its call is answered: comments until then, and a failure is told as an event.
+/// Sends a stream's headers before any model has responded. Keep-alive comments follow until one does; a failure
+/// becomes an error event.
 pub(crate) fn respond_with_keep_alives(
     edge: &Arc<Edge>,
     mut dispatching: DispatchFuture,
@@ -162,7 +163,7 @@ pub(crate) fn respond_with_keep_alives(
                 };
             }
             Ok(_no_stream) => {
-                Rejection::new(Code::UpstreamInvalid, "The model answered with no event stream.")
+                Rejection::new(Code::UpstreamInvalid, "The model's response is not an event stream.")
             }
             Err(rejection) => rejection,
         };
@@ -180,7 +181,7 @@ pub(crate) fn respond_with_keep_alives(
     build_response(200, headers, None, response_body)
 }
 
-/// An event stream that is all at hand.
+/// Sends an event stream that was received completely.
 async fn send_buffered_events(
     edge: &Edge,
     sender: &BodySender,
@@ -197,7 +198,7 @@ async fn send_buffered_events(
     BodyEnd::Complete
 }
 
-/// In which form the caller is told.
+/// The client's response format.
 fn form(state: &CallState) -> ClientFormat {
     state.view().map(|open| open.arrival.target.form).unwrap_or_default()
 }
@@ -208,7 +209,7 @@ pub(crate) fn is_event_stream(headers: &HeaderMap) -> bool {
     value.get(..TYPE.len()).is_some_and(|start| start.eq_ignore_ascii_case(TYPE))
 }
 
-/// Nothing on the way may hold a stream back.
+/// Sets headers that keep proxies from buffering a stream.
 pub(crate) fn disable_buffering(headers: &mut HeaderMap) {
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     headers.insert(X_ACCEL_BUFFERING, HeaderValue::from_static("no"));
@@ -229,18 +230,17 @@ fn build_response(
     response
 }
 
-/// An answer in progress. Dropped, it leaves its body to the account: its caller is gone.
+/// A response being streamed. If it is dropped, the client disconnected, and the body moves to the call's state.
 struct ResponseRelay {
-    /// In which form its caller is told.
     form: ClientFormat,
-    /// What is at hand; sent first.
+    /// Bytes already received; sent first.
     start: Bytes,
     body: UpstreamBody,
-    /// Makes events into the caller's API, where the target speaks another.
+    /// Set if the target speaks another API than the client.
     translator: Option<Box<StreamTranslator>>,
     state: CallState,
     closing: ClosingEvents,
-    /// When something was last said.
+    /// Time of the last event or keep-alive.
     last_activity: Mono,
     idle_timer: Option<Pin<Box<Sleep>>>,
 }
@@ -316,7 +316,7 @@ impl ResponseRelay {
         BodyEnd::Complete
     }
 
-    /// Events as the caller reads them.
+    /// Converts events to the client's API.
     fn translate(&mut self, events: &Bytes) -> Result<Bytes, TranslationError> {
         match &mut self.translator {
             None => Ok(events.clone()),
@@ -324,7 +324,7 @@ impl ResponseRelay {
         }
     }
 
-    /// The last event of a stream that fails, after what was written of it.
+    /// The error event that ends a failed stream.
     fn error_event(&mut self, rejection: &Rejection) -> Bytes {
         match &mut self.translator {
             None => rejection.event(self.form),
@@ -332,7 +332,7 @@ impl ResponseRelay {
         }
     }
 
-    /// What is left to tell of a stream that is whole, and how it ended after all.
+    /// The translator's remaining output for a complete stream, and the final outcome.
     fn finish(&mut self, tail: CallTail) -> (Bytes, CallTail) {
         match self.translator.as_mut().map(|translator| translator.finish()) {
             None => (Bytes::new(), tail),
@@ -343,7 +343,7 @@ impl ResponseRelay {
         }
     }
 
-    /// Events that cannot be told to the caller: the upstream's work is cancelled.
+    /// Ends a stream whose events cannot be translated, and cancels the upstream request.
     async fn abort_untranslatable(
         mut self,
         edge: &Edge,
@@ -355,7 +355,8 @@ impl ResponseRelay {
         self.end(edge, sender, [partial_output, last], tail).await
     }
 
-    /// A budget holds no more: the upstream's work is cancelled before the caller takes the last events.
+    /// Ends a stream that has used up its hold. The upstream request is cancelled before the client reads the last
+    /// events.
     async fn stop(self, edge: &Edge, sender: &BodySender, chunks: [Bytes; 2]) -> BodyEnd {
         let tail = mark_cut(self.body.tail(), Code::BudgetExceeded);
         self.end(edge, sender, chunks, tail).await
@@ -379,8 +380,8 @@ impl ResponseRelay {
         BodyEnd::Complete
     }
 
-    /// The next events; while there are none, comments keep the connection alive. One timer serves the whole stream:
-    /// it is set anew when it rings, not with each event.
+    /// Waits for the next events, sending keep-alive comments meanwhile. One timer serves the whole stream; it is reset
+    /// when it fires, not on each event.
     async fn next(&mut self, edge: &Edge, sender: &BodySender) -> Option<Bytes> {
         loop {
             let idle_timer =

@@ -1,7 +1,8 @@
-//! Where a call may go: what its name stands for, what each of its models can cost at most, and the walk over them.
+//! Routing: resolves a call's model name to candidate models, bounds its cost at each, and yields the attempts in
+//! order.
 //!
-//! Pure but for one view that a task refreshes: which links stand and how long they take. Asked again after each
-//! failure.
+//! No I/O. The only changing input is a view of the links and their round-trip times, which a task refreshes. The route
+//! is consulted again after each failure.
 
 mod caps;
 pub(crate) mod detours;
@@ -23,29 +24,28 @@ use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::snapshot::budgets::{PayingBudget, payers};
 use scores::{ModelScores, ScoreContext};
 
-/// Why a call has nowhere to go.
+/// The reason why a call has no target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RouteError {
-    /// Nothing has the name.
     #[error("no such model")]
     ModelNotFound,
-    /// The key may not ask for it.
-    #[error("the key may not ask for the model")]
+    /// The key is not allowed to use the model.
+    #[error("the key may not use the model")]
     Forbidden,
-    /// None of its models is served where the call may go.
+    /// No candidate is served within the call's data residency.
     #[error("the model is not served in {0}")]
     OutsideResidency(Residency),
-    /// None of its models offers the operation.
+    /// No candidate supports the operation.
     #[error("the model does not offer {}", .0.as_str())]
     Unsupported(Operation),
-    /// A strict budget pays and none of its models has a bound.
-    #[error("nothing bounds what budget {budget} would pay for {model}")]
+    /// A strict budget pays, and the cost has no upper bound at any candidate.
+    #[error("the cost of {model} under budget {budget} has no upper bound")]
     Unbounded {
-        /// Which budget.
+        /// The strict budget.
         budget: Name,
-        /// The model that comes first.
+        /// The first candidate.
         model: ModelName,
-        /// What it lacks.
+        /// The settings that this model lacks.
         lacks: MissingBounds,
     },
 }
@@ -60,20 +60,19 @@ impl RouteError {
     }
 }
 
-/// The walk of one call, and what its budgets must hold.
+/// One call's remaining targets, with its cost bounds and paying budgets.
 #[derive(Debug)]
 pub(crate) struct CallRoute {
     plan: FailoverPlan,
     steering_context: SteeringContext,
-    /// Models that may be used, and their bounds.
+    /// Usable models by index, with their cost bounds.
     bounds: Vec<(usize, CostBound)>,
-    /// What pays for it.
     payers: Vec<PayingBudget>,
     offer: Arc<ResolvedRoute>,
     stream: bool,
     is_downgraded: bool,
     region: RegionName,
-    /// When the call came: prices in force then count.
+    /// The arrival time, which selects the prices.
     at: WallMs,
 }
 
@@ -96,10 +95,10 @@ impl<'a> RoutingContext<'a> {
     }
 }
 
-/// Finds where a call that came `at` may go, and which budgets pay. `drawn` is a random number.
+/// Resolves a call's targets and paying budgets. `chance` is its arrival time and a random number.
 ///
 /// # Errors
-/// [`RouteError`] says why it may go nowhere.
+/// [`RouteError`] if it has no target.
 pub(crate) fn route(
     caller: &Caller,
     call: &ParsedCall,
@@ -113,10 +112,10 @@ pub(crate) fn route(
     route_over(offer, caller, call, attribution, context)
 }
 
-/// The same over an offer that the caller may have.
+/// Like [`route`], for an `offer` that the client is already known to be allowed.
 ///
 /// # Errors
-/// [`RouteError`] says why it may go nowhere.
+/// [`RouteError`] if the call has no target.
 pub(crate) fn route_over(
     offer: &Arc<ResolvedRoute>,
     caller: &Caller,
@@ -176,7 +175,7 @@ pub(crate) fn route_over(
     })
 }
 
-/// An offer with the models of groups that score them in this call's order.
+/// Reorders the models of scored groups for this call.
 fn rank_by_score(
     offer: &Arc<ResolvedRoute>,
     bounds: &[(usize, CostBound)],
@@ -196,13 +195,13 @@ fn bound_at<'a>(bounds: &'a [(usize, CostBound)], candidate: &ModelCandidate) ->
     bounds.iter().find(|(index, _)| *index == candidate.index).map(|(_, bound)| bound)
 }
 
-/// A budget that has no bound to hold.
+/// A budget under which the model's cost has no bound.
 fn unpayable<'p>(model: usize, bound: &CostBound, payers: &'p [PayingBudget]) -> Option<&'p Budget> {
     let mut budgets = payers.iter().filter(|payer| payer.pays_for(model)).map(|payer| payer.budget.as_ref());
     budgets.find(|budget| bound.amount(budget.unit).is_none())
 }
 
-/// Why no model can be paid for, told by the first.
+/// The error for the first model, if no model's cost is bounded.
 fn unbounded_error(
     offered: &[(&Arc<ModelCandidate>, CostBound)],
     payers: &[PayingBudget],
@@ -217,7 +216,7 @@ fn unbounded_error(
 }
 
 impl CallRoute {
-    /// What each budget must hold: the most that it would pay, whichever of its models answers.
+    /// The amount that each budget must hold: its worst case over the models that it pays for.
     pub(crate) fn hold_amounts(&self) -> Vec<(BudgetId, Amount)> {
         let priced = if base::mutant!(FirstModelHeld) { 1 } else { self.bounds.len() };
         let most = |payer: &PayingBudget| {
@@ -227,29 +226,27 @@ impl CallRoute {
         self.payers.iter().filter_map(|payer| Some((payer.id(), most(payer)?))).collect()
     }
 
-    /// Tokens that the call likely needs, whichever model answers.
+    /// The call's likely tokens at the model where they are highest.
     pub(crate) fn likely_tokens(&self) -> u64 {
         self.bounds.iter().map(|(_model, bound)| bound.likely_tokens()).max().unwrap_or_default()
     }
 
-    /// The model that is tried first, if not one of those `over` their limits; `None` when nothing can be reached.
+    /// The first model to try, skipping the `limited` ones; `None` if none is reachable.
     pub(crate) fn first(&self, links: &NodeLinks, limited: &[usize]) -> Option<Arc<ModelCandidate>> {
         let usable =
             |candidate: &ModelCandidate| self.may_use(candidate) && !limited.contains(&candidate.index);
         self.plan.next(links, usable).map(|attempt| attempt.candidate)
     }
 
-    /// Leaves out models.
     pub(crate) fn exclude_models(&mut self, models: &[usize]) {
         self.bounds.retain(|(model, _bound)| !models.contains(model));
     }
 
-    /// What pays for it.
     pub(crate) fn payers(&self) -> &[PayingBudget] {
         &self.payers
     }
 
-    /// Leaves out the models that a budget pays for which cannot. Whether others are left.
+    /// Removes the models that a refusing budget pays for, if others remain. Returns whether it did.
     pub(crate) fn exclude_budget(&mut self, budget: BudgetId) -> bool {
         let Some(payer) = self.payers.iter().find(|payer| payer.id() == budget && payer.is_model_specific())
         else {
@@ -263,14 +260,14 @@ impl CallRoute {
         true
     }
 
-    /// Makes the call cheaper: a smaller cap goes on the wire, and only the cheapest models are left.
+    /// Applies threshold downgrades: a smaller output cap, disabled features, or only the cheapest models.
     pub(crate) fn apply_downgrade(&mut self, call: &ParsedCall, downgrade: &Downgrade) {
         self.is_downgraded |= *downgrade != Downgrade::default();
         let cap = downgrade.output_cap.filter(|_| call.operation().is_capped());
         if cap.is_some() || !downgrade.disabled_features.is_empty() {
             self.recompute_bounds(call, cap);
         }
-        // What is likely compares models that are bounded by other means.
+        // Compare likely costs, because models' worst cases are bounded in different ways.
         let least = self.bounds.iter().filter_map(|(_, bound)| bound.likely_cost).min();
         if downgrade.cheapest
             && let Some(least) = least
@@ -279,17 +276,17 @@ impl CallRoute {
         }
     }
 
-    /// Whether thresholds have made the call cheaper.
+    /// Whether thresholds have downgraded the call.
     pub(crate) const fn is_downgraded(&self) -> bool {
         self.is_downgraded
     }
 
-    /// What the call may go on to when every target has failed.
+    /// The fallback for when every target has failed.
     pub(crate) fn fallback_model(&self) -> Option<&Arc<ResolvedRoute>> {
         self.offer.last_resort()
     }
 
-    /// Bounds the call anew: as what it is by now, and with a smaller cap, if there is one.
+    /// Recomputes the cost bounds for the call's current features and an optional smaller cap.
     fn recompute_bounds(&mut self, call: &ParsedCall, cap: Option<Tokens>) {
         for (model, bound) in &mut self.bounds {
             let candidate = self.offer.candidates().find(|candidate| candidate.index == *model);
@@ -299,7 +296,7 @@ impl CallRoute {
             let is_paid = self.payers.iter().any(|payer| payer.pays_for(*model));
             let size = CallSize { cap: smaller.or(size.cap), ..size };
             *bound = CostBound::of(&size, call.operation(), &candidate.model, is_paid, self.at);
-            // The caller gave none, or a larger one.
+            // The client set no cap, or a larger one.
             bound.wire_cap = bound.wire_cap.or(smaller);
         }
     }
@@ -309,7 +306,7 @@ impl CallRoute {
         self.stream
     }
 
-    /// The region that took the call.
+    /// The region that received the call.
     pub(crate) const fn region(&self) -> &RegionName {
         &self.region
     }
@@ -327,7 +324,7 @@ impl CallRoute {
         )
     }
 
-    /// What steers it among regions.
+    /// The inputs for steering among regions.
     pub(crate) const fn steering_context(&self) -> &SteeringContext {
         &self.steering_context
     }
@@ -336,12 +333,12 @@ impl CallRoute {
         self.bounds.iter().any(|(index, _)| *index == candidate.index)
     }
 
-    /// What the call can be and cost at most at a model of this route.
+    /// The call's size and cost bound at a model of this route.
     pub(crate) fn bound(&self, candidate: &ModelCandidate) -> Option<&CostBound> {
         bound_at(&self.bounds, candidate)
     }
 
-    /// An attempt failed.
+    /// Records a failed attempt, so that the culprit is skipped.
     pub(crate) fn failed(&mut self, attempt: &TargetAttempt, culprit: FailureCause) {
         self.plan.record_failure(attempt, culprit);
     }

@@ -27,7 +27,7 @@ use crate::rng::Rng;
 use crate::snapshot::{SharedLimiter, SnapshotStore};
 use crate::tokenize::TokenCounter;
 
-/// Everything the stages share: no call's, each part made for many threads.
+/// Node-wide services shared by all pipeline stages. Holds no per-call state; every part is thread-safe.
 #[derive(Debug)]
 pub(crate) struct Edge {
     pub(crate) host: Host,
@@ -37,11 +37,10 @@ pub(crate) struct Edge {
     pub(crate) debug: bool,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) limiter: SharedLimiter,
-    /// Streams that wait under limits.
+    /// Streams that wait for a concurrency slot.
     pub(crate) limit_queue: LimitQueue,
-    /// Room for the bodies of calls.
+    /// Memory budget for request bodies.
     pub(crate) body_memory: MemoryBudget,
-    /// How many tokens calls have.
     pub(crate) token_counter: TokenCounter,
     pub(crate) budgets: Budgets,
     pub(crate) dispatcher: Dispatcher,
@@ -49,28 +48,28 @@ pub(crate) struct Edge {
     pub(crate) recorder: CallRecorder,
     pub(crate) refusals: RefusalLog,
     pub(crate) idempotency: Arc<IdempotencyStore>,
-    /// Answers that are kept against an outage, by their call.
+    /// Responses cached for the stale-if-error fallback.
     pub(crate) stale_cache: ResponseCache<fallback::StaleCacheKey>,
     pub(crate) uploads: Uploads,
-    /// The scenarios that receipts tell.
+    /// Bounds the number of scenario names in receipts.
     pub(crate) scenarios: ScenarioLimiter,
     pub(crate) sampling: RecordSampling,
     pub(crate) tracer: Tracer,
     pub(crate) traced_per_mille: u16,
     pub(crate) rng: Rng,
     pub(crate) stall_monitor: StallMonitor,
-    /// Calls that were left by their callers and of which another node says in a moment how far they came.
+    /// Cancelled calls that wait for the serving node's usage report before they settle.
     pub(crate) pending_settlements: WaitGroup,
-    /// Set once links and pools had their chance to stand.
+    /// Set once mesh links and upstream pools are connected, or warm-up has timed out.
     pub(crate) warm: AtomicBool,
-    /// Set when the node will leave in a moment; it still serves.
+    /// Set during the lame-duck period: the node still serves, but reports that it is not ready.
     pub(crate) lame_duck: AtomicBool,
-    /// Asked for when the node leaves.
+    /// Signalled when graceful shutdown begins.
     pub(crate) draining: StopToken,
 }
 
 impl Edge {
-    /// Who calls with `key` over a connection.
+    /// Authenticates `key` and applies the residency rules of the client's location.
     pub(crate) fn authenticate(
         &self,
         key: Result<KeyHash, identity::AuthError>,
@@ -81,10 +80,11 @@ impl Edge {
     }
 }
 
-/// Calls of other nodes at once; more wait at their senders, which the mesh bounds too. And calls that were left.
+/// Capacity of a [`WaitGroup`]. Further calls of other nodes wait at their senders, which the mesh also bounds.
 const MAX_CALLS: usize = 8_192;
 
-/// Calls that no connection of a caller keeps: those of other nodes in progress, or those that were left.
+/// Counts calls that no client connection keeps alive, so that a drain can wait for them: other nodes' calls, or
+/// cancelled calls that await settlement.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitGroup(Arc<Semaphore>);
 
@@ -93,7 +93,7 @@ impl WaitGroup {
         Self(Arc::new(Semaphore::new(MAX_CALLS)))
     }
 
-    /// A place for one more; `None` once the node drains. What got a place is waited for.
+    /// Waits for a permit; `None` once the node drains.
     pub(crate) async fn enter_unless_draining(&self, draining: &StopToken) -> Option<OwnedSemaphorePermit> {
         tokio::select! {
             biased;
@@ -102,12 +102,12 @@ impl WaitGroup {
         }
     }
 
-    /// A place for one more, if there is any.
+    /// Takes a permit if one is free.
     pub(crate) fn try_enter(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.0).try_acquire_owned().ok()
     }
 
-    /// Waits until none is in progress.
+    /// Waits until all permits are released.
     pub(crate) async fn wait(&self) {
         drop(self.0.acquire_many(u32::try_from(MAX_CALLS).unwrap_or(u32::MAX)).await);
     }

@@ -1,9 +1,19 @@
-//! The account of one call: opened when it was admitted, closed exactly once, when its answer ended, when it failed, or
-//! when its caller left. Closing makes the receipt, gives back what was taken, counts and records the call.
+//! Settlement: the stage where a request is billed.
 //!
-//! The charge is the usage that the upstream reported, or else an estimate of it; the hold's bound is never billed. A call
-//! that failed before its first byte costs its caller nothing, nor does one that its caller left before an upstream can
-//! have seen it.
+//! A [`CallState`] is created at admission and follows the call through dispatch and response. It is settled exactly
+//! once: when the response ends, when the call fails, or on drop if the client disconnects (`disconnect`). All three
+//! paths end in `OpenCall::settle`, which:
+//!
+//! 1. Computes the bill (`bill`) at the price that the hold was computed with.
+//! 2. Charges any remaining worst case to the provider's budgets (`risk`, `overhead`).
+//! 3. Reports the actual tokens to the rate limiters.
+//! 4. Settles the hold, which releases the unused credit and spools the receipt for central.
+//! 5. Emits the metrics, the call record and the span.
+//!
+//! The charge is the usage that the upstream reported, or else an estimate (`estimate`); the hold's bound is never
+//! billed. A call that fails before its first byte costs the client nothing, nor does one that is cancelled before an
+//! upstream can have seen it. A realtime session is billed per response (`instalments`), and a crash is covered by the
+//! intent log (`intent`).
 
 mod attempt;
 mod bill;
@@ -49,11 +59,11 @@ pub(crate) use metered::BudgetStop;
 use metered::CostMeter;
 use output::OutputText;
 
-/// Everything a call owes and is owed until it is closed. Dropped open, its caller is gone.
+/// The state of an admitted call until its settlement. Dropping it unsettled means that the client disconnected.
 #[derive(Debug)]
 pub(crate) struct CallState(Option<Box<OpenCall>>);
 
-/// An account that is open.
+/// The data of a call that is not settled yet.
 #[derive(Debug)]
 pub(crate) struct OpenCall {
     edge: Arc<Edge>,
@@ -65,51 +75,51 @@ pub(crate) struct OpenCall {
     /// Whether the client's stream ends with usage.
     pub(crate) expects_usage: bool,
     pub(crate) bytes_in: u64,
-    /// Features that it went without.
+    /// Features that thresholds disabled.
     pub(crate) disabled_features: Vec<&'static str>,
     pub(crate) times: CallTimes,
-    /// The last attempt and its bound.
+    /// The last attempt and its cost bound.
     pub(crate) attempt: Option<(TargetAttempt, CostBound)>,
-    /// While it is in progress.
+    /// Timing of the attempt in progress.
     current_attempt: Option<AttemptTimer>,
-    /// What its region's router counts until it ends.
+    /// Counts the winning attempt as in flight at its site.
     in_flight: Option<InFlightGuard>,
-    /// How far it came, should the caller leave now.
+    /// How far the attempt has come, for settlement if the client disconnects now.
     progress: CallProgress,
     pub(crate) attempts: u16,
-    /// What the last attempt's API could not carry of the call.
+    /// Fields that the last attempt's API could not carry.
     pub(crate) losses: LossReport,
-    /// The provider's key that the last attempt was made with, as far as it was told.
+    /// The provider key of the last attempt, if it was reported.
     provider_key: Option<Name>,
     pub(crate) hops: Vec<Hop>,
     /// Failed attempts that providers may bill.
     pub(crate) overhead: Vec<OverheadRecord>,
-    /// What upstreams said, each with its place among all hops.
+    /// Upstreams' error notes, each with the index of its hop.
     notes: Vec<(usize, AttemptNote)>,
     pub(crate) status: u16,
     pub(crate) sent: SentBody,
-    /// What of a session has receipts of its own.
+    /// The part of a realtime session that earlier receipts cover.
     paid: instalments::PaidInstalments,
-    /// What its answer has cost so far, where that is watched.
+    /// The stream's running cost, if a strict budget pays.
     meter: Option<CostMeter>,
-    /// The answer's text so far, where the answer is text.
+    /// The response's text so far, if it is text.
     output: Option<OutputText>,
     /// When its progress is next recorded in the intent log.
     progress_due: Mono,
-    /// Whether the upstream finished its answer after the client had left.
+    /// Whether the upstream finished its response after the client had disconnected.
     finished_after_leaving: bool,
-    /// Its answer was ended because a budget holds no more.
+    /// Set if the stream was ended because it used up a hold.
     pub(crate) budget_stop: Option<BudgetStop>,
-    /// What its caller gets in place of its failure.
+    /// The cached response that the client gets instead of the error.
     pub(crate) stale: Option<Box<StaleResponse>>,
 }
 
-/// When what happened.
+/// Timestamps of a call's stages.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CallTimes {
     pub(crate) identified: Option<Mono>,
     pub(crate) admitted: Option<Mono>,
-    /// When it went on to its last resort.
+    /// The time at which the call switched to its fallback model.
     pub(crate) fallback_started: Option<Mono>,
     pub(crate) head: Option<Mono>,
     pub(crate) first_byte: Option<Mono>,
@@ -118,14 +128,14 @@ pub(crate) struct CallTimes {
     pub(crate) waited_for_credit: bool,
 }
 
-/// What was sent of the answer.
+/// Chunks and bytes sent to the client.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SentBody {
     pub(crate) chunks: u32,
     pub(crate) bytes: u64,
 }
 
-/// How a call ended, as its record and its receipt need it.
+/// A settled call, as passed to metrics, records and spans.
 #[derive(Debug)]
 pub(crate) struct SettledCall<'a> {
     pub(crate) open: &'a OpenCall,
@@ -134,7 +144,7 @@ pub(crate) struct SettledCall<'a> {
 }
 
 impl CallState {
-    /// Opens the account of an admitted call.
+    /// Creates the state of an admitted call.
     pub(crate) fn new(
         edge: &Arc<Edge>,
         arrival: Arrival,
@@ -177,15 +187,15 @@ impl CallState {
         })))
     }
 
-    /// The account while it is open.
+    /// The call's data; `None` once it is settled.
     pub(crate) fn view(&self) -> Option<&OpenCall> {
         self.0.as_deref()
     }
 
-    /// The call goes to `model`, whose limits must let it pass.
+    /// Acquires the limiter of `model` before an attempt at it.
     ///
     /// # Errors
-    /// [`LimitRefusal`] says when.
+    /// [`LimitRefusal`] if the model is at its limit.
     pub(crate) fn acquire_model_limit(
         &mut self,
         route: &CallRoute,
@@ -198,7 +208,7 @@ impl CallState {
         open.permit.switch_model(limit_request, open.edge.host.now())
     }
 
-    /// An attempt begins.
+    /// Records the start of an attempt.
     pub(crate) fn begin_attempt(&mut self, attempt: &TargetAttempt, bound: CostBound, losses: LossReport) {
         if let Some(open) = &mut self.0 {
             if open.attempt.is_none() || !base::mutant!(FirstModelBilled) {
@@ -212,19 +222,19 @@ impl CallState {
         }
     }
 
-    /// The attempt in progress has a connection to the node that it asks.
+    /// Records that the current attempt has a connection to its node.
     pub(crate) fn on_connected(&mut self, now: Mono) {
         if let Some(current_attempt) = self.0.as_mut().and_then(|open| open.current_attempt.as_mut()) {
             current_attempt.connected(now);
         }
     }
 
-    /// Where the attempt in progress leaves word of how far it came, while the account is open.
+    /// The slot in which the current attempt records its progress; `None` once the call is settled.
     pub(crate) fn progress_mut(&mut self) -> Option<&mut CallProgress> {
         self.0.as_mut().map(|open| &mut open.progress)
     }
 
-    /// What upstreams said to the attempt in progress, whose hops are told later.
+    /// Stores upstreams' notes on the current attempt, whose hops are added later.
     pub(crate) fn add_notes(&mut self, notes: Vec<AttemptNote>) {
         if let Some(open) = &mut self.0 {
             let before = open.hops.len();
@@ -232,14 +242,14 @@ impl CallState {
         }
     }
 
-    /// The attempt in progress is answered by its provider with this key.
+    /// Records the provider key that served the current attempt.
     pub(crate) fn set_provider_key(&mut self, provider_key: Option<Name>) {
         if let Some(open) = &mut self.0 {
             open.provider_key = provider_key;
         }
     }
 
-    /// The attempt in progress failed before its first byte.
+    /// Records that the current attempt failed before its first byte, and charges any overhead.
     pub(crate) fn on_attempt_failed(&mut self, failed: &CallError) {
         self.add_notes(failed.notes.clone());
         if let Some(open) = &mut self.0 {
@@ -257,15 +267,15 @@ impl CallState {
         }
     }
 
-    /// The attempt that answers weighs on its site until the account is closed.
+    /// Counts the winning attempt as in flight at its site until the call settles.
     pub(crate) fn set_in_flight(&mut self, in_flight: Option<InFlightGuard>) {
         if let Some(open) = &mut self.0 {
             open.in_flight = in_flight;
         }
     }
 
-    /// Every target has failed, and the call goes over `route` instead, with all the time that its models allow. Gives what its caller
-    /// is told of its budgets now; `None` when they do not pay.
+    /// Moves the call to the fallback `route`, with new holds and a fresh timeout. Returns the new budget notices;
+    /// `None` if the budgets refuse.
     pub(crate) async fn switch_route(
         &mut self,
         call: &mut ParsedCall,
@@ -278,7 +288,7 @@ impl CallState {
         Some(open.permit.notices.clone())
     }
 
-    /// No model answered, and the caller is to get an old answer.
+    /// Records that the client gets a cached response because no model responded.
     pub(crate) fn set_stale_response(&mut self, stale: StaleResponse) {
         if let Some(open) = &mut self.0 {
             open.sent.bytes = stale.cached.stored.body.len() as u64;
@@ -286,12 +296,12 @@ impl CallState {
         }
     }
 
-    /// An answer began.
+    /// Records the start of the response.
     pub(crate) fn on_response_started(&mut self, status: u16, now: Mono) {
         if let Some(open) = &mut self.0 {
             open.status = status;
             open.times.head = Some(now);
-            // No attempt follows, and the headers pin what the connection had read with them.
+            // No attempt follows, and the headers would pin the connection's read buffer.
             open.arrival.headers = HeaderMap::new();
             open.meter = CostMeter::of(open);
             open.count_output(&[]);
@@ -301,7 +311,7 @@ impl CallState {
         }
     }
 
-    /// A piece of the answer goes to the caller.
+    /// Records a chunk sent to the client.
     pub(crate) fn on_chunk_sent(&mut self, len: usize, now: Mono) {
         let Some(open) = &mut self.0 else { return };
         open.sent.chunks = open.sent.chunks.saturating_add(1);
@@ -314,7 +324,8 @@ impl CallState {
         times.last_chunk = Some(now);
     }
 
-    /// These events of the answer were written. The call is over when a strict budget holds no more for it.
+    /// Counts the output in `events`. Returns the reason to stop if the call has exceeded its hold under a strict
+    /// budget.
     pub(crate) fn on_events(&mut self, events: &Bytes, now: Mono) -> Option<&BudgetStop> {
         let open = self.0.as_deref_mut()?;
         open.count_output(events);
@@ -329,7 +340,7 @@ impl CallState {
         open.budget_stop.as_ref()
     }
 
-    /// Counts the text of a whole answer in the client's API, if `tail` has no final usage for it.
+    /// Counts the text of a buffered response in the client's API, if `tail` has no final usage for it.
     pub(crate) fn count_buffered(&mut self, body: &[u8], tail: &CallTail) {
         let Some(open) = self.0.as_deref_mut().filter(|open| open.final_usage(tail).is_none()) else {
             return;
@@ -339,14 +350,14 @@ impl CallState {
             dialect::estimated::for_each_response_text(body, |text| output.add(text)).then_some(output);
     }
 
-    /// The answer ended as `tail` says. Returns the usage that is charged if that is an estimate.
+    /// Settles a call whose response ended with `tail`. Returns the charged usage if it is an estimate.
     pub(crate) fn settle(&mut self, tail: CallTail) -> Option<Usage> {
         let open = self.0.take()?;
         let ended = open.edge.host.now();
         open.settle(tail, ended)
     }
 
-    /// There is no answer: the caller is told `code` with `status`.
+    /// Settles a call that got no response; the client receives `code` with `status`.
     pub(crate) fn settle_failure(&mut self, code: Code, status: u16) {
         if let Some(mut open) = self.0.take() {
             open.status = status;
@@ -384,7 +395,8 @@ impl OpenCall {
         self.output = Some(output);
     }
 
-    /// The call ended at `ended` as `tail` says. Returns the usage that is charged if that is an estimate.
+    /// Bills the call, writes its receipt and releases its limits and holds. Returns the charged usage if it is an
+    /// estimate.
     fn settle(mut self: Box<Self>, tail: CallTail, ended: Mono) -> Option<Usage> {
         let mut bill = CallBill::of(&self, &tail, ended);
         let risk = self.remaining_risk(&bill, &tail, ended);
@@ -409,7 +421,7 @@ impl OpenCall {
         bill.estimated.then_some(bill.usage)
     }
 
-    /// Tells how the call ended to what learns of it.
+    /// Reports the outcome to the idempotency claim, the stale cache, the overbilling audit and the model scores.
     fn notify_observers(&self, receipt: &Receipt) {
         if let Some(claim) = &self.arrival.claim {
             claim.on_settled(receipt, self.sent.chunks > 0);
@@ -426,13 +438,13 @@ impl OpenCall {
         }
     }
 
-    /// Whether it is a stream that has waited for so long that its head may have gone ahead of its answer.
+    /// Whether the call is a stream that has waited long enough for a keep-alive to have sent its headers.
     pub(crate) fn may_have_sent_headers(&self) -> bool {
         let admitted = self.times.admitted.unwrap_or(self.arrival.started);
         self.stream && self.edge.host.now() >= admitted + self.edge.node_limits.keep_alive
     }
 
-    /// Hops as operators read them, with what upstreams said.
+    /// The hops with their upstreams' notes, for records and debug output.
     pub(crate) fn hop_reports<'a>(&self, hops: impl Iterator<Item = &'a Hop>) -> Vec<Told> {
         let note = |at: usize| self.notes.iter().find(|(hop, _note)| *hop == at).map(|(_hop, note)| note);
         hops.enumerate().map(|(at, hop)| Told::new(hop, note(at))).collect()
@@ -468,7 +480,7 @@ impl OpenCall {
         }
     }
 
-    /// The scenario, as receipts tell it.
+    /// The scenario name for receipts.
     fn scenario(&self) -> Option<Name> {
         let (edge, requested) = (&self.edge, self.arrival.attribution.scenario.as_ref());
         edge.scenarios.receipt_name(&self.caller.principal().tenant, requested, edge.host.now())
@@ -484,7 +496,7 @@ impl OpenCall {
         &self.permit.hold_amounts
     }
 
-    /// The budgets that pay for what the last attempt came to.
+    /// The budgets that pay for the last attempt's response.
     pub(super) fn payers(&self) -> impl Iterator<Item = &PayingBudget> {
         let attempt = self.attempt.as_ref().map(|(attempt, _)| attempt);
         self.permit.payers.iter().filter(move |payer| attempt.is_none_or(|attempt| payer.pays(attempt)))

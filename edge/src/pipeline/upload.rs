@@ -1,5 +1,5 @@
-//! A form with files, read to its end at constant memory before anything is decided: its fields may come in any order, a hold
-//! needs its size, and each attempt reads it anew (decision 0018).
+//! Reads a multipart form to its end, in constant memory, before admission: fields may come in any order, a hold needs
+//! the size, and each attempt reads the form again (decision 0018).
 
 pub(crate) mod body;
 pub(crate) mod temp_file;
@@ -24,10 +24,10 @@ use crate::pipeline::{convert, idempotency};
 use crate::rejection::Rejection;
 use temp_file::{StoredBytes, TempStorage, UploadWriter};
 
-/// Most parts of a form: an edit takes 16 images.
+/// An image edit takes up to 16 images.
 const MAX_PARTS: usize = 64;
 
-/// Most bytes of all its fields that are no files: a prompt for an image may have 32,000 characters.
+/// Total bytes of all text fields; an image prompt may have 32,000 characters.
 const MAX_TEXT_BYTES: usize = 256 * 1024;
 
 /// The node's limits and temporary storage for multipart uploads.
@@ -48,12 +48,13 @@ impl Uploads {
     }
 }
 
+/// A fully received multipart form.
 #[derive(Debug)]
 pub(crate) struct MultipartForm {
     pub(crate) parts: Vec<FormPart>,
-    /// Their contents, one after the other.
+    /// The parts' contents, concatenated.
     pub(crate) stored: StoredBytes,
-    /// Drawn here, so that no content holds it.
+    /// Randomly generated here, so that no content contains it.
     pub(crate) boundary: String,
     digest: Option<Digest>,
 }
@@ -62,7 +63,7 @@ pub(crate) struct MultipartForm {
 pub(crate) struct FormPart {
     pub(crate) head: PartHeader,
     pub(crate) range: Range<u64>,
-    /// Its content, unless it is a file.
+    /// The content, unless the part is a file.
     pub(crate) text: Option<String>,
 }
 
@@ -108,12 +109,13 @@ impl MultipartForm {
         self.parts.last().map_or(0, |last| last.range.end)
     }
 
-    /// Of names and contents, where the request has an idempotency key: a repeat has another boundary.
+    /// Digest of names and contents, if the request has an idempotency key. The raw body cannot be used, because a
+    /// retry has another boundary.
     pub(crate) fn digest(&self) -> &[u8] {
         self.digest.as_ref().map_or(&[], AsRef::as_ref)
     }
 
-    /// A field that is no file, if it is there.
+    /// An optional text field.
     pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, ConversionError> {
         self.unique_part(name)?
             .map(|part| {
@@ -124,7 +126,7 @@ impl MultipartForm {
             .transpose()
     }
 
-    /// A file that must be there.
+    /// A required file.
     pub(crate) fn file(&self, name: &str) -> Result<&FormPart, ConversionError> {
         let file = self.unique_part(name)?.filter(|part| part.text.is_none() && part.size() > 0);
         file.ok_or_else(|| {
@@ -201,7 +203,7 @@ impl FormReader<'_> {
                 let no_text = || {
                     ConversionError::new(
                         &part.head.name,
-                        "is no text in UTF-8, or all texts exceed 256 KiB; give a file a filename",
+                        "is not UTF-8 text, or the text fields exceed 256 KiB in total; a file needs a filename",
                     )
                 };
                 remaining = remaining.checked_sub(part.size()).ok_or_else(no_text)?;
@@ -209,7 +211,7 @@ impl FormReader<'_> {
                     String::from_utf8(stored.read_prefix(part.range.clone(), MAX_TEXT_BYTES).await?.into())
                         .map_err(|_bytes| no_text())?,
                 );
-                // With another character set, a server would read another text.
+                // With another character set, a server would decode different text.
                 part.head.media_type = None;
             }
         }

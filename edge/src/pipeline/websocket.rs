@@ -1,4 +1,4 @@
-//! The server's side of a WebSocket's opening and closing (RFC 6455 §4.2, §7).
+//! Server side of the WebSocket opening and closing handshakes (RFC 6455 §4.2, §7).
 
 use base::Code;
 use dialect::MAX_EVENT;
@@ -30,11 +30,11 @@ pub(crate) fn handshake(head: &Parts) -> Result<HeaderMap, Rejection> {
     let key = head.headers.get(SEC_WEBSOCKET_KEY).filter(|_key| is_websocket).ok_or_else(|| {
         Rejection::new(
             Code::InvalidRequest,
-            "This path takes a WebSocket of version 13, opened over HTTP/1.1.",
+            "This path requires a WebSocket of version 13, opened over HTTP/1.1.",
         )
     })?;
     let accept = websocket::accept_key(key.as_bytes());
-    // A browser gives up unless one of its offers is taken.
+    // A browser fails the connection unless one of its subprotocols is selected.
     let protocol = identity::protocols(&head.headers).find(|offer| ["realtime", "chat"].contains(offer));
     let headers = [
         (CONNECTION, Some("Upgrade")),
@@ -48,7 +48,7 @@ pub(crate) fn handshake(head: &Parts) -> Result<HeaderMap, Rejection> {
         .collect())
 }
 
-/// The answer after which `session` has the socket.
+/// The `101` response, after which `session` owns the socket.
 pub(crate) fn upgrade<F: Future<Output = ()> + Send + 'static>(
     edge: &Edge,
     session: impl FnOnce(UpgradedSocket) -> F + Send + 'static,
@@ -61,7 +61,7 @@ pub(crate) fn upgrade<F: Future<Output = ()> + Send + 'static>(
     response
 }
 
-/// Closes a socket, after an error event where there is a reason `why`.
+/// Closes a socket, after an error event if `why` is set.
 pub(crate) async fn close(edge: &Edge, mut socket: UpgradedSocket, why: Option<Rejection>) {
     let code = match why.as_ref().map(Rejection::code) {
         None => CloseCode::Normal,
@@ -74,7 +74,7 @@ pub(crate) async fn close(edge: &Edge, mut socket: UpgradedSocket, why: Option<R
     let last =
         Message::Close(Some(CloseFrame { code, reason: why.map_or("", |why| why.code().as_str()).into() }));
     let closing = async {
-        // Neither is sent to a caller who closed first; reading on answers that one.
+        // Neither is sent if the client closed first; further reads acknowledge its close frame.
         for message in error.into_iter().chain([last]) {
             drop(socket.send(message).await);
         }
@@ -84,7 +84,7 @@ pub(crate) async fn close(edge: &Edge, mut socket: UpgradedSocket, why: Option<R
     let (Ok(()) | Err(runtime::Elapsed)) = edge.host.timeout(CLOSE_TIMEOUT, closing).await;
 }
 
-/// What a caller says next; `None` when it closed. Cancel safe.
+/// The client's next message; `None` once it has closed. Cancel safe.
 pub(crate) async fn receive<E>(
     socket: &mut (impl futures_util::Stream<Item = Result<Message, E>> + Unpin),
 ) -> Result<Option<bytes::Bytes>, Rejection> {
@@ -106,5 +106,5 @@ pub(crate) async fn receive<E>(
 }
 
 pub(crate) fn draining() -> Rejection {
-    Rejection::new(Code::Draining, "This node is leaving. Open a new socket.")
+    Rejection::new(Code::Draining, "This node is shutting down. Open a new socket.")
 }

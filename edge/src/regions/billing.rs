@@ -1,7 +1,8 @@
-//! Which sites keep reporting more tokens than calls can have had, for models that are then to be latched there (RES-7). Told the time.
+//! Detects sites that repeatedly report more tokens than calls can have used, so that the model can be latched there
+//! (RES-7).
 //!
-//! One tenant can make a provider read more than was sent, by that provider's own tools. So it takes the calls of two,
-//! unless the mesh has only one.
+//! One tenant can make a provider read more than was sent, through that provider's own tools. An alarm therefore needs
+//! calls of two tenants, unless the mesh has only one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,14 +16,14 @@ use wire::regions::{Latch, SiteName};
 
 use super::RegionSteering;
 
-/// So many calls raise the alarm, each within [`ALARM_WINDOW`] of the last.
+/// Overbilled calls that raise the alarm, each within [`ALARM_WINDOW`] of the previous one.
 const ALARM_THRESHOLD: u8 = 3;
 const ALARM_WINDOW: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct OverbillingAudit(BTreeMap<Latch, OverbillingCount>);
 
-/// Of calls that were overbilled.
+/// Recent overbilled calls of one model at one site.
 #[derive(Debug)]
 struct OverbillingCount {
     calls: u8,
@@ -32,7 +33,7 @@ struct OverbillingCount {
 }
 
 impl RegionSteering {
-    /// Holds what an upstream reported of a call against what bounds that.
+    /// Checks an upstream's reported usage against the call's bound.
     pub(crate) fn audit(
         &self,
         (attempt, bound): &(TargetAttempt, CostBound),
@@ -69,7 +70,7 @@ impl OverbillingAudit {
         count.has_others |= count.first_tenant != *tenant;
     }
 
-    /// What is to be latched, in a mesh of so many tenants.
+    /// The latches to request, in a mesh with this many tenants.
     pub(super) fn alarms(&mut self, tenants: usize, now: Mono) -> Vec<Latch> {
         self.expire(now);
         let raised =
@@ -77,7 +78,7 @@ impl OverbillingAudit {
         raised.map(|(latch, _)| latch.clone()).collect()
     }
 
-    /// An operator has returned a site: what raised an alarm there before must not raise it again.
+    /// Clears a site that an operator has returned to service, so that old evidence does not raise the alarm again.
     pub(super) fn reset_site(&mut self, site: &SiteName) {
         self.0.retain(|latch, _| latch.site != *site);
     }

@@ -1,4 +1,4 @@
-//! An attempt as its router counts it: in flight until this is dropped, and what its beginning says of its site.
+//! Counts an attempt as in flight at its site until it is dropped, and reports its result to the router.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use wire::regions::Site;
 use super::pick::RouterDecision;
 use super::routers::ModelRouter;
 use super::{PlannedAttempt, RegionSteering};
+// Keeps an attempt counted as in flight at its site.
 
 #[derive(Debug)]
 pub(crate) struct InFlightGuard(Box<InFlightAttempt>);
@@ -29,7 +30,7 @@ struct InFlightAttempt {
 }
 
 impl RegionSteering {
-    /// An attempt is sent; `None` where no router chose it.
+    /// Registers an attempt that is being sent; `None` if no router chose it.
     pub(crate) fn begin(
         self: &Arc<Self>,
         planned: &PlannedAttempt,
@@ -59,7 +60,7 @@ impl RegionSteering {
 }
 
 impl InFlightGuard {
-    /// Its answer has begun; `usage` is known of one that is whole.
+    /// Records the start of the response; `usage` is known if it is already complete.
     pub(crate) fn record_response(&mut self, usage: Option<&Usage>) {
         let InFlightAttempt { regions, pool, rtt, began, is_prompt, .. } = &*self.0;
         pool.witnesses.lock().served(&self.0.tenant, *began);
@@ -74,7 +75,7 @@ impl InFlightGuard {
         self.record(Some(BreakerOutcome::Responded(first_byte)));
     }
 
-    /// Being full is no failure of a site, nor is one edge's or the caller's.
+    /// Records a failure. A full site, or a fault of one edge or of the client, does not count against the site.
     pub(crate) fn record_failure(&mut self, failed: &CallError) {
         let InFlightAttempt { regions, pool, site, .. } = &*self.0;
         let outcome = match failed.failure.code {

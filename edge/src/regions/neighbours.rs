@@ -1,7 +1,8 @@
 //! Load signals of other edges, and detection of silent edges and central nodes.
 //!
-//! Any packet is a sign of life, so a lossy link does not pass for a dead one; beacons make sure that there are four a second each way.
-//! An edge that hears nothing of another says so in its beacons, which shows a link that is cut one way.
+//! Any packet counts as a heartbeat, so a lossy link is not mistaken for a dead one; load reports ensure four packets a
+//! second each way. An edge that receives nothing from another flags that in its load reports, which reveals a link
+//! that is cut in one direction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,14 +14,15 @@ use wire::regions::{LoadDatagram, LoadSignal, PoolId, PoolLoadReport};
 
 use super::RegionSteering;
 
-/// Four beacons and their acknowledgements.
+/// Four load reports and their acknowledgements.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// After this long an edge says that it is deaf; it is believed when it keeps saying so for [`ONE_WAY_CONFIRMATION`].
+/// After this long without a packet an edge flags the link; the peer believes it once the flag persists for
+/// [`ONE_WAY_CONFIRMATION`].
 const ONE_WAY_TIMEOUT: Duration = Duration::from_millis(700);
 const ONE_WAY_CONFIRMATION: Duration = Duration::from_millis(400);
-/// What a new edge has beyond that for its link to stand.
+/// Extra time for the link to a new edge to connect.
 const CONNECT_GRACE: Duration = Duration::from_secs(3);
-/// How long an edge's word on its calls counts.
+/// How long an edge's report of its calls in flight stays valid.
 const IN_FLIGHT_TTL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
@@ -34,18 +36,18 @@ struct Neighbour {
     packets: u64,
     last_seen: Mono,
     deaf_since: Option<Mono>,
-    /// Not yet handed to routers, and when each came.
+    /// Loads not yet passed to routers, with their arrival times.
     loads: BTreeMap<PoolId, (PoolLoadReport, Mono)>,
     in_flight: BTreeMap<u64, (u32, Duration, Mono)>,
 }
 
 impl RegionSteering {
-    /// Whether no packet has come from a node for most of the time that makes it silent.
+    /// Whether most of the silence timeout has passed without a packet from a node.
     pub(crate) fn is_nearly_silent(&self, node: &Name) -> bool {
         self.neighbours.lock().is_deaf_to(node, self.host.now())
     }
 
-    /// Takes the beacons of a connection until it ends.
+    /// Receives a connection's load reports until it ends.
     pub(crate) async fn receive_load_reports(&self, connection: &MeshConnection) {
         let (peer, mut newest) = (connection.peer(), 0);
         while let Some(report) = connection.datagram::<LoadDatagram>().await {
@@ -75,14 +77,14 @@ impl Neighbour {
 }
 
 impl Neighbours {
-    /// Which of `edges`, which may include central nodes, are silent.
+    /// The silent nodes among `edges`, which may include central nodes.
     pub(super) fn find_silent(
         &mut self,
         edges: &[&NodeAddr],
         links: &PeerLinks,
         now: Mono,
     ) -> BTreeSet<Name> {
-        // A node that stood still has not listened, and was not heard.
+        // If this process was stalled, it could neither receive nor send, so the gap proves nothing.
         let was_stalled = now.since(std::mem::replace(&mut self.last_check, now)) > ONE_WAY_CONFIRMATION;
         self.all.retain(|name, _| edges.iter().any(|edge| edge.name == *name));
         let mut silent = BTreeSet::new();
@@ -113,7 +115,7 @@ impl Neighbours {
         self.all.get(edge).is_some_and(|neighbour| now >= neighbour.last_seen + ONE_WAY_TIMEOUT)
     }
 
-    /// What an edge has reported since it was last asked, each with the time it has waited here in its age.
+    /// Takes the loads that an edge has reported since the last call, adding the time spent here to their age.
     pub(super) fn take_loads(&mut self, edge: &Name, now: Mono) -> BTreeMap<PoolId, PoolLoadReport> {
         let loads =
             self.all.get_mut(edge).map(|neighbour| std::mem::take(&mut neighbour.loads)).unwrap_or_default();
@@ -124,7 +126,8 @@ impl Neighbours {
         loads.into_iter().map(|(pool, (load, at))| (pool, aged(load, at))).collect()
     }
 
-    /// The calls and the unread input that this region's other edges have at a replica; `None` when none of them uses it.
+    /// The calls and the pending prefill time that this region's other edges have at a replica; `None` if none of them
+    /// uses it.
     pub(crate) fn in_flight(&self, replica: u64) -> Option<(u32, Duration)> {
         let reports = self.all.values().filter_map(|neighbour| neighbour.in_flight.get(&replica));
         reports

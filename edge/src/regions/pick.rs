@@ -1,7 +1,7 @@
-//! Which of a model's paths a call takes.
+//! Chooses one of a model's paths for a call.
 //!
-//! Orders and latches always hold. A silent edge, and a region that says it has no replica left, are the last resort. Among the rest the
-//! router decides; where it trusts none, the nearest is tried, which fails fast if it fails.
+//! Operators' orders and latches always apply. A silent edge, or a region that reports no available replica, is used
+//! last. The router chooses among the rest. If it trusts none, the nearest is tried, since it fails fastest.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,21 +18,21 @@ use super::RegionSteering;
 use super::routers::ModelRouter;
 use crate::identity::Caller;
 
-/// What steers one call, whichever model it comes to.
+/// The inputs that steer one call, for all of its models.
 #[derive(Debug)]
 pub(crate) struct SteeringContext {
     pub(crate) residency: Residency,
-    /// A hash of its tenant and its conversation.
+    /// A hash of the tenant and the conversation.
     pub(crate) session: Option<u64>,
-    /// Why it was kept from a place that has its model, in words for its caller.
+    /// A message for the client about why a site with its model was excluded.
     pub(crate) unavailable_reason: Option<&'static str>,
     priority: Priority,
     preferences: SteeringPreferences,
-    /// Models whose demand it was counted in.
+    /// Models whose demand already includes this call.
     counted: Vec<usize>,
 }
 
-/// An attempt, and how it was decided.
+/// An attempt, with the router decision that chose it.
 #[derive(Clone, Debug)]
 pub(crate) struct PlannedAttempt {
     pub(crate) attempt: TargetAttempt,
@@ -44,7 +44,7 @@ pub(super) struct RouterDecision {
     pub(super) pool: Arc<ModelRouter>,
     pub(super) call: SteeringRequest,
     pub(super) decision: SiteDecision,
-    /// What it was chosen from, nearest first.
+    /// The paths that were considered, nearest first.
     paths: Vec<(Option<Site>, UpstreamPath)>,
 }
 
@@ -80,7 +80,7 @@ impl SteeringContext {
             input: bound.likely,
             output: bound.output.map_or(defaults, |most| most.min(defaults)),
             session: self.session,
-            // Without a speed nobody knows whether what is left is too little.
+            // Without a configured speed, the router cannot tell whether the remaining capacity is too low.
             priority: pool.serving.speed.map_or(Priority::Interactive, |_| self.priority),
             preferences: self.preferences,
         }
@@ -88,7 +88,7 @@ impl SteeringContext {
 }
 
 impl RegionSteering {
-    /// One of `paths`, which are nearest first; `None`: the next model is to be tried.
+    /// Chooses one of `paths`, which are nearest first; `None` means that the next model should be tried.
     pub(crate) fn pick(
         &self,
         steering_context: &mut SteeringContext,
@@ -108,9 +108,8 @@ impl RegionSteering {
         let mut paths: Vec<_> = paths.into_iter().map(|path| (site(&path), path)).collect();
         let is_barred = |site| latched.contains(site) || routers.schedule.share(site, now) <= 0.0;
         if paths.extract_if(.., |(site, _)| site.is_some_and(is_barred)).count() > 0 {
-            steering_context.unavailable_reason = Some(
-                "The model's servers are held out of service, which an operator can end. Send the call again later.",
-            );
+            steering_context.unavailable_reason =
+                Some("The model's servers are out of service until an operator returns them. Retry later.");
         }
         paths.retain(|(_, path)| {
             last_resort || path.node().is_none_or(|link| !self.silent.borrow().contains(link.first_hop()))
@@ -139,7 +138,7 @@ impl RegionSteering {
                 }
                 Some(Err(NoSiteError::Shed)) => {
                     steering_context.unavailable_reason = Some(
-                        "Most of the model's servers are down, and batch calls yield. Send the call again later.",
+                        "Most of the model's servers are down, so batch-priority requests are rejected. Retry later.",
                     );
                     return None;
                 }
@@ -153,7 +152,7 @@ impl RegionSteering {
         })
     }
 
-    /// Where a hedge of `first` goes, if its budget allows one.
+    /// The target for a hedge of `first`, if the hedge budget allows one.
     pub(crate) fn hedge(&self, first: &PlannedAttempt) -> Option<PlannedAttempt> {
         first.second_attempt(|pool, call| {
             pool.router.lock().hedge(
@@ -165,7 +164,7 @@ impl RegionSteering {
         })
     }
 
-    /// Another region that promises a first byte in less time than `first` has `waited`.
+    /// Another region whose predicted time to first byte is less than `first` has `waited`.
     pub(crate) fn faster_region(&self, first: &PlannedAttempt, waited: Duration) -> Option<PlannedAttempt> {
         first.second_attempt(|pool, call| {
             let decided = pool.router.lock().decide(
@@ -190,12 +189,12 @@ impl RouterDecision {
 }
 
 impl PlannedAttempt {
-    /// Whether anything but its own end can make the call go elsewhere.
+    /// Whether the call may fail over or be hedged before this attempt ends.
     pub(crate) fn may_fail_over(&self) -> bool {
         self.attempt.path.node().is_some() || self.is_hedged()
     }
 
-    /// Whether its lateness shows, and making it twice harms nothing.
+    /// Whether lateness is observable and a duplicate is harmless.
     pub(crate) fn can_hedge(&self, head: &CallHead) -> bool {
         self.is_hedged()
             && head.responds_early()
@@ -203,7 +202,7 @@ impl PlannedAttempt {
             && !matches!(head.operation, Operation::Realtime | Operation::Infer)
     }
 
-    /// After how long it may be hedged, and after how long it is overdue.
+    /// The delay after which the attempt may be hedged, and that after which it is overdue.
     pub(crate) fn delays(&self) -> Option<(Option<Duration>, Duration)> {
         let RouterDecision { pool, call, decision, .. } = self.steered.as_deref()?;
         Some((pool.router.lock().hedge_after(call, decision), decision.first_byte_timeout()))

@@ -1,4 +1,5 @@
-//! Central's plan at this edge: heard from every central node, of which the newest counts, and kept on disk for a start without any.
+//! Receives central's routing plan. Every central node sends it and the newest wins. It is saved on disk for a start
+//! without central.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,11 +15,11 @@ use wire::regions::{PlanMetadata, PlanUpdate, TableUpdate, TrafficTable};
 use super::RegionSteering;
 use crate::control::persist;
 
-/// Between two looks for a link.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
-/// Three of central's confirmations.
+/// Three of central's confirmation intervals.
 const CONFIRMATION_TTL: Duration = Duration::from_secs(15);
 
+/// The latest plan from central, and when it was last confirmed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CurrentPlan {
     pub(super) schedule: PlanState,
@@ -27,20 +28,20 @@ pub(crate) struct CurrentPlan {
 }
 
 impl CurrentPlan {
-    /// Whether a majority of central has lately stood by it.
+    /// Whether a majority of central has confirmed the plan recently.
     pub(crate) fn is_current(&self, now: Mono) -> bool {
         self.confirmed.is_some_and(|at| now < at + CONFIRMATION_TTL)
     }
 }
 
 impl RegionSteering {
-    /// Tells a central node what this edge sees, and hears its plan, whenever a link stands.
+    /// Sends a central node this edge's digests and receives its plan, whenever the link is connected.
     pub(super) async fn subscribe_to_plan(self: Arc<Self>, central: Name, links: PeerLinks) {
         loop {
             if let Some(link) = links.live(&central)
                 && let Err(error) = self.exchange(&link).await
             {
-                tracing::debug!(%central, %error, "no plan comes of a central node");
+                tracing::debug!(%central, %error, "the plan stream from a central node ended");
             }
             self.host.sleep(RECONNECT_INTERVAL).await;
         }
@@ -94,7 +95,7 @@ impl RegionSteering {
         });
     }
 
-    /// Puts the plan on disk in force, if there is a good one.
+    /// Installs the plan on disk, if there is a valid one.
     pub(super) async fn restore(&self, path: &Path) {
         let Ok(bytes) = self.host.disk().read(path).await else { return };
         match persist::parse::<(TrafficTable, Arc<PlanMetadata>, WallMs)>(&bytes) {
@@ -105,7 +106,7 @@ impl RegionSteering {
         }
     }
 
-    /// Writes each new plan down, with when it was made by this machine's clock.
+    /// Saves each new plan, with its creation time on this machine's clock.
     pub(super) async fn save(self: Arc<Self>, path: PathBuf) {
         let mut updates = self.plan.subscribe();
         while updates.changed().await.is_ok() {
@@ -115,7 +116,7 @@ impl RegionSteering {
             if let Err(error) =
                 persist::store(&self.host, &path, &(schedule.table(), notice, created_at)).await
             {
-                tracing::warn!(%error, path = %path.display(), "cannot write the plan down");
+                tracing::warn!(%error, path = %path.display(), "cannot save the plan");
             }
         }
     }

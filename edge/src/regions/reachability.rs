@@ -12,10 +12,10 @@ use tokio::sync::watch;
 
 use crate::snapshot::SnapshotStore;
 
-/// How often links are looked at when nothing changed: a broken one is known from its calls at once anyway.
+/// Refresh interval when nothing changes; calls detect a broken link at once anyway.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The links as last seen. Cheap to clone.
+/// The latest view of this edge's links. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LinkView {
     links: Arc<ArcSwap<NodeLinks>>,
@@ -26,7 +26,6 @@ pub(crate) struct LinkView {
 }
 
 impl LinkView {
-    /// The links as last seen.
     pub(crate) fn load(&self) -> Arc<NodeLinks> {
         self.links.load_full()
     }
@@ -38,7 +37,6 @@ impl LinkView {
         }
     }
 
-    /// Looks at the links now.
     fn refresh(&self, own: &Name, snapshots: &SnapshotStore, links: &mesh::PeerLinks) {
         let (nodes, direct) = (snapshots.nodes(), Arc::clone(&self.direct.borrow()));
         let seen = NodeLinks::new(&nodes, own, snapshots.home(), &links.rtts());
@@ -46,7 +44,7 @@ impl LinkView {
         self.links.store(Arc::new(seen));
     }
 
-    /// Follows the links until `stop`, and keeps one standing to every node that a call may go to.
+    /// Refreshes the view until `stop`, and keeps a link open to every node that a call may go to.
     pub(crate) async fn follow(
         self,
         host: Host,
@@ -74,7 +72,7 @@ impl LinkView {
         }
     }
 
-    /// Dials what does not stand; the mesh keeps it to one dial at a time and waits longer after each failure.
+    /// Dials disconnected links. The mesh allows one dial at a time and backs off after failures.
     fn prepare(&self, links: &mesh::PeerLinks) {
         let seen = self.load();
         for link in seen.edges().iter().chain(seen.central()).filter(|link| link.rtt.is_none()) {

@@ -1,4 +1,5 @@
-//! What calls are steered by: central's plan, and a router for each model with replicas. Swapped by pointer; routers live on.
+//! The state that steers calls: central's plan, and a router for each model with replicas. It is swapped atomically;
+//! routers carry over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,18 +14,20 @@ use wire::regions::{IdMap, PlanMetadata, PoolId, Site, SiteSet, SiteStatus};
 
 use super::CurrentPlan;
 
-/// The round trip to a site until one is measured.
+/// The assumed round-trip time to a site until one is measured.
 const DEFAULT_RTT: Duration = Duration::from_millis(150);
 
+/// The current plan and the router of each model.
 #[derive(Debug, Default)]
 pub(super) struct Routers {
     pub(super) schedule: PlanState,
     pub(super) notice: Arc<PlanMetadata>,
     pub(super) pools: BTreeMap<ModelName, Arc<ModelRouter>>,
-    /// Where each model is latched, of those that are.
+    /// The sites at which each model is latched.
     pub(super) latched: BTreeMap<ModelName, SiteSet>,
 }
 
+/// The router of one model.
 #[derive(Debug)]
 pub(super) struct ModelRouter {
     pub(super) id: PoolId,
@@ -34,7 +37,7 @@ pub(super) struct ModelRouter {
 }
 
 impl Routers {
-    /// The chart after this one.
+    /// Builds the successor, reusing routers whose model is unchanged.
     pub(super) fn next(
         &self,
         catalog: &Catalog,
@@ -87,7 +90,7 @@ fn options(serving: &ServingPolicy) -> RouterOptions {
     }
 }
 
-/// A provider is weighed against regions only where both can be predicted; else it stays the last resort.
+/// A provider competes with regions only if both can be predicted; otherwise it is used last.
 fn profiles(
     model: &Model,
     ids: &IdMap,

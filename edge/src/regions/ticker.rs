@@ -1,7 +1,8 @@
-//! The task that lets time pass for regions: it looks for silence eight times a second, sends beacons four times, and a digest once.
+//! The periodic task of region steering. Each second it checks for silent nodes eight times, sends load reports four
+//! times, and sends central one digest.
 //!
-//! A region is probed by its own edges, whose replicas answer real inferences. So from here a probe succeeds when a link works both
-//! ways and the region says that it has a replica left; a region that says so falsely fails the first calls of its ramp.
+//! A region is probed by its own edges, with real inferences. From here, a probe succeeds if a link works both ways and
+//! the region reports an available replica. A region that reports this falsely fails the first calls of its ramp-up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -23,7 +24,7 @@ use super::reachability::LinkView;
 use crate::snapshot::SnapshotStore;
 
 const TICK: Duration = Duration::from_millis(125);
-/// Ticks in which all links of a mesh that starts come to stand: 15 s.
+/// Ticks for all links of a starting mesh to connect: 15 s.
 const STARTUP_TICKS: u64 = 120;
 
 /// The parts of this edge that the ticker uses.
@@ -41,7 +42,7 @@ pub(crate) struct LocalEdge {
     pub(crate) egress: Egress,
 }
 
-/// Takes up the plan in `data`, and keeps what the edge knows of regions until `stop`.
+/// Restores the plan in `data` and keeps the view of regions up to date until `stop`.
 pub(crate) async fn start(edge: LocalEdge, regions: Arc<RegionSteering>, data: &Path, stop: StopToken) {
     let (host, path) = (edge.host.clone(), data.join("plan"));
     regions.restore(&path).await;
@@ -55,7 +56,7 @@ pub(crate) async fn start(edge: LocalEdge, regions: Arc<RegionSteering>, data: &
         silent: SiteSet::NONE,
         subscriptions: BTreeMap::new(),
     };
-    // No call is to pass an order that is on disk.
+    // Apply operators' orders from the saved plan before any call is served.
     ticker.tick();
     drop(host.spawn("regions", async move {
         while ticker.edge.host.timeout(TICK, stop.requested()).await.is_err() {
@@ -69,11 +70,11 @@ struct RegionTicker {
     edge: LocalEdge,
     regions: Arc<RegionSteering>,
     ticks: u64,
-    /// Of the configuration and the plan in the chart.
+    /// Stamps of the configuration and the plan that the routers were built from.
     router_stamps: Option<[Stamp; 2]>,
-    /// As last measured.
+    /// The last measured round-trip times.
     rtts: BTreeMap<Site, Duration>,
-    /// Regions without an edge that is heard.
+    /// Regions in which no edge is heard from.
     silent: SiteSet,
     subscriptions: BTreeMap<Name, AbortOnDrop<()>>,
 }
@@ -152,7 +153,8 @@ impl RegionTicker {
         for (region, site) in routers.notice.ids.regions().filter(|(region, _)| **region != self.edge.region)
         {
             let mut region_edges = edges.iter().filter(|edge| edge.region == *region).peekable();
-            // One that was never heard may have no edge, or start together with this one; but one that is down must be heard to be well.
+            // A region that was never heard from may have no edge, or may be starting too. One that is down must be
+            // heard from before it counts as healthy.
             let is_expected = (self.ticks > STARTUP_TICKS && region_edges.peek().is_some())
                 || self.rtts.contains_key(&site)
                 || routers.schedule.table().down.contains(site);
@@ -167,7 +169,7 @@ impl RegionTicker {
         }
     }
 
-    /// Of each region the edge counts to which calls go: it knows of its neighbours' calls too.
+    /// Applies each region's load from the edge that calls are sent to, which also knows its sibling edges' calls.
     fn apply_peer_loads(&self, silent: &BTreeSet<Name>, now: Mono) {
         let (routers, mut seen) = (self.regions.routers.load(), SiteSet::NONE);
         for link in self.edge.view.load().edges().iter().filter(|link| !silent.contains(&link.node)) {
@@ -189,7 +191,7 @@ impl RegionTicker {
         }
     }
 
-    /// Tells this region's load to its own routers and to other regions, and this edge's calls to its neighbours.
+    /// Reports this region's load to its own routers and to other regions, and this edge's calls to its sibling edges.
     fn send_load_reports(&self, edges: &[&NodeAddr], now: Mono) -> BTreeMap<ModelName, PoolLoad> {
         let (routers, egress, neighbours) =
             (self.regions.routers.load(), &self.edge.egress, self.regions.neighbours.lock());
@@ -226,7 +228,8 @@ impl RegionTicker {
         own
     }
 
-    /// Sends each central node an empty beacon. Central discards it, but QUIC's acknowledgement shows that the node is alive.
+    /// Sends each central node an empty load report. Central discards it, but QUIC's acknowledgement shows that the
+    /// node is alive.
     fn probe_central(&self, nodes: &[NodeAddr]) {
         let central = nodes.iter().filter(|node| node.role == Role::Central);
         for link in central.filter_map(|node| self.edge.mesh.live(&node.name)) {
@@ -265,7 +268,8 @@ impl RegionTicker {
         for (model, pool) in &routers.pools {
             let (mut router, occupancy) = (pool.router.lock(), own.get(model).map(|load| &load.occupancy));
             statuses.extend(router.statuses());
-            // A router says nothing of a site that is latched, or when most of its own are down; central's verdict must not wait for that.
+            // A router reports nothing about a latched site, or when most of its sites are down; central's verdict must
+            // not wait for that.
             let mut report = router.report(now);
             report.down = report.down | self.silent;
             pools.insert(

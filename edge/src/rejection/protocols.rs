@@ -1,4 +1,5 @@
-//! A rejection in the shapes of KServe, of gRPC, and of the mesh. The first two have no place for the code, which goes in a header.
+//! Renders a rejection for KServe, gRPC and the mesh. The first two have no field for the error code, so it goes in a
+//! header.
 
 use base::Code;
 use dialect::ClientApi;
@@ -19,7 +20,7 @@ impl Rejection {
         response
     }
 
-    /// By the table of `google/rpc/code.proto`; money that is spent is nothing to try again.
+    /// Maps statuses as in `google/rpc/code.proto`. An exhausted budget gets a code that clients do not retry.
     pub(crate) fn into_grpc(self) -> Status {
         let code = match self.code.status() {
             _any if self.code == Code::UpstreamError => Grpc::Internal,
@@ -43,7 +44,7 @@ impl Rejection {
         )
     }
 
-    /// For the edge that asked in a caller's name.
+    /// The form that is sent to the edge that forwarded a client's request.
     pub(crate) fn into_failure(self) -> CallFailure {
         let retry_after_ms = self.retry_after.and_then(|wait| wait.as_millis().try_into().ok());
         CallFailure {
@@ -55,7 +56,7 @@ impl Rejection {
         }
     }
 
-    /// When the same may pass, if that is known.
+    /// The time after which a retry may succeed, if known.
     pub(crate) const fn retry_delay(&self) -> Option<std::time::Duration> {
         self.retry_after
     }

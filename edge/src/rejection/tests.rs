@@ -1,4 +1,4 @@
-//! What callers read.
+//! Tests of client-facing error messages.
 
 use base::{Amount, BudgetId, Mono, Unit, WallMs};
 use edge_core::limits::{LimitExceeded, RateKind, RateStatus};
@@ -58,13 +58,13 @@ async fn a_call_too_large_for_what_is_left_is_told_both_and_the_mend_and_not_tha
         assert!(text.contains(part), "{part} is not in {text}");
     }
     let held = exceeded(1_500_000_000, 400_000_000).await;
-    for part in ["up to $0.40", "$1.50 are spent, and calls in progress hold"] {
+    for part in ["up to $0.40", "$1.50 are spent, and requests in progress hold"] {
         assert!(held.contains(part), "{part} is not in {held}");
     }
     assert!(!text.contains("exhausted") && !held.contains("exhausted"), "{text} {held}");
 }
 
-/// What a caller is told whose call may need up to `most` of a budget of two dollars.
+/// The message for a call that may need up to `most` of a two-dollar budget.
 async fn exceeded(spent: u64, most: u64) -> String {
     let budget = Budget {
         id: BudgetId(7),

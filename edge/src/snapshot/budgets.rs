@@ -1,5 +1,5 @@
-//! Which budgets pay for a call: its tenant's, application's, key's, scenario's and end user's whoever answers, and those of the
-//! models and providers that may answer it.
+//! Determines the budgets that pay for a call: always those of its tenant, app, key, scenario and end user, and also
+//! those of the models and providers that may serve it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(crate) struct ModelBudgets {
 }
 
 impl ModelBudgets {
-    /// Of a consistent catalog.
+    /// Indexes the budgets of a consistent catalog.
     pub(crate) fn compile(catalog: &Catalog) -> Self {
         let mut compiled = Self::default();
         for budget in catalog.budgets.values() {
@@ -44,7 +44,7 @@ impl ModelBudgets {
         compiled
     }
 
-    /// Those that pay when `candidate` answers a call of `tenant`.
+    /// The budgets that pay if `candidate` serves a call of `tenant`.
     fn of<'a>(
         &'a self,
         candidate: &'a ModelCandidate,
@@ -61,13 +61,13 @@ impl ModelBudgets {
     }
 }
 
-/// A budget of a call.
+/// One budget that pays for a call.
 #[derive(Clone, Debug)]
 pub(crate) struct PayingBudget {
     pub(crate) budget: Arc<Budget>,
-    /// The models it pays for, by their numbers; `None`: whichever answers.
+    /// Indexes of the models that it pays for; `None` means all.
     models: Option<Vec<usize>>,
-    /// The account of it: the budget itself, or the end user's.
+    /// The account that is charged: the budget itself, or the end user's account in it.
     account: BudgetId,
 }
 
@@ -77,12 +77,12 @@ impl PayingBudget {
         Self { budget: Arc::clone(budget), models, account }
     }
 
-    /// Whether it pays when this model answers.
+    /// Whether the budget pays if this model serves the call.
     pub(crate) fn pays_for(&self, model: usize) -> bool {
         self.models.as_ref().is_none_or(|models| models.contains(&model))
     }
 
-    /// Whether it pays when this attempt answers.
+    /// Whether the budget pays if this attempt succeeds.
     pub(crate) fn pays(&self, attempt: &TargetAttempt) -> bool {
         match &self.budget.scope {
             BudgetScope::Provider(_) => self.pays_overhead(attempt),
@@ -91,7 +91,7 @@ impl PayingBudget {
         }
     }
 
-    /// Whether it pays when this attempt fails and is billed all the same.
+    /// Whether the budget pays if this attempt fails and the provider bills it anyway.
     pub(crate) fn pays_overhead(&self, attempt: &TargetAttempt) -> bool {
         // A model may have replicas of its own beside its provider.
         matches!(self.budget.scope, BudgetScope::Provider(_) | BudgetScope::Overhead(_))
@@ -99,18 +99,18 @@ impl PayingBudget {
             && self.pays_for(attempt.candidate.index)
     }
 
-    /// Whether there may be a call that it does not pay for.
+    /// Whether the budget pays only for certain models.
     pub(crate) const fn is_model_specific(&self) -> bool {
         self.models.is_some()
     }
 
-    /// Which account of a budget.
+    /// The id of the account that is charged.
     pub(crate) const fn id(&self) -> BudgetId {
         self.account
     }
 }
 
-/// All that pay for a call of `principal` on this behalf that one of `candidates` answers.
+/// All budgets that pay for a call of `principal` that one of `candidates` serves.
 pub(crate) fn payers<'a>(
     principal: &Principal,
     attribution: &Attribution,

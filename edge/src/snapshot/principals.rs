@@ -1,4 +1,4 @@
-//! Who holds which key, with everything that a call of theirs is held against, so that a call looks up once.
+//! Compiles each API key into a principal with its limiters and budgets, so that a call needs one lookup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,47 +10,41 @@ use runtime::Lock;
 use wire::catalog::{Budget, BudgetScope, Catalog, Key, Limits, TenantSteering};
 use wire::idempotency::IdempotencyFallback;
 
-/// A gate that calls of many connections pass. Locked for a few instructions, never across an await.
+/// A limiter shared by many connections. Locked only briefly, and never across an await.
 pub type SharedLimiter = Arc<Lock<Limiter>>;
 
-/// The holder of a key.
+/// The identity, permissions, limiters and budgets of one API key.
 #[derive(Debug)]
 pub struct Principal {
-    /// Whose key it is.
     pub tenant: TenantName,
-    /// The application that holds it.
     pub app: Name,
     /// The key's name.
     pub key: Name,
-    /// Whether it was revoked.
     pub revoked: bool,
-    /// Whether it may ask for debugging headers.
+    /// Whether the key may request debug output.
     pub debug: bool,
-    /// The longest time its calls may be served from configuration that could not be refreshed.
+    /// Maximum age of a configuration that may still serve its calls.
     pub max_stale: Duration,
-    /// What becomes of its calls with an idempotency key while central cannot be asked.
+    /// The handling of idempotency keys while central is unavailable.
     pub idempotency_fallback: IdempotencyFallback,
-    /// The tenant's share where calls wait.
+    /// The tenant's weight in fair queues.
     pub weight: u32,
-    /// How pressing its calls are at most.
+    /// The highest priority that its calls can have.
     pub priority: Priority,
-    /// Where its calls may go.
+    /// The tenant's residency and steering settings.
     pub steering: Arc<TenantSteering>,
-    /// Limits of the tenant's calls.
     pub tenant_limiter: SharedLimiter,
-    /// Limits of the application's calls.
     pub app_limiter: SharedLimiter,
-    /// Limits of the key's calls.
     pub key_limiter: SharedLimiter,
-    /// Budgets that pay for all of its calls: the tenant's, the application's, the key's, each end user's.
+    /// Budgets that pay for all of its calls: those of the tenant, the app, the key and each end user.
     pub budgets: Vec<Arc<Budget>>,
-    /// Those that pay, too, for calls of one of the tenant's scenarios.
+    /// Additional budgets for calls in each of the tenant's scenarios.
     pub scenarios: Arc<ScenarioBudgets>,
     models: Option<BTreeSet<ModelName>>,
 }
 
 impl Principal {
-    /// Whether it may ask for this name.
+    /// Whether the key may use this model name.
     #[must_use]
     pub fn may_use_model(&self, name: &str) -> bool {
         self.models.as_ref().is_none_or(|models| models.contains(name) || base::mutant!(ListIgnored))
@@ -60,10 +54,10 @@ impl Principal {
 /// Budgets of a tenant's scenarios.
 pub(crate) type ScenarioBudgets = BTreeMap<Name, Vec<Arc<Budget>>>;
 
-/// All holders, by the hash of their keys, and the indexes that tell which holders a change affects. Cheap to clone.
+/// All principals by key hash, with indexes that find the principals affected by a change. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PrincipalIndex {
-    /// Comparing hashes early-out tells a guesser about the hash of the guess, never about a key.
+    /// Comparison timing reveals only something about the hash of a guess, never about a key.
     by_hash: SharedMap<KeyHash, Arc<Principal>>,
     tenant_limiters: SharedMap<TenantName, SharedLimiter>,
     app_limiters: SharedMap<(TenantName, Name), SharedLimiter>,
@@ -74,7 +68,7 @@ pub(super) struct PrincipalIndex {
     scenarios: SharedMap<TenantName, Arc<ScenarioBudgets>>,
 }
 
-/// The holders that must be compiled again.
+/// The principals that must be recompiled.
 #[derive(Default)]
 struct AffectedPrincipals<'a> {
     tenants: BTreeSet<&'a TenantName>,
@@ -82,8 +76,8 @@ struct AffectedPrincipals<'a> {
 }
 
 impl PrincipalIndex {
-    /// The holders of the consistent catalog `new`, given that these are the holders of `old`. Gates that stay are taken over
-    /// with what is in progress.
+    /// The index for the consistent catalog `new`, given that this is the index for `old`. Remaining limiters keep
+    /// their state.
     pub(super) fn successor(&self, old: &Catalog, new: &Catalog, now: Mono) -> Self {
         let (mut next, mut affected) = (self.clone(), AffectedPrincipals::default());
         for tenant in old.tenants.diff(&new.tenants) {
@@ -224,7 +218,7 @@ fn set_listed(list: &mut Vec<Arc<Budget>>, budget: &Budget, is_present: bool) ->
     !list.is_empty()
 }
 
-/// Gives the gate of `name` new limits, creating it if need be; without limits the gate is removed.
+/// Updates or creates the limiter of `name`; removes it if `limits` is `None`.
 fn set_limiter<N: Ord + Clone>(
     limiters: &mut SharedMap<N, SharedLimiter>,
     name: &N,
@@ -240,7 +234,7 @@ fn set_limiter<N: Ord + Clone>(
     }
 }
 
-/// The gates of what has limits now: those that were there before, with what is in progress, and new ones.
+/// The limiters for `limits`: existing ones with their state, and new ones.
 pub(super) fn carry_over<N: Ord>(
     limits: impl Iterator<Item = (N, Limits)>,
     before: &BTreeMap<N, SharedLimiter>,

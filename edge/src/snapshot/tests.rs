@@ -1,4 +1,4 @@
-//! Installing configurations over one another.
+//! Tests of installing successive configurations.
 
 use base::{Amount, BudgetId, Era, Priority, Revision, TenantName, Unit};
 use edge_core::limits::Cost;

@@ -1,4 +1,4 @@
-//! Calls that are refused: cheaply, with a code, and without harm to the next.
+//! Invalid calls are rejected cheaply, with an error code, and without affecting later calls.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A caller of every HTTP version, and one that speaks bytes.
+//! A test client for every HTTP version, and for raw bytes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::ingress::quic;
 
-/// Which HTTP, over what.
+/// The HTTP version and its transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transport {
     Plain1,
@@ -32,7 +32,7 @@ pub(super) enum Transport {
 pub(super) const ALL: [Transport; 5] =
     [Transport::Plain1, Transport::Plain2, Transport::Secure1, Transport::Secure2, Transport::Secure3];
 
-/// An answer, read whole.
+/// A fully read response.
 #[derive(Clone, Debug)]
 pub(super) struct TestResponse {
     pub(super) status: StatusCode,
@@ -60,7 +60,7 @@ impl TestResponse {
     }
 }
 
-/// A caller.
+/// A client of the edge under test.
 #[derive(Clone, Debug)]
 pub(super) struct TestClient {
     host: Host,
@@ -113,12 +113,12 @@ impl TestClient {
         }
     }
 
-    /// Whether the node shows a certificate that this caller trusts.
+    /// Whether the node presents a certificate that this client trusts.
     pub(super) async fn trusts(&self, over: Transport) -> bool {
         self.try_stream(over).await.is_ok()
     }
 
-    /// Posts a chat call and reads the answer.
+    /// Posts a chat call and reads the response.
     pub(super) async fn chat(&self, body: impl Into<Bytes>) -> TestResponse {
         self.over(Transport::Plain1, self.post("/v1/chat/completions", body)).await
     }
@@ -140,7 +140,7 @@ impl TestClient {
         request
     }
 
-    /// Sends a request on a connection of its own and reads the whole answer.
+    /// Sends a request on a new connection and reads the whole response.
     pub(super) async fn over(&self, over: Transport, request: Request<Full<Bytes>>) -> TestResponse {
         if over == Transport::Secure3 {
             return self.over_http3(request).await;
@@ -150,7 +150,7 @@ impl TestClient {
         TestResponse { status: head.status, headers: head.headers, body }
     }
 
-    /// Sends a request and gives the answer's head and its open body.
+    /// Sends a request and returns the response with its body unread.
     pub(super) async fn open(
         &self,
         over: Transport,
@@ -192,14 +192,14 @@ impl TestClient {
         TestResponse { status: response.status(), headers: response.headers().clone(), body: body.into() }
     }
 
-    /// Sends a request over HTTP/3 and gives its stream; the connection lives as long as what comes with it.
+    /// Sends a request over HTTP/3 and returns its stream, with a guard that keeps the connection open.
     pub(super) async fn begin_http3(&self, request: Request<Full<Bytes>>) -> (Http3, Box<dyn Send>) {
         let (mut sender, connection) = self.http3().await;
         let stream = send_http3(&mut sender, request).await;
         (stream, Box::new((connection, sender)))
     }
 
-    /// A connection over HTTP/3, which lives as long as what comes with it.
+    /// An HTTP/3 connection, with a guard that keeps it open.
     pub(super) async fn http3(&self) -> (Sender3, Box<dyn Send>) {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let socket = self.host.datagram(any).unwrap();
@@ -229,7 +229,7 @@ impl TestClient {
         // The node may close before it has them all.
         drop(stream.write_all(bytes).await);
         let mut read = Vec::new();
-        // In which way it closes is its choice; what came before counts.
+        // The node may close or reset; only the bytes before that matter.
         let closed = self.host.timeout(within, stream.read_to_end(&mut read)).await;
         drop(closed.unwrap_or_else(|late| {
             panic!("{late:?}: still open after {:?}", String::from_utf8_lossy(&read))

@@ -1,4 +1,4 @@
-//! What a key that may debug is told, of calls that succeed and of calls that do not.
+//! Debug output of successful and failed calls.
 
 use std::time::Duration;
 

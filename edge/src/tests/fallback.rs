@@ -1,4 +1,4 @@
-//! When every target of a route fails: an old answer, the last resort, the failure (REQ RES-6).
+//! Fallbacks when every target of a route fails: a cached response, the fallback model, the error (REQ RES-6).
 
 use std::time::Duration;
 
@@ -185,7 +185,7 @@ async fn an_answer_that_a_threshold_made_cheaper_is_not_kept() {
             Threshold { at_per_mille: 0, action, except_keys: Vec::new(), except_tenants: Vec::new() };
         let budget = Budget { thresholds: vec![threshold], ..fixtures::budget("some", Unit::NanoUsd) };
         let _central = fund(&world, budget).await;
-        // Thresholds count once central has said what is spent, which it does with its first credit.
+        // Thresholds apply once central has reported the spend, which it does with its first grant.
         let warming = CHAT.replace("hi", "ho");
         until(async || {
             world.caller().chat(warming.clone()).await.headers.contains_key(headers::BUDGET).then_some(())

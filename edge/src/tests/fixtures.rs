@@ -1,4 +1,4 @@
-//! What unit tests share: a configuration with two keys and a model.
+//! Shared test fixtures: a configuration with two keys and a model.
 
 use base::{Amount, BudgetId, KeyHash, Name, Priority, TenantName, Tokens, Unit};
 use wire::calendar::BudgetTimeZone;

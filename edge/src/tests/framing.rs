@@ -1,4 +1,5 @@
-//! Requests whose bytes lie, crawl, swell or end early: none becomes another request, holds a connection, or is billed.
+//! Malformed, slow, oversized and truncated requests: none is smuggled as another request, holds a connection, or is
+//! billed.
 
 use std::time::Duration;
 
@@ -188,7 +189,7 @@ async fn a_connection_carries_as_many_calls_at_once_as_it_may_and_the_next_waits
     let caller = world.caller();
 
     let mut sender = caller.http2(Transport::Secure2).await;
-    // By its first answer the caller knows the limit; a stream begun before would be refused, not wait.
+    // After its first response the client knows the limit; a stream opened earlier would be refused instead of waiting.
     let mut first = caller.get("/healthz");
     *first.uri_mut() = "http://localhost/healthz".parse().unwrap();
     assert_eq!(sender.send_request(first).await.unwrap().status(), 200);

@@ -1,4 +1,4 @@
-//! A node holds a bounded number of bytes of bodies, whoever sends them.
+//! A node's memory for request bodies is bounded, whoever sends them.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::world::TestEdge;
 
 const CHAT: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}]}"#;
 
-/// What the node holds at once: a tenant's share is one long body and some small ones.
+/// The node's body memory: a tenant's share is one long body and some small ones.
 const HELD: usize = 256 * 1024;
 const LONG: usize = 100_000;
 const NEIGHBOUR: &str = "sk-other";
@@ -124,7 +124,7 @@ fn add_neighbour(catalog: &mut Catalog) {
     }
 }
 
-/// A caller that sends so many bytes of a body and then nothing; announced as 0, it does not say how long the body is.
+/// A client that sends `len` bytes of a body and then stalls. If `announced` is 0, it sends no length.
 fn upload(world: &TestEdge, (announced, len): (usize, usize)) -> runtime::AbortOnDrop<String> {
     let framing = match announced {
         0 => format!("transfer-encoding: chunked\r\n\r\n{len:x}"),

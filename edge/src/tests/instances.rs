@@ -1,4 +1,4 @@
-//! A model server that fails goes out, is asked again by one call at a time, and comes back.
+//! Circuit breaking: a failing model server is ejected, probed by one call at a time, and restored.
 
 use std::time::Duration;
 
@@ -22,12 +22,12 @@ async fn a_server_is_out_after_three_failures_and_one_call_at_a_time_finds_out_w
     assert_eq!(pair.world.edge.dispatcher.ejected_instances(), 1);
     pair.others_go_elsewhere(10).await;
 
-    // After its pause, one call finds out; while it does, others go elsewhere.
+    // After the ejection time one call probes the server, while others go elsewhere.
     pair.sick.does(Behaviour::Silent);
     let probe = pair.probe().await;
     pair.others_go_elsewhere(3).await;
 
-    // A caller that leaves says nothing about the server: the next call finds out, at once.
+    // A cancelled probe proves nothing, so the next call probes at once.
     drop(probe);
     pair.sick.open(0).await;
     pair.sick.does(OOPS);
@@ -35,7 +35,7 @@ async fn a_server_is_out_after_three_failures_and_one_call_at_a_time_finds_out_w
     pair.until_asked(5).await;
     assert!(pair.world.host.now().since(freed) < Duration::from_millis(400), "no pause passed meanwhile");
 
-    // It failed: still out, and for longer.
+    // The probe failed, so the server stays ejected for longer.
     assert_eq!(pair.world.edge.dispatcher.ejected_instances(), 1);
     pair.others_go_elsewhere(10).await;
 
@@ -147,7 +147,7 @@ pub(super) async fn waiting(world: &TestEdge, priority: &str, many: u32) {
     world.host.timeout(Duration::from_secs(5), seen).await.expect("calls wait");
 }
 
-/// One model on two servers, one of which is well.
+/// One model on two servers, one of which is healthy.
 struct Pair {
     world: TestEdge,
     sick: MockServer,
@@ -177,7 +177,7 @@ impl Pair {
         answer
     }
 
-    /// Calls, each of which must be answered, until the sick server was asked so many times in all.
+    /// Makes successful calls until the failing server has received `times` requests in total.
     async fn until_asked(&self, times: usize) {
         let asking = async {
             while self.sick.asked().len() < times {
@@ -196,7 +196,7 @@ impl Pair {
         assert_eq!((self.sick.asked().len(), self.well.asked().len()), (sick, well + calls));
     }
 
-    /// Calls until one is with the sick server, and gives that one.
+    /// Makes calls until one reaches the failing server, and returns that one.
     async fn probe(&self) -> AbortOnDrop<TestResponse> {
         let probing = async {
             loop {

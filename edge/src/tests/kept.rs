@@ -1,4 +1,4 @@
-//! Streams, files and batches that one edge keeps, asked for at the other.
+//! Streams, files and batches that are stored at one edge and requested at the other.
 
 use std::time::Duration;
 

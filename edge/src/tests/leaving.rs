@@ -1,4 +1,4 @@
-//! What callers pay who leave: nothing while no upstream has their call, an estimate once one may have.
+//! Billing of clients that disconnect: nothing while no upstream has the call, an estimate once one may have it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +29,8 @@ async fn who_leaves_the_line_of_a_model_server_of_another_region_pays_nothing() 
     leave_the_line(&pair.here, &pair.there, &pair.server, "remote").await;
 }
 
-/// Callers of `here` leave: one whose call waits in line at `there`, the one before it, whose call the model server has, and
-/// one whose call waited and then came to the server.
+/// Three clients of `here` disconnect: one queued at `there`, one whose call the model server has, and one whose call
+/// reached the server after queueing.
 async fn leave_the_line(here: &TestEdge, there: &TestEdge, server: &MockServer, model: &str) {
     let _central = here.fund(&budget());
     let working = calls(here, model);
@@ -88,7 +88,7 @@ async fn a_call_of_which_nobody_can_be_heard_is_charged_an_estimate_and_once() {
         let _central = [here.fund(&budget()), there.fund(&budget())];
         let _working = calls(&there, "remote");
         server.open(1).await;
-        // As many wait for word as may, or the task that waits is dropped.
+        // The limit of pending settlements is reached, or the waiting task is dropped.
         let places: Option<Vec<_>> =
             crowded.then(|| std::iter::from_fn(|| here.edge.pending_settlements.try_enter()).collect());
         let leaver = calls(&here, "remote");
@@ -102,7 +102,7 @@ async fn a_call_of_which_nobody_can_be_heard_is_charged_an_estimate_and_once() {
     }
 }
 
-/// A node's tasks, of which those that wait for word of a call are dropped, as when the node ends.
+/// A task spawner that drops pending settlements, as a node that shuts down does.
 #[derive(Debug)]
 struct Ending(Arc<dyn TaskSpawner>);
 
@@ -127,12 +127,12 @@ fn held(receipt: &Receipt) {
     assert_eq!(charged(receipt), Amount(1), "{receipt:?}");
 }
 
-/// What the budget paid.
+/// The amount that the budget paid.
 fn charged(receipt: &Receipt) -> Amount {
     receipt.charges.first().map_or(Amount(0), |charge| charge.amount)
 }
 
-/// A caller of a model, who leaves when it is dropped.
+/// A client of a model, which disconnects when dropped.
 fn calls(world: &TestEdge, model: &str) -> AbortOnDrop<TestResponse> {
     let caller = world.caller();
     let body = format!(r#"{{"model":"{model}","messages":[{{"role":"user","content":"hi"}}]}}"#);

@@ -1,4 +1,4 @@
-//! Callers that leave, and a node that does.
+//! Client disconnects and graceful shutdown.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -141,7 +141,7 @@ async fn a_drain_ends_no_stream_takes_nothing_new_and_says_so() {
     asking.read_to_string(&mut told).await.unwrap();
     assert!(told.starts_with("HTTP/1.1 503 ") && told.ends_with("\r\n\r\ndraining\n"), "{told}");
     drop((bodies, http3, connection));
-    // Connections without a call, even one that never said a word, hold nothing up.
+    // Idle connections, even one that never sent a byte, do not delay the drain.
     host.timeout(Duration::from_secs(3), drained).await.expect("it ends with its last call").unwrap();
     drop((silent, resting));
 }

@@ -1,5 +1,5 @@
-//! Limits of the node, the tenant, the application, the key and the model, each refused with its own code, a time to come
-//! back, and places that do.
+//! Limits of the node, tenant, app, key and model: each rejects with its own code and retry delay, and slots are
+//! released.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ async fn calls_at_once_are_refused_beyond_the_limit_at_every_level_and_places_co
         assert_eq!(other.status == 200, level == LimitLevel::Key, "{level:?}: another key of the tenant");
         drop(held);
         comes_back(&world, || async { caller.chat(CHAT).await.status == 200 }).await;
-        // Refusals and failures give their places back too.
+        // Rejections and failures release their slots too.
         server.does(Behaviour::Fail(400, r#"{"error":{"message":"no"}}"#));
         for _call in 0..3 {
             assert_eq!(caller.chat(CHAT).await.status, 400);
@@ -92,7 +92,7 @@ async fn streams_beyond_the_limit_wait_for_one_to_end_and_what_protects_the_node
                 let next = streams(&world);
                 waiting(&world, 1).await;
                 assert_eq!(server.asked().len(), 1, "{level:?}: nobody else is served meanwhile");
-                // The place comes free when the stream ends, while its caller stays.
+                // The slot is released when the stream ends, although its client stays connected.
                 server.go_on();
                 while held.frame().await.is_some() {}
                 assert_eq!(next.await.unwrap(), 200, "{level:?}");
@@ -158,7 +158,7 @@ async fn a_rate_of_none_refuses_without_a_time_to_come_back() {
 async fn tokens_are_taken_by_the_bound_and_settled_at_what_was_used_at_every_level() {
     let taken = bound().await;
     for level in LEVELS {
-        // Once, and what two answers were; not twice.
+        // One reservation plus the usage of two responses, but not two reservations.
         let limits = Limits { tokens_per_min: Some(taken + 40), ..Limits::default() };
         let (server, world) = limited(level, limits).await;
         let caller = world.caller();
@@ -170,7 +170,7 @@ async fn tokens_are_taken_by_the_bound_and_settled_at_what_was_used_at_every_lev
             assert_eq!(told, (level != LimitLevel::Node).then_some(&*limit), "{level:?}");
             world.quiet().await;
         }
-        // What is in progress counts by its bound.
+        // A call in progress counts with its bound.
         server.does(Behaviour::Silent);
         let (asking, request) = (caller.clone(), caller.post("/v1/chat/completions", CHAT));
         let held = world
@@ -187,7 +187,7 @@ async fn tokens_are_taken_by_the_bound_and_settled_at_what_was_used_at_every_lev
     }
 }
 
-/// Tokens that a call takes before it is made.
+/// Tokens that a call reserves before it is made.
 async fn bound() -> u64 {
     const MANY: u64 = 1_000_000;
     let (_server, world) =
@@ -296,7 +296,7 @@ async fn stream(caller: &TestClient) -> Incoming {
     body
 }
 
-/// Asks until a call passes, which it must soon.
+/// Retries until a call passes, which it must soon.
 async fn comes_back<F: Future<Output = bool>>(world: &TestEdge, passes: impl Fn() -> F) {
     let passing = async {
         while !passes().await {

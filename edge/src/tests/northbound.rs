@@ -332,7 +332,7 @@ async fn b112_no_credential_of_a_caller_reaches_a_model_or_a_record() {
     }
     let differs = request(&format!("{GENERATE}?key=sk-other"), contents(&json!({})), "x-goog-api-key");
     assert_eq!(caller.over(Transport::Plain1, differs).await.json()["error"]["code"], 401);
-    // Of an API that has no keys in its URLs, one is none.
+    // A key in the URL is ignored in APIs that do not support it.
     let no_key = request(&format!("{MESSAGES}?key=sk-test"), message(&json!({})), "");
     assert_eq!(caller.over(Transport::Plain1, no_key).await.status, 401);
     let seen = format!("{:?}{:?}{:?}", server.headers(), server.asked(), world.records(5).await);

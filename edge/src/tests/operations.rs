@@ -1,4 +1,4 @@
-//! Operations beside chat, and calls that stay in their own API: what the server is sent, what the caller gets, and what is charged.
+//! Operations other than chat, and same-API calls: what the server receives, what the client gets, and what is charged.
 
 use base::Code;
 use bytes::Bytes;

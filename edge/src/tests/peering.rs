@@ -134,7 +134,7 @@ async fn a_region_that_has_not_heard_of_a_model_is_asked_once_more() {
     assert_eq!(pair.here.receipts(1).await[0].attempts, 2);
 }
 
-/// Who asked whom, and what came of it.
+/// The sender, target and result of each hop.
 fn hops(record: &Value) -> Vec<(&str, &str, Value)> {
     record["hops"].as_array().unwrap().iter().map(told).collect()
 }

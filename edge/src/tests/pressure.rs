@@ -1,4 +1,4 @@
-//! Callers who do not read hold their model back, and are cut when they take nothing for too long.
+//! Backpressure: clients that do not read slow down their model, and are disconnected after the stall timeout.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use super::world::TestEdge;
 
 const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}],"stream":true}"#;
 
-/// What may be between the model and a caller that takes nothing: the kernel's socket buffers of two hops, at most 4 MiB
-/// to send and 6 MiB to receive each on Linux, the caller's own window, and less than 1 MiB of ours. The simulated mesh,
-/// whose sockets hold 256 KiB, shows the last.
+/// Bytes that may be buffered between the model and a stalled client: the kernel's socket buffers of two hops (on Linux
+/// at most 4 MiB to send and 6 MiB to receive each), the client's own window, and less than 1 MiB in the edge. The
+/// simulated mesh, whose sockets hold 256 KiB, verifies the last.
 const HELD: usize = 32 * 1024 * 1024;
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn a_caller_that_reads_slowly_is_not_cut() {
     }
 }
 
-/// Waits until the node gave the call up; meanwhile the model could send no more than a bound.
+/// Waits until the node cancels the call, and checks that the model's output stayed bounded.
 async fn cut(world: &TestEdge, server: &MockServer, before: usize) {
     let ended = async {
         server.open(0).await;

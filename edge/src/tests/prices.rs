@@ -51,7 +51,7 @@ async fn time_is_charged_by_the_millisecond_and_no_longer_than_the_call_may_take
     assert!(cost == busy && busy > 0 && busy <= 600_000, "{record}");
 }
 
-/// A million tokens cost millions here, so that each token's share is whole. What begins tomorrow is of no account.
+/// Prices that make each token cost a whole amount. The version that starts tomorrow must not apply.
 fn price() -> Price {
     let each = |nano: u64| NanoUsd(nano * 1_000_000);
     let rates = Rates {

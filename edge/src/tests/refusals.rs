@@ -1,4 +1,4 @@
-//! What operators see of calls that were refused before they were admitted.
+//! Records and metrics of calls that were rejected before admission.
 
 use std::collections::BTreeMap;
 

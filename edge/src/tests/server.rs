@@ -1,4 +1,4 @@
-//! A model server that does as it is told and remembers what it was asked.
+//! A scripted model server that records its requests.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use crate::ingress::{BodyEnd, BodySender, ResponseBody, StallMonitor};
 
-/// What the next calls get.
+/// The server's behaviour for subsequent calls.
 #[derive(Clone, Debug)]
 pub(super) enum Behaviour {
     /// A whole chat completion.
@@ -26,13 +26,13 @@ pub(super) enum Behaviour {
     Words(&'static [&'static str]),
     /// These words, then silence.
     Hang(&'static [&'static str]),
-    /// These words; once told to [`MockServer::go_on`], the connection breaks.
+    /// These words; after [`MockServer::go_on`], the connection breaks.
     Break(&'static [&'static str]),
-    /// A whole chat completion, once told to [`MockServer::go_on`].
+    /// A complete chat completion, after [`MockServer::go_on`].
     Late,
     /// These events and the end.
     Events(&'static [&'static str]),
-    /// The first events; once told to [`MockServer::go_on`], the second ones and the end.
+    /// The first events; after [`MockServer::go_on`], the second ones and the end.
     Paused(Vec<String>, Vec<String>),
     /// Events without end, as fast as they are taken.
     Flood,
@@ -42,7 +42,7 @@ pub(super) enum Behaviour {
     Fail(u16, &'static str),
 }
 
-/// The server.
+/// A model server controlled by the test.
 #[derive(Clone, Debug)]
 pub(super) struct MockServer {
     pub(super) url: String,
@@ -87,7 +87,7 @@ impl MockServer {
         *self.state.act.lock() = act;
     }
 
-    /// Lets answers that wait go on.
+    /// Releases the paused responses.
     pub(super) fn go_on(&self) {
         self.state.go_on.send_replace(true);
     }
@@ -107,7 +107,7 @@ impl MockServer {
         self.state.headers.lock().clone()
     }
 
-    /// Bytes of floods that were taken from it.
+    /// Bytes of endless streams that were read from it.
     pub(super) fn flooded(&self) -> usize {
         self.state.flooded.load(Ordering::Relaxed)
     }
@@ -118,7 +118,7 @@ impl MockServer {
     }
 }
 
-/// Counts an answer while it is in progress.
+/// Counts a response while it is in progress.
 struct OpenResponseGuard(Arc<State>);
 
 impl OpenResponseGuard {

@@ -15,9 +15,9 @@ use crate::tests::fixtures;
 
 const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}],"stream":true}"#;
 
-/// What a model writes that was asked for 64 tokens: 640, and no end.
+/// The output of a model that ignores its cap of 64 tokens: 640, and no end.
 const TOO_MUCH: &[&str] = &[LINE; 80];
-/// What one that keeps to it does.
+/// The output of a model that respects the cap.
 const ENOUGH: &[&str] = &[LINE; 8];
 /// Eight tokens.
 const LINE: &str = " the pilot walked down to the pier";
@@ -53,7 +53,7 @@ async fn a_model_that_ignores_its_cap_is_cancelled_and_the_rest_is_not_paid() {
     }
 }
 
-/// The same of models that speak other APIs: what they write is counted, and their caller is told in the caller's own.
+/// The same for models of other APIs: their output is counted, and the client gets the error in its own API.
 #[tokio::test]
 async fn a_model_of_another_api_is_cancelled_too() {
     let claude = |text: &str| {

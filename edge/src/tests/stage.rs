@@ -1,4 +1,5 @@
-//! Two edges, a budget, and a model `m` in the other region whose server is the test itself: it takes each request and answers it.
+//! Two edges, a budget, and a model `m` in the other region whose server is the test itself, which receives and answers
+//! each request.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -46,7 +47,7 @@ pub(super) struct UpstreamRequest {
     reply: oneshot::Sender<Response<Body>>,
 }
 
-/// An answer's body; it ends in good order when this is dropped.
+/// A response body, which ends cleanly when this is dropped.
 pub(super) struct UpstreamBody(pub(super) mpsc::UnboundedSender<io::Result<Frame<Bytes>>>);
 
 impl TwoEdgeSetup {
@@ -107,7 +108,7 @@ impl TwoEdgeSetup {
         soon(self.open(request)).await.read().await
     }
 
-    /// A disk that is slow to put credit to use refuses a call, which is then made again.
+    /// Retries a call that is rejected because the disk was slow to record credit.
     pub(super) async fn open(&self, request: Request<Full<Bytes>>) -> OpenResponse {
         self.open_over(Transport::Plain1, request).await
     }
@@ -130,7 +131,7 @@ impl TwoEdgeSetup {
         self.asked.lock().await.is_empty()
     }
 
-    /// What a caller gets and what the server was sent, where that answers so.
+    /// Makes a call that the server answers as given. Returns the client's response and the server's request.
     pub(super) async fn exchange(
         &self,
         request: Request<Full<Bytes>>,
@@ -145,7 +146,7 @@ impl TwoEdgeSetup {
         tokio::join!(self.ask(request), serving)
     }
 
-    /// From 1.
+    /// The `nth` receipt, counted from 1.
     pub(super) async fn receipt(&self, nth: usize) -> Receipt {
         until(async || {
             self.here.edge.budgets.batch(base::Incarnation(1), 0, 100)?.receipts.get(nth - 1).cloned()
@@ -154,7 +155,7 @@ impl TwoEdgeSetup {
     }
 }
 
-/// An answer whose head is here.
+/// A response whose head has arrived.
 pub(super) struct OpenResponse(pub(super) Response<Incoming>);
 
 impl OpenResponse {
@@ -214,7 +215,7 @@ pub(super) fn with<B>(mut request: Request<B>, name: &'static str, value: &str) 
     request
 }
 
-/// Within a time that only a fault exceeds.
+/// Awaits `work` with a timeout that only a bug exceeds.
 pub(super) async fn soon<T>(work: impl Future<Output = T>) -> T {
     Host::real().timeout(Duration::from_secs(40), Box::pin(work)).await.expect("it never came")
 }

@@ -139,7 +139,7 @@ async fn b123_b125_each_request_of_a_stream_ends_by_itself() {
             "",
             "",
             "invalid_request: it is empty",
-            "upstream_cut: The model's answer broke off; it is incomplete."
+            "upstream_cut: The model's response was cut off; it is incomplete."
         ]
     );
     assert_eq!(told.headers["grpc-status"], "14");

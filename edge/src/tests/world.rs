@@ -104,7 +104,7 @@ impl TestEdge {
         }
     }
 
-    /// Replaces the listener's certificate by one of another authority; gives a caller that trusts only that.
+    /// Replaces the listener's certificate with one from another CA. Returns a client that trusts only that CA.
     pub(super) async fn renew_certificate(&self) -> TestClient {
         let authority = listener(&self.host, self.dir.path()).await;
         TestClient::new(&self.host, self.plain, self.secure, &authority)
@@ -136,7 +136,7 @@ impl TestEdge {
         }
     }
 
-    /// Plays central for one budget: grants what the node asks for, for as long as the guard lives.
+    /// Acts as central for one budget: grants what the node requests while the guard lives.
     pub(super) fn fund(&self, budget: &Budget) -> AbortOnDrop<()> {
         let edge: Name = "edge-here".parse().unwrap();
         let mut ledger = Ledger::default();
@@ -226,7 +226,7 @@ fn config(dir: &Path) -> Config {
     }
 }
 
-/// Writes the node's and the listener's credentials; gives the listener's authority.
+/// Writes the node's and the listener's credentials. Returns the listener's CA.
 async fn credentials(host: &Host, dir: &Path, authority: &pki::IssuedCertificate, region: &str) -> String {
     let identity = NodeIdentity {
         mesh: "test".parse().unwrap(),
@@ -247,7 +247,7 @@ async fn credentials(host: &Host, dir: &Path, authority: &pki::IssuedCertificate
     listener(host, dir).await
 }
 
-/// Writes a new listener's certificate; gives its new authority.
+/// Writes a new listener certificate. Returns its new CA.
 async fn listener(host: &Host, dir: &Path) -> String {
     let authority = pki::create_listener_authority(host, &"test".parse().unwrap(), HOUR).unwrap();
     let names = ["localhost".to_owned(), "127.0.0.1".to_owned()];

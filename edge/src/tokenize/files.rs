@@ -1,5 +1,5 @@
-//! Tokenizers of files: which of those that models name are at hand. Files are read when a configuration names them, away
-//! from the tasks, each once; what is missing or wrong is told, and looked for again.
+//! Loads the tokenizer files that models reference. Each is read once, on the compute pool, when a configuration names
+//! it. Missing or invalid files are reported and retried.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,56 +16,53 @@ use wire::control::MissingTokenizer;
 use super::{TokenCounter, sha256};
 use crate::snapshot::SnapshotStore;
 
-/// How often a file is looked for that is missing or wrong.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Larger than any that is published: Gemma's has 33 MB.
+/// Larger than any published tokenizer: Gemma's is 33 MB.
 const MAX_FILE_BYTES: usize = 128 * 1024 * 1024;
 
-/// What became of each file that models name, by the name that they give it.
+/// The load result of each tokenizer file, by the name that models use.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TokenizerFiles(BTreeMap<String, Result<Tokenizer, TokenizerFileError>>);
 
-/// Why a tokenizer is not at hand.
+/// The reason why a tokenizer file is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum TokenizerFileError {
-    #[error("it is no name of a tokenizer")]
+    #[error("it is not a valid tokenizer name")]
     InvalidName,
     #[error("it cannot be read: {0}")]
     Io(String),
     #[error("it is larger than {MAX_FILE_BYTES} bytes")]
     TooLarge,
-    #[error("it is another file than the configuration names")]
+    #[error("its digest differs from the configured one")]
     DigestMismatch,
     #[error("it cannot be used: {0}")]
     Unusable(TokenizerLoadError),
-    #[error("reading it was given up")]
+    #[error("loading it was aborted")]
     Aborted,
 }
 
 impl TokenizerFileError {
-    /// What helps.
     fn hint(&self, name: &str, dir: &Path) -> String {
         let name = name.split('@').next().unwrap_or_default();
         let file = dir.join(format!("{name}.json"));
         let file = file.display();
         match self {
             Self::InvalidName => {
-                "correct `tokenizer` of its models: it is the name of a file, or of a tokenizer built in"
-                    .to_owned()
+                "correct the models' `tokenizer`: it must name a file or a built-in tokenizer".to_owned()
             }
             Self::Io(_why) => {
                 format!("put the model's tokenizer.json there, readable by the node: {file}")
             }
             Self::DigestMismatch => format!(
-                "put the file of that digest there, or name the digest of this one in its models: {file}"
+                "install the file with the configured digest, or configure this file's digest in its models: {file}"
             ),
             Self::TooLarge | Self::Unusable(_) => {
                 format!(
-                    "check it with `portolan config tokenizer` and replace it: {file}; else take `tokenizer` from its models"
+                    "check it with `portolan config tokenizer` and replace it: {file}; or remove `tokenizer` from its models"
                 )
             }
-            Self::Aborted => "nothing: it is read again".to_owned(),
+            Self::Aborted => "no action needed: it will be loaded again".to_owned(),
         }
     }
 }
@@ -88,7 +85,7 @@ impl TokenizerFiles {
 }
 
 impl TokenCounter {
-    /// Keeps the tokenizers at hand that models name, from files in `dir`, until `stop`.
+    /// Keeps the referenced tokenizers loaded from `dir` until `stop`.
     pub(crate) async fn watch_files(
         self,
         host: Host,
@@ -116,12 +113,13 @@ impl TokenCounter {
         }
     }
 
-    /// The tokenizers that are not at hand.
+    /// The tokenizers that are unavailable.
     pub(crate) fn missing(&self) -> Arc<Vec<MissingTokenizer>> {
         self.0.missing.load_full()
     }
 
-    /// Reads what the models of `catalog` name and is not at hand; gives how many are not.
+    /// Loads the tokenizers that `catalog` references and that are not loaded yet. Returns the number still
+    /// unavailable.
     pub(crate) async fn read_files(&self, host: &Host, dir: &Path, catalog: &Catalog) -> usize {
         let before = self.0.files.load_full();
         let named = catalog.models.values().filter_map(|model| model.tokenizer.as_deref());
@@ -146,7 +144,7 @@ impl TokenCounter {
     }
 }
 
-/// Tells what is new of a file.
+/// Logs a file's load result if it changed.
 fn log_change(
     name: &str,
     dir: &Path,
@@ -154,10 +152,10 @@ fn log_change(
     before: Option<&Result<Tokenizer, TokenizerFileError>>,
 ) {
     match read {
-        Ok(_tokenizer) => tracing::info!(tokenizer = name, "a tokenizer was read"),
+        Ok(_tokenizer) => tracing::info!(tokenizer = name, "tokenizer loaded"),
         Err(error) if before.is_none_or(|before| before != read) => tracing::warn!(
             tokenizer = name, mend = error.hint(name, dir), %error,
-            "a tokenizer is not at hand: bytes bound the calls of its models"
+            "tokenizer unavailable; input of its models is bounded by byte length"
         ),
         Err(_logged) => {}
     }
@@ -191,7 +189,7 @@ fn vocabulary(
     if wanted.is_some_and(|wanted| wanted != digest) {
         return Err(TokenizerFileError::DigestMismatch);
     }
-    // Two names of one file.
+    // Two names may refer to the same file.
     let same = known.iter().find(|known| known.id() == tokens::TokenizerId::File(digest));
     let read = || FileTokenizer::read(json, digest).map(|read| Tokenizer::File(Arc::new(read)));
     same.cloned().map_or_else(read, Ok).map_err(TokenizerFileError::Unusable)

@@ -40,7 +40,7 @@ async fn of_a_conversation_only_what_is_new_is_counted() {
     let [system, question, answer, next] =
         ["be brief", "how many boats", "forty two", "and tomorrow"].map(|text| text.repeat(200));
     said(&counting, &chat(&[&system, &question])).await;
-    // Counts that no tokenizer makes show where they come from.
+    // Counts that no tokenizer would produce prove that the cache was used.
     for (text, count) in [(&system, 1), (&question, 2)] {
         counting.0.counts.lock().insert(TokenizerId::O200kBase, digest(text), Tokens(count));
     }
@@ -103,7 +103,7 @@ async fn bytes_bound_what_a_tokenizer_may_rewrite_into_more() {
     let (counting, dir) = (TokenCounter::new(), tempfile::tempdir().unwrap());
     put(dir.path(), "tiny.json", TINY).await;
     read(&counting, dir.path(), &["tiny"]).await;
-    // A note is four bytes, and three signs of four once it is composed.
+    // The note is four bytes, and three characters of four bytes after normalization.
     let body = r#"{"messages":[{"role":"tool","content":"NOTE\ud834"},{"role":"user","content":"NOTE"}]}"#;
     let body = body.replace("NOTE", "\u{1d160}");
     let counted = said_to(&counting, Operation::Chat, &body, "tiny").await.counted(&model(Some("tiny")));
@@ -139,7 +139,7 @@ async fn said_to(counting: &TokenCounter, operation: Operation, body: &str, toke
     counting.count_input(&Host::real(), operation, &body, offers.find("tiny").unwrap()).await
 }
 
-/// What is counted of one text that is counted whole.
+/// The expected result for one fully counted text.
 fn whole(text: &str, tokens: Option<Tokens>) -> CountedInput {
     CountedInput { bytes: text.len() + 2, tokens: tokens.unwrap(), ..CountedInput::default() }
 }

@@ -1,7 +1,11 @@
-//! What the choice of a site costs at 12 regions and 200 classes. Each class is a pool of its own and calls come in no
-//! order, which is the worst case for the processor's caches; every call has a session, and one region is down.
+//! Benchmarks site selection with 12 regions and 200 classes. Each class is a separate pool and calls arrive in random
+//! order, which is the worst case for CPU caches. Every call has a session, and one region is down.
 
-#![expect(clippy::disallowed_methods, clippy::print_stdout, reason = "a benchmark reads the clock and tells")]
+#![expect(
+    clippy::disallowed_methods,
+    clippy::print_stdout,
+    reason = "a benchmark reads the clock and prints results"
+)]
 #![expect(clippy::indexing_slicing, reason = "indices are drawn below the lengths")]
 
 use std::hint::black_box;

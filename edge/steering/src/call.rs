@@ -1,28 +1,28 @@
-//! What a decision is made of, and what it says.
+//! The input and the result of site selection.
 
 use std::time::Duration;
 
 use base::{NanoUsd, Priority, Tokens};
 use wire::regions::{ClassId, Site, SiteSet};
 
-/// A call, as far as the choice of a site needs it.
+/// The properties of a call that site selection uses.
 #[derive(Clone, Copy, Debug)]
 pub struct SteeringRequest {
-    /// Its row of the plan.
+    /// Selects the call's row in the traffic plan.
     pub class: ClassId,
-    /// Where it may go by residency, the tenant's list and quotas. Nothing ever widens this.
+    /// The sites that residency, the tenant's list and quotas permit. Nothing ever widens this set.
     pub allowed: SiteSet,
-    /// Where it failed or still runs.
+    /// The sites where the call has failed or is still running.
     pub tried: SiteSet,
-    /// Its input, estimated.
+    /// Estimated input tokens.
     pub input: Tokens,
-    /// Its output, expected.
+    /// Expected output tokens.
     pub output: Tokens,
-    /// A hash of its tenant and its session or prefix.
+    /// A hash of the tenant and the session or prompt prefix.
     pub session: Option<u64>,
-    /// Batch calls are shed in a panic.
+    /// Batch calls are shed when most capacity is down.
     pub priority: Priority,
-    /// Its tenant's.
+    /// The tenant's preferences.
     pub preferences: SteeringPreferences,
 }
 
@@ -35,12 +35,12 @@ impl SteeringRequest {
     }
 }
 
-/// What a tenant gives for one second less until the first byte (RTE-6).
+/// The decode time and money that a tenant trades for one second less to the first byte (RTE-6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SteeringPreferences {
-    /// So much more time for the rest of the answer; a minute by default.
+    /// Extra time for the rest of the response; one minute by default.
     pub decode: Duration,
-    /// So much money, for tokens and for traffic; a cent by default. 0 asks for the cheapest.
+    /// Extra cost of tokens and traffic; one cent by default. Zero selects the cheapest site.
     pub money: NanoUsd,
 }
 
@@ -50,50 +50,50 @@ impl Default for SteeringPreferences {
     }
 }
 
-/// Where a call goes.
+/// The site chosen for an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SiteDecision {
     /// One of the call's allowed sites.
     pub site: Site,
-    /// Why this one.
+    /// Why the site was chosen.
     pub reason: ChoiceReason,
-    /// Predicted time to the first byte, the round trip included.
+    /// Predicted time to first byte, including the round trip.
     pub first_byte: Duration,
-    /// The site's part of that, before the learned correction.
+    /// The site's share of that time, before the learned correction.
     pub(crate) nominal: Duration,
     pub(crate) prefill: Duration,
 }
 
 impl SiteDecision {
-    /// After how long without a first byte the call should move, if another site takes it.
+    /// How long to wait for the first byte before moving the call, if another site can take it.
     #[must_use]
     pub fn first_byte_timeout(&self) -> Duration {
         self.first_byte.saturating_mul(3).max(Duration::from_secs(2))
     }
 
-    /// How long the call is expected to wait for its turn.
+    /// The expected queueing time.
     pub(crate) const fn queue(&self) -> Duration {
         self.nominal.saturating_sub(self.prefill)
     }
 }
 
-/// Why a site was chosen.
+/// The reason why a site was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChoiceReason {
-    /// The better of two draws from the plan, or by proximity where the plan says nothing.
+    /// The better of two random picks from the plan, or by proximity if the plan has no entry.
     Drawn,
-    /// A near site that is clearly better now.
+    /// A nearby site that is clearly better now.
     Challenger,
-    /// It has the call's prefix.
+    /// The site has the call's prefix cached.
     Affinity,
-    /// Nothing was learned of it for a while.
+    /// The site has no recent samples.
     Exploration,
-    /// It is the nearest that takes the call.
+    /// The nearest site that accepts the call.
     Nearest,
 }
 
 impl ChoiceReason {
-    /// As metrics spell it.
+    /// The metric label.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -106,22 +106,22 @@ impl ChoiceReason {
     }
 }
 
-/// Why a call goes nowhere.
+/// No site can take a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoSiteError {
-    /// Residency or the tenant's list leaves no site of the pool.
-    #[error("the model is served nowhere the call may go")]
+    /// Residency or the tenant's list excludes all sites of the pool.
+    #[error("the model is not served at any allowed site")]
     NotAllowed,
-    /// No allowed site takes so long an input.
-    #[error("the input is too long for every place the call may go")]
+    /// The input exceeds the context of every allowed site.
+    #[error("the input is too long for every allowed site")]
     TooLong,
     /// Every allowed site was tried.
-    #[error("every place the call may go was tried")]
+    #[error("every allowed site has been tried")]
     Exhausted,
     /// Every allowed site is down, latched or drained.
-    #[error("every place the call may go is down or drained")]
+    #[error("every allowed site is down or drained")]
     Down,
-    /// Most of the allowed capacity is down, and the call is a batch's.
-    #[error("most capacity is down, and batch calls yield")]
+    /// Most of the allowed capacity is down, and this is a batch call.
+    #[error("most capacity is down, so batch calls are shed")]
     Shed,
 }

@@ -1,8 +1,9 @@
-//! The choice of a site: hard filters, two draws from the plan, and two challengers drawn by proximity; a third where
-//! the best of those has a queue.
+//! Site selection: hard filters, then two random picks from the plan (power of two choices), then two challengers
+//! picked by proximity, and a third if the best site so far has a queue.
 //!
-//! It is never the best of all sites, since edges that share old reports would all pick the same. A challenger must win
-//! by a margin that grows with its report's age, so the choice falls back on the plan as reports stop.
+//! The globally best site is never chosen outright, because edges with the same stale reports would all pick it. A
+//! challenger must win by a margin that grows with the age of its report, so selection falls back to the plan when
+//! reports stop.
 
 use std::time::Duration;
 
@@ -16,25 +17,25 @@ use crate::{
     SteeringRequest,
 };
 
-/// What a challenger must gain, in seconds: for each second of its report's age, at most, and once the report has
-/// expired. Found in the planet simulation.
+/// The margin by which a challenger must win, in seconds: per second of its report's age, at most, and once the report
+/// has expired. Tuned in the planet simulation.
 const MARGIN: f64 = 0.040;
 const MAX_MARGIN: f64 = 0.080;
 const EXPIRED_MARGIN: f64 = 0.500;
 
-/// A call that would wait so long at the best site so far gets one more challenger.
+/// A call that would queue this long at the best site so far gets one more challenger.
 const QUEUE_THRESHOLD: Duration = Duration::from_millis(50);
 
-/// Shares of calls that may explore a region, and a provider.
+/// The shares of calls that may explore a region and a provider, respectively.
 const EXPLORE_SHARE: f64 = 0.01;
 const EXPLORE_SHARE_PROVIDER: f64 = 0.002;
 
 impl PoolRouter {
-    /// Where a call goes. `drawn` is a random number, a new one for each attempt. Scores at most six sites and
-    /// allocates nothing.
+    /// Chooses the site for an attempt. `random` must be fresh for each attempt. Scores at most six sites and does not
+    /// allocate.
     ///
     /// # Errors
-    /// [`NoSiteError`] says why it may go nowhere.
+    /// Fails if no site can take the call.
     pub fn decide(
         &self,
         call: &SteeringRequest,
@@ -91,10 +92,11 @@ impl PoolRouter {
         Ok(best.decision)
     }
 
-    /// The first of `sites` that takes a call: for a pool whose speed is not known, so that nothing can be predicted.
+    /// Chooses the first of `sites` that accepts the call. Used for a pool of unknown speed, where nothing can be
+    /// predicted.
     ///
     /// # Errors
-    /// [`NoSiteError`] says why it may go nowhere.
+    /// Fails if no site can take the call.
     pub fn first_of(
         &self,
         mut sites: impl Iterator<Item = Site>,
@@ -112,7 +114,7 @@ impl PoolRouter {
         Ok(target.score(call, Tokens(0), ChoiceReason::Nearest, now).decision)
     }
 
-    /// The hard filters. All that follows only takes sites away from these.
+    /// Applies the hard filters. Later steps only remove sites from the result.
     fn eligible(&self, call: &SteeringRequest) -> Result<SiteSet, NoSiteError> {
         self.among(call.allowed).next().ok_or(NoSiteError::NotAllowed)?;
         let eligible = self.sites_where(|target| call.input <= target.profile.context) & call.allowed;
@@ -125,10 +127,12 @@ impl PoolRouter {
         }
     }
 
-    /// The sites that take this call. One that gets a share of its calls is open when `gate` is below that.
+    /// The sites that accept this call. A site that gets only a share of its traffic accepts it if `sample` is below
+    /// that share.
     ///
-    /// With less than half of the capacity trusted there is *panic*: doubts are ignored, and only what cannot be reached
-    /// stays out. Those too are a last resort for an edge that suspects itself. Orders and latches always hold.
+    /// Panic threshold: when less than half of the capacity is healthy, the suspect state is ignored and only
+    /// unreachable sites are excluded. An edge that suspects its own connectivity tries even those as a last resort.
+    /// Operator orders and latches always apply.
     fn available(
         &self,
         call: &SteeringRequest,
@@ -171,7 +175,7 @@ impl PoolRouter {
     }
 }
 
-/// The call's weights; where sites are `closed`, the backup for the one that matters most.
+/// The plan's weights for the call. If sites are `closed`, uses the backup weights for the one with the highest weight.
 fn weights<'a>(schedule: &'a PlanState, call: &SteeringRequest, closed: SiteSet) -> &'a [(Site, u16)] {
     let Some(row) = schedule.table().rows.get(&call.class) else { return &[] };
     let weight = |site| row.weights.iter().find(|(other, _)| *other == site).map(|(_, weight)| *weight);
@@ -194,7 +198,7 @@ fn cheaper(first: ScoredSite, second: ScoredSite) -> ScoredSite {
     if second.cost < first.cost { second } else { first }
 }
 
-/// The item at `fraction` of the sum of all weights.
+/// Picks the item at `fraction` of the total weight.
 fn pick<T>(mut weighted: impl Iterator<Item = (T, f64)> + Clone, fraction: f64) -> Option<T> {
     let mut left = fraction * weighted.clone().map(|(_, weight)| weight).sum::<f64>();
     weighted.find_map(|(item, weight)| {
@@ -203,7 +207,7 @@ fn pick<T>(mut weighted: impl Iterator<Item = (T, f64)> + Clone, fraction: f64) 
     })
 }
 
-/// Eight numbers from 0 to below 1, of 16 bits each.
+/// Splits a random number into eight 16-bit fractions in `0..1`.
 fn fractions(random: u128) -> [f64; 8] {
     std::array::from_fn(|index| f64::from(((random >> (16 * index)) & 0xFFFF) as u32) / f64::from(1 << 16))
 }

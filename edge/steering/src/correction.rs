@@ -1,10 +1,11 @@
-//! What an edge learns of a site from its own calls: by how much predictions are off, and how often calls fail.
+//! Learns from an edge's own calls how far its predictions for a site are off, and how often calls there fail.
 //!
-//! This is what finds a site that is slow or whose reports lie. The figures fade while nothing is learned, or a site
-//! that is avoided would be avoided for ever.
+//! This detects a site that is slow or whose load reports are wrong. The figures decay without new samples, so that an
+//! avoided site is eventually tried again.
 //!
-//! A queue must not pass for slowness: calls would flee, queue elsewhere, and make that site look slow in turn. So the
-//! factor is a geometric mean, which a few long waits hardly move, and a site is slow only if even its quickest answers are.
+//! Queueing must not be mistaken for slowness: calls would move away, queue elsewhere, and make that site look slow in
+//! turn. The factor is therefore a geometric mean, which a few long waits hardly affect, and a site is slow only if
+//! even its fastest responses are.
 
 use std::time::Duration;
 
@@ -15,34 +16,34 @@ use crate::SiteDecision;
 /// Weight of a sample in the factor.
 const EWMA_WEIGHT: f64 = 0.05;
 
-/// Seconds that a failure is counted as, since failing fast must not look fast (Linkerd's default).
+/// Seconds that a failure counts as, so that failing fast does not look fast (Linkerd's default).
 const FAILURE_PENALTY_S: f64 = 5.0;
 
-/// Seconds in which the factor and the failures fade to a half.
+/// Seconds after which the factor and the failure rate have decayed to half.
 const FACTOR_DECAY_S: f64 = 120.0;
 const FAILURE_DECAY_S: f64 = 5.0;
 
-/// How long a sample is recent.
+/// How long a sample counts as recent.
 const RECENT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LatencyCorrection {
-    /// The factor less one.
+    /// The factor minus one.
     excess: f64,
     failures: f64,
     sampled: Option<Mono>,
-    /// The least time to a first byte by its bare prefill, in the last span of five seconds and in this one.
+    /// The lowest ratio of time to first byte to pure prefill time, in the previous and the current five-second window.
     quickest: [f64; 2],
     window_ends: Mono,
 }
 
 impl LatencyCorrection {
-    /// Observed by predicted time, 0.2 to 30.
+    /// Observed divided by predicted time, from 0.2 to 30.
     pub(crate) fn factor(&self, now: Mono) -> f64 {
         1.0 + self.excess * self.decay(FACTOR_DECAY_S, now)
     }
 
-    /// The part of the factor that no queue explains.
+    /// The part of the factor that queueing does not explain.
     pub(crate) fn slowdown(&self, now: Mono) -> f64 {
         self.quickest.into_iter().fold(self.factor(now), f64::min)
     }

@@ -1,7 +1,7 @@
-//! Whether one edge trusts one pool at one site: up, suspect, down, probing, ramping (PLC-6, RES-1).
+//! The circuit breaker for one pool at one site: up, suspect, down, probing, ramping (PLC-6, RES-1).
 //!
-//! Slowness and silence only make a site suspect; it takes failures, its own word or central's to put it down. Every
-//! state but the latch is left by time and by probes that are due by time, so a lost probe holds nothing up.
+//! Slowness and missing reports only make a site suspect. It goes down through failures, its own report, or central's
+//! verdict. Every state except the latch ends by time or by periodic probes, so a lost probe blocks nothing.
 
 use std::time::Duration;
 
@@ -12,30 +12,30 @@ use wire::regions::SiteStatus;
 /// How long a site stays down before it is probed.
 const DOWN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(5), cap: Duration::from_secs(300) };
 
-/// Failed probes double the hold up to this round only (20 s): they cost no caller anything.
+/// Failed probes double the hold only up to this round (20 s), because probes cost clients nothing.
 const PROBE_ROUNDS: u32 = 2;
 
-/// Three falls within this time keep a site down for as long.
+/// A site that trips three times within this time stays down for the same time.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
 
-/// Answers in a row that restore trust.
+/// Consecutive successes needed for recovery.
 const RECOVERY_SUCCESSES: u32 = 5;
 
-/// The share of calls that a suspect site keeps, how long it stays suspect, and how long it takes to get the rest back.
+/// A suspect site's share of its traffic, how long it stays suspect, and how long it takes to regain the rest.
 const SUSPECT_SHARE: f64 = 0.25;
 const SUSPECT_HOLD: Duration = Duration::from_secs(3);
 const REGAIN: Duration = Duration::from_secs(5);
 
-/// Caches are cold after a return.
+/// Duration of the ramp-up after recovery, while caches are cold.
 const RAMP: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BreakerEvent {
-    /// How a call or a probe went, and when it began.
+    /// The outcome of a call or probe, and its start time.
     Outcome(BreakerOutcome, Mono),
-    /// It is slow or silent.
+    /// The site is slow or its reports are missing.
     Suspected,
-    /// Central or the site itself says that it is down, or it is both silent and unreachable.
+    /// Central or the site itself reports it as down, or it is both silent and unreachable.
     ReportedDown,
     Tick,
     Latch,
@@ -46,12 +46,12 @@ pub(crate) enum BreakerEvent {
 pub(crate) struct SiteBreaker {
     status: SiteStatus,
     since: Mono,
-    /// When time alone may end the status; while up, when all calls are back.
+    /// When the status may end by time alone. While up, when the site has regained all its traffic.
     until: Mono,
     window: OutcomeWindow,
     successes: u32,
     round: u32,
-    /// The last falls, oldest first.
+    /// The times of the last trips, oldest first.
     trips: [Option<Mono>; 3],
     next_probe: Mono,
     is_reachable: bool,
@@ -80,12 +80,12 @@ impl SiteBreaker {
         matches!(self.status, SiteStatus::Down | SiteStatus::Probing)
     }
 
-    /// Whether the last that is known of it is something other than a failure of transport.
+    /// Whether the last known outcome was anything but a transport failure.
     pub(crate) const fn is_reachable(&self) -> bool {
         self.is_reachable
     }
 
-    /// The share of its calls that it gets, 0 to 1.
+    /// The share of its normal traffic that the site gets, from 0 to 1.
     pub(crate) fn share(&self, now: Mono) -> f64 {
         match self.status {
             SiteStatus::Up if now >= self.until => 1.0,
@@ -205,7 +205,8 @@ impl SiteBreaker {
         self.round = self.round.saturating_add(1);
     }
 
-    /// Before when it may not return. It is probed meanwhile, so that it can serve calls that have no other site.
+    /// The earliest time at which a flapping site may recover. It is probed meanwhile, so that it can serve calls that
+    /// have no other site.
     fn flap_guard(&self) -> Mono {
         match self.trips {
             [Some(first), _, Some(last)] if last < first + FLAP_WINDOW => last + FLAP_WINDOW,

@@ -1,18 +1,18 @@
-//! When a second copy of a call may be sent: after the 95th percentile of first bytes, for one call in fifty
-//! (Dean and Barroso, "The Tail at Scale", 2013).
+//! Hedging budget and delay. A second copy of a call may be sent after the 95th percentile of the time to first byte,
+//! for at most one call in fifty (Dean and Barroso, "The Tail at Scale", 2013).
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use base::Mono;
 
-/// Calls that pay for one hedge.
+/// Calls needed to earn one hedge.
 const CALLS_PER_HEDGE: u32 = 50;
 
-/// Hedges that can be saved up.
+/// Maximum number of hedges that can be saved up.
 const MAX_SAVED_HEDGES: u32 = 20;
 
-/// First bytes that the percentile is taken of: at least, at most, and how often.
+/// Minimum and maximum number of samples for the percentile, and how often it is recomputed.
 const MIN_SAMPLES: usize = 20;
 const MAX_SAMPLES: usize = 256;
 const REFRESH: Duration = Duration::from_secs(3);

@@ -1,8 +1,10 @@
-//! To which region or provider an edge sends a call, and when it stops and starts trusting one (PLC-2, PLC-6, SEC-2).
+//! Cross-region load balancing and circuit breaking: which region or provider an edge sends a call to, and when it
+//! considers one unhealthy (PLC-2, PLC-6, SEC-2).
 //!
-//! An edge keeps one [`PlanState`], central's plan as it ages, and one [`PoolRouter`] for each pool. The router is told load
-//! reports and outcomes, and decides from them and the schedule alone. The words *site*, *pool*, *class* and *work* are
-//! those of [`wire::regions`]. Nothing here does I/O, reads a clock, draws a number or holds a lock.
+//! An edge has one [`PlanState`], which tracks central's traffic plan and its age, and one [`PoolRouter`] per pool. A
+//! router receives load reports and call outcomes, and decides from those and the plan alone. The terms *site*, *pool*,
+//! *class* and *work* are defined in [`wire::regions`]. This crate does no I/O; the edge passes in the time and random
+//! numbers, and does the locking.
 
 mod call;
 mod choice;

@@ -1,8 +1,9 @@
-//! How long a call will wait in a region, from its last report and what this edge sent there since.
+//! Estimates how long a call will queue in a region, from the region's last load report and the calls that this edge
+//! has sent since.
 //!
-//! A report shows up to four *lanes*, each a quarter of the replicas. The edge plays its own calls on them as the region
-//! will, so that it does not herd between reports. What other edges send is unknown: as a report ages, their
-//! calls are taken to be as many as usual, and a little more.
+//! A report has up to four *lanes*, each a quarter of the replicas. The edge schedules its own calls on them as the
+//! region will, which prevents herding between reports. Other edges' calls are unknown: as a report ages, they are
+//! assumed to be slightly above their average.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,17 +14,18 @@ use wire::regions::PoolLoadReport;
 
 const LANES: usize = 4;
 
-/// Own calls are remembered in so many batches of [`BATCH`]: longer than any round trip on Earth.
+/// This edge's calls are remembered in this many batches of [`BATCH`], which exceeds any round trip on Earth.
 const BATCHES: usize = 64;
 const BATCH: Duration = Duration::from_millis(10);
 
-/// After this long without a report any sequence is taken: its sender may have restarted, or lied before.
+/// After this long without a report, any sequence number is accepted: the sender may have restarted or sent a wrong
+/// one.
 const SEQUENCE_RESET: Duration = Duration::from_secs(1);
 
-/// An older report says nothing.
+/// Reports older than this are ignored.
 pub(crate) const REPORT_TTL: Duration = Duration::from_secs(30);
 
-/// The report of a pool's `occupancy` just now.
+/// Builds a load report from a pool's current `occupancy`.
 #[must_use]
 pub fn report(occupancy: &Occupancy, sequence: u64) -> PoolLoadReport {
     let count = occupancy.waits.len();
@@ -41,24 +43,24 @@ pub(crate) fn millis(span: Duration) -> u32 {
     u32::try_from(span.as_millis()).unwrap_or(u32::MAX)
 }
 
-/// One edge's estimate of one pool in one region. Instants are those at which a call leaves the edge.
+/// One edge's load estimate for one pool in one region. Instants are those at which a call leaves the edge.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LoadEstimate {
     last: Option<(PoolLoadReport, Mono)>,
-    /// Calls that left later are not in the report.
+    /// Calls that left after this instant are not included in the report.
     cutoff: Mono,
-    /// From when on a call finds each lane free.
+    /// When each lane becomes free.
     lanes: [Mono; LANES],
-    /// When, how many calls, how much prefill.
+    /// Batches of sent calls: time, count and total prefill.
     sent: VecDeque<(Mono, u32, Duration)>,
     own_calls: u32,
-    /// Those of other edges: in the last report, and on average.
+    /// Other edges' calls, in the last report and on average.
     other_calls: u32,
     average_calls: f64,
 }
 
 impl LoadEstimate {
-    /// Takes a report unless it was overtaken, and says so.
+    /// Applies a report unless a newer one has arrived. Returns whether it did.
     pub(crate) fn update(&mut self, load: PoolLoadReport, rtt: Duration, now: Mono) -> bool {
         if self.last.is_some_and(|(last, at)| load.sequence <= last.sequence && now < at + SEQUENCE_RESET) {
             return false;
@@ -99,12 +101,12 @@ impl LoadEstimate {
         self.own_calls = self.own_calls.saturating_sub(1);
     }
 
-    /// How old the report will be when a call that leaves now arrives; `None` without one, as of a provider.
+    /// The report's age when a call that leaves now arrives; `None` without a report, as for a provider.
     pub(crate) fn age(&self, now: Mono) -> Option<Duration> {
         self.last.map(|_| now.since(self.cutoff))
     }
 
-    /// The share of the region's slots that is taken, 0 to 1; 0 where no report tells.
+    /// The share of the region's slots in use, from 0 to 1; 0 without a valid report.
     pub(crate) fn utilization(&self, speed: &ModelSpeed, now: Mono) -> f64 {
         let Some((load, _)) = self.last.filter(|_| now.since(self.cutoff) < REPORT_TTL) else { return 0.0 };
         let slots = f64::from(speed.slots) * f64::from(load.replicas);
@@ -129,7 +131,7 @@ impl LoadEstimate {
             .min()
             .map_or(Duration::ZERO, |free| free.since(now));
         let replaced = (age.as_secs_f64() * 1e3 / f64::from(speed.call_ms.max(1))).min(1.0);
-        // Two standard deviations, were their calls a Poisson process.
+        // Add two standard deviations, assuming Poisson arrivals.
         let likely = self.average_calls + 2.0 * self.average_calls.sqrt();
         let others = f64::from(self.other_calls) * (1.0 - replaced) + likely * replaced;
         lane.max(speed.slot_wait(self.own_calls.saturating_add(others.round() as u32), load.replicas))

@@ -1,7 +1,7 @@
-//! What an edge keeps of one pool, and how calls, reports and time change it.
+//! An edge's routing state for one pool, updated by calls, load reports and time.
 //!
-//! A call is told as [`PoolRouter::arrive`]; each of its attempts as [`PoolRouter::decide`], [`PoolRouter::begin`],
-//! [`PoolRouter::record`] and [`PoolRouter::end`]. Whether to try again is not decided here.
+//! Report each call with [`PoolRouter::arrive`], and each of its attempts with [`PoolRouter::decide`],
+//! [`PoolRouter::begin`], [`PoolRouter::record`] and [`PoolRouter::end`]. Retries are decided elsewhere.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -17,22 +17,22 @@ use crate::load::millis;
 use crate::target::SiteTarget;
 use crate::{PlanState, SiteDecision, SiteProfile, SiteStatus, SteeringRequest};
 
-/// A longer input is too dear to be read twice.
+/// Longer inputs are too expensive to process twice.
 const MAX_HEDGED_INPUT: Tokens = Tokens(8_000);
 
-/// Longest time for which a site's `Retry-After` keeps calls away.
+/// Maximum time for which a site's `Retry-After` diverts calls.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
-/// Settings of one pool.
+/// Routing settings of one pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouterOptions {
-    /// Between load reports; 250 ms. A site is suspect after two that did not come.
+    /// Interval between load reports; default 250 ms. A site is suspect after two missed reports.
     pub report_period: Duration,
-    /// Limit of the 99th percentile of first bytes; 3 s (RES-1).
+    /// Limit on the 99th percentile of the time to first byte; default 3 s (RES-1).
     pub slow: Duration,
-    /// Tokens of input that are as much work as one of output; 10.
+    /// Input tokens that are as much work as one output token; default 10.
     pub output_weight: u64,
-    /// Size of the [`AffinityTable`] table; 4,096.
+    /// Size of the [`AffinityTable`] table; default 4,096.
     pub sessions: usize,
 }
 
@@ -47,22 +47,22 @@ impl Default for RouterOptions {
     }
 }
 
-/// One edge's knowledge of one pool.
+/// Chooses among the sites of one pool, and tracks their load and health.
 #[derive(Clone, Debug)]
 pub struct PoolRouter {
     options: RouterOptions,
-    /// By rising site.
+    /// Sorted by site.
     targets: Vec<SiteTarget>,
     pub(crate) sessions: AffinityTable<Site>,
     hedges: HedgeBudget,
     work: BTreeMap<ClassId, u64>,
     reported: Mono,
-    /// Central's verdicts, and the sites that were lost, at the last tick.
+    /// The sites that central reported as down, and those that were lost, at the last tick.
     reported_down: SiteSet,
     lost: SiteSet,
 }
 
-/// A call under way to a site. Hand it back with [`PoolRouter::end`], whatever happened.
+/// An attempt in flight to a site. It must be passed to [`PoolRouter::end`], whatever its outcome.
 #[derive(Debug)]
 pub struct SiteAttempt {
     decision: SiteDecision,
@@ -72,23 +72,23 @@ pub struct SiteAttempt {
 }
 
 impl SiteAttempt {
-    /// How long it lasts says nothing of its site: its answer comes whole, or it was refused.
+    /// Excludes the attempt's duration from the site's latency, as for a non-streaming or rejected call.
     pub const fn ignore_time(&mut self) {
         self.is_waiting = false;
     }
 }
 
-/// What the edge is to do now.
+/// The actions that the edge must take after a tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RouterActions {
-    /// Find out whether each answers, and tell [`PoolRouter::record_probe`].
+    /// Probe these sites and report the results to [`PoolRouter::record_probe`].
     pub probe: SiteSet,
-    /// These were just lost: move the calls that have no first byte from them.
+    /// These sites were just lost: move away the calls that have no first byte yet.
     pub evacuate: SiteSet,
 }
 
 impl PoolRouter {
-    /// A router without sites.
+    /// Creates a router without sites.
     #[must_use]
     pub fn new(options: RouterOptions, now: Mono) -> Self {
         Self {
@@ -103,7 +103,7 @@ impl PoolRouter {
         }
     }
 
-    /// Says which sites have the pool, and how far they are. What was learned of those that stay is kept.
+    /// Sets the pool's sites and their profiles. Sites that remain keep their learned state.
     pub fn configure(&mut self, profiles: &BTreeMap<Site, SiteProfile>) {
         self.targets.retain(|target| profiles.contains_key(&target.site));
         for (index, (site, profile)) in profiles.iter().enumerate() {
@@ -114,7 +114,7 @@ impl PoolRouter {
         }
     }
 
-    /// Takes a region's load report. `draw` is any random number, here and below.
+    /// Applies a region's load report. `random`, here and in other methods, is any random number.
     pub fn apply_load_report(&mut self, site: Site, load: PoolLoadReport, now: Mono, random: u64) {
         let silent_at = now + self.options.report_period.saturating_mul(5) / 2;
         if let Some(target) = self.target_mut(site)
@@ -127,7 +127,7 @@ impl PoolRouter {
         }
     }
 
-    /// Counts a call as demand, once, whether it is served or not.
+    /// Counts a call as demand. Call this once per call, whether or not it is served.
     pub fn arrive(&mut self, call: &SteeringRequest) {
         let work = self.work.entry(call.class).or_default();
         *work = work
@@ -136,7 +136,7 @@ impl PoolRouter {
         self.hedges.deposit();
     }
 
-    /// A call is sent as decided.
+    /// Records that an attempt is being sent as decided.
     pub fn begin(&mut self, call: &SteeringRequest, decision: SiteDecision, now: Mono) -> SiteAttempt {
         if let Some(target) = self.target_mut(decision.site) {
             target.load.begin(decision.prefill, now);
@@ -149,7 +149,7 @@ impl PoolRouter {
         }
     }
 
-    /// Tells an attempt's first byte, or its failure.
+    /// Records an attempt's first byte or failure.
     pub fn record(&mut self, attempt: &mut SiteAttempt, outcome: BreakerOutcome, now: Mono, random: u64) {
         let site = attempt.decision.site;
         let Some(target) = self.target_mut(site) else { return };
@@ -166,7 +166,7 @@ impl PoolRouter {
         }
     }
 
-    /// An attempt is over. One that was given up when it was late already teaches that much.
+    /// Ends an attempt. If it was abandoned after its predicted first byte, the time waited counts as a latency sample.
     pub fn end(&mut self, attempt: SiteAttempt, now: Mono) {
         let Some(target) = self.target_mut(attempt.decision.site) else { return };
         target.load.end();
@@ -180,46 +180,48 @@ impl PoolRouter {
         }
     }
 
-    /// Tells how a probe went that `began` then.
+    /// Records the outcome of a probe that started at `began`.
     pub fn record_probe(&mut self, site: Site, outcome: BreakerOutcome, began: Mono, now: Mono, random: u64) {
         if let Some(target) = self.target_mut(site) {
             target.record(outcome, began, now, random);
         }
     }
 
-    /// No link to a site works.
+    /// Marks a site as down because no link to it works.
     pub fn mark_unreachable(&mut self, site: Site, now: Mono, random: u64) {
         if let Some(target) = self.target_mut(site) {
             target.breaker.handle(BreakerEvent::ReportedDown, now, random);
         }
     }
 
-    /// Whether a site's last report, if there was one, had a replica that takes calls.
+    /// Whether the site's last report, if any, had a replica that accepts calls.
     #[must_use]
     pub fn is_accepting(&self, site: Site) -> bool {
         self.target(site).is_none_or(|target| target.load.is_accepting())
     }
 
-    /// What the edge thinks of each site.
+    /// This edge's status for each site.
     pub fn statuses(&self) -> impl Iterator<Item = (Site, SiteStatus)> {
         self.targets.iter().map(|target| (target.site, target.breaker.status()))
     }
 
-    /// A site asked to `wait` (429), which is no failure. Meanwhile it gets only calls that have no other.
+    /// Honours a site's `Retry-After` (429), which is not a failure. For `wait`, the site gets only calls that have no
+    /// alternative.
     pub fn pace(&mut self, site: Site, wait: Duration, now: Mono) {
         if let Some(target) = self.target_mut(site) {
             target.paced_until = target.paced_until.max(now + wait.min(MAX_RETRY_AFTER));
         }
     }
 
-    /// A human latches a site, or releases it from its latch and its flap guard.
+    /// Applies an operator's latch, or releases a site from its latch and its flap guard.
     pub fn set_latched(&mut self, site: Site, latched: bool, now: Mono) {
         if let Some(target) = self.target_mut(site) {
             target.breaker.handle(if latched { BreakerEvent::Latch } else { BreakerEvent::Release }, now, 0);
         }
     }
 
-    /// After how long without a first byte to ask [`PoolRouter::hedge`]; `None`: never. A suspect site gets less time.
+    /// How long to wait for the first byte before calling [`PoolRouter::hedge`]; `None` means never. A suspect site
+    /// gets less time.
     #[must_use]
     pub fn hedge_after(&self, call: &SteeringRequest, decision: &SiteDecision) -> Option<Duration> {
         let target = self.target(decision.site).filter(|target| target.profile.rates.is_none())?;
@@ -228,7 +230,7 @@ impl PoolRouter {
         Some(if target.breaker.status() == SiteStatus::Suspect { late.min(usual) } else { late.max(usual) })
     }
 
-    /// Where a second copy goes, if the budget allows one: to a region that is up and not tried, never to a provider.
+    /// Chooses the site for a hedged copy, if the budget allows one: an untried region that is up, never a provider.
     pub fn hedge(
         &mut self,
         call: &SteeringRequest,
@@ -243,8 +245,8 @@ impl PoolRouter {
         self.decide(&call, schedule, now, random).ok().filter(|_| self.hedges.try_withdraw())
     }
 
-    /// Lets time pass; call it every 100 ms. A verdict of central's counts once, when it is new: an edge that then
-    /// loses central finds the site's return by its own probes.
+    /// Advances time; call this every 100 ms. A verdict from central applies only once, when it is new, so an edge that
+    /// then loses central can detect the site's recovery with its own probes.
     pub fn tick(&mut self, schedule: &PlanState, now: Mono, random: u64) -> RouterActions {
         let verdicts = schedule.table().down;
         let reported_down = verdicts - mem::replace(&mut self.reported_down, verdicts);
@@ -263,7 +265,8 @@ impl PoolRouter {
         RouterActions { probe, evacuate: lost - mem::replace(&mut self.lost, lost) }
     }
 
-    /// What central is told, once a second. An edge that suspects itself accuses nobody.
+    /// Builds the report for central, once per second. An edge that suspects its own connectivity reports no site as
+    /// down.
     pub fn report(&mut self, now: Mono) -> EdgeReport {
         let thousandths = |factor: f64| Duration::try_from_secs_f64(factor).map_or(0, millis);
         let sampled = self.targets.iter().filter(|target| target.correction.is_recent(now));
@@ -281,14 +284,14 @@ impl PoolRouter {
         }
     }
 
-    /// What the edge thinks of a site.
+    /// This edge's status for a site.
     #[must_use]
     pub fn status(&self, site: Site) -> Option<SiteStatus> {
         self.target(site).map(|target| target.breaker.status())
     }
 
-    /// Whether half of the sites, and at least two, seem down: the fault is then likely this edge's own, and it should
-    /// leave the answers of DNS.
+    /// Whether at least half of the sites, and at least two, appear down. The fault is then probably this edge's own,
+    /// and it should be removed from DNS answers.
     #[must_use]
     pub fn suspects_itself(&self) -> bool {
         let down = self.sites_where(|target| target.breaker.is_down()).len();

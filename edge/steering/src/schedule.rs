@@ -1,6 +1,8 @@
-//! Central's plan at an edge: which one counts, and how far it is trusted as it ages. It never stops serving.
+//! Central's traffic plan at an edge: the current version, and how far it is trusted as it ages. A stale plan never
+//! stops traffic.
 //!
-//! Central's time is the table's plus what passed here since, so that orders end on time whatever the edge's wall clock says.
+//! Central's time is estimated as the table's timestamp plus the local time elapsed since, so orders expire on time
+//! regardless of the edge's wall clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,16 +10,16 @@ use std::time::Duration;
 use base::{Mono, Stamp};
 use wire::regions::{Site, TrafficTable};
 
-/// Three of central's rounds.
+/// Three of central's planning rounds.
 const FRESH: Duration = Duration::from_secs(15);
 
-/// Demand moves little in this time.
+/// Demand changes little within this time.
 const HELD: Duration = Duration::from_secs(120);
 
-/// How long weights take after that to give way to proximity.
+/// Time after that over which the plan's weights give way to proximity.
 const FADING: Duration = Duration::from_secs(480);
 
-/// The newest table, and when it was last known to be. Cheap to clone and swap; the default has no table.
+/// The newest plan table and when central last confirmed it. Cheap to clone and swap; the default is empty.
 #[derive(Clone, Debug, Default)]
 pub struct PlanState {
     table: Arc<TrafficTable>,
@@ -29,16 +31,17 @@ pub struct PlanState {
 /// How far a plan is trusted.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum PlanFreshness {
-    /// Central stood by it within 15 s.
+    /// Confirmed by central within 15 s.
     Fresh,
-    /// Within 120 s; it is followed all the same.
+    /// Confirmed within 120 s; still followed in full.
     Held,
-    /// Older: this share of calls, 0 to 1, goes by proximity instead.
+    /// Older: this share of calls, from 0 to 1, is routed by proximity instead.
     Fading(f64),
 }
 
 impl PlanState {
-    /// Takes a table if it is newer, and says so. `age` is how old it is already, as when read from disk.
+    /// Installs a table if it is newer, and returns whether it did. `age` is its current age, as when it is read from
+    /// disk.
     pub fn install(&mut self, table: TrafficTable, age: Duration, now: Mono) -> bool {
         let is_newer = table.stamp > self.table.stamp;
         if is_newer {
@@ -47,20 +50,20 @@ impl PlanState {
         is_newer
     }
 
-    /// Central planned again and kept the table of `stamp`.
+    /// Records that central replanned and kept the table with `stamp`.
     pub fn confirm(&mut self, stamp: Stamp, now: Mono) {
         if stamp == self.table.stamp {
             self.confirmed = Some(now);
         }
     }
 
-    /// The table: what a delta builds on, and what is kept on disk.
+    /// The current table, which deltas build on and which is saved to disk.
     #[must_use]
     pub fn table(&self) -> &TrafficTable {
         &self.table
     }
 
-    /// How far it is trusted.
+    /// How far the plan is trusted now.
     #[must_use]
     pub fn freshness(&self, now: Mono) -> PlanFreshness {
         match self.confirmed.map_or_else(|| self.age(now), |at| now.since(at)) {
@@ -70,19 +73,19 @@ impl PlanState {
         }
     }
 
-    /// The share of its calls that operators leave a site, 0 to 1.
+    /// The share of its traffic that operator orders leave to a site, from 0 to 1.
     #[must_use]
     pub fn share(&self, site: Site, now: Mono) -> f64 {
         self.table.orders.get(&site).map_or(1.0, |order| order.share(self.table.at.plus(self.age(now))))
     }
 
-    /// Whether an order keeps calls from a site, or has begun to.
+    /// Whether a drain or shift order for the site is in effect.
     #[must_use]
     pub fn has_active_order(&self, site: Site, now: Mono) -> bool {
         self.table.orders.get(&site).is_some_and(|order| self.table.at.plus(self.age(now)) < order.end())
     }
 
-    /// How long ago the table was made.
+    /// The time since the table was computed.
     #[must_use]
     pub fn age(&self, now: Mono) -> Duration {
         now.since(self.received).saturating_add(self.age_at_receipt)

@@ -1,4 +1,4 @@
-//! All that an edge knows of one pool at one site, and what a call would cost there, in seconds.
+//! An edge's state for one pool at one site, and the cost of sending a call there, in seconds.
 
 use std::time::Duration;
 
@@ -11,46 +11,47 @@ use crate::failover::{BreakerEvent, SiteBreaker};
 use crate::load::LoadEstimate;
 use crate::{ChoiceReason, SiteDecision, SteeringRequest};
 
-/// Seconds of round trip over which a site's pull falls to 1/e.
+/// Round-trip time, in seconds, at which a site's proximity weight falls to 1/e.
 const PROXIMITY_SCALE_S: f64 = 0.060;
 
-/// Prefill that a cache spares counts so many times more, for the calls that would wait behind it.
+/// Extra weight of the prefill time that a cache hit saves, because other calls would have queued behind it.
 const CACHE_HIT_WEIGHT: f64 = 4.0;
 
-/// From this share of its slots on, a site has a congestion price: one more call slows its batches and takes the room that the next
-/// burst needs. When all are taken the price is a fiftieth of a call's time, and [`MAX_CONGESTION_COST_S`] seconds at most. Found in the planet simulation.
+/// Slot utilization from which a site has a congestion cost: another call slows its batches and takes capacity that the
+/// next burst needs. At full utilization the cost is a fiftieth of a call's duration, and at most
+/// [`MAX_CONGESTION_COST_S`]. Tuned in the planet simulation.
 const CONGESTION_THRESHOLD: f64 = 0.7;
 const MAX_CONGESTION_COST_S: f64 = 0.2;
 
-/// A site is suspect whose slowdown is above this for [`SLOW_FOR`].
+/// A site becomes suspect when its slowdown exceeds this for [`SLOW_FOR`].
 const MAX_SLOWDOWN: f64 = 3.0;
 const SLOW_FOR: Duration = Duration::from_secs(2);
 
-/// What configuration and the link say of a pool at a site.
+/// The configured and measured properties of a pool at a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SiteProfile {
-    /// The round trip from this edge.
+    /// The round-trip time from this edge.
     pub rtt: Duration,
-    /// Replicas placed there; of a provider, as many as would serve its rate limit.
+    /// The number of replicas. For a provider, the number that would match its rate limit.
     pub replicas: u32,
-    /// Of one of them.
+    /// The speed of one replica.
     pub speed: ModelSpeed,
-    /// The longest input it takes.
+    /// The longest accepted input.
     pub context: Tokens,
-    /// What a provider charges; `None` for a region of the mesh.
+    /// A provider's prices; `None` for a region of the mesh.
     pub rates: Option<Rates>,
-    /// What the traffic of a million tokens costs.
+    /// The network cost of a million tokens.
     pub egress: NanoUsd,
 }
 
 impl SiteProfile {
-    /// After how long a site that has not acknowledged a call or a probe is unreachable.
+    /// The site is unreachable if it has not acknowledged a call or probe within this time.
     #[must_use]
     pub fn connect_timeout(&self) -> Duration {
         self.rtt.saturating_mul(3).max(Duration::from_millis(250))
     }
 
-    /// Its weight in a draw by proximity; above 0.
+    /// The site's weight in a random pick by proximity; always positive.
     fn proximity_weight(&self) -> f64 {
         f64::from(self.replicas.max(1)) * (-self.rtt.as_secs_f64().min(2.0) / PROXIMITY_SCALE_S).exp()
     }
@@ -64,16 +65,17 @@ pub(crate) struct SiteTarget {
     pub(crate) load: LoadEstimate,
     pub(crate) correction: LatencyCorrection,
     pub(crate) breaker: SiteBreaker,
-    /// When the next report is overdue. Silence is doubted once: a site that then answers needs no reports to serve.
+    /// When the next report becomes overdue. Silence raises suspicion only once: a site that then responds can serve
+    /// without reports.
     pub(crate) silent_at: Option<Mono>,
-    /// Whether it is, and nothing was answered since.
+    /// Whether a report is overdue and the site has not responded since.
     pub(crate) is_silent: bool,
-    /// Until when it asked to be left alone.
+    /// The end of the site's `Retry-After`.
     pub(crate) paced_until: Mono,
     slow_since: Option<Mono>,
 }
 
-/// A possible decision and its cost.
+/// A candidate decision and its cost.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScoredSite {
     pub(crate) decision: SiteDecision,
@@ -128,7 +130,7 @@ impl SiteTarget {
         ScoredSite { decision: SiteDecision { site: self.site, reason, first_byte, nominal, prefill }, cost }
     }
 
-    /// Of a site that has fallen silent, one failure of transport is proof enough.
+    /// For a site whose reports have stopped, one transport failure is enough to mark it down.
     pub(crate) fn record(&mut self, outcome: BreakerOutcome, began: Mono, now: Mono, random: u64) {
         self.breaker.handle(BreakerEvent::Outcome(outcome, began), now, random);
         self.is_silent &= outcome == BreakerOutcome::Unreachable;

@@ -206,7 +206,7 @@ fn steps() -> impl Strategy<Value = Vec<(u8, usize, u32)>> {
     prop::collection::vec((0..9u8, 0..5usize, prop_oneof![0..3u32, 0..30_000u32, Just(u32::MAX)]), 0..60)
 }
 
-/// Four sites: the own, and three that are alike. The plan names the own, and the last as its backup.
+/// Four sites: the edge's own and three identical others. The plan uses its own, with the last as backup.
 struct Edge {
     router: PoolRouter,
     schedule: PlanState,
@@ -254,7 +254,7 @@ impl Edge {
         (0..3).for_each(|_| self.router.record_probe(site(index), outcome, self.now, self.now, 0));
     }
 
-    /// Every probe is answered meanwhile.
+    /// Advances time, with every probe succeeding.
     fn pass(&mut self, seconds: u32) {
         for _ in 0..seconds {
             self.now = self.now + Duration::from_secs(1);
@@ -264,7 +264,7 @@ impl Edge {
         }
     }
 
-    /// Failures, lost probes, and reports, plans and calls that make no sense.
+    /// Injects failures, lost probes, and nonsensical reports, plans and calls.
     fn inject_fault(&mut self, (kind, index, n): (u8, usize, u32)) {
         let (site, span, huge) = (site(index), Duration::from_millis(n.into()), u64::from(n).pow(2));
         match kind {

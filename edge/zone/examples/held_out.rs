@@ -1,8 +1,9 @@
-//! How often the region that is expected to be nearest is within 10 ms of the best, on measured round trips.
+//! Measures how often the region predicted to be nearest is within 10 ms of the best, using real round-trip times.
 //!
-//! Reads lines of `cloud:site,latitude,longitude`, then of `from,to,milliseconds`. Some sites are drawn as regions, the
-//! others are clients, each a country of its own in its cloud's network. A fifth is held out in turn: of the pairs, or
-//! of the clients with all their pairs. The client's choice is judged once for each pair that was held out.
+//! Reads lines of `cloud:site,latitude,longitude`, then lines of `from,to,milliseconds`. Some sites are picked at
+//! random as regions; the others are clients, each in its own country within its cloud's network. Five-fold
+//! cross-validation holds out either pairs, or clients with all their pairs. A client's choice is scored once per
+//! held-out pair.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, clippy::print_stdout, reason = "a measurement")]
 
@@ -26,14 +27,16 @@ enum HeldOut {
 struct Site {
     name: String,
     place: GeoLocation,
-    /// The same, as a file of measurements says it.
+    /// The place in the syntax of the round-trip file.
     head: String,
     ms: BTreeMap<String, f64>,
 }
 
 fn main() {
     let sites = read();
-    println!("regions, then % within 10 ms when held out are: pairs, whole clients, all (distance alone)");
+    println!(
+        "regions, then % within 10 ms when holding out: pairs, whole clients, everything (distance only)"
+    );
     for regions in [3, 6, 12, 24] {
         let [pairs, clients, all] = [HeldOut::Pairs, HeldOut::Clients, HeldOut::All].map(|held| {
             let judged: Vec<_> = (0..SEEDS).flat_map(|seed| evaluate(&sites, regions, held, seed)).collect();

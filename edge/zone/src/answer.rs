@@ -1,6 +1,6 @@
-//! The answer to one query. Only addresses and HTTPS records of a service's name depend on who asks.
+//! Answers one query. Only the address and HTTPS records of a service name depend on the client.
 //!
-//! Never here: recursion, transfers of the zone, or "no such name" for a name whose edges are down.
+//! There is no recursion and no zone transfer, and a name whose edges are down never gets NXDOMAIN.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -17,33 +17,33 @@ use crate::query::DnsQuery;
 use crate::reply::{DnsReply, MAX_UDP_PAYLOAD, QueryOutcome};
 use crate::{DomainName, EdgeDnsStatus, ProximityMap, records};
 
-/// Bytes of a datagram that everybody takes (RFC 1035, 4.2.1).
+/// The UDP payload size that every client accepts (RFC 1035, 4.2.1).
 const MIN_UDP_PAYLOAD: u16 = 512;
 
-/// Seconds that an answer lives at most while it is likely to change.
+/// Maximum TTL in seconds while an answer is likely to change.
 const SHORT_TTL: u32 = 10;
 
-/// Who sent a query, and how.
+/// The sender of a query and the transport that it used.
 #[derive(Clone, Copy, Debug)]
 pub struct QuerySource {
-    /// Usually a resolver's.
+    /// Usually a resolver's address.
     pub address: IpAddr,
-    /// What the answer must fit.
+    /// Determines the maximum response size.
     pub transport: DnsTransport,
 }
 
-/// How a query came.
+/// The transport of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DnsTransport {
     /// Over UDP.
     Datagram,
-    /// Over UDP and over its rate: the answer has no records and is no longer than the query.
+    /// Over UDP and above the rate limit: the response has no records and is no longer than the query.
     Slipped,
     /// Over TCP.
     Stream,
 }
 
-/// Every name of a zone.
+/// The names and records of a DNS zone.
 #[derive(Debug)]
 pub struct DnsZone {
     apex: DomainName,
@@ -52,7 +52,7 @@ pub struct DnsZone {
     names: BTreeMap<Name, NameRecords>,
 }
 
-/// What a name has; nothing when it only stands above others.
+/// The records of a name. Empty for a name that exists only as an ancestor of others.
 #[derive(Debug, Default)]
 struct NameRecords {
     records: BTreeSet<Record>,
@@ -60,7 +60,7 @@ struct NameRecords {
 }
 
 impl DnsZone {
-    /// The zone that a configuration describes.
+    /// Builds the zone from its configuration.
     #[must_use]
     pub fn new(config: &DnsConfig) -> Self {
         let soa = records::start_of_authority(config);
@@ -76,8 +76,8 @@ impl DnsZone {
         zone
     }
 
-    /// Writes the answer to `query` over `out`, unless the outcome is [`QueryOutcome::Dropped`]. `chart` and `edges` are of
-    /// the same configuration as the zone.
+    /// Writes the response to `query` into `out`, unless the outcome is [`QueryOutcome::Dropped`]. `proximity` and
+    /// `edges` must come from the same configuration as the zone.
     pub fn answer(
         &self,
         query: &[u8],
@@ -139,7 +139,7 @@ impl DnsZone {
         if question.query_type == HTTPS {
             return vec![record(records::https_record(&pool.service, choose(A).chain(choose(AAAA))))];
         }
-        // Room for the usual two: records are large, and the allocator is slower to give room for four.
+        // Allocate for the usual two: records are large, and the default capacity of four is slower to allocate.
         let mut answers = Vec::with_capacity(2);
         answers.extend(choose(question.query_type).map(|address| record(address.into())));
         answers
@@ -150,7 +150,7 @@ impl DnsZone {
         DnsReply { authorities: vec![with_query_name(apex, &self.soa)], ..DnsReply::bare(outcome) }
     }
 
-    /// Names above one exist too: a resolver takes "no such name" to hold for all below (RFC 8020).
+    /// Also creates the name's ancestors, because resolvers apply NXDOMAIN to all names below (RFC 8020).
     fn owner(&mut self, domain: &DomainName) -> &mut NameRecords {
         let ancestors = iter::successors(Some(domain.name().clone()), |name| Some(name.base_name()));
         for above in ancestors.take_while(|above| self.apex.contains(above)) {
@@ -170,7 +170,7 @@ impl NameRecords {
     }
 }
 
-/// What is to be looked up, or why nothing is.
+/// The question to look up, or the reason for rejecting the query.
 fn question(query: &DnsQuery) -> Result<&Question, QueryOutcome> {
     if query.metadata.op_code != OpCode::Query {
         return Err(QueryOutcome::NotImplemented);
@@ -185,7 +185,7 @@ fn question(query: &DnsQuery) -> Result<&Question, QueryOutcome> {
     Ok(question)
 }
 
-/// A record with its name in the asker's case, so that it is written as a pointer into the question.
+/// Copies a record with the name in the query's letter case, so that it is compressed to a pointer to the question.
 fn with_query_name(name: Name, record: &Record) -> Record {
     Record::from_rdata(name, record.ttl, record.data.clone())
 }

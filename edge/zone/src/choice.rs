@@ -1,7 +1,8 @@
-//! Which edges of a name a client is sent to: the nearest that is well and does not shed it, and one of another region.
+//! Chooses the edges to return to a client: the nearest healthy edge that does not shed this client, and one in another
+//! region.
 //!
-//! Decided from hashes of the client's prefix, so that every name server says the same. An edge outside a name's
-//! regions is not in its pool, so that no failure and no load can bring it into an answer.
+//! The choice depends on hashes of the client's prefix, so every name server gives the same answer. An edge outside a
+//! name's regions is not in its pool, so neither failures nor load can put it into an answer.
 
 use std::net::IpAddr;
 
@@ -12,14 +13,14 @@ use crate::config::{DnsConfig, SecondAddress, ServiceName};
 use crate::proximity::DnsClient;
 use crate::{EdgeDnsState, EdgeDnsStatus, mix};
 
-/// Addresses told when every edge is down.
+/// Maximum number of addresses returned when every edge is down.
 const MAX_ADDRESSES: usize = 8;
 
 /// The edges behind one name.
 #[derive(Debug)]
 pub(crate) struct EdgePool {
     pub(crate) service: ServiceName,
-    /// One for each address.
+    /// One per address.
     members: Vec<PoolMember>,
 }
 
@@ -29,16 +30,16 @@ struct PoolMember {
     region: usize,
     kind: RecordType,
     address: IpAddr,
-    /// Of the name and the edge.
+    /// A hash of the name and the edge.
     salt: u64,
 }
 
-/// An edge as one client sees it; the least is the nearest, and lots decide within a region.
+/// An edge as one client sees it. The smallest is the nearest; the hash breaks ties within a region.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct EdgeCandidate<'a> {
     rank: u8,
     hash: u64,
-    /// The last rank that is about as near.
+    /// The highest rank that is about as near.
     near_until: u8,
     state: EdgeDnsState,
     sheds: bool,
@@ -75,7 +76,7 @@ impl EdgePool {
         self.statuses(edges).all(|status| status.is_stable)
     }
 
-    /// Addresses for records of `kind`, the best first. None when only edges of the other family are well.
+    /// The addresses for records of `kind`, best first. Empty if only edges of the other address family are healthy.
     pub(crate) fn choose(
         &self,
         kind: RecordType,
@@ -106,7 +107,7 @@ impl EdgePool {
         chosen.map(|one| Some(one?.address)).into_iter().flatten().copied()
     }
 
-    /// One known to be well comes before one of another region, and that before one with room.
+    /// Picks the second address. Prefers, in order: a healthy edge, another region, and an edge that is not shedding.
     fn second<'a, 'b>(
         &self,
         first: &'a EdgeCandidate<'b>,
@@ -143,7 +144,7 @@ impl PoolMember {
     }
 }
 
-/// The nearest, unless it sheds this client and one about as near does not.
+/// The nearest edge, unless it sheds this client and one about as near does not.
 fn first<'a, 'b>(
     usable: impl Iterator<Item = &'a EdgeCandidate<'b>> + Clone,
 ) -> Option<&'a EdgeCandidate<'b>> {

@@ -1,4 +1,4 @@
-//! The table `[dns]` of an edge's configuration, as usable values.
+//! The validated `[dns]` table of an edge's configuration.
 
 mod read;
 mod values;
@@ -13,93 +13,93 @@ use crate::DomainName;
 pub use read::{databases, dns};
 pub(crate) use values::{count, decimal, parse, point};
 
-/// A zone and how it is served.
+/// The configuration of a zone and its server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsConfig {
     /// Addresses to bind, each for UDP and TCP.
     pub listen: Vec<SocketAddr>,
-    /// The name that was delegated.
+    /// The delegated domain.
     pub zone: DomainName,
-    /// To whom it was.
+    /// The name servers that the zone is delegated to.
     pub name_servers: Vec<DomainName>,
     /// The operator's mailbox, with a dot for the `@`.
     pub hostmaster: DomainName,
-    /// The zone's version, for those who watch it.
+    /// The SOA serial number.
     pub serial: u32,
-    /// Seconds that an answer with edges lives.
+    /// TTL in seconds of answers that contain edges.
     pub ttl_s: u32,
-    /// Datagrams a second that one network is answered; 0: any number.
+    /// UDP responses per second for each client network; 0 is unlimited.
     pub answers_per_s: u32,
     /// File of measured round trips.
     pub round_trips: Option<PathBuf>,
-    /// Where edges are; each is a domain of failure.
+    /// The regions that have edges. Each is a failure domain.
     pub regions: Vec<DnsRegion>,
-    /// Names that stand for edges.
+    /// The names that resolve to edges.
     pub names: Vec<ServiceName>,
-    /// Names with records that are the same for everybody.
+    /// Static records, which are the same for every client.
     pub records: Vec<StaticRecords>,
 }
 
 impl DnsConfig {
-    /// Every edge after its region's number and its region.
+    /// Every edge, with its region's index and its region.
     pub fn edges(&self) -> impl Iterator<Item = (usize, &DnsRegion, &DnsEdge)> {
         let regions = self.regions.iter().enumerate();
         regions.flat_map(|(at, region)| region.edges.iter().map(move |edge| (at, region, edge)))
     }
 }
 
-/// A region that callers are sent to.
+/// A region that clients can be sent to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsRegion {
     /// As in its edges' certificates.
     pub name: RegionName,
-    /// Where it is.
+    /// The region's geographic position.
     pub point: GeoPoint,
-    /// Its edges.
+    /// The region's edges.
     pub edges: Vec<DnsEdge>,
 }
 
-/// An edge that callers are sent to.
+/// An edge that clients can be sent to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsEdge {
     /// As in its certificate.
     pub name: Name,
-    /// Where callers reach it: one of each family at most.
+    /// The addresses for clients: at most one IPv4 and one IPv6.
     pub addresses: Vec<IpAddr>,
 }
 
-/// A name that stands for edges.
+/// A name that resolves to edges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceName {
-    /// The name.
+    /// The fully qualified name.
     pub name: DomainName,
-    /// The regions it is bound to; `None`: all.
+    /// The regions that the name is restricted to; `None` for all.
     pub regions: Option<Vec<RegionName>>,
-    /// The port in its HTTPS record.
+    /// The port in the HTTPS record.
     pub port: u16,
-    /// Whether that offers HTTP/3.
+    /// Whether the HTTPS record advertises HTTP/3.
     pub http3: bool,
-    /// When answers have a second address.
+    /// When answers include a second address.
     pub second: SecondAddress,
 }
 
-/// When answers have a second address.
+/// When answers include a second address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecondAddress {
-    /// However far it is.
+    /// Regardless of its distance.
     Always,
-    /// When it is about as near as the first.
+    /// If it is about as near as the first.
     Near,
-    /// Only when the first is in doubt.
+    /// Only if the first edge's health is uncertain.
     Never,
 }
 
-/// Records of one name that are the same for everybody.
+/// The static records of one name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticRecords {
-    /// The name.
+    /// The fully qualified name.
     pub name: DomainName,
-    /// Seconds that they live.
+    /// TTL in seconds.
     pub ttl_s: u32,
     /// A and AAAA.
     pub addresses: Vec<IpAddr>,

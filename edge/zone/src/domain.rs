@@ -1,15 +1,16 @@
-//! A domain name of the configuration, in lower case.
+//! Domain names from the configuration, normalized to lower case.
 
 use std::fmt;
 
 use hickory_proto::rr::Name;
 
-/// A whole domain name.
+/// A fully qualified domain name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DomainName(Name);
 
 impl DomainName {
-    /// `None` unless `text` is labels of letters, digits, `-` and `_` between dots, within the lengths of DNS.
+    /// Returns `None` unless `text` consists of dot-separated labels of letters, digits, `-` and `_` within the DNS
+    /// length limits.
     #[must_use]
     pub fn new(text: &str) -> Option<Self> {
         let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
@@ -21,7 +22,7 @@ impl DomainName {
         &self.0
     }
 
-    /// Whether `name` is this one or below it.
+    /// Whether `name` is this domain or a subdomain of it.
     pub(crate) fn contains(&self, name: &Name) -> bool {
         self.0.zone_of(name)
     }

@@ -1,7 +1,7 @@
-//! Which edges belong in answers and how much each sheds, from what they say of themselves and from their silence.
+//! Decides from health reports and missed heartbeats which edges belong in DNS answers, and how much load each sheds.
 //!
-//! An edge leaves at once and returns slowly. A name server that hears no other region any more is more likely cut off
-//! than alone in the world, and does not call everybody to itself.
+//! An edge is removed immediately and restored slowly. A name server that loses contact with all other regions is
+//! probably partitioned itself, so it does not direct all clients to its own region.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,49 +11,49 @@ use wire::health::HealthReport;
 
 use crate::config::DnsConfig;
 
-/// An edge that said nothing for so long is down: five beats.
+/// An edge that has not reported for this long (five heartbeats) is down.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1_250);
 
-/// Time for the links of a name server that starts.
+/// Time for a starting name server to establish its links.
 const STARTUP_GRACE: Duration = Duration::from_secs(5);
 
-/// An edge that was lost must be well for so long.
+/// An edge that was down must stay healthy for this long before it is restored.
 const PROBATION: Duration = Duration::from_secs(10);
 
-/// For so long after a change another is likely; for so long load must stay lower before less is shed.
+/// For this long after a change, another is likely. Load must also stay lower for this long before less is shed.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
-/// Loads in thousandths at which an edge begins to shed, and sheds all.
+/// The loads, in thousandths, at which an edge starts to shed and sheds everything.
 const SHED_LOAD_RANGE: (u16, u16) = (700, 900);
 
-/// What is shed moves by so many thousandths in so much time at most, since answers take that long to act.
+/// Maximum change of the shed share, in thousandths per interval, because answers take that long to have an effect.
 const MAX_SHED_STEP: (u16, Duration) = (100, Duration::from_secs(10));
 
-/// Whether an edge belongs in answers; the best first.
+/// Whether an edge belongs in answers, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EdgeDnsState {
-    /// It is ready.
+    /// The edge is ready.
     Up,
-    /// It is silent, which may be the name server's fault: told, but with a second address.
+    /// The edge is silent, which may be the name server's fault. It is returned together with a second address.
     Doubted,
-    /// It is ready again since a moment ago: told only when no other is.
+    /// The edge has only just become ready again. It is returned only if there is no better one.
     Returning,
-    /// It is not ready, silent, or in a region that is out.
+    /// The edge is not ready, is silent, or is in an excluded region.
     Down,
 }
 
-/// What answers need to know of an edge.
+/// The status of an edge for DNS answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EdgeDnsStatus {
-    /// Whether it belongs in them.
+    /// Whether the edge belongs in answers.
     pub state: EdgeDnsState,
-    /// Of a thousand prefixes, how many go to a neighbour.
+    /// Thousandths of client prefixes that are sent to a neighbouring edge.
     pub shed_per_mille: u16,
-    /// Whether that is likely to stay.
+    /// Whether the status is unlikely to change soon.
     pub is_stable: bool,
 }
 
-/// What a name server knows of the edges of its zone.
+/// Tracks the health of a zone's edges at one name server.
 #[derive(Debug)]
 pub struct EdgeHealthTracker {
     home: RegionName,
@@ -76,12 +76,12 @@ struct TrackedEdge {
 struct LoadShedder {
     per_mille: u16,
     next_step: Mono,
-    /// When the load last asked for as much or more.
+    /// When the load last required at least the current share to be shed.
     needed: Mono,
 }
 
 impl EdgeHealthTracker {
-    /// Of a name server in region `home` that has heard nothing yet.
+    /// Creates the tracker for a name server in region `home`, with no reports yet.
     #[must_use]
     pub fn new(config: &DnsConfig, home: RegionName, now: Mono) -> Self {
         let edges = config.edges().map(|(_, region, _)| TrackedEdge {
@@ -95,19 +95,19 @@ impl EdgeHealthTracker {
         Self { home, started: now, excluded: BTreeSet::new(), edges: edges.collect() }
     }
 
-    /// An edge, numbered as in [`DnsConfig::edges`], said how it is.
+    /// Records a health report from the edge with this index in [`DnsConfig::edges`].
     pub fn record_health(&mut self, edge: usize, report: HealthReport, now: Mono) {
         if let Some(edge) = self.edges.get_mut(edge) {
             edge.last = Some((now, report));
         }
     }
 
-    /// From now on these regions, and no others, are out whatever their edges say.
+    /// Sets the regions that are excluded whatever their edges report.
     pub fn set_excluded_regions(&mut self, regions: BTreeSet<RegionName>) {
         self.excluded = regions;
     }
 
-    /// How each edge stands now, in the order of [`DnsConfig::edges`].
+    /// Updates and returns each edge's status, in the order of [`DnsConfig::edges`].
     pub fn evaluate(&mut self, now: Mono) -> Vec<EdgeDnsStatus> {
         let is_uncertain = now.since(self.started) < STARTUP_GRACE || self.is_partitioned(now);
         let evaluate = |edge: &mut TrackedEdge| {
@@ -121,7 +121,7 @@ impl EdgeHealthTracker {
         self.edges.iter_mut().map(evaluate).collect()
     }
 
-    /// No other region is heard, and at least two of them for no known reason.
+    /// Whether all other regions are silent, at least two of them for no known reason.
     fn is_partitioned(&self, now: Mono) -> bool {
         let others = || self.edges.iter().filter(|edge| edge.region != self.home);
         let lost =

@@ -1,8 +1,9 @@
-//! What a name server of the mesh answers: the nearest edges that are well and have room.
+//! GeoDNS logic: answers each query with the nearest healthy edges that have capacity.
 //!
-//! A [`DnsZone`] turns the bytes of a query into those of its answer, from a [`ProximityMap`] (which regions are nearest to each
-//! address) and the [`EdgeDnsStatus`] of each edge, which [`EdgeHealthTracker`] decides from what edges say of themselves. [`ResponseRateLimiter`]
-//! says who is answered at all. Nothing here does I/O, reads a clock or draws a random number.
+//! A [`DnsZone`] turns a query's bytes into a response's bytes, using a [`ProximityMap`] (the nearest regions for each
+//! address) and each edge's [`EdgeDnsStatus`], which [`EdgeHealthTracker`] derives from health reports.
+//! [`ResponseRateLimiter`] decides which queries are answered at all. This crate does no I/O, reads no clock and
+//! generates no random numbers.
 
 mod answer;
 mod choice;
@@ -26,7 +27,7 @@ pub use proximity::ProximityMap;
 pub use reply::QueryOutcome;
 pub use round_trips::RttModel;
 
-/// Spreads numbers evenly, the same on every node (the finaliser of `SplitMix64`).
+/// A hash that is the same on every node (the finalizer of `SplitMix64`).
 const fn mix(number: u64) -> u64 {
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -1,7 +1,8 @@
-//! How many datagrams a second a /24 or /56 is answered, so that forged queries flood nobody.
+//! Response rate limiting per /24 or /56, so that spoofed queries cannot flood a victim.
 //!
-//! The table has a fixed size and forgets nothing: networks that meet in a slot share its rate, and a secret decides
-//! which do. Every second query beyond the rate is sent to TCP, where a real resolver still gets its answer.
+//! The table has a fixed size and never evicts: networks that hash to the same slot share its rate, and the hash is
+//! keyed with a secret. Every second query above the rate is redirected to TCP, where a real resolver still gets its
+//! answer.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,27 +12,27 @@ use geo::AddressBlock;
 
 use crate::mix;
 
-/// A mebibyte of them.
+/// One mebibyte in total.
 const SLOTS: usize = 1 << 16;
 
-/// A network may have so much of its rate at once.
+/// A network may use this much of its rate in a burst.
 const BURST: Duration = Duration::from_secs(1);
 
-/// What becomes of a datagram.
+/// The action for a UDP query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RateLimitAction {
-    /// It is answered.
+    /// Answer it.
     Answer,
-    /// It is told to come over TCP.
+    /// Send a truncated response, so that the client retries over TCP.
     Slip,
-    /// It gets nothing.
+    /// Drop it.
     Drop,
 }
 
-/// The rates of all networks.
+/// Limits the rate of UDP responses per client network.
 #[derive(Debug)]
 pub struct ResponseRateLimiter {
-    /// Of one answer.
+    /// The time that one response uses up.
     cost: Duration,
     secret: u64,
     slots: Vec<RateSlot>,
@@ -44,14 +45,14 @@ struct RateSlot {
 }
 
 impl ResponseRateLimiter {
-    /// Allows each network `per_s` answers a second, or any number for 0. `secret` is a random number.
+    /// Allows each network `per_s` responses per second; 0 is unlimited. `secret` must be random.
     #[must_use]
     pub fn new(per_s: u32, secret: u64) -> Self {
         let cost = Duration::from_secs(1).checked_div(per_s).unwrap_or_default();
         Self { cost, secret, slots: vec![RateSlot::default(); SLOTS] }
     }
 
-    /// Counts a datagram.
+    /// Counts a query and decides on the action.
     pub fn check(&mut self, from: IpAddr, now: Mono) -> RateLimitAction {
         let block = AddressBlock::of(from.to_canonical());
         let at = usize::try_from(mix(block.prefix(block.bits()) ^ self.secret) % SLOTS as u64).ok();

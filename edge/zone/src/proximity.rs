@@ -1,6 +1,7 @@
-//! The regions in order of nearness for every address, worked out ahead of the queries.
+//! Precomputes the order of regions by proximity for every IP address.
 //!
-//! Neighbouring prefixes with one order are one leaf, whose length is an answer's scope.
+//! Adjacent prefixes with the same order are merged into one leaf, whose prefix length is the answer's client subnet
+//! scope.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,41 +10,43 @@ use geo::{AddressBlock, BlockRanges, GeoDatabase};
 
 use crate::RttModel;
 
-/// A region that is at most so many milliseconds farther is about as near.
+/// A region that is at most this many milliseconds farther counts as about as near.
 const MARGIN_MS: f64 = 40.0;
 
-/// The widest prefixes of IPv4 and IPv6 that share an answer: load moves by prefix, and wider ones would move in lumps.
+/// The shortest IPv4 and IPv6 prefixes that share an answer. Load is shifted by prefix, and shorter ones would move it
+/// in large chunks.
 const MIN_PREFIX_BITS: (u8, u8) = (16, 32);
 
-/// The order of the regions for every address.
+/// Maps every IP address to an order of the regions.
 #[derive(Debug)]
 pub struct ProximityMap {
     runs: BlockRanges,
-    /// By the numbers of the runs. The first is for those who are nowhere: the configuration's order, all as near.
+    /// Indexed by run number. The first entry is for unknown locations: configuration order, with all regions equally
+    /// near.
     orders: Vec<Vec<RegionRank>>,
 }
 
-/// Where a region stands in an order.
+/// A region's position in an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RegionRank {
-    /// 0 for the nearest; no two have the same.
+    /// 0 for the nearest. Ranks are unique.
     pub(crate) rank: u8,
-    /// The last rank that is about as near.
+    /// The highest rank that is about as near.
     pub(crate) near_until: u8,
 }
 
-/// For whom an answer is.
+/// The location of the client that an answer is for.
 pub(crate) struct DnsClient<'a> {
-    /// In the configuration's order.
+    /// In configuration order.
     pub(crate) regions: &'a [RegionRank],
-    /// The same for all who share the answer.
+    /// The same for all clients that share the answer.
     pub(crate) prefix: u64,
-    /// Bits of the subnet that they share; 0 when none was told.
+    /// The prefix length that they share; 0 if the query had no client subnet.
     pub(crate) scope: u8,
 }
 
 impl ProximityMap {
-    /// Orders the regions for every place of an atlas; up to seconds for a large one.
+    /// Orders the regions for every location in `atlas`. Takes up to seconds for a large database.
     #[must_use]
     pub fn new(atlas: &GeoDatabase, round_trips: &RttModel) -> Self {
         let mut orders = vec![order(&vec![0.0; round_trips.regions()])];
@@ -61,7 +64,7 @@ impl ProximityMap {
         Self { runs, orders }
     }
 
-    /// A subnet that is nowhere, as private ones are, is taken to be where its resolver is (RFC 7871, 11.3).
+    /// A subnet without a location, such as a private one, is located at its resolver (RFC 7871, 11.3).
     pub(crate) fn locate(&self, subnet: Option<IpAddr>, resolver: IpAddr) -> DnsClient<'_> {
         let resolver = AddressBlock::of(resolver.to_canonical());
         let block = subnet.map_or(resolver, AddressBlock::of);

@@ -1,7 +1,8 @@
-//! What a query asks, with its extensions (RFC 6891) and its client subnet (RFC 7871).
+//! Parses a query, including EDNS (RFC 6891) and the client subnet (RFC 7871).
 //!
-//! hickory reads it part by part and not as one `Message`, so that a faulty query is answered with what could be read,
-//! and options are held to their standards. The contents of other records are never looked at.
+//! The query is decoded with hickory part by part rather than as one `Message`, so that a malformed query can be
+//! answered with the parts that were readable, and options are validated against their standards. The contents of other
+//! records are never parsed.
 
 use std::net::IpAddr;
 
@@ -10,27 +11,27 @@ use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
 use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 
-/// Records of a query at most; three have a use. The name of each may be a long chain of pointers.
+/// Maximum records in a query; only three have a use. Each name may be a long chain of compression pointers.
 const MAX_RECORDS: u32 = 8;
 
-/// A client subnet of no family and no address, as some releases of dig send it.
+/// A client subnet without family or address, as some versions of `dig` send it.
 const NO_FAMILY: [u8; 4] = [0; 4];
 
-/// A query, as far as it could be read.
+/// A query, as far as it could be parsed.
 #[derive(Debug)]
 pub(crate) struct DnsQuery {
     pub(crate) metadata: Metadata,
-    /// In the asker's own case, which resolvers check.
+    /// In the sender's letter case, which resolvers verify.
     pub(crate) question: Option<Question>,
-    /// Without their options.
+    /// The EDNS record without its options.
     pub(crate) extensions: Option<Edns>,
     pub(crate) subnet: Option<EdnsOption>,
-    /// Whether all of it is well-formed.
+    /// Whether the whole query is well-formed.
     pub(crate) is_well_formed: bool,
 }
 
 impl DnsQuery {
-    /// `None` for what must get no answer: less than a header, or itself an answer.
+    /// Returns `None` for messages that must not be answered: those shorter than a header, and responses.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let mut rest = BinDecoder::new(bytes);
         let Header { metadata, counts } = Header::read(&mut rest).ok()?;
@@ -41,7 +42,7 @@ impl DnsQuery {
         Some(query)
     }
 
-    /// The client's address, unless it wants none told.
+    /// The client subnet's address, unless it is absent or the client opted out.
     pub(crate) fn client(&self) -> Option<IpAddr> {
         let Some(EdnsOption::Subnet(subnet)) = self.subnet else { return None };
         (subnet.source_prefix() > 0).then(|| subnet.addr())
@@ -68,7 +69,7 @@ impl DnsQuery {
         require(rest.is_empty())
     }
 
-    /// Those of an unknown version are left unread.
+    /// Options of an unknown EDNS version are not parsed.
     fn options(&mut self, rest: &mut BinDecoder<'_>) -> Option<()> {
         while self.extensions.as_ref()?.version() == 0 && !rest.is_empty() {
             if let (EdnsCode::Subnet, option) = (u16::read(rest).ok()?.into(), length_prefixed(rest)?) {
@@ -79,14 +80,14 @@ impl DnsQuery {
     }
 }
 
-/// Its name may not point into the header: the echo would be longer than the query.
+/// The name must not point into the header, or its echo would be longer than the query.
 fn question(rest: &mut BinDecoder<'_>) -> Option<Question> {
     let (start, question) = (rest.index(), Question::read(rest).ok()?);
     let name = question.name.iter().map(|label| 1 + label.len()).sum::<usize>() + 1;
     (rest.index() - start == name + size_of::<[u16; 2]>()).then_some(question)
 }
 
-/// RFC 7871, 6: no scope, no more bytes than the length needs, no bits beyond it.
+/// Validates a client subnet (RFC 7871, 6): no scope, no surplus bytes, and no bits set beyond the prefix.
 fn subnet(option: &[u8]) -> Option<EdnsOption> {
     if option == NO_FAMILY {
         return Some(EdnsOption::Unknown(EdnsCode::Subnet.into(), option.to_vec()));
@@ -97,7 +98,7 @@ fn subnet(option: &[u8]) -> Option<EdnsOption> {
     (last_bits == 0 || option.last()? << last_bits == 0).then_some(EdnsOption::Subnet(subnet))
 }
 
-/// Bytes after their count.
+/// Reads length-prefixed bytes.
 fn length_prefixed<'a>(rest: &mut BinDecoder<'a>) -> Option<&'a [u8]> {
     let len = u16::read(rest).ok()?;
     Some(rest.read_slice(len.into()).ok()?.unverified())

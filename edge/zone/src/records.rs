@@ -1,4 +1,4 @@
-//! What the zone's records say. Lifetimes are in seconds.
+//! Builds the zone's records. TTLs are in seconds.
 
 use std::net::IpAddr;
 
@@ -8,10 +8,10 @@ use hickory_proto::rr::{Name, RData, Record};
 
 use crate::config::{DnsConfig, ServiceName, StaticRecords};
 
-/// Of what seldom changes.
+/// TTL of records that rarely change.
 pub(crate) const LONG_TTL: u32 = 3_600;
 
-/// Of the word that something does not exist.
+/// TTL of negative answers.
 const NEGATIVE_TTL: u32 = 30;
 
 /// Refresh, retry and expiry, within the ranges of RFC 1912, 2.2. No secondary server reads them.
@@ -37,12 +37,12 @@ pub(crate) fn fixed(fixed: &StaticRecords) -> impl Iterator<Item = Record> {
     all.map(|one| Record::from_rdata(fixed.name.name().clone(), fixed.ttl_s, one))
 }
 
-/// What is told in place of all records of a name (RFC 8482, 4.2).
+/// The minimal answer to an ANY query (RFC 8482, 4.2).
 pub(crate) fn any_placeholder(name: Name) -> Record {
     Record::from_rdata(name, LONG_TTL, RData::HINFO(HINFO::new("RFC8482".to_owned(), String::new())))
 }
 
-/// An HTTPS record of priority 1 for the name itself, with `addresses` for hints.
+/// An HTTPS record of priority 1 for the name itself, with `addresses` as hints.
 pub(crate) fn https_record(service: &ServiceName, addresses: impl Iterator<Item = IpAddr>) -> RData {
     let (mut four, mut six) = (Vec::new(), Vec::new());
     addresses.for_each(|address| match address {
@@ -59,7 +59,7 @@ pub(crate) fn https_record(service: &ServiceName, addresses: impl Iterator<Item 
     RData::HTTPS(HTTPS(SVCB::new(1, Name::root(), parameters.into_iter().flatten().collect())))
 }
 
-/// The value goes out as the operator wrote it.
+/// Builds a CAA record with the value exactly as configured.
 fn issuer((tag, value): (String, String)) -> RData {
     let mut issuer = CAA::new_issue(false, None, Vec::new());
     (issuer.tag, issuer.value) = (tag, value.into_bytes());

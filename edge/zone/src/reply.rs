@@ -1,4 +1,4 @@
-//! What an answer holds, for hickory to write: the question as it came, records, and the extensions of those who sent some.
+//! Encodes a response with hickory: the original question, the records, and EDNS if the query used it.
 
 use hickory_proto::ProtoError;
 use hickory_proto::op::{Edns, Metadata, ResponseCode, emit_message_parts};
@@ -8,34 +8,34 @@ use hickory_proto::serialize::binary::BinEncoder;
 
 use crate::query::DnsQuery;
 
-/// Bytes of a datagram that no path needs to fragment (DNS flag day 2020).
+/// The UDP payload size that no path needs to fragment (DNS flag day 2020).
 pub(crate) const MAX_UDP_PAYLOAD: u16 = 1_232;
 
-/// What became of a query.
+/// The outcome of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueryOutcome {
-    /// It got records.
+    /// Answered with records.
     Answered,
-    /// The name has none of that type.
+    /// The name has no records of that type.
     NoData,
-    /// The zone has no such name.
+    /// The name does not exist in the zone.
     NoName,
-    /// It is not about the zone, or asks for all of it.
+    /// The query is outside the zone or requests a zone transfer.
     Refused,
-    /// It cannot be read.
+    /// The query cannot be parsed.
     Malformed,
-    /// It is another request than a query.
+    /// The opcode is not QUERY.
     NotImplemented,
-    /// Its extensions are of an unknown version.
+    /// The EDNS version is unknown.
     BadVersion,
-    /// It was told to come again over TCP.
+    /// The response was truncated, so the client must retry over TCP.
     Truncated,
-    /// It got no answer.
+    /// No response was sent.
     Dropped,
 }
 
 impl QueryOutcome {
-    /// The word for each in metrics, by its number.
+    /// The metric label of each outcome, indexed by discriminant.
     pub const LABELS: [&str; 9] =
         ["answered", "nodata", "nxdomain", "refused", "formerr", "notimp", "badvers", "truncated", "dropped"];
 
@@ -51,22 +51,22 @@ impl QueryOutcome {
     }
 }
 
-/// An answer before it is written.
+/// A response before encoding.
 pub(crate) struct DnsReply {
     pub(crate) outcome: QueryOutcome,
     pub(crate) answers: Vec<Record>,
     pub(crate) authorities: Vec<Record>,
-    /// Bits of the client's subnet that the answer depends on.
+    /// The prefix length of the client subnet that the answer depends on.
     pub(crate) scope: u8,
 }
 
 impl DnsReply {
-    /// One without records.
+    /// A response without records.
     pub(crate) const fn bare(outcome: QueryOutcome) -> Self {
         Self { outcome, answers: Vec::new(), authorities: Vec::new(), scope: 0 }
     }
 
-    /// Writes it over `out`; without records if it would be longer than `room`.
+    /// Encodes the response into `out`; truncated and without records if it would exceed `max_len`.
     pub(crate) fn write(&self, query: &DnsQuery, max_len: u16, out: &mut Vec<u8>) -> QueryOutcome {
         let is_bare = self.answers.is_empty() && self.authorities.is_empty();
         match self.emit(query, out) {
@@ -82,7 +82,8 @@ impl DnsReply {
         metadata.authoritative =
             matches!(metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
         metadata.truncation = self.outcome == QueryOutcome::Truncated;
-        // Extensions that are given apart are copied and written twice, which only a code beyond the header's needs.
+        // hickory copies and writes twice an EDNS record that is passed separately. Only an extended response code
+        // needs that.
         let mut additional = self.extensions(query);
         let separate = additional.take_if(|_| metadata.response_code.high() > 0);
         out.clear();
@@ -101,7 +102,7 @@ impl DnsReply {
 
     fn extensions(&self, query: &DnsQuery) -> Option<Edns> {
         let mut extensions = Edns::new();
-        // Echoed also by a server that signs nothing (RFC 3225, 3).
+        // The DO bit is echoed even by a server that does not sign (RFC 3225, 3).
         extensions
             .set_dnssec_ok(query.extensions.as_ref()?.flags().dnssec_ok)
             .set_max_payload(MAX_UDP_PAYLOAD);

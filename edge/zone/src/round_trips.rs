@@ -1,7 +1,8 @@
-//! The round trip to expect from a place to each region, in milliseconds.
+//! Estimates the round-trip time from a location to each region, in milliseconds.
 //!
-//! What was measured from its country and network counts, else from its country. Without either, distance decides,
-//! corrected by how far off distance is for measured places nearby: cables take the same detours for neighbours.
+//! A measurement from the same country and network is preferred, then one from the same country. Otherwise the estimate
+//! is based on distance, corrected by the error of that model at measured locations nearby, because neighbours share
+//! the same cable routes.
 
 use std::collections::BTreeSet;
 
@@ -10,23 +11,23 @@ use settings::{FieldReader, SettingError, SettingValue, text, whole};
 
 use crate::config::{self, DnsRegion};
 
-/// A line through the round trips between 69 regions of three clouds.
+/// A linear fit of round-trip time to distance between 69 regions of three clouds.
 const BASE_MS: f64 = 25.0;
 const MS_PER_KM: f64 = 0.0154;
 
-/// At this distance a measured place weighs a quarter of one next door.
+/// At this distance, a measured location has a quarter of the weight of an adjacent one.
 const NEARBY_KM: f64 = 1_000.0;
 
-/// How many times more one of the same network weighs.
+/// Weight multiplier for a measurement from the same network.
 const SAME_NETWORK_WEIGHT: f64 = 16.0;
 
-/// The weight of no correction: that of a measured place 3,000 km away.
+/// The weight of the prior (no correction): that of a measurement 3,000 km away.
 const PRIOR_WEIGHT: f64 = 0.01;
 
-/// Measured places at most; a chart weighs each for each place.
+/// Maximum number of measured locations. Building the proximity map weighs each of them for every location.
 const MAX_MEASUREMENTS: usize = 2_048;
 
-/// Where the regions are, and what was measured on the way to them.
+/// The positions of the regions, and the round-trip times measured to them.
 #[derive(Debug)]
 pub struct RttModel {
     regions: Vec<GeoPoint>,
@@ -39,22 +40,22 @@ struct MeasuredLocation {
     country: Country,
     asn: Option<u32>,
     point: GeoPoint,
-    /// By region.
+    /// Indexed by region.
     trips: Vec<Option<MeasuredRtt>>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct MeasuredRtt {
     ms: f64,
-    /// What distance does not explain of it.
+    /// The part that distance does not explain.
     detour_ms: f64,
 }
 
 impl RttModel {
-    /// Reads the text of a file of measurements, which may be empty; `file` is its name for messages.
+    /// Parses a file of measurements, which may be empty. `file` is the name used in error messages.
     ///
     /// # Errors
-    /// Every fault, with its place.
+    /// Every error, with its position.
     pub fn parse(file: &str, contents: &str, regions: &[DnsRegion]) -> Result<Self, Vec<SettingError>> {
         let measured = config::parse(file, contents, |fields| {
             let all = fields.mappings("from", |fields| measured(fields, regions))?;
@@ -64,7 +65,7 @@ impl RttModel {
         Ok(Self { regions: regions.iter().map(|region| region.point).collect(), measured, networks })
     }
 
-    /// To each region, in the configuration's order; `None` for a place that is nowhere.
+    /// The expected round trip to each region, in configuration order; `None` for an unknown location.
     #[must_use]
     pub fn expected_ms(&self, place: &GeoLocation) -> Option<Vec<f64>> {
         let point = place.likely_point()?;
@@ -83,7 +84,7 @@ impl RttModel {
         self.regions.len()
     }
 
-    /// A place without what makes no difference to its round trips.
+    /// Drops the parts of a location that do not affect its round trips.
     pub(crate) fn normalize(&self, place: &GeoLocation) -> GeoLocation {
         GeoLocation { asn: place.asn.filter(|asn| self.networks.contains(asn)), ..*place }
     }
@@ -122,8 +123,7 @@ fn measured(fields: &mut FieldReader<'_, '_>, regions: &[DnsRegion]) -> Option<M
     let mut times = fields.entries("ms", text, millis)?;
     let Some(point) = (GeoLocation { country: Some(country?), asn: None, point: point? }).likely_point()
     else {
-        fields
-            .invalid("country", "is no country known here; correct it, or add `at = [latitude, longitude]`");
+        fields.invalid("country", "is not a known country; correct it, or add `at = [latitude, longitude]`");
         return None;
     };
     if times.is_empty() {
@@ -136,13 +136,13 @@ fn measured(fields: &mut FieldReader<'_, '_>, regions: &[DnsRegion]) -> Option<M
     };
     let trips = regions.iter().map(trip).collect();
     for name in times.keys() {
-        fields.invalid("ms", format!("{name:?} is none of `dns.regions`; correct or remove it"));
+        fields.invalid("ms", format!("{name:?} is not in `dns.regions`; correct or remove it"));
     }
     Some(MeasuredLocation { country: country?, asn: asn?, point, trips })
 }
 
 fn country(value: &SettingValue) -> Result<Country, String> {
-    Country::new(&text(value)?).ok_or_else(|| "must be a country's two letters, such as \"SE\"".to_owned())
+    Country::new(&text(value)?).ok_or_else(|| "must be a two-letter country code, such as \"SE\"".to_owned())
 }
 
 fn millis(value: &SettingValue) -> Result<f64, String> {

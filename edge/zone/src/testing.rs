@@ -1,6 +1,6 @@
-//! For tests: a small zone, queries, and answers taken apart.
+//! Test helpers: a small zone, query builders and a response parser.
 
-#![expect(clippy::unwrap_used, reason = "its failure is a test's")]
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 use std::net::IpAddr;
 
@@ -43,17 +43,17 @@ addresses = ["192.0.2.53"]
 /// [`ZONE`] with `more` tables.
 ///
 /// # Panics
-/// When they are at fault.
+/// If the tables are invalid.
 #[must_use]
 pub fn config(more: &str) -> DnsConfig {
     config::parse("edge.toml", &format!("{ZONE}{more}"), |fields| fields.mapping("dns", config::dns)?)
         .unwrap()
 }
 
-/// A query for records of type `kind`, for the /24 or /56 of a `client`.
+/// Builds a query for records of type `kind`, with the /24 or /56 of `client` as the client subnet.
 ///
 /// # Panics
-/// When the name or the address is none.
+/// If the name or the address is invalid.
 #[must_use]
 pub fn query(name: &str, kind: u16, client: &str) -> Vec<u8> {
     let client: IpAddr = client.parse().unwrap();
@@ -66,25 +66,25 @@ pub(crate) fn with_subnet(name: &str, kind: RecordType, option: &[u8]) -> Vec<u8
     let option = EdnsOption::Unknown(EdnsCode::Subnet.into(), option.to_vec());
     extensions.set_max_payload(4_096).options_mut().insert(option);
     query.add_query(Query::query(DomainName::new(name).unwrap().name().clone(), kind)).set_edns(extensions);
-    // Without the room to spare that hickory leaves.
+    // Copy to drop the spare capacity that hickory leaves.
     query.to_vec().unwrap().as_slice().into()
 }
 
-/// An answer taken apart.
+/// A parsed response.
 #[derive(Debug, Default)]
 pub struct ParsedDnsResponse {
-    /// Of the header, with the response code.
+    /// The header flags, including the response code.
     pub flags: u16,
-    /// Type, lifetime and bytes of each record.
+    /// The type, TTL and data of each record.
     pub records: Vec<(RecordType, u32, Vec<u8>)>,
-    /// The addresses among them.
+    /// The addresses in the records.
     pub addresses: Vec<String>,
-    /// Of the client subnet.
+    /// The scope prefix length of the client subnet.
     pub scope: Option<u8>,
 }
 
 impl ParsedDnsResponse {
-    /// `None` unless `answer` is one well-formed message.
+    /// Returns `None` unless `answer` is exactly one well-formed message.
     #[must_use]
     pub fn read(answer: &[u8]) -> Option<Self> {
         let mut rest = BinDecoder::new(answer);

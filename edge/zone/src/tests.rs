@@ -51,7 +51,7 @@ fn a_private_or_withheld_subnet_is_where_its_resolver_is() {
         let told = world.told(&with_subnet(API, A, &[0, family, 0, 0]));
         assert_eq!((told.addresses[0].as_str(), told.scope), (AP, Some(0)));
     }
-    // hickory cannot read the echo of no family, which is all that differs.
+    // hickory cannot parse the echoed subnet without a family, which is the only difference.
     let [none, four] = [0, 1].map(|family| world.send(&with_subnet(API, A, &[0, family, 0, 0])).1);
     assert_eq!(none, [&four[..four.len() - 4], &[0; 4]].concat());
 }
@@ -181,10 +181,10 @@ fn what_fits_no_datagram_comes_over_a_stream() {
 fn each_fault_of_the_configuration_is_told_with_its_place() {
     for (right, wrong, told) in [
         ("[39, -77.5]", "[139, 35]", "edge.toml:12:6: dns.regions[1].at: must be degrees"),
-        ("[\"us\"]", "[\"sa\"]", "dns.names[1].regions: sa is none of"),
+        ("[\"us\"]", "[\"sa\"]", "dns.names[1].regions: sa is not in"),
         ("[\"us\"]", "[]", "may not be empty"),
-        (API, "api", "write the whole name, ending in mesh.test"),
-        (API, "a..mesh.test", "is no domain name"),
+        (API, "api", "use the full name, ending in mesh.test"),
+        (API, "a..mesh.test", "is not a valid domain name"),
         (API, "ns.mesh.test", "remove them here"),
         ("edge-ap", "edge-us", "has edge-us twice"),
         ("2001:db8::1", "192.0.2.9", "has IPv4 twice"),

@@ -1,10 +1,10 @@
-//! What an error means: whose fault it is, whether another try elsewhere may help, and the code callers see.
+//! The error codes of the public API, with their HTTP status, the responsible party, and whether failover may help.
 //!
 //! Codes are stable: once released, a code keeps its name and its HTTP status.
 
 use serde::{Deserialize, Serialize};
 
-/// Whose fault an error is; it decides who is told and who is not penalised.
+/// The party responsible for an error. It decides who is notified and who is not penalised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Blame {
@@ -20,13 +20,13 @@ pub enum Blame {
     Node,
 }
 
-/// Whether the same call may succeed at another target.
+/// Whether the same call may succeed at another target (failover).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Elsewhere {
     /// Try the next target.
     Yes,
-    /// Every target would answer the same.
+    /// Every target would return the same error.
     No,
 }
 
@@ -41,25 +41,25 @@ macro_rules! codes {
             /// Every code, for documentation and metrics.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// The code as callers see it.
+            /// The code as clients see it.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $text,)* }
             }
 
-            /// The HTTP status it comes with.
+            /// The HTTP status of the code.
             #[must_use]
             pub const fn status(self) -> u16 {
                 match self { $(Self::$variant => $status,)* }
             }
 
-            /// Whose fault it is.
+            /// The responsible party.
             #[must_use]
             pub const fn blame(self) -> Blame {
                 match self { $(Self::$variant => Blame::$blame,)* }
             }
 
-            /// Whether another target may do better.
+            /// Whether another target may succeed.
             #[must_use]
             pub const fn elsewhere(self) -> Elsewhere {
                 match self { $(Self::$variant => Elsewhere::$elsewhere,)* }
@@ -71,13 +71,13 @@ macro_rules! codes {
 codes! {
     /// The body or a header is malformed.
     InvalidRequest = "invalid_request", 400, Caller, No;
-    /// The content type is not one the operation takes.
+    /// The operation does not accept this content type.
     UnsupportedMediaType = "unsupported_media_type", 415, Caller, No;
     /// The body exceeds the limit.
     BodyTooLarge = "body_too_large", 413, Caller, No;
     /// The headers exceed the limit.
     HeadersTooLarge = "headers_too_large", 431, Caller, No;
-    /// The caller sent its request too slowly.
+    /// The client sent its request too slowly.
     RequestTimeout = "request_timeout", 408, Caller, No;
     /// No such path.
     NotFound = "not_found", 404, Caller, No;
@@ -91,28 +91,28 @@ codes! {
     Forbidden = "forbidden", 403, Caller, No;
     /// No model, alias, route or group of that name.
     ModelNotFound = "model_not_found", 404, Caller, No;
-    /// The model cannot do what was asked.
+    /// The model does not support the request.
     Unsupported = "unsupported", 400, Caller, No;
     /// Input and output do not fit the model's context.
     ContextTooLong = "context_too_long", 400, Caller, No;
-    /// The provider's filter refused.
+    /// The provider's content filter blocked the request.
     ContentFiltered = "content_filtered", 400, Caller, No;
-    /// A strict budget is exhausted until its reset, or what is left of it is less than this call may need at most; the
-    /// message says which. In a stream: the budget holds no more for what the model writes.
+    /// A strict budget is exhausted until it resets, or its remainder is below this call's maximum cost; the message
+    /// states which. In a stream: the budget cannot cover further output.
     BudgetExceeded = "budget_exceeded", 402, Operator, No;
-    /// A strict budget could not be asked; nothing was spent.
+    /// Credit for a strict budget could not be obtained; nothing was spent.
     BudgetUnavailable = "budget_unavailable", 503, Mesh, No;
     /// A strict budget applies and the call's cost has no upper bound.
     UnboundedCost = "unbounded_cost", 400, Operator, No;
-    /// A rate limit; comes with Retry-After.
+    /// A rate limit was exceeded; comes with Retry-After.
     RateLimited = "rate_limited", 429, Caller, No;
     /// Too many calls or streams at once; comes with Retry-After.
     ConcurrencyLimited = "concurrency_limited", 429, Caller, No;
-    /// This node protects itself.
+    /// This node is shedding load.
     Overloaded = "overloaded", 503, Node, No;
     /// Every target of the model is busy.
     ModelOverloaded = "model_overloaded", 503, Upstream, Yes;
-    /// The upstream limits our rate.
+    /// The upstream rate-limited the gateway.
     UpstreamRateLimited = "upstream_rate_limited", 429, Upstream, Yes;
     /// The model server ran out of accelerator memory.
     ModelGpuOom = "model_gpu_oom", 503, Upstream, Yes;
@@ -120,47 +120,49 @@ codes! {
     NoTarget = "no_target_available", 503, Upstream, Yes;
     /// The upstream could not be reached.
     UpstreamUnreachable = "upstream_unreachable", 502, Upstream, Yes;
-    /// The upstream answered something that is not its protocol.
+    /// The upstream's response violates its protocol.
     UpstreamInvalid = "upstream_invalid_response", 502, Upstream, Yes;
-    /// The upstream answered with an error of its own.
+    /// The upstream returned an error.
     UpstreamError = "upstream_error", 502, Upstream, Yes;
-    /// The upstream refused our credentials.
+    /// The upstream rejected the gateway's credentials.
     UpstreamAuth = "upstream_auth", 502, Operator, Yes;
-    /// The upstream took too long for its first byte, between chunks, or in all.
+    /// The upstream exceeded the first-byte, idle or total timeout.
     UpstreamTimeout = "upstream_timeout", 504, Upstream, Yes;
-    /// The upstream broke off after its first byte.
+    /// The upstream's response was interrupted after its first byte.
     UpstreamCut = "upstream_cut", 502, Upstream, No;
     /// A peer region or central could not be reached.
     MeshUnreachable = "mesh_unreachable", 502, Mesh, Yes;
-    /// The caller left before the answer ended.
+    /// The client disconnected before the response ended.
     CallerGone = "caller_gone", 499, Caller, No;
     /// The call's own deadline passed.
     DeadlineExceeded = "deadline_exceeded", 504, Caller, No;
-    /// The node is leaving and takes no new calls.
+    /// The node is shutting down and accepts no new calls.
     Draining = "draining", 503, Node, Yes;
     /// The node's configuration is older than the tenant allows.
     ConfigStale = "config_stale", 503, Mesh, No;
-    /// The node's disk refuses writes; strict calls are not served.
+    /// The node cannot write to its disk; calls under strict budgets are not served.
     StorageFull = "storage_unavailable", 503, Node, No;
-    /// A fault of ours.
+    /// A bug in the gateway.
     Internal = "internal_error", 500, Node, No;
-    /// So many calls wait already that this one may not; comes with Retry-After.
+    /// The queue of waiting calls is full; comes with Retry-After.
     QueueFull = "queue_full", 429, Upstream, No;
     /// The first call with this idempotency key is in progress; comes with Retry-After.
     IdempotencyInProgress = "idempotency_in_progress", 409, Caller, No;
     /// The idempotency key was used with another path or body.
     IdempotencyMismatch = "idempotency_mismatch", 422, Caller, No;
-    /// The first call with this idempotency key was charged, or may have been, and its answer cannot be replayed.
+    /// The first call with this idempotency key was or may have been charged, and its response cannot be replayed.
     IdempotencyKeyUsed = "idempotency_key_used", 409, Caller, No;
-    /// The tenant, or the mesh, has as many idempotency keys as it may; comes with Retry-After.
+    /// The tenant or the mesh has reached its limit of idempotency keys; comes with Retry-After.
     IdempotencyKeysFull = "idempotency_keys_full", 429, Caller, No;
-    /// Central could not be asked about the idempotency key; the call was not made.
+    /// Central was unavailable to check the idempotency key; the call was not made.
     IdempotencyUnavailable = "idempotency_unavailable", 503, Mesh, No;
-    /// A recording is damaged, or in a format that the model does not take; the message has the command that mends it.
+    /// The audio is damaged or in a format that the model does not accept; the message includes a command to convert
+    /// it.
     InvalidAudio = "invalid_audio_format", 400, Caller, No;
-    /// The tenant's calls may not be taken in this region or from this country, or the model is served nowhere they may go.
+    /// The tenant's residency forbids calls in this region or from this country, or the model is not served in an
+    /// allowed region.
     ResidencyDenied = "residency_denied", 403, Caller, No;
-    /// Nothing can serve the call within the regions that its tenant is bound to; it was sent nowhere else.
+    /// No target is available within the tenant's allowed regions; the call was not sent elsewhere.
     ResidencyUnavailable = "residency_unavailable", 503, Upstream, Yes;
 }
 

@@ -5,21 +5,21 @@ use crate::{PriceVersion, ServiceTier, Since, Tokens, Usage};
 /// The chargeable extras of one request at one model. The default is none, and changes neither a hold nor a charge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChargeableExtras {
-    /// The service tier that the upstream is asked for.
+    /// The service tier requested from the upstream.
     pub service_tier: Option<ServiceTier>,
     /// A tier that the provider may use without being asked.
     pub implicit_tier: Option<ServiceTier>,
     /// Whether the request asks for one-hour cache writes.
     pub long_cache: bool,
-    /// The most web searches.
+    /// Maximum number of web searches.
     pub web_searches: u32,
     /// Whether the search tool is sent even if searches have no price.
     pub searches_allowed: bool,
     /// Whether the upstream's API reports neither searches nor cache lifetimes, so that they are charged as requested.
     pub unreported: bool,
-    /// The most results of server tools other than searches. The model reads its context again after each.
+    /// Maximum number of results of server tools other than searches. The model reads its context again after each.
     pub tool_rounds: u32,
-    /// The most attempts at fallback models.
+    /// Maximum number of attempts at fallback models.
     pub fallbacks: u32,
     /// The input size from which the provider first summarizes the conversation.
     pub compaction_from: Option<Tokens>,
@@ -42,14 +42,14 @@ impl ChargeableExtras {
         }
     }
 
-    /// How often the model may write up to its output cap, given the most `input` of one pass.
+    /// The number of times the model may write up to its output cap, given the maximum `input` of one pass.
     #[must_use]
     pub fn output_passes(&self, input: Option<Tokens>) -> u64 {
         let compacts = self.compaction_from.is_some_and(|from| input.is_none_or(|input| input >= from));
         1 + u64::from(self.fallbacks) + u64::from(compacts)
     }
 
-    /// How often the model may read its input, given the most `input` of one pass.
+    /// The number of times the model may read its input, given the maximum `input` of one pass.
     #[must_use]
     pub fn input_passes(&self, input: Option<Tokens>) -> u64 {
         let rounds = self.tool_rounds.saturating_add(self.web_searches).min(Self::MAX_TOOL_ROUNDS);
@@ -69,7 +69,7 @@ impl ChargeableExtras {
         std::iter::once(max_usage).chain(implicit)
     }
 
-    /// A reported or estimated usage, completed from the request where the response says nothing.
+    /// Completes a reported or estimated usage from the request, where the response omits a value.
     #[must_use]
     pub fn complete(&self, mut usage: Usage) -> Usage {
         usage.service_tier.0 = usage.service_tier.0.or(self.service_tier);

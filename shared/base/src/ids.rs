@@ -1,4 +1,4 @@
-//! Identifiers. Names are checked where they enter, so that no later code asks again whether one is well formed.
+//! Identifiers. Names are validated when they are parsed, so later code can rely on them being well formed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,31 +6,23 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Why a text is not an identifier.
+/// The reason why a string is not a valid identifier.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
     /// Empty, or longer than the limit.
     #[error("must have 1 to {max} characters, this has {got}")]
-    Length {
-        /// Longest length accepted.
-        max: usize,
-        /// Length found.
-        got: usize,
-    },
+    Length { max: usize, got: usize },
     /// A character outside the alphabet.
-    #[error("may not contain {found:?}; allowed are {allowed}")]
+    #[error("may not contain {found:?}; use only {allowed}")]
     Character {
         /// The first offending character.
         found: char,
-        /// The alphabet, in words.
+        /// A description of the alphabet.
         allowed: &'static str,
     },
-    /// Not one of the words expected.
+    /// Not one of the expected values.
     #[error("is not one of {expected}")]
-    Word {
-        /// The words expected.
-        expected: &'static str,
-    },
+    Word { expected: &'static str },
 }
 
 macro_rules! name {
@@ -41,13 +33,13 @@ macro_rules! name {
         pub struct $type(Arc<str>);
 
         impl $type {
-            /// Stands on receipts for what no caller is charged: `_mesh`.
+            /// The reserved name `_mesh`, used on receipts that are charged to no caller.
             #[must_use]
             pub fn mesh() -> Self {
                 Self("_mesh".into())
             }
 
-            /// The name as text.
+            /// The name as a string.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
@@ -119,7 +111,7 @@ name!(
     RegionName, 31, "letters, digits, '-', '_' and '.'", PLAIN
 );
 name!(
-    /// What callers may ask for: a physical model, an alias, a route or a capability group.
+    /// A name that clients can request: a physical model, an alias, a route or a capability group.
     ModelName, 127, "letters, digits and any of -_.:/@+",
     |c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '/' | '@' | '+')
 );
@@ -140,33 +132,33 @@ macro_rules! number {
 }
 
 number! {
-    /// A central node's number in the Raft group; given once, never reused.
+    /// A central node's ID in the Raft group. Never reused.
     NodeId(u64);
-    /// A budget's number, given by central when the budget is first seen and never reused; or one end user's account of it.
+    /// A budget's ID, assigned by central and never reused. For a per-user budget it can also identify one end user's
+    /// account.
     BudgetId(u128);
-    /// One life of an edge's journal. Strictly increases for an edge; committed before use. 0 is never given.
+    /// One generation of an edge's journal, under which the edge leases credit. Strictly increasing per edge, committed
+    /// before use, and never 0.
     Incarnation(u32);
-    /// Version of the configuration; raised by one with each change.
+    /// Version of the configuration, incremented by each change.
     Epoch(u64);
-    /// Raised by a restore from backup.
+    /// Generation of the cluster, incremented by a restore from backup.
     Era(u32);
-    /// Index of the log entry that made a state.
+    /// Index of the log entry that produced a state.
     Revision(u64);
     /// Start of a budget's window in milliseconds since 1970 UTC; 0 for the window of a total.
     WindowId(u64);
 }
 
 impl WindowId {
-    /// Whichever window is open when central hears of it: said by an edge that was never told.
+    /// The window that is open when central applies the charge. Used by an edge that does not know the current window.
     pub const OPEN: Self = Self(u64::MAX);
 }
 
-/// Orders everything central publishes: an edge ignores what is older than what it has.
+/// A log position that orders everything central publishes. An edge ignores anything older than what it has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stamp {
-    /// Raised by a restore.
     pub era: Era,
-    /// Log index that made it.
     pub revision: Revision,
 }
 
@@ -189,13 +181,13 @@ impl fmt::Debug for KeyHash {
     }
 }
 
-/// What is known of an end user: 63 bits of the SHA-256 of the name that the application gave. Never 0.
+/// A pseudonym of an end user: 63 bits of the SHA-256 of the name that the application sent. Never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct UserHash(pub u64);
 
 impl UserHash {
-    /// Longest name of an end user, in bytes.
+    /// Maximum length of an end user's name.
     pub const MAX_NAME_BYTES: usize = 256;
 
     /// From the first bytes of a name's SHA-256, the highest bit set.
@@ -241,7 +233,7 @@ impl FromStr for RequestId {
     }
 }
 
-/// What a node may do; carried in its certificate.
+/// The role of a mesh identity, carried in its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -249,7 +241,7 @@ pub enum Role {
     Central,
     /// A regional data-plane node.
     Edge,
-    /// A person or script that steers the mesh.
+    /// A person or script that administers the mesh.
     Operator,
 }
 
@@ -285,19 +277,19 @@ impl FromStr for Role {
 }
 
 impl BudgetId {
-    /// The account of one end user, known by a hash that is not 0.
+    /// The account of the end user with this non-zero hash.
     #[must_use]
     pub fn of_user(self, user: u64) -> Self {
         Self(u128::from(user) << 64 | self.budget().0)
     }
 
-    /// The budget, whoever's account of it this is.
+    /// The budget that this account belongs to.
     #[must_use]
     pub const fn budget(self) -> Self {
         Self(self.0 & ((1 << 64) - 1))
     }
 
-    /// The hash of the end user whose account this is; 0: the budget has one account.
+    /// The hash of the account's end user; 0 unless the budget is per user.
     #[must_use]
     pub fn user(self) -> u64 {
         u64::try_from(self.0 >> 64).unwrap_or_default()

@@ -1,8 +1,8 @@
 //! Fields and enum variants that exist only from a format level on.
 //!
-//! Stored data and mesh messages are positional, so a reader must know which fields a payload has. The payload's level
-//! says so. serde passes no context, so the codec keeps that level in a thread-local for the duration of one call.
-//! Outside such a call, and for human-readable formats, the wrappers are transparent.
+//! Stored data and mesh messages are positional, so a reader needs the payload's level to know which fields it has.
+//! serde passes no context, so the codec keeps that level in a thread-local for the duration of one call. Outside such
+//! a call, and for human-readable formats, the wrappers are transparent.
 
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut};

@@ -1,7 +1,7 @@
-//! Words that every package shares: identifiers, units, instants, and what an error means to its reader.
+//! Basic types that every package shares: identifiers, units, timestamps, prices and error codes.
 //!
-//! Decided here: which numbers may meet (a token count never adds to money), how an identifier is written, and
-//! which codes callers see. Nothing here does I/O, reads a clock or draws a random number.
+//! Newtypes keep units apart, so a token count cannot be added to money. This crate does no I/O, reads no clock and
+//! uses no randomness.
 
 mod error_code;
 mod extras;

@@ -1,20 +1,19 @@
-//! Faults planted in the product on purpose, to test the tests: the simulator must find each of them.
+//! Mutation testing: deliberate bugs in the product, each of which the simulator must detect.
 //!
-//! One can be planted only with the feature `mutants`, which nothing but the simulator turns on, and only for the thread
-//! that plants it: a simulated world has a thread of its own. Without the feature the question whether one is planted is
-//! a constant, and costs nothing.
+//! A mutant can be planted only with the feature `mutants`, which only the simulator enables, and only for the current
+//! thread (each simulated world has its own). Without the feature, the check is a constant and costs nothing.
 
 macro_rules! mutants {
     ($($(#[doc = $doc:literal])* $name:ident,)*) => {
-        /// A fault that can be planted. Each stands where the product asks [`mutant!`](crate::mutant!) for it.
+        /// A bug that can be planted. The product checks for each with [`mutant!`](crate::mutant!).
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Mutant { $($(#[doc = $doc])* $name,)* }
 
         impl Mutant {
-            /// All of them.
+            /// All mutants.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// Its name.
+            /// The mutant's command-line name.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => stringify!($name),)* }
@@ -24,87 +23,87 @@ macro_rules! mutants {
 }
 
 mutants! {
-    /// The write-ahead log answers before what it wrote is synced.
+    /// The write-ahead log acknowledges a write before it is synced.
     LostSync,
     /// A vote is given before it is durable.
     VoteLost,
     /// An entry counts as durable before it is written.
     EntryNotDurable,
-    /// A deposed leader answers reads without asking a majority.
+    /// A deposed leader serves reads without confirming with a majority.
     ReadUnconfirmed,
     /// A central node that is cut off from the majority keeps its edges.
     CutOffKeepsEdges,
     /// Grants are sent before their entry commits.
     GrantBeforeCommit,
-    /// Credit of an edge's former lives is granted once more.
+    /// Credit of an edge's earlier incarnations is granted again.
     LapsedCreditGranted,
-    /// What was returned is counted as a difference, though it is a sum.
+    /// The cumulative `returned` counter is treated as an increment.
     ReturnsSummed,
     /// A clock that is behind takes the ledger back into a window that ended.
     WindowReopened,
-    /// The positions of receipts are ignored, so that a batch that comes again is applied again.
+    /// Receipt positions are ignored, so a repeated batch is applied twice.
     ReceiptsTwice,
-    /// What a crashed edge may have spent beyond its receipts is not charged.
+    /// A crashed edge's possible spending beyond its receipts is not charged.
     CrashForgotten,
-    /// A change that an edge missed is taken for told when it comes back.
+    /// A configuration change that an edge missed is treated as delivered when it reconnects.
     RevocationLost,
-    /// What was granted is counted as a difference, though it is a sum.
+    /// The cumulative `granted` counter is treated as an increment.
     GrantsSummed,
-    /// Calls spend what the journal does not know yet.
+    /// Calls spend beyond the ceiling recorded in the journal.
     CeilingIgnored,
-    /// Returns are told before they are durable.
+    /// Returns are reported before they are durable.
     ReturnTooEarly,
-    /// A new life of an edge is not noted in its journal.
+    /// An edge's new incarnation is not written to its journal.
     NewLifeNotNoted,
-    /// A hold that came to nothing stays held.
+    /// An unused hold is never released.
     HoldLeaked,
-    /// Receipts are forgotten once they are sent.
+    /// Receipts are deleted as soon as they are sent.
     ReceiptsForgotten,
-    /// A call costs nothing when its caller leaves.
+    /// A call is not charged when its client disconnects.
     ChargeDropped,
-    /// A superseded edge goes on.
+    /// A superseded edge keeps running.
     SupersededGoesOn,
-    /// Another server is asked though an answer has begun.
+    /// A call is retried at another server after its response has begun.
     AskedBehindAnswer,
-    /// A stream that broke off ends as if it were whole.
+    /// A truncated stream ends as if it were complete.
     CutAsFinished,
-    /// A model server's work goes on when its caller has left.
+    /// A client's disconnect does not cancel the upstream request.
     CancelNotForwarded,
-    /// A probe that tells nothing keeps an instance out for ever.
+    /// An inconclusive probe leaves an instance's circuit breaker open forever.
     BreakerStuck,
-    /// An edge takes a bound tenant's call for one that may go anywhere.
+    /// An edge ignores a tenant's data residency.
     ResidencyForgotten,
-    /// An edge does not notice that another has fallen silent.
+    /// An edge does not notice that a peer has stopped sending.
     SilenceUnheard,
     /// A region that was down gets all its calls back at once.
     ReturnUnramped,
-    /// A snapshot on disk counts as proved current when it was written down.
+    /// The age of a saved snapshot is counted from when it was written, not from when it was last confirmed current.
     AgeForgotten,
-    /// A hold covers the model that comes first, and not the dearest that may serve.
+    /// A hold covers the first model instead of the most expensive one that may serve.
     FirstModelHeld,
-    /// A call costs what the model would that was tried first.
+    /// A call is billed at the price of the first model tried.
     FirstModelBilled,
-    /// An edge that left in good order comes back, and no other node is told.
+    /// Other nodes are not notified when an edge returns after a graceful shutdown.
     ReturnUntold,
-    /// A key asks for any model.
+    /// A key's list of allowed models is ignored.
     ListIgnored,
-    /// A provider that moves is asked where it was, as before.
+    /// A provider whose address changes is still called at the old one.
     UpstreamKept,
-    /// What one budget gave stays held when another of the call's refuses.
+    /// A hold on one budget is not released when another budget rejects the call.
     TakeNotUndone,
-    /// A call's second budget settles nothing.
+    /// A call's second budget is not charged.
     SecondChargeDropped,
-    /// An attempt that a provider worked on and that gave no answer is charged to nobody.
+    /// A failed attempt that a provider may bill is not charged.
     OverheadUnpaid,
-    /// A key is used again though its provider said when.
+    /// A provider key is used again before the time that the provider requested.
     PaceIgnored,
-    /// A call whose caller left stays in the queue.
+    /// A call stays in the queue after its client disconnects.
     WaiterKept,
-    /// All tenants have the same share where calls wait.
+    /// Queues ignore tenant weights.
     WeightIgnored,
-    /// Batch calls wait as interactive ones do.
+    /// Batch calls have the same queue priority as interactive ones.
     BatchUnyielding,
-    /// A call whose caller left frees its idempotency key, though it was charged.
+    /// A charged call releases its idempotency key when its client disconnects.
     ChargedKeyFreed,
     /// A call whose client left is settled without waiting for its usage.
     UsageNotAwaited,
@@ -152,11 +151,11 @@ mod planted {
     #[must_use = "the mutant is gone when this is dropped"]
     pub struct Planted {
         before: Option<Mutant>,
-        /// It belongs to the thread that planted it.
+        /// The guard must stay on the thread that planted the mutant.
         _not_send: PhantomData<*const ()>,
     }
 
-    /// Plants `mutant` in this thread, in the place of any other.
+    /// Plants `mutant` in this thread, replacing any other.
     pub fn plant(mutant: Mutant) -> Planted {
         Planted { before: PLANTED.replace(Some(mutant)), _not_send: PhantomData }
     }

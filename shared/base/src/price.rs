@@ -1,5 +1,5 @@
-//! What a model charges: rates by kind of token and by piece, other rates for long inputs and service tiers, and other
-//! prices from an instant on.
+//! Model prices: rates per kind of token and per unit, with variations for long inputs and service tiers, and versions
+//! over time.
 //!
 //! Each token is charged once, at the rate of its kind. Products are 128 bits wide and their sum is rounded up once.
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NanoUsd, ServiceTier, Since, Tokens, Usage, WallMs};
 
-/// Rates of one call. A kind without a rate of its own costs as its total's.
+/// The rates of a call. A kind of token without its own rate costs the plain input or output rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rates {
     /// Nano-dollars per million input tokens.
@@ -16,17 +16,17 @@ pub struct Rates {
     pub cached_input: Option<NanoUsd>,
     /// Nano-dollars per million input tokens that the provider wrote to its cache; `None`: as `input`.
     pub cache_write: Option<NanoUsd>,
-    /// Nano-dollars per million input tokens of sound; `None`: as `input`.
+    /// Nano-dollars per million audio input tokens; `None`: as `input`.
     pub audio_input: Option<NanoUsd>,
     /// Nano-dollars per million output tokens.
     pub output: NanoUsd,
     /// Nano-dollars per million reasoning tokens; `None`: as `output`.
     pub reasoning: Option<NanoUsd>,
-    /// Nano-dollars per million output tokens of sound; `None`: as `output`.
+    /// Nano-dollars per million audio output tokens; `None`: as `output`.
     pub audio_output: Option<NanoUsd>,
     /// Nano-dollars per image in the call.
     pub image: NanoUsd,
-    /// Nano-dollars per second of the answering attempt, counted by the millisecond.
+    /// Nano-dollars per second of the attempt that responded, counted in milliseconds.
     pub second: NanoUsd,
     /// Nano-dollars per call, whatever its size.
     pub call: NanoUsd,
@@ -41,19 +41,17 @@ pub struct Rates {
     pub web_search: Since<2, Option<NanoUsd>>,
 }
 
-/// Rates of whole calls whose input is long.
+/// Rates that apply to the whole call when its input is long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LongInputTier {
-    /// They hold for calls with more input tokens than this.
+    /// The rates apply to calls with more input tokens than this.
     pub above: Tokens,
-    /// The rates.
     pub rates: Rates,
 }
 
 /// The rates of one service tier other than the standard one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServicePrice {
-    /// The service tier.
     pub tier: ServiceTier,
     /// Rates of calls that reach none of `tiers`.
     pub rates: Rates,
@@ -61,33 +59,33 @@ pub struct ServicePrice {
     pub tiers: Vec<LongInputTier>,
 }
 
-/// What a model charges from an instant on.
+/// A model's price from a point in time on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PriceVersion {
-    /// The first instant at which it is in force.
+    /// The time at which this version takes effect.
     pub from: WallMs,
     /// Rates of calls that reach no tier.
     pub rates: Rates,
-    /// Rates of longer ones; the highest tier that a call reaches counts, for the whole call.
+    /// Rates of calls with long inputs. The highest tier that a call reaches applies to the whole call.
     pub tiers: Vec<LongInputTier>,
     /// Rates of other service tiers, in the order of [`ServiceTier`]. A tier that is not listed costs as the standard one.
     #[serde(default)]
     pub service_tiers: Since<2, Vec<ServicePrice>>,
 }
 
-/// What a model charges, now and at other times. Zero is a price (the model is free); an unknown price is the absence of
-/// a `Price`, or of a version that is in force.
+/// A model's price over time. Zero is a price (the model is free); an unknown price is the absence of a `Price`, or of
+/// a version in effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Price {
-    /// Versions; the latest one that has begun is in force.
+    /// The latest version that has started is in effect.
     pub versions: Vec<PriceVersion>,
 }
 
 const MILLION: u128 = 1_000_000;
 
 impl Rates {
-    /// What a call that used this costs, rounded up once; saturates at the largest amount. A token that its upstream
-    /// reported as two kinds is charged as the first of them, in the order of the fields of [`Usage`].
+    /// The cost of `usage`, rounded up once and saturating. A token that the upstream reported as two kinds is charged
+    /// as the first of them, in the order of the fields of [`Usage`].
     #[must_use]
     pub fn cost(&self, usage: &Usage) -> NanoUsd {
         let for_an_hour = usage.cache_write_1h.0.min(usage.cache_write);
@@ -125,7 +123,7 @@ impl Rates {
         self.cache_write_1h.0.unwrap_or_else(|| NanoUsd(self.input.0.saturating_mul(2)))
     }
 
-    /// These rates with every token rate multiplied by `per_mille` thousandths, rounded up. Pieces and fees stay.
+    /// These rates with every token rate multiplied by `per_mille` thousandths, rounded up. Other rates are unchanged.
     fn scaled(&self, per_mille: u32) -> Self {
         let scale = |rate: NanoUsd| {
             NanoUsd(u64::try_from(times(per_mille.into(), rate).div_ceil(1_000)).unwrap_or(u64::MAX))
@@ -144,8 +142,8 @@ impl Rates {
         }
     }
 
-    /// Rates at which every token costs as the dearest kind of its total. One-hour cache writes count only `with_hour`,
-    /// because a request must ask for them.
+    /// Rates at which every input or output token costs as much as the most expensive kind. One-hour cache writes count
+    /// only `with_hour`, because a request must ask for them.
     fn worst_case(&self, with_hour: bool) -> Self {
         let highest = |plain: NanoUsd, kinds: &[Option<NanoUsd>]| {
             kinds.iter().flatten().fold(plain, |highest, kind| highest.max(*kind))
@@ -168,7 +166,7 @@ impl Rates {
 }
 
 impl PriceVersion {
-    /// What a call that used this costs.
+    /// The cost of `usage`.
     #[must_use]
     pub fn cost(&self, usage: &Usage) -> NanoUsd {
         let (rates, tiers) = self.rates_of(usage.service_tier.0);
@@ -176,8 +174,8 @@ impl PriceVersion {
         reached.max_by_key(|tier| tier.above).map_or(rates, |tier| &tier.rates).cost(usage)
     }
 
-    /// The most that a call can cost which uses at most `most`, whatever the kinds of its tokens and whichever tier its
-    /// input reaches. It covers the standard service tier and that of `most`, and one-hour cache writes if `most` has any.
+    /// The maximum cost of a call that uses at most `max_usage`, for any kinds of tokens and any long-input tier. It
+    /// covers the standard service tier and that of `max_usage`, and one-hour cache writes if `max_usage` has any.
     #[must_use]
     pub fn upper_bound(&self, max_usage: &Usage) -> NanoUsd {
         let with_hour = max_usage.cache_write_1h.0 > Tokens(0);
@@ -253,20 +251,21 @@ impl PriceVersion {
 }
 
 impl Price {
-    /// One price without tiers, in force at all times.
+    /// A price without tiers or versions.
     #[must_use]
     pub fn flat(rates: Rates) -> Self {
         Self { versions: vec![PriceVersion { rates, ..PriceVersion::default() }] }
     }
 
-    /// The version in force at an instant; `None` before the first one.
+    /// The version in effect at a given time; `None` before the first one.
     #[must_use]
     pub fn at(&self, instant: WallMs) -> Option<&PriceVersion> {
         self.versions.iter().filter(|version| version.from <= instant).max_by_key(|version| version.from)
     }
 }
 
-/// The cost of all tokens of a total, in millionths: kinds at their own rates, in order, the rest at the plain one.
+/// The cost of `total` tokens, in millionths of a nano-dollar: each kind at its own rate, in order, and the rest at the
+/// plain rate.
 fn split<const N: usize>(total: Tokens, plain: NanoUsd, kinds: [(Tokens, Option<NanoUsd>); N]) -> u128 {
     let mut rest = total.0;
     let mut sum: u128 = 0;

@@ -1,23 +1,23 @@
-//! How pressing a call is.
+//! Queue priority of calls.
 
 use serde::{Deserialize, Serialize};
 
-/// How pressing a call is, most first.
+/// A call's queue priority, highest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Priority {
-    /// Somebody waits for the answer.
+    /// A user is waiting for the response.
     #[default]
     Interactive,
-    /// Nobody does: it yields, for a while.
+    /// Background work, which yields to interactive calls for a limited time.
     Batch,
 }
 
 impl Priority {
-    /// All, most pressing first.
+    /// All priorities, highest first.
     pub const ALL: [Self; 2] = [Self::Interactive, Self::Batch];
 
-    /// Its name in configuration, headers and metrics.
+    /// The name in configuration, headers and metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

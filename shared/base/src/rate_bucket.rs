@@ -1,39 +1,39 @@
-//! A pace, told the time: how much of it is used, and when more passes.
+//! A rate limiter that takes the time as an argument: it tracks usage and computes when more is allowed.
 //!
-//! A pace lets its limit pass at once when nothing is used; what is used comes free again evenly, the whole limit in one
-//! span. That is a virtual schedule (GCRA): no counter is refilled and no window has an edge. Amounts are whole units
-//! times nanoseconds in 128 bits, so that nothing is ever rounded away. Never here: what is counted, or whose it is.
+//! An idle bucket allows a burst of its whole limit, and refills evenly at one limit per span. This is the generic cell
+//! rate algorithm (GCRA), which needs no refill timer and has no window boundaries. Amounts are units times nanoseconds
+//! in 128 bits, so nothing is lost to rounding. The bucket does not know what it counts or for whom.
 
 use std::time::Duration;
 
 use crate::Mono;
 
-/// A limit of so much in each span, and what is used of it.
+/// A rate limit of `limit` units per span, with its current usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RateBucket {
     limit: u64,
-    /// Nanoseconds in which the whole limit comes free.
+    /// Nanoseconds in which the whole limit refills.
     span: u64,
-    /// Used and not come free again at `at`, in units times nanoseconds of the span.
+    /// Usage not yet refilled at `at`, in units times nanoseconds of the span.
     used: u128,
     at: Mono,
 }
 
 impl RateBucket {
-    /// A pace of which nothing is used. `span` is at most 584 years; a limit of 0 lets nothing pass.
+    /// A full bucket. `span` is at most 584 years; a limit of 0 allows nothing.
     #[must_use]
     pub fn new(limit: u64, span: Duration) -> Self {
         Self { limit, span: u64::try_from(span.as_nanos()).unwrap_or(u64::MAX), used: 0, at: Mono::ZERO }
     }
 
-    /// What may pass in one span.
+    /// The units allowed per span.
     #[must_use]
     pub const fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// The same pace with another limit. What is used stays used where the limit grows; where it shrinks, the share that
-    /// is used stays used, so that nobody waits longer than for a whole span because of the change.
+    /// The same bucket with another limit. Raising the limit preserves the amount used. Lowering it preserves the
+    /// fraction used, so that the change makes no call wait longer than one span.
     #[must_use]
     pub fn with_limit(self, limit: u64, now: Mono) -> Self {
         let used = self.used_at(now);
@@ -44,8 +44,8 @@ impl RateBucket {
         Self { limit, used, at: self.at.max(now), ..self }
     }
 
-    /// When `amount` passes, if nothing else does before; `now` when it does at once. More than the whole limit passes when
-    /// nothing is used, nothing at all when something is free. [`Mono::FAR`]: never.
+    /// The time at which `amount` is allowed if nothing else is taken first: `now` if immediately, [`Mono::FAR`] if
+    /// never. An amount above the limit needs a full bucket, and an amount of 0 needs one free unit.
     #[must_use]
     pub fn available_at(&self, amount: u64, now: Mono) -> Mono {
         if self.limit == 0 {
@@ -59,17 +59,17 @@ impl RateBucket {
         }
     }
 
-    /// Uses `amount`, whether it passes or not. Says when all that is used comes free, if nothing is added: what
-    /// [`RateBucket::settle`] needs to know of this use.
+    /// Consumes `amount`, even if that exceeds the limit. Returns the time at which the bucket is full again, to be
+    /// passed to [`RateBucket::settle`].
     pub fn take(&mut self, amount: u64, now: Mono) -> Mono {
         self.used = self.used_at(now).saturating_add(self.scaled(amount));
         self.at = self.at.max(now);
         self.full_at()
     }
 
-    /// A use of `taken`, which [`RateBucket::take`] said comes free at `free`, was one of `actual` in truth. What came free of it
-    /// by itself is not given back a second time, so that no span lets more pass than it would have with the truth
-    /// known from the start.
+    /// Corrects an estimate `taken` to the `actual` amount. `free` is the result of [`RateBucket::take`]. The part that
+    /// has already refilled is not returned again, so no span allows more than it would have if `actual` had been taken
+    /// from the start.
     pub fn settle(&mut self, taken: u64, actual: u64, free: Mono) {
         match taken.checked_sub(actual) {
             Some(less) => {
@@ -81,14 +81,14 @@ impl RateBucket {
         }
     }
 
-    /// What passes at once, in whole units.
+    /// The whole units that are available now.
     #[must_use]
     pub fn remaining(&self, now: Mono) -> u64 {
         let left = self.scaled(self.limit).saturating_sub(self.used_at(now));
         u64::try_from(left / u128::from(self.span.max(1))).unwrap_or(u64::MAX)
     }
 
-    /// When nothing is used any more, if nothing is added.
+    /// The time at which the bucket is full if nothing more is taken.
     #[must_use]
     pub fn full_at(&self) -> Mono {
         self.refilled_at(self.at, self.used)
@@ -103,7 +103,7 @@ impl RateBucket {
         u128::from(amount) * u128::from(self.span)
     }
 
-    /// The instant by which so much of what is used comes free after `from`.
+    /// The time by which `used` has refilled, counting from `from`.
     fn refilled_at(&self, from: Mono, used: u128) -> Mono {
         if self.limit == 0 {
             return Mono::FAR;
@@ -166,18 +166,18 @@ mod tests {
 
         let mut pace = RateBucket::new(60, MINUTE);
         let free = pace.take(30, at(0));
-        // The first came free by itself before the second was taken.
+        // The first amount refilled before the second was taken.
         pace.take(60, at(30_000));
         pace.settle(30, 0, free);
         assert_eq!(pace.remaining(at(30_000)), 0);
-        // More than was thought: the schedule runs ahead.
+        // The actual amount exceeds the estimate, so the schedule moves ahead.
         pace.settle(60, 90, pace.full_at());
         assert_eq!(pace.available_at(1, at(30_000)), at(61_000));
     }
 
     proptest! {
-        /// The reference: what is used now is the most that any run of uses up to now leaves, each run begun with nothing
-        /// used.
+        /// Reference model: current usage is the maximum over all suffixes of the history, each starting from a full
+        /// bucket.
         #[test]
         fn it_agrees_with_the_sum_over_all_runs(
             limit in 1u64..1_000, uses in proptest::collection::vec((0u64..20_000, 0u64..2_000), 1..60),
@@ -199,7 +199,7 @@ mod tests {
             }
         }
 
-        /// Settled, it never says that less is used than truth known from the start would say.
+        /// After settling, usage is never below what it would be had the actual amounts been taken from the start.
         #[test]
         fn settled_it_lets_no_more_pass_than_truth_would(
             limit in 1u64..1_000,

@@ -15,7 +15,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Most entries of a chunk. With 100,000 entries a write copies about 1,500 pointers and 100 entries.
+/// With 100,000 entries, a write copies about 1,500 pointers and 100 entries.
 const MAX_CHUNK_LEN: usize = 128;
 
 /// Sorted by key, and never empty.
@@ -179,7 +179,6 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 /// A key whose value differs between two maps.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Difference<'a, K, V> {
-    /// The key.
     pub key: &'a K,
     /// The value in the first map.
     pub old: Option<&'a V>,

@@ -1,4 +1,4 @@
-//! Texts of operators with placeholders, written `{{name}}`. What is put in is never searched for placeholders again.
+//! Templates with `{{name}}` placeholders. Substituted values are never expanded again.
 
 /// The placeholders of `text`, in order.
 pub fn names(mut text: &str) -> impl Iterator<Item = &str> {
@@ -9,7 +9,7 @@ pub fn names(mut text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The placeholder that is all of `text`.
+/// The placeholder's name, if `text` consists of exactly one placeholder.
 #[must_use]
 pub fn sole_placeholder(text: &str) -> Option<&str> {
     split(text).and_then(|(before, name, rest)| (before.is_empty() && rest.is_empty()).then_some(name))
@@ -18,11 +18,13 @@ pub fn sole_placeholder(text: &str) -> Option<&str> {
 /// Checks that `text` has `known` placeholders only.
 ///
 /// # Errors
-/// The first that is not, and the mend, in words.
+/// A message with a hint, for the first unknown or unclosed placeholder.
 pub fn check(text: &str, known: &[&str]) -> Result<(), String> {
     match names(text).find(|name| !known.contains(name)) {
-        Some(name) if known.is_empty() => Err(format!("names {name:?} where no placeholder is filled")),
-        Some(name) => Err(format!("{name:?} is no placeholder; known here are {}", known.join(", "))),
+        Some(name) if known.is_empty() => {
+            Err(format!("uses {name:?}, but placeholders are not supported here"))
+        }
+        Some(name) => Err(format!("{name:?} is not a placeholder; expected one of {}", known.join(", "))),
         None if fill(text, |_name| " ").contains("{{") => {
             Err("opens a placeholder and does not close it; write {{name}}".to_owned())
         }
@@ -30,7 +32,7 @@ pub fn check(text: &str, known: &[&str]) -> Result<(), String> {
     }
 }
 
-/// `text` with the `value` of each placeholder in its place.
+/// Replaces each placeholder of `text` with its `value`.
 pub fn fill<T: AsRef<str>>(mut text: &str, mut value: impl FnMut(&str) -> T) -> String {
     let mut filled = String::with_capacity(text.len());
     while let Some((before, name, rest)) = split(text) {

@@ -1,4 +1,4 @@
-//! Instants. `Mono` never leaves a process; `WallMs` crosses wires and logs. The compiler keeps them apart.
+//! Timestamps. `Mono` never leaves a process; `WallMs` is used in messages and logs. Separate types keep them apart.
 
 use std::ops::Add;
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl Add<Duration> for Mono {
     }
 }
 
-/// Milliseconds since 1970-01-01 UTC, as a wall clock told them. May step; nothing safe rests on it.
+/// Wall clock time in milliseconds since 1970-01-01 UTC. It may jump, so safety never depends on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct WallMs(u64);

@@ -1,47 +1,45 @@
-//! How a model names its tokenizer: one of this build, or a file, perhaps with the digest that makes it the same file
-//! everywhere: `o200k_base`, `qwen3`, `qwen3@sha256:…`.
+//! References from a model to its tokenizer: a built-in one, or a file with an optional digest that pins its content on
+//! all edges: `o200k_base`, `qwen3`, `qwen3@sha256:…`.
 
 use std::str::FromStr;
 
-/// Names of the tokenizers that are part of the program.
+/// Names of the built-in tokenizers.
 pub const BUILT_IN: [&str; 2] = ["cl100k_base", "o200k_base"];
 
 /// A SHA-256 digest.
 type Digest = [u8; 32];
 
-/// A digest in hexadecimal.
 const DIGEST_HEX_LEN: usize = 64;
 
-/// The longest name of a file.
 const MAX_NAME_LEN: usize = 128;
 
-/// A tokenizer as a model names it.
+/// The tokenizer that a model is configured with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenizerRef {
-    /// One that this build has.
+    /// A tokenizer compiled into this build.
     BuiltIn(&'static str),
-    /// A file.
+    /// A tokenizer file.
     File {
-        /// Its name without `.json`; letters, digits, `.`, `_` and `-`, and no `.` first.
+        /// The file name without `.json`: letters, digits, `.`, `_` and `-`, not starting with `.`.
         name: String,
-        /// The SHA-256 that it must have; `None`: any.
+        /// The required SHA-256 of the file, if any.
         digest: Option<Digest>,
     },
 }
 
-/// A text that names no tokenizer.
+/// The reason why a string is not a valid tokenizer reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenizerRefError {
-    /// What stands before the `@` can be no file's name.
+    /// The part before `@` is not a valid file name.
     #[error(
         "must be o200k_base, cl100k_base, or the name of a file without `.json`: up to 128 letters, digits, `.`, `_` and `-`, and no `.` first"
     )]
     Name,
-    /// What follows is no digest.
-    #[error("must have `@sha256:` and 64 hexadecimal digits behind the name, as `sha256sum` prints them")]
+    /// The part after `@` is not a valid digest.
+    #[error("must have `@sha256:` and 64 hexadecimal digits after the name, as `sha256sum` prints them")]
     Digest,
-    /// A tokenizer of the build has no file.
-    #[error("names a tokenizer that is part of the program and has no file; leave the digest out")]
+    /// A digest was given for a built-in tokenizer.
+    #[error("names a built-in tokenizer, which has no file; leave the digest out")]
     BuiltIn,
 }
 
@@ -62,7 +60,7 @@ impl FromStr for TokenizerRef {
     }
 }
 
-/// Whether it stays within its directory on any system.
+/// Whether `name` is a plain file name that cannot escape its directory on any system.
 fn is_file_name(name: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     (1..=MAX_NAME_LEN).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(plain)

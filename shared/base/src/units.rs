@@ -1,4 +1,4 @@
-//! Numbers with a meaning. Money is whole nano-dollars.
+//! Newtypes for quantities. Money is an integer number of nano-dollars.
 
 use std::fmt;
 
@@ -40,7 +40,7 @@ impl fmt::Display for NanoUsd {
     }
 }
 
-/// What a budget counts.
+/// The unit that a budget counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unit {
@@ -70,7 +70,7 @@ impl Unit {
         }
     }
 
-    /// `amount` of this unit as an operator reads it.
+    /// Formats `amount` of this unit for an operator.
     #[must_use]
     pub fn show(self, amount: Amount) -> String {
         match self {
@@ -89,7 +89,7 @@ impl Unit {
 pub struct Amount(pub u64);
 
 impl Amount {
-    /// Nothing.
+    /// Zero.
     pub const ZERO: Self = Self(0);
 
     /// The sum, or the largest amount when it does not fit.

@@ -1,29 +1,29 @@
-//! What a call used.
+//! The usage of a call.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Since, Tokens};
 
-/// What a call used, or may use at most. Kinds of tokens are parts of their total, never added to it.
+/// A call's actual or maximum usage. The kinds of tokens are included in `input` and `output`, never added to them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     /// Input tokens of every kind.
     pub input: Tokens,
-    /// Of them: read from the upstream's cache.
+    /// Of `input`: read from the upstream's cache.
     pub cached_input: Tokens,
-    /// Of them: written to the upstream's cache.
+    /// Of `input`: written to the upstream's cache.
     pub cache_write: Tokens,
-    /// Of them: sound.
+    /// Of `input`: audio.
     pub audio_input: Tokens,
     /// Output tokens of every kind.
     pub output: Tokens,
-    /// Of them: reasoning.
+    /// Of `output`: reasoning.
     pub reasoning: Tokens,
-    /// Of them: sound.
+    /// Of `output`: audio.
     pub audio_output: Tokens,
     /// Images in the call.
     pub images: u32,
-    /// Milliseconds that the answering attempt took, where the price counts them; else 0.
+    /// Duration of the attempt that responded, if the model is priced by time; otherwise 0.
     pub busy_ms: u32,
     /// Of `cache_write`: cached for one hour.
     #[serde(default)]

@@ -1,5 +1,5 @@
-//! What conversion adds: for each pair of APIs a call of 2 KB with its answer, and one event of a stream; and an event that is
-//! only followed, as where caller and target speak the same API.
+//! Measures conversion overhead for each pair of APIs: a 2 KB request with its response, and one stream event. Also
+//! measures an event that is only metered, as when client and upstream use the same API.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails to set up shall stop")]
 
@@ -74,7 +74,7 @@ fn events(criterion: &mut Criterion) {
                 assert!(meter.started() && meter.fault().is_none());
             });
         });
-        // Within one API events pass; only Gemini's may have to be framed anew.
+        // Within one API, events pass through unchanged; only Gemini's may need reframing.
         for api in ClientApi::ALL.into_iter().filter(|api| *api != theirs || theirs == ClientApi::Gemini) {
             group.bench_function(format!("{target:?} to {api:?}"), |bencher| {
                 let told = |mut translator: StreamTranslator| {

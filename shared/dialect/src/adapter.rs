@@ -1,5 +1,5 @@
-//! APIs that only targets speak. A call is written in them from the canonical call; what they answer is made a chat completion
-//! by the node that receives it, so that nothing else in the mesh needs to know them (decision 0017).
+//! Adapters for APIs that only upstreams use. The request is written from the canonical call. The node that receives
+//! the response converts it to a chat completion, so the rest of the mesh need not know these APIs (decision 0017).
 
 mod audio;
 mod embeddings;
@@ -22,27 +22,29 @@ use crate::openai::{BadResponseError, StreamReadError, UpstreamError};
 use crate::{UpstreamApi, bedrock, cohere, mapped, ollama, openai};
 pub use transcoder::StreamTranscoder;
 
-pub(crate) const UNSUPPORTED: FeatureSupport =
-    FeatureSupport::Refused("is not taken by this model's API; leave it out or ask a model that takes it");
+pub(crate) const UNSUPPORTED: FeatureSupport = FeatureSupport::Refused(
+    "is not supported by this model's API; remove it or use a model that supports it",
+);
 pub(crate) const NO_PARAMETER: FeatureSupport = FeatureSupport::Dropped("this API has no such parameter");
 
-/// Such an API.
+/// An upstream-only API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApiAdapter {
     /// OpenAI's Responses API, without stored state.
     Responses,
     /// Amazon Bedrock's Converse API.
     Bedrock,
-    /// Cohere's.
+    /// Cohere's API.
     Cohere,
-    /// Ollama's own.
+    /// Ollama's native API.
     Ollama,
-    /// One that an operator described.
+    /// A private API described by an operator's mapping.
     Mapped(Arc<Mapping>),
 }
 
 impl ApiAdapter {
-    /// Of a model's dialect and mapping; `None` where the dialect is a [`UpstreamApi`], or has tensors.
+    /// Returns the adapter for a model's dialect and mapping; `None` if the dialect is an [`UpstreamApi`] or a tensor
+    /// protocol.
     #[must_use]
     pub fn for_dialect(dialect: Dialect, mapping: Option<&Arc<Mapping>>) -> Option<Self> {
         match dialect {
@@ -61,10 +63,10 @@ impl ApiAdapter {
         }
     }
 
-    /// Writes a conversation as a request's body.
+    /// Writes a chat call as a request body.
     ///
     /// # Errors
-    /// [`ConversionError`] names what the API cannot express.
+    /// [`ConversionError`] names the field that the API cannot express.
     pub fn write_call(&self, call: &ChatCall, losses: &mut LossReport) -> Result<Vec<u8>, ConversionError> {
         let body = match self {
             Self::Responses => responses::write_call(call, losses)?,
@@ -76,10 +78,10 @@ impl ApiAdapter {
         Ok(body.to_string().into_bytes())
     }
 
-    /// A whole answer as a chat completion.
+    /// Converts a non-streaming response to a chat completion.
     ///
     /// # Errors
-    /// [`BadResponseError`] when it is no answer, or does not say that it is whole.
+    /// [`BadResponseError`] if the body is not a valid response or is not marked complete.
     pub fn to_chat_completion(
         &self,
         body: &[u8],
@@ -88,10 +90,10 @@ impl ApiAdapter {
         Ok(write_response(&self.read_response(body, stamp)?, stamp).into())
     }
 
-    /// A whole answer of any operation as OpenAI's API gives it.
+    /// Converts a non-streaming response of any operation to OpenAI's format.
     ///
     /// # Errors
-    /// [`BadResponseError`] when it is no answer.
+    /// [`BadResponseError`] if the body is not a valid response.
     pub fn to_openai_response(
         &self,
         operation: Operation,
@@ -107,13 +109,13 @@ impl ApiAdapter {
         }
     }
 
-    /// What its operator described, if it is such an API.
+    /// Returns the operator's mapping, if this is a mapped API.
     #[must_use]
     pub fn mapping(&self) -> Option<&Mapping> {
         if let Self::Mapped(mapping) = self { Some(mapping) } else { None }
     }
 
-    /// The usage in a body that is no answer, such as a response whose status is `failed`.
+    /// Returns the usage in a failed response, such as one whose status is `failed`.
     #[must_use]
     pub fn usage_of_failure(&self, body: &[u8]) -> Option<base::Usage> {
         let mut builder = EventBuilder::default();
@@ -155,7 +157,8 @@ impl ApiAdapter {
         Ok(gather.response())
     }
 
-    /// Reads the body of a failure; `None` when it tells of none. Its `status`, if it has one, counts before HTTP's.
+    /// Parses an error body; `None` if it holds no error. The error's `status`, if set, takes precedence over the HTTP
+    /// status.
     #[must_use]
     pub fn upstream_error(&self, body: &[u8]) -> Option<UpstreamError> {
         let described = match self {
@@ -166,17 +169,17 @@ impl ApiAdapter {
     }
 }
 
-/// A failure that an API tells in place of an answer.
+/// Builds the error for a failure that an API reports in place of a response.
 pub(crate) fn upstream_failure(message: impl Into<String>, status: Option<u16>) -> StreamReadError {
     StreamReadError::Error(UpstreamError { message: message.into(), status, ..UpstreamError::default() })
 }
 
-/// The error of a body that says that it is one, as OpenAI's API and its look-alikes do.
+/// Returns the error in a body that is marked as one in the style of OpenAI and compatible APIs.
 pub(crate) fn embedded_error(body: &Value) -> Option<UpstreamError> {
     let labelled = ["/object", "/type"].into_iter().any(|at| json::text(body, at) == "error");
     (labelled || body.get("error").is_some_and(json::is_truthy)).then(|| {
         let error = openai::upstream_error(body.to_string().as_bytes()).unwrap_or_default();
-        // Within a success, only the code tells whose fault it is.
+        // In a 2xx response, only the error code shows which side is at fault.
         let implied_status = match error.code.as_str() {
             "rate_limit_exceeded" => Some(429),
             code => (code == "invalid_prompt" || code.contains("image")).then_some(400),
@@ -185,7 +188,7 @@ pub(crate) fn embedded_error(body: &Value) -> Option<UpstreamError> {
     })
 }
 
-/// A conversation as OpenAI's messages, refusals as text, for APIs whose own are much alike.
+/// Writes the conversation as OpenAI messages, with refusals as text, for APIs with a similar message format.
 pub(crate) fn openai_messages(call: &ChatCall, losses: &LossReport) -> Result<Vec<Value>, ConversionError> {
     let mut builder =
         ChatCall { system: call.system.clone(), turns: call.turns.clone(), ..ChatCall::default() };
@@ -199,7 +202,7 @@ pub(crate) fn openai_messages(call: &ChatCall, losses: &LossReport) -> Result<Ve
     Ok(body.get_mut("messages").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
 }
 
-/// The tools that may be called, as OpenAI's functions.
+/// Writes the callable tools as OpenAI function definitions.
 pub(crate) fn openai_functions(call: &ChatCall) -> Value {
     let is_allowed = |tool: &&ToolDefinition| !matches!(&call.tool_choice, Some(ToolChoice::Named(names)) if names.len() == 1 && !names.contains(&tool.name));
     let function = |tool: &ToolDefinition| {

@@ -1,7 +1,7 @@
-//! Anthropic's Messages API, as it and the servers that speak like it do: calls, answers, streams, errors, and the counting of
-//! tokens, to and from the canonical call, answer and stream.
+//! Converts Anthropic's Messages API, as served by Anthropic and compatible servers, to and from the canonical types:
+//! requests, responses, streams, errors and token counts.
 //!
-//! Only calls whose target speaks another API come here, and those of other APIs whose target speaks this one.
+//! Used when client and upstream APIs differ and one of them is this API.
 
 mod count;
 mod error;

@@ -1,4 +1,4 @@
-//! The APIs that callers speak: which doors lead to and from the canonical call, answer and stream of each.
+//! Client-facing APIs: dispatches to each API's readers and writers of the canonical call, response and stream.
 
 use std::time::Duration;
 
@@ -11,58 +11,58 @@ use crate::gemini::ResponseFraming;
 use crate::openai::responses;
 use crate::{UpstreamApi, UpstreamStreamReader, anthropic, gemini, openai};
 
-/// An API that callers speak.
+/// An API that clients use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ClientApi {
-    /// OpenAI's.
+    /// OpenAI's API.
     #[default]
     Openai,
-    /// Anthropic's.
+    /// Anthropic's Messages API.
     Anthropic,
-    /// Google's.
+    /// Google's Gemini API.
     Gemini,
     /// OpenAI's Responses API.
     Responses,
 }
 
-/// In which form a caller is told of its call.
+/// The format in which a client receives its response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientFormat {
-    /// The API.
+    /// The client's API.
     pub api: ClientApi,
-    /// How a stream is strung together; events but for callers of Gemini's API that want an array.
+    /// Stream framing: SSE, except for Gemini clients that ask for a JSON array.
     pub framing: ResponseFraming,
-    /// Whether usage was asked for, where that is asked for.
+    /// Whether the client asked for usage, in APIs where it is optional.
     pub include_usage: bool,
 }
 
-/// What a call's URL says of it, in APIs where it does.
+/// Call parameters that some APIs put in the URL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UrlParams<'a> {
-    /// The model.
+    /// The model name.
     pub model: &'a str,
-    /// Whether the answer shall be a stream.
+    /// Whether a streaming response is requested.
     pub stream: bool,
 }
 
-/// What a caller is told where the target did not say it.
+/// Values to use in the client's response when the upstream omits them.
 #[derive(Clone, Debug)]
 pub struct ResponseDefaults {
-    /// Names the answer.
+    /// The response id.
     pub id: String,
-    /// When it was made, in seconds since 1970.
+    /// Creation time in Unix seconds.
     pub created: u64,
-    /// The model, as the caller named it.
+    /// The model name that the client requested.
     pub model: String,
-    /// What the answer repeats of the call, in the Responses API.
+    /// Request settings that the response repeats, in the Responses API.
     pub echo: responses::EchoedSettings,
 }
 
 impl ClientApi {
-    /// All of them.
+    /// Every client API.
     pub const ALL: [Self; 4] = [Self::Openai, Self::Anthropic, Self::Gemini, Self::Responses];
 
-    /// Its name in records, metrics and documents.
+    /// Returns the name used in records, metrics and documentation.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -73,7 +73,7 @@ impl ClientApi {
         }
     }
 
-    /// Nothing was lost yet of a call in this API.
+    /// Creates an empty loss report that uses this API's field paths.
     #[must_use]
     pub const fn losses(self) -> LossReport {
         LossReport::new(match self {
@@ -84,10 +84,10 @@ impl ClientApi {
         })
     }
 
-    /// Reads a conversation; `place`: what its URL says of it, where that is not in the body.
+    /// Parses a chat call. `url_params` supplies the parameters that are not in the body.
     ///
     /// # Errors
-    /// [`ConversionError`] names the field at fault.
+    /// [`ConversionError`] names the offending field.
     pub fn read_call(
         self,
         url_params: UrlParams<'_>,
@@ -102,10 +102,10 @@ impl ClientApi {
         }
     }
 
-    /// Reads a conversation whose tokens are to be counted. OpenAI's API counts none: it is read as a call.
+    /// Parses a token count request. OpenAI's API has no such request, so the body is parsed as a chat call.
     ///
     /// # Errors
-    /// [`ConversionError`] names the field at fault.
+    /// [`ConversionError`] names the offending field.
     pub fn read_count(
         self,
         model: &str,
@@ -120,7 +120,7 @@ impl ClientApi {
         }
     }
 
-    /// Writes how many tokens a conversation has.
+    /// Writes a token count response.
     #[must_use]
     pub fn write_token_count(self, tokens: u64) -> Vec<u8> {
         match self {
@@ -129,7 +129,7 @@ impl ClientApi {
         }
     }
 
-    /// Writes an answer.
+    /// Writes a non-streaming response.
     #[must_use]
     pub fn write_response(self, answer: &ChatResponse, stamp: &ResponseDefaults) -> Vec<u8> {
         match self {
@@ -140,7 +140,8 @@ impl ClientApi {
         }
     }
 
-    /// An error as a body. `param`: the field at fault; `retry`: when the same call may pass, where bodies tell it.
+    /// Builds an error body. `param` is the offending field; `retry` is the retry delay, for APIs that put it in the
+    /// body.
     #[must_use]
     pub fn error_body(
         self,
@@ -158,7 +159,7 @@ impl ClientApi {
 }
 
 impl ClientFormat {
-    /// An error as the last event of a stream of which nothing was written yet.
+    /// Builds the error event that ends a stream in which nothing has been written yet.
     #[must_use]
     pub fn error_event(self, code: Code, message: &str) -> Bytes {
         match self.api {
@@ -173,13 +174,13 @@ impl ClientFormat {
         }
     }
 
-    /// Says nothing in a stream, between whole events, so that its connection is not taken for dead.
+    /// Returns bytes to send between complete events so that an idle connection is not considered dead.
     #[must_use]
     pub const fn keep_alive(self) -> Bytes {
         Bytes::from_static(match self.api {
-            // Comments of an event stream (WHATWG HTML §9.2.6): parsers pass over them.
+            // An SSE comment (WHATWG HTML §9.2.6), which parsers ignore.
             ClientApi::Openai | ClientApi::Anthropic | ClientApi::Responses => b": keep-alive\n\n",
-            // Google's own clients take any line that is not blank for a response.
+            // Google's clients treat any non-blank line as a response.
             ClientApi::Gemini => b"\n",
         })
     }
@@ -208,7 +209,7 @@ impl ResponseDefaults {
     }
 }
 
-/// A target's stream as the stream of its caller's API, as it comes.
+/// Incrementally translates an upstream's stream to the client's API.
 #[derive(Debug)]
 pub struct StreamTranslator {
     splitter: SseSplitter,
@@ -227,7 +228,7 @@ enum ClientStreamWriter {
 }
 
 impl StreamTranslator {
-    /// Of one stream of `target`, told in `form`; `max_event`: the longest event in bytes.
+    /// Creates a translator for one stream from `target` to `form`. `max_event` is the maximum event size in bytes.
     #[must_use]
     pub fn new(target: UpstreamApi, form: ClientFormat, stamp: &ResponseDefaults, max_event: usize) -> Self {
         let writer = match form.api {
@@ -249,10 +250,11 @@ impl StreamTranslator {
         Self { splitter, reader, writer, events: Vec::new(), broken: false }
     }
 
-    /// What the next bytes of the target's stream are to the caller: whole events, or nothing yet.
+    /// Consumes the next upstream bytes and returns zero or more complete client events.
     ///
     /// # Errors
-    /// [`TranslationError`] when they are no stream of this kind, or more than the caller's API can repeat at its end. Nothing more is to be read then.
+    /// [`TranslationError`] if the bytes are not a valid stream, or exceed what the client's API can repeat in its last
+    /// event. Do not push more after an error.
     pub fn push(&mut self, bytes: &Bytes) -> Result<Bytes, TranslationError> {
         if let (UpstreamStreamReader::Gemini(_), ClientStreamWriter::Gemini(writer)) =
             (&self.reader, &mut self.writer)
@@ -275,10 +277,10 @@ impl StreamTranslator {
         self.drain_output()
     }
 
-    /// The target's stream is whole: what is left to tell.
+    /// Returns the remaining client events once the upstream's stream has ended.
     ///
     /// # Errors
-    /// [`TranslationError`] when it is not.
+    /// [`TranslationError`] if the stream is incomplete.
     pub fn finish(&mut self) -> Result<Bytes, TranslationError> {
         if let (UpstreamStreamReader::Gemini(_), ClientStreamWriter::Gemini(writer)) =
             (&self.reader, &mut self.writer)
@@ -291,7 +293,7 @@ impl StreamTranslator {
         self.drain_output()
     }
 
-    /// The error that ends a stream in failure.
+    /// Returns the error events that end a failed stream.
     #[must_use]
     pub fn fail(&mut self, code: Code, message: &str) -> Bytes {
         let mut out = Vec::new();
@@ -321,7 +323,7 @@ impl StreamTranslator {
     }
 }
 
-/// Gemini's responses as they came, in their caller's framing. Whoever metered the stream knows whether it is whole.
+/// Copies Gemini's responses unchanged into the client's framing. Completeness is checked by the stream's meter.
 fn reframe(
     splitter: &mut SseSplitter,
     writer: &mut gemini::GeminiStreamWriter,
@@ -343,10 +345,10 @@ fn reframe(
     }
 }
 
-/// A target's stream that cannot be told on.
+/// An upstream's stream cannot be translated further.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the target's stream is none of its kind")]
+#[error("the upstream's stream is malformed")]
 pub struct TranslationError {
-    /// What could be.
+    /// Output translated before the error.
     pub partial_output: Bytes,
 }

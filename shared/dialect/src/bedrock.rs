@@ -8,7 +8,7 @@ use crate::canon::{ApiFeature, FeatureSupport};
 pub(crate) use read::{read_event, read_response};
 pub(crate) use write::write_call;
 
-/// What becomes of a facet at such a target.
+/// Returns how an upstream of this API supports a feature.
 pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     use FeatureSupport::{Changed, Dropped, Kept, Refused};
     match feature {
@@ -30,24 +30,24 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::Temperature
         | ApiFeature::TopP
         | ApiFeature::JsonSchema => Kept,
-        ApiFeature::SystemMidway => Changed("joins the instructions before the conversation"),
+        ApiFeature::SystemMidway => Changed("moved to the system prompt"),
         ApiFeature::FileText | ApiFeature::Refusal => Changed("as text"),
         ApiFeature::ToolChoiceNone => {
             Changed("no tools are offered; refused once the conversation has used some")
         }
-        ApiFeature::ToolChoiceSeveral => Changed("these tools alone are offered, and one must be called"),
+        ApiFeature::ToolChoiceSeveral => Changed("only these tools are offered, and one must be called"),
         ApiFeature::ThinkingOff | ApiFeature::ThinkingAdaptive | ApiFeature::ThinkingBudget => {
-            Changed("for Claude; of other models a loss is told")
+            Changed("for Claude; reported as a loss for other models")
         }
         ApiFeature::ServiceTier => Dropped(crate::extras::tier::ONLY_IF_PRICED),
         ApiFeature::ThinkingEffort | ApiFeature::Metadata => Dropped("is not passed on to this API"),
-        ApiFeature::ThoughtText => Dropped("this API takes only thoughts that it signed"),
+        ApiFeature::ThoughtText => Dropped("this API accepts only reasoning that it signed"),
         ApiFeature::ImageUrl | ApiFeature::FileUrl | ApiFeature::StoredMedia => Refused(block::SEND_BYTES),
         ApiFeature::JsonObject => {
-            Refused("asks for any JSON, which this model's API cannot promise; give a schema")
+            Refused("requests JSON without a schema, which this model's API lacks; add a schema")
         }
         ApiFeature::Answers | ApiFeature::Logprobs => {
-            Refused("is not taken by this model's API; leave it out or ask a model that takes it")
+            Refused("is not supported by this model's API; remove it or use a model that supports it")
         }
         ApiFeature::SpeakerName
         | ApiFeature::ImageDetail

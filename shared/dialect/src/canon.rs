@@ -1,9 +1,9 @@
-//! The canonical call, answer and stream: what the dialects say, in the words of none of them.
+//! The canonical call, response and stream: an API-neutral representation.
 //!
-//! Each dialect reads its own shape into these types and writes its own shape from them, part by part, so that N dialects
-//! cost 2N conversions. Nothing is lost unseen: a reader takes the members of an object one by one, and each one that is
-//! left is a [`FieldLoss`]; a writer asks [`FeatureSupport`] for every [`ApiFeature`] that it meets, and gets a declared loss or a refusal.
-//! Same-dialect calls never come here: they are scanned and patched.
+//! Each dialect reads into and writes from these types, so N dialects need 2N conversions. Nothing is lost silently. A
+//! reader takes an object's fields one by one, and each field left over becomes a [`FieldLoss`]. A writer looks up the
+//! [`FeatureSupport`] of every [`ApiFeature`] that it encounters, which may yield a reported loss or a rejection.
+//! Same-dialect calls bypass this module: they are scanned and patched.
 
 mod assemble;
 mod call;

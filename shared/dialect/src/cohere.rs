@@ -1,4 +1,5 @@
-//! Version 2 of Cohere's API, by the types of its Python SDK as of December 2026. Its messages are OpenAI's, nearly.
+//! Version 2 of Cohere's API, following the types of its Python SDK as of December 2026. Its messages are nearly
+//! identical to OpenAI's.
 
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ use crate::canon::{
 };
 use crate::openai::{self, StreamReadError};
 
-/// What becomes of a facet at such a target.
+/// Returns how an upstream of this API supports a feature.
 pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     match feature {
         ApiFeature::TopK
@@ -18,9 +19,9 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::ThinkingAdaptive
         | ApiFeature::ThinkingBudget => FeatureSupport::Kept,
         ApiFeature::ToolChoiceNamed => {
-            FeatureSupport::Changed("this tool alone is offered, and must be called")
+            FeatureSupport::Changed("only this tool is offered, and must be called")
         }
-        ApiFeature::ToolStrict => FeatureSupport::Changed("holds for all tools at once"),
+        ApiFeature::ToolStrict => FeatureSupport::Changed("applies to all tools at once"),
         ApiFeature::Refusal => FeatureSupport::Changed("as text"),
         ApiFeature::Audio | ApiFeature::FileBytes | ApiFeature::Answers | ApiFeature::Logprobs => UNSUPPORTED,
         ApiFeature::SpeakerName
@@ -61,7 +62,8 @@ pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Val
     ]))
 }
 
-/// The API demands to know what vectors are for; where the caller's API cannot say it, they are of documents.
+/// Writes an embeddings request. The API requires an input type, which defaults to documents if the client's API has
+/// none.
 pub(crate) fn write_embed(embed: &EmbeddingsCall, texts: Value) -> Value {
     let purpose = match embed.task.as_deref() {
         Some("RETRIEVAL_QUERY" | "CODE_RETRIEVAL_QUERY" | "QUESTION_ANSWERING" | "FACT_VERIFICATION") => {
@@ -107,7 +109,7 @@ pub(crate) fn read_event(event: &Value, builder: &mut EventBuilder) -> Result<()
     Ok(())
 }
 
-/// What the model said beside its calls is their plan.
+/// Converts an OpenAI message. Text that accompanies tool calls becomes their `tool_plan`.
 fn message(message: &Value) -> Value {
     let field = |name| message.get(name).cloned().unwrap_or_default();
     let name = if message.get("tool_calls").is_some() && field("content").is_string() {
@@ -150,7 +152,7 @@ fn tool_call(key: &str, call: &Value, builder: &mut EventBuilder) -> Result<(), 
     builder.push_arguments(key, text(call, "/function/arguments"))
 }
 
-/// Billed units leave out the tokens of Cohere's own template.
+/// Reads the usage and the finish reason. Billed units exclude the tokens of Cohere's own template.
 fn finish(body: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
     let usage = |of| {
         let [input, output] =

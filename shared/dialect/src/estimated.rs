@@ -1,6 +1,7 @@
-//! Answers without reported usage: reads their text for counting, and writes the estimated usage into them.
+//! Handles responses without reported usage: extracts their text for counting, and writes the estimated usage into
+//! them.
 //!
-//! Everything here works on bytes in the client's API. Only the usage member changes; it gets `"estimated": true`.
+//! Everything here works on bytes in the client's API. Only the usage field changes; it gets `"estimated": true`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,10 +15,10 @@ use serde_json::{Value, json};
 
 use crate::{ClientApi, UpstreamApi};
 
-/// Top-level members that hold the model's output, in any API.
+/// Top-level fields that hold the model's output, in any API.
 const OUTPUT_ROOTS: [&str; 5] = ["choices", "content", "candidates", "output", "text"];
 
-/// Members whose string value the model generated.
+/// Fields whose string value the model generated.
 const TEXT_FIELDS: [&str; 8] =
     ["content", "text", "reasoning_content", "reasoning", "thinking", "refusal", "arguments", "name"];
 
@@ -28,7 +29,7 @@ static INPUT_COUNTS: LazyLock<[Finder<'static>; 3]> =
 
 type RawFields<'a> = BTreeMap<String, &'a RawValue>;
 
-/// Passes each generated text of a whole answer to `take`. Returns false when the body has no member that holds output.
+/// Passes each generated text of a non-streaming response to `take`. Returns false if the body has no output field.
 pub fn for_each_response_text(body: &[u8], mut take: impl FnMut(&str)) -> bool {
     let Ok(members) = serde_json::from_slice::<RawFields<'_>>(body) else { return false };
     let mut found = false;
@@ -56,8 +57,8 @@ fn texts(name: &str, value: &Value, take: &mut impl FnMut(&str)) {
     }
 }
 
-/// Whether `events` of a target's stream report a nonzero input count. Quotes inside JSON strings are escaped, so generated
-/// text cannot match.
+/// Whether `events` of an upstream's stream report a nonzero input count. Quotes inside JSON strings are escaped, so
+/// generated text cannot match.
 #[must_use]
 pub fn reports_usage(target: UpstreamApi, events: &[u8]) -> bool {
     let [openai, anthropic, gemini] = &*INPUT_COUNTS;
@@ -84,7 +85,7 @@ pub fn has_closing_event(api: ClientApi, events: &[u8]) -> bool {
     }
 }
 
-/// A whole answer with `usage`; `None` when the body is not a JSON object.
+/// Returns a non-streaming response with `usage` set; `None` if the body is not a JSON object.
 #[must_use]
 pub fn response_with_usage(api: ClientApi, body: &[u8], usage: &Usage) -> Option<Bytes> {
     let name = if api == ClientApi::Gemini { "usageMetadata" } else { "usage" };
@@ -172,7 +173,7 @@ fn object_spans(events: &[u8]) -> Vec<Range<usize>> {
     spans
 }
 
-/// A JSON object with the member `name` set to `value`, and all other bytes unchanged.
+/// Returns the JSON object with the field `name` set to `value` and all other bytes unchanged.
 fn with_field(object: &[u8], name: &str, value: &[u8]) -> Option<Vec<u8>> {
     let members: RawFields<'_> = serde_json::from_slice(object).ok()?;
     if let Some(old) = members.get(name).map(|raw| raw.get()) {

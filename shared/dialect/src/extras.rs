@@ -42,9 +42,10 @@ pub struct PricedFields {
 pub struct DestinationModel<'a> {
     /// The model, with the pricing that it inherits from its provider.
     pub model: &'a Model,
-    /// Its price at the time of the request.
+    /// The model's price at the time of the request.
     pub price: Option<&'a PriceVersion>,
-    /// Whether it is sent the caller's bytes. A converted request carries none of these fields but the service tier.
+    /// Whether the client's bytes are passed through. A converted request carries none of these fields except the
+    /// service tier.
     pub passthrough: bool,
 }
 
@@ -58,13 +59,13 @@ struct PricedField {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum FieldLocation {
-    /// A member of the body.
+    /// A top-level field of the body.
     TopLevel(&'static str),
-    /// A member of `extra_body`.
+    /// A field of `extra_body`.
     ExtraBody(String),
     /// An entry of `tools`.
     Tool(usize),
-    /// A member of an entry of `tools`.
+    /// A field of an entry of `tools`.
     InTool(usize, String),
 }
 
@@ -78,13 +79,13 @@ enum PricedFieldKind {
     Search(Option<u32>),
     /// Searches with a fee that the API cannot limit.
     UnlimitedSearch,
-    /// A server tool without a fee, and the most results that it gives.
+    /// A server tool without a fee, and its maximum number of results.
     FreeTool(u32),
     /// An output cap of zero, and its replacement.
     ZeroCap(Option<u64>),
-    /// A dearer region. Dropping it would move the request's data.
+    /// A more expensive region. Dropping it would move the request's data.
     Region,
-    /// So many attempts at other models.
+    /// The number of fallback attempts at other models.
     Fallbacks(u32),
     /// A server tool that no price can cover.
     UnpricedTool,
@@ -99,7 +100,7 @@ impl PricedFields {
         self.stored_input
     }
 
-    /// The output cap that counts at `model`, given the one that the caller sent.
+    /// Returns the effective output cap at `model`, given the one that the client sent.
     #[must_use]
     pub fn cap(&self, given: Option<Tokens>, model: &Model) -> Option<Tokens> {
         let zero = self.found.iter().find_map(|field| match field.kind {
@@ -128,10 +129,10 @@ impl PricedFields {
         extras
     }
 
-    /// The caller's `body` without the fields that are not sent; `None` if it stays as it is.
+    /// Returns the client's `body` without the fields that are not sent; `None` if it is unchanged.
     ///
     /// # Errors
-    /// [`ConversionError`] names a field that the model's policy refuses.
+    /// [`ConversionError`] names a field that the model's policy rejects.
     pub fn filter(
         &self,
         body: &[u8],
@@ -148,7 +149,7 @@ impl PricedFields {
                     losses.drop(field.location.path(), ZERO_CAP);
                     rewrite.replace(&field.location, instead);
                 }
-                // Conversion drops and reports the others by itself.
+                // Conversion drops and reports the other fields itself.
                 _any if !to.passthrough => {}
                 (UnpricedAction::Drop, _) => {
                     losses.drop(field.location.path(), DROPPED);
@@ -167,8 +168,8 @@ impl PricedFields {
         rewrite.apply(body, losses)
     }
 
-    /// The `body` that is sent, with the service tier that it still lacks: the requested one after a conversion, or the
-    /// standard one where the provider could otherwise choose a dearer one. `None` if it lacks none.
+    /// Adds the missing service tier to the outgoing `body`: the requested tier after a conversion, or the standard
+    /// tier if the provider could otherwise choose a more expensive one. Returns `None` if nothing needs adding.
     #[must_use]
     pub fn with_tier(&self, body: &[u8], to: DestinationModel<'_>, losses: &mut LossReport) -> Option<Bytes> {
         let has_unknown_tier = self.found.iter().any(|field| {
@@ -207,7 +208,7 @@ impl PricedFields {
         })
     }
 
-    /// The requested tier; of Anthropic's two fields, `speed`.
+    /// Returns the requested tier. Of Anthropic's two fields, `speed` wins.
     fn tier(&self) -> Option<ServiceTier> {
         self.tiers().map(|(_field, tier)| tier).max()
     }

@@ -1,8 +1,8 @@
-//! Google's Gemini API, `generateContent` and its kin, as Google's own service and Vertex speak it.
+//! Google's Gemini API (`generateContent` and related methods), as served by Google's own service and by Vertex.
 //!
-//! The model and whether to stream stand in the URL, so that readers take them as arguments and writers leave them out.
-//! Only calls whose target speaks another API come here, and those of other APIs whose target speaks this one. Google's
-//! JSON names its fields in `camelCase` and takes `snake_case`, too; both are read, and `camelCase` is written.
+//! The model and the streaming mode are in the URL, so readers take them as arguments and writers omit them. Used when
+//! client and upstream APIs differ and one of them is this API. Google's JSON uses `camelCase` field names but also
+//! accepts `snake_case`; both are read, and `camelCase` is written.
 
 mod blob;
 mod chunk;

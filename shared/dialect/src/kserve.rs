@@ -1,5 +1,5 @@
-//! KServe V2, the Open Inference Protocol, with Triton's binary tensors and streams. [`rest`] and [`grpc`] read and write one
-//! [`InferMessage`], whose tensors are slices of the body wherever that has them in binary.
+//! KServe V2, the Open Inference Protocol, with Triton's binary tensors and streams. [`rest`] and [`grpc`] read and
+//! write a common [`InferMessage`]. Binary tensors are zero-copy slices of the body.
 
 mod elements;
 pub mod grpc;
@@ -14,49 +14,49 @@ use wire::catalog::schema::{self, Datatype};
 use crate::canon::ConversionError;
 pub use proto::{Choice, InferParameter, RequestedOutput};
 
-/// Most tensors of one message.
+/// Maximum number of tensors per message.
 const MAX_TENSORS: usize = 1_024;
 
-/// Most dimensions of a tensor, as in `numpy`.
+/// Maximum number of dimensions per tensor, as in `numpy`.
 const MAX_DIMENSIONS: usize = 64;
 
 /// Parameters by their names.
 pub type InferParameters = BTreeMap<String, InferParameter>;
 
-/// Which way a message goes.
+/// The direction of an inference message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InferDirection {
     /// To the model.
     Request,
-    /// From it.
+    /// From the model.
     Response,
 }
 
-/// A request or a response.
+/// An inference request or response.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InferMessage {
-    /// Empty in requests over REST, whose path says it.
+    /// The model name. Empty in REST requests, which have it in the path.
     pub model: String,
-    /// Of the model; empty: the server's choice.
+    /// The model version; empty lets the server choose.
     pub version: String,
-    /// The caller's name of the request.
+    /// The client's request id.
     pub id: String,
-    /// Of the whole.
+    /// Message-level parameters.
     pub parameters: InferParameters,
     /// Inputs or outputs.
     pub tensors: Vec<InferTensor>,
-    /// The outputs that a request asks for; none: all.
+    /// The outputs that a request asks for; empty means all.
     pub requested_outputs: Vec<RequestedOutput>,
 }
 
-/// A tensor whose data fills its shape.
+/// A tensor whose data length matches its shape.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InferTensor {
     name: String,
     datatype: Datatype,
     shape: Vec<i64>,
     parameters: InferParameters,
-    /// Row-major and little-endian; each element of `MAX_CACHE_BYTES` behind its length in four bytes.
+    /// Row-major and little-endian. Each `MAX_CACHE_BYTES` element has a four-byte length prefix.
     data: Bytes,
 }
 
@@ -74,10 +74,10 @@ impl InferDirection {
 }
 
 impl InferMessage {
-    /// Checks its tensors against those that a model declares, if it declares any.
+    /// Checks the tensors against those that the model declares, if any.
     ///
     /// # Errors
-    /// [`ConversionError`] names the tensor and what the model has instead.
+    /// [`ConversionError`] names the tensor and what the model expects.
     pub fn check_against(
         &self,
         side: InferDirection,
@@ -90,7 +90,7 @@ impl InferMessage {
             let Some(own) = declared.iter().find(|own| own.name == tensor.name) else {
                 let names: Vec<_> = declared.iter().map(|own| own.name.as_str()).collect();
                 return Err(
-                    side.tensor_error(at, format!("is none of the model's, which are {}", names.join(", ")))
+                    side.tensor_error(at, format!("is not one of the model's tensors: {}", names.join(", ")))
                 );
             };
             let fits = own.shape.len() == tensor.shape.len()
@@ -117,7 +117,7 @@ impl InferMessage {
             .map_or(Ok(()), |own| Err(ConversionError::new("inputs", format!("lacks {}; add it", own.name))))
     }
 
-    /// Its tensors as a JSON object of flat lists by their names, which is what mappings point into.
+    /// Returns the tensors as a JSON object of flat arrays keyed by name, which is the form that mappings point into.
     #[must_use]
     pub fn to_json_by_name(&self) -> Option<String> {
         let member = |tensor: &InferTensor| {
@@ -130,13 +130,13 @@ impl InferMessage {
         Some(format!("{{{}}}", self.tensors.iter().map(member).collect::<Option<Vec<_>>>()?.join(",")))
     }
 
-    /// Whether a parameter of the whole is `true`.
+    /// Whether a message-level parameter is `true`.
     #[must_use]
     pub fn flag(&self, name: &str) -> bool {
         flag(&self.parameters, name) == Some(true)
     }
 
-    /// A server's shared memory is every tenant's.
+    /// Rejects shared memory parameters, because a server's shared memory is not isolated between tenants.
     fn validate(self) -> Result<Self, ConversionError> {
         let mut all = self
             .tensors
@@ -146,7 +146,7 @@ impl InferMessage {
         if all.any(|parameters| parameters.contains_key("shared_memory_region")) {
             return Err(ConversionError::new(
                 "shared_memory_region",
-                "does not reach across a network; send the tensors themselves",
+                "is not supported over a network; send the tensors inline",
             ));
         }
         Ok(self)
@@ -161,12 +161,12 @@ impl InferTensor {
             .try_fold(1_usize, |product, size| product.checked_mul(usize::try_from(*size).ok()?));
         let wanted = wanted
             .filter(|_product| self.shape.len() <= MAX_DIMENSIONS)
-            .ok_or("has a shape that no tensor can have; give each dimension its size")?;
+            .ok_or("has an invalid shape; give each dimension a non-negative size")?;
         match elements::count(self.datatype, &self.data) {
             Some(has) if has == wanted => Ok(self),
             Some(has) => Err(format!("has {has} elements, and its shape {:?} holds {wanted}", self.shape)),
             None => Err(format!(
-                "has {} bytes, which are no whole elements of {}",
+                "has {} bytes, which is not a whole number of elements of {}",
                 self.data.len(),
                 self.datatype.as_str()
             )),
@@ -174,7 +174,7 @@ impl InferTensor {
     }
 }
 
-/// A model and its version of a name that is `MODEL` or `MODEL:VERSION`.
+/// Splits `MODEL` or `MODEL:VERSION` into model and version.
 #[must_use]
 pub fn split_name(name: &str) -> (&str, &str) {
     name.rsplit_once(':').unwrap_or((name, ""))

@@ -1,8 +1,9 @@
-//! Each API's bodies and streams: what a call asks, what an answer says, and how an event stream is cut.
+//! Request bodies, response bodies and streams of each supported API: parsing, conversion and framing.
 //!
-//! Same-dialect calls are scanned, not rebuilt: an [`openai::Ask`] remembers where the few fields stand that we read or
-//! replace, and every other byte passes untouched. [`framing::sse`] and [`framing::array`] know bytes and nothing of models; [`openai`] and
-//! [`gemini`] know JSON and nothing of bytes in flight. Nothing here does I/O, reads a clock or keeps state between calls.
+//! Same-dialect calls are scanned, not rebuilt: an [`openai::ScannedRequest`] records the positions of the few fields
+//! that are read or replaced, and every other byte passes through. The framing modules handle bytes and know nothing
+//! about models; [`openai`] and [`gemini`] handle JSON and know nothing about transport. Nothing here does I/O, reads a
+//! clock or keeps state between calls.
 
 mod adapter;
 pub mod anthropic;
@@ -35,5 +36,5 @@ pub use overrides::apply_overrides;
 pub use table::support_table;
 pub use target::{UpstreamApi, UpstreamStreamMeter, UpstreamStreamReader};
 
-/// Longest event or message of a stream, in bytes. Whole images travel in one.
+/// Maximum size of a stream event or message in bytes. One event can hold a whole image.
 pub const MAX_EVENT: usize = 8 << 20;

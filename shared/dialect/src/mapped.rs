@@ -1,4 +1,5 @@
-//! A private JSON API by its operator's [`Mapping`](wire::catalog::Mapping): conversations of text, whole and streamed.
+//! Adapts a private JSON API through its operator's [`Mapping`](wire::catalog::Mapping): text conversations, streaming
+//! or not.
 
 mod read;
 mod write;

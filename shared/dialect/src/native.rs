@@ -1,5 +1,5 @@
-//! A call of Anthropic's or Gemini's API for a target of the same: where its model and its cap stand, so that these are replaced
-//! and every other byte passes.
+//! Passes an Anthropic or Gemini call through to an upstream of the same API. Locates the model and the output cap so
+//! that they can be replaced while every other byte is preserved.
 
 use std::ops::Range;
 
@@ -13,16 +13,16 @@ use crate::openai::request::apply_edits;
 use crate::openai::scan::{non_null, object, object_and, span};
 use crate::{ClientApi, UrlParams};
 
-/// What routes and bounds such a call.
+/// The fields that route and bound a passthrough call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PassthroughRequest {
     model: String,
     stream: bool,
     cap: Option<u64>,
     choice_count: u32,
-    /// Where the model stands, and what its API puts before a name.
+    /// The span of the model name, and the API's prefix for names.
     model_at: Option<(Range<usize>, &'static str)>,
-    /// Where a cap goes, and what is to be written before and after it.
+    /// The span for the output cap, and the text to write before and after it.
     cap_at: (Range<usize>, &'static str, &'static str),
     priced: PricedFields,
 }
@@ -30,16 +30,17 @@ pub struct PassthroughRequest {
 /// The part of a request that its canonical form lacks. Only that part is searched for priced fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnconvertedPart {
-    /// It was read without loss.
+    /// The request was read without loss.
     Nothing,
-    /// Some fields were dropped; cache lifetimes are among such fields.
+    /// Some fields were dropped, which may include cache lifetimes.
     Fields,
-    /// It has no canonical form, which is so for every request with server tools.
+    /// The request has no canonical form, as is the case for every request with server tools.
     All,
 }
 
 impl PassthroughRequest {
-    /// `None` when these fields are not plain to see, so that a server might read others than we do.
+    /// Scans a request. Returns `None` if the fields are ambiguous, so that a server might read different values than
+    /// the gateway.
     #[must_use]
     pub fn scan(
         api: ClientApi,
@@ -54,13 +55,13 @@ impl PassthroughRequest {
         }
     }
 
-    /// The fields that affect its price.
+    /// Returns the fields that affect the price.
     #[must_use]
     pub const fn priced(&self) -> &PricedFields {
         &self.priced
     }
 
-    /// The body that was scanned, for `model` and with no larger cap than `cap`.
+    /// Returns the scanned `body` with `model` substituted and the output cap lowered to at most `cap`.
     #[must_use]
     pub fn patch(&self, body: &Bytes, model: &str, cap: Option<u64>) -> Bytes {
         let (at, before, after) = &self.cap_at;
@@ -76,7 +77,8 @@ impl PassthroughRequest {
         apply_edits(body, &edits)
     }
 
-    /// A chat completion that stands for a call which none can carry: as it, but of content that nothing bounds.
+    /// Builds a chat completion that represents a call with no canonical form: the same settings, with content of
+    /// unbounded size.
     #[must_use]
     pub fn placeholder_request(&self) -> Bytes {
         let messages = json!([{"role": "user", "content": [{"type": "unread"}]}]);
@@ -130,7 +132,7 @@ fn gemini(
     Some(PassthroughRequest {
         model: url_params.model.strip_prefix("models/").unwrap_or(url_params.model).to_owned(),
         stream: url_params.stream,
-        // To a reader of protocol buffers, 0 may be no cap at all.
+        // A protobuf reader may treat 0 as no cap.
         cap: value::<Option<std::num::NonZeroU64>>(cap)?.map(u64::from),
         choice_count: value::<Option<u32>>(either_spelling(count)?)?.unwrap_or(1).max(1),
         model_at: model.map(|model| (span(body, model), "models/")),
@@ -139,13 +141,13 @@ fn gemini(
     })
 }
 
-/// A field under one of its two spellings; `None` when it has both.
+/// Returns a field given under one of its two spellings; `None` if both are present.
 fn either_spelling(spellings: [Option<&RawValue>; 2]) -> Option<Option<&RawValue>> {
     let [one, other] = spellings;
     one.and(other).is_none().then(|| one.or(other))
 }
 
-/// What is absent reads as null.
+/// Parses a value, treating an absent one as null.
 fn value<T: DeserializeOwned>(raw: Option<&RawValue>) -> Option<T> {
     serde_json::from_str(raw.map_or("null", RawValue::get)).ok()
 }

@@ -1,5 +1,5 @@
-//! Ollama's own API, `/api/chat` and `/api/embed`, by the types of its Python SDK as of December 2026. A whole answer has the
-//! shape of a stream's last line.
+//! Ollama's native API (`/api/chat` and `/api/embed`), following the types of its Python SDK as of December 2026. A
+//! non-streaming response has the same shape as a stream's last line.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ use crate::canon::{
 };
 use crate::openai::{self, StreamReadError};
 
-/// Reads one answer. Its calls of tools have no ids, and are named after it.
+/// Reads one response. Ollama's tool calls have no ids, so they are derived from the response id.
 #[derive(Debug)]
 pub(crate) struct OllamaReader {
     prefix: String,
     calls: u32,
 }
 
-/// What becomes of a facet at such a target.
+/// Returns how an upstream of this API supports a feature.
 pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     match feature {
         ApiFeature::TopK
@@ -31,7 +31,7 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         ApiFeature::ToolChoiceNone => FeatureSupport::Changed("no tools are offered"),
         ApiFeature::ThinkingEffort => FeatureSupport::Changed("as low, medium or high"),
         ApiFeature::Refusal => FeatureSupport::Changed("as text"),
-        ApiFeature::ThinkingBudget => FeatureSupport::Dropped("the model thinks as much as it likes"),
+        ApiFeature::ThinkingBudget => FeatureSupport::Dropped("the model chooses how much to reason"),
         ApiFeature::ImageUrl
         | ApiFeature::Audio
         | ApiFeature::FileBytes
@@ -59,7 +59,7 @@ pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Val
     let messages = messages.ok_or_else(|| {
         ConversionError::new(
             losses.field_path(ApiFeature::Tools),
-            "were called with arguments that are no JSON; mend the earlier turn",
+            "has an earlier call whose arguments are not valid JSON; fix that message",
         )
     })?;
     let format = match &call.format {
@@ -82,7 +82,7 @@ pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Val
 }
 
 impl OllamaReader {
-    /// Of the answer that has this id.
+    /// Creates a reader for the response with this id.
     pub(crate) fn new(id: &str) -> Self {
         Self { prefix: id.chars().rev().filter(char::is_ascii_alphanumeric).take(16).collect(), calls: 0 }
     }
@@ -108,7 +108,7 @@ impl OllamaReader {
             self.calls += 1;
         }
         if line.get("done") == Some(&Value::Bool(true)) {
-            // A count of zero is left out.
+            // Ollama omits zero counts.
             let input = count(line, "/prompt_eval_count").unwrap_or(0);
             builder.push_usage(count(line, "/eval_count").map(|output| ReportedUsage {
                 input,
@@ -126,7 +126,7 @@ impl OllamaReader {
     }
 }
 
-/// `names` are those of the tools that were called so far, by the ids of their calls.
+/// Converts an OpenAI message. `names` maps the ids of earlier tool calls to their tool names.
 fn message<'a>(message: &'a Value, names: &mut BTreeMap<&'a str, &'a str>) -> Option<Value> {
     let (parts, calls) = (items(message, "/content"), items(message, "/tool_calls"));
     let texts: Vec<_> = parts
@@ -165,7 +165,7 @@ fn options(call: &ChatCall) -> Map<String, Value> {
     let numbers = call.sampling.numbers().map(|(feature, name, number)| {
         (if feature == ApiFeature::RepetitionPenalty { "repeat_penalty" } else { name }, json!(number))
     });
-    // To this API a cap of 0 is none.
+    // This API treats a cap of 0 as no cap.
     let all = numbers.into_iter().chain([
         ("num_predict", json!(call.max_tokens.map(|cap| cap.max(1)))),
         ("stop", list(call.stops.clone())),

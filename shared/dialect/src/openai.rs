@@ -1,4 +1,4 @@
-//! OpenAI's HTTP API, as it and its many compatible servers speak it: text, embeddings, images, sound, models.
+//! OpenAI's HTTP API, as served by OpenAI and compatible servers: text, embeddings, images, audio and models.
 
 mod audio;
 pub mod chat;

@@ -1,4 +1,4 @@
-//! A body with its outermost members renamed, removed and set as an upstream wants them. Values pass byte for byte.
+//! Renames, removes and sets top-level fields of a body as an upstream requires. Values pass byte for byte.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 use wire::catalog::RequestOverrides;
 
-/// `body` under `overrides`. What is no object is left alone.
+/// Applies `overrides` to `body`. A body that is not an object is returned unchanged.
 #[must_use]
 pub fn apply_overrides(body: &Bytes, overrides: &RequestOverrides) -> Bytes {
     if !overrides.changes_body() {
@@ -25,7 +25,7 @@ fn rebuild(body: &[u8], overrides: &RequestOverrides) -> serde_json::Result<Vec<
     for (name, value) in &overrides.set {
         members.insert(name.clone(), serde_json::from_str(value)?);
     }
-    // Last, so that nothing replaces it. Where a call has both caps, both are within what is held.
+    // Done last so that nothing overwrites it. If a call has both caps, the hold covers either.
     if let Some(field) = &overrides.cap_field {
         let caps = ["max_completion_tokens", "max_tokens"].map(|name| members.remove(name));
         let cap = caps.into_iter().flatten().find(|cap| cap.get() != "null");

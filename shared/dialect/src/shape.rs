@@ -1,4 +1,5 @@
-//! What a caller's JSON must keep to before anything is built of it. One pass that builds nothing and leaves syntax to the parser.
+//! Limits on a client's JSON, checked before it is parsed. One pass that builds no tree and leaves syntax to the
+//! parser.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -11,25 +12,26 @@ use crate::canon::ConversionError;
 /// included) stay below 40.
 pub const MAX_DEPTH: usize = 128;
 
-/// Most bytes that its values may take as a tree, beside their texts: some 80,000 small objects, or two million numbers.
+/// Limit on the memory of the parsed tree, excluding strings: about 80,000 small objects or two million numbers.
 /// Unchecked, a body of tiny objects grows to 95 times its size.
 const MAX_TREE_BYTES: usize = 64 << 20;
 
-/// How closely it is looked at.
+/// The checks to apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShapeCheck {
-    /// At its depth and size.
+    /// Depth and size.
     Size,
-    /// Also that no object has a name twice (RFC 7493 §2.3): where the bytes pass on, a server might read the other one.
+    /// Also rejects duplicate keys (RFC 7493 §2.3): if the bytes are passed through, a server might read the other
+    /// value.
     UniqueKeys,
-    /// As `UniqueKeys`, but the lists in a tensor's `data` may be of any length: no tree is built of them.
+    /// Like `UniqueKeys`, but the arrays in a tensor's `data` may have any length, since no tree is built from them.
     Tensors,
 }
 
 /// Checks a body.
 ///
 /// # Errors
-/// [`ConversionError`] says what is too much, and the mend.
+/// [`ConversionError`] names the exceeded limit and gives a hint.
 pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ConversionError> {
     let refused = |what: &str| Err(ConversionError::new("", format!("the body {what}")));
     let (mut rest, mut text, mut depth, mut tree) = (body, &[][..], 0_usize, 0);
@@ -55,7 +57,7 @@ pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ConversionError> {
                 in_data = in_inputs && depth == 3 && text == b"\"data\"";
                 if objects.last_mut().is_some_and(|names| !names.insert(name(std::mem::take(&mut text)))) {
                     return refused(&format!(
-                        "has a name twice in one object (byte {}); send it once",
+                        "has a duplicate key in an object (byte {}); send it once",
                         body.len() - rest.len()
                     ));
                 }
@@ -73,7 +75,8 @@ pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ConversionError> {
     Ok(())
 }
 
-/// What follows the string whose opening quote came just before `text`. Strings, most of any real body, are skipped at memory speed.
+/// Returns the bytes after the string whose opening quote precedes `text`. Strings make up most of a real body and are
+/// skipped at memory speed.
 pub(crate) fn after_string(text: &[u8]) -> &[u8] {
     let mut rest = text;
     while let Some(at) = memchr2(b'"', b'\\', rest) {
@@ -86,7 +89,7 @@ pub(crate) fn after_string(text: &[u8]) -> &[u8] {
     &[]
 }
 
-/// The same, however it is escaped.
+/// Normalizes a quoted key by resolving its escapes.
 fn name(quoted: &[u8]) -> Cow<'_, [u8]> {
     let unescaped = quoted.contains(&b'\\').then(|| serde_json::from_slice::<String>(quoted).ok()).flatten();
     unescaped.map_or_else(|| quoted.into(), |name| format!("\"{name}\"").into_bytes().into())

@@ -1,9 +1,9 @@
-//! What of a call reaches which target, as a table in Markdown: from the same functions that conversions ask.
+//! Renders the feature support of each API as a Markdown table, from the same functions that conversions use.
 
 use crate::canon::{ApiFeature, FeatureSupport};
 use crate::{ClientApi, anthropic, bedrock, cohere, gemini, mapped, ollama, openai};
 
-/// What a caller of each API calls a facet, and what becomes of it at targets of each.
+/// Returns a table of each feature's field path in every client API and its support in every upstream API.
 #[must_use]
 pub fn support_table() -> String {
     let mut table = String::from(

@@ -1,7 +1,7 @@
-//! The APIs that targets speak: how the answer and the stream of each are read, followed and checked.
+//! Upstream APIs: dispatches reading, metering and validation of each API's responses and streams.
 //!
-//! What a target sends is handed on as it came; only an answer of the other kind than was asked for, a stream for a whole
-//! answer or the reverse, is made into that kind, in the target's own API.
+//! Upstream output is passed through unchanged. The exception is a stream in reply to a non-streaming request, or the
+//! reverse, which is converted to the requested kind within the upstream's own API.
 
 mod ending;
 mod fast_path;
@@ -20,26 +20,26 @@ use crate::{anthropic, gemini, openai};
 pub use meter::UpstreamStreamMeter;
 pub use reader::UpstreamStreamReader;
 
-/// An API that targets speak.
+/// An API that upstreams serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum UpstreamApi {
-    /// OpenAI's.
+    /// OpenAI's API.
     #[default]
     Openai,
-    /// Anthropic's.
+    /// Anthropic's Messages API.
     Anthropic,
-    /// Google's.
+    /// Google's Gemini API.
     Gemini,
 }
 
 impl UpstreamApi {
-    /// All of them.
+    /// Every upstream API.
     pub const ALL: [Self; 3] = [Self::Openai, Self::Anthropic, Self::Gemini];
 
-    /// Reads a whole answer to a conversation.
+    /// Parses a non-streaming chat response.
     ///
     /// # Errors
-    /// [`BadResponseError`] when it is no answer.
+    /// [`BadResponseError`] if the body is not a valid response.
     pub fn read_response(self, body: &[u8]) -> Result<ChatResponse, BadResponseError> {
         match self {
             Self::Openai => openai::chat::read_response(body),
@@ -48,10 +48,10 @@ impl UpstreamApi {
         }
     }
 
-    /// Reads vectors. Anthropic's API gives none.
+    /// Parses an embeddings response. Anthropic's API has none.
     ///
     /// # Errors
-    /// [`BadResponseError`] when it holds none.
+    /// [`BadResponseError`] if the body holds no valid vectors.
     pub fn read_embeddings(self, body: &[u8]) -> Result<EmbeddingsResponse, BadResponseError> {
         match self {
             Self::Openai => openai::read_embeddings(body),
@@ -60,10 +60,10 @@ impl UpstreamApi {
         }
     }
 
-    /// Checks a whole answer to a conversation and reads its usage.
+    /// Validates a non-streaming chat response and reads its usage.
     ///
     /// # Errors
-    /// [`BadResponseError`] when it is no answer.
+    /// [`BadResponseError`] if the body is not a valid response.
     pub fn check_response(self, body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
         match self {
             Self::Openai => check_chat(body),
@@ -73,7 +73,7 @@ impl UpstreamApi {
         }
     }
 
-    /// The usage in a body that is no answer, such as an error. It is parsed as the usage of an empty answer.
+    /// Returns the usage in a failed response, such as an error, by parsing it as the usage of an empty response.
     #[must_use]
     pub fn usage_of_failure(self, body: &[u8]) -> Option<Usage> {
         let (name, empty) = match self {
@@ -86,10 +86,10 @@ impl UpstreamApi {
         self.check_response(answer.as_bytes()).ok()?
     }
 
-    /// Checks vectors and reads their usage.
+    /// Validates an embeddings response and reads its usage.
     ///
     /// # Errors
-    /// [`BadResponseError`] when it holds none.
+    /// [`BadResponseError`] if the body holds no valid vectors.
     pub fn check_embeddings(self, body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
         match self {
             Self::Openai => check_embeddings(body),
@@ -100,7 +100,7 @@ impl UpstreamApi {
         }
     }
 
-    /// Reads an error body; `None` when it is none.
+    /// Parses an error body; `None` if it is not one.
     #[must_use]
     pub fn upstream_error(self, body: &[u8]) -> Option<UpstreamError> {
         match self {
@@ -110,7 +110,7 @@ impl UpstreamApi {
         }
     }
 
-    /// When an error body itself says to try again; headers say it elsewhere.
+    /// Returns the retry delay in an error body. Headers are handled elsewhere.
     #[must_use]
     pub fn retry_after(self, body: &[u8]) -> Option<Duration> {
         match self {
@@ -119,8 +119,8 @@ impl UpstreamApi {
         }
     }
 
-    /// Hands every text in whole `events` of a stream to `take`, in order: what is said, thought and asked of tools. What
-    /// cannot be read says nothing.
+    /// Passes each generated text in complete `events` to `take`, in order: content, reasoning and tool calls.
+    /// Unparsable events are skipped.
     pub fn for_each_output_text(self, events: &[u8], take: impl FnMut(&str)) {
         match self {
             Self::Openai => openai::for_each_output_text(events, take),

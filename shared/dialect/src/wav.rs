@@ -1,7 +1,7 @@
-//! WAV files (RIFF; format tags by RFC 2361): whether their sizes are true, and their samples in another format.
+//! Validates the sizes in WAV files (RIFF; format tags by RFC 2361) and converts their sample format.
 //!
-//! Samples are rescaled, and channels mixed to one or copied from one. The rate is never changed: that takes a filter, and is
-//! left to the command that the error gives.
+//! Samples are rescaled, and channels are mixed down to mono or copied from mono. The sample rate is never changed,
+//! because that needs a filter; the error suggests a command for it.
 
 mod inline;
 mod samples;
@@ -14,29 +14,29 @@ use wire::catalog::schema::{SampleFormat, WavSpec};
 
 pub use inline::convert_inline_audio;
 
-/// The first bytes of a file, within which its samples must begin.
+/// The samples must start within this many bytes of the start of the file.
 pub const MAX_HEADER_BYTES: usize = 256 * 1024;
 
-/// Programs that write to a pipe cannot know a size, and write one from here on.
+/// Sizes from this value up mean unknown. Programs that write to a pipe use them.
 const UNKNOWN_SIZE: u32 = 0x7fff_0000;
 
 const PCM: u16 = 1;
 const FLOAT: u16 = 3;
 const EXTENSIBLE: u16 = 0xfffe;
 
-/// A recording that is not sent on. It shows as what is wrong and the command that mends it.
+/// Audio is rejected. Displays the problem and a command that fixes it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct BadAudioError {
     problem: String,
     wanted: Option<WavSpec>,
 }
 
-/// How a recording becomes what a model takes.
+/// A conversion of a WAV file to the format that a model accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WavConversion {
     from: PcmFormat,
     to: PcmFormat,
-    /// Where its samples are, in bytes.
+    /// Byte range of the samples in the source file.
     pub data: Range<u64>,
 }
 
@@ -47,11 +47,11 @@ struct PcmFormat {
     channels: u16,
 }
 
-/// Checks a file of `len` bytes by its first [`MAX_HEADER_BYTES`]. `None`: it goes on as it is, as does any that is no WAV where nothing is
-/// `wanted`.
+/// Checks a file of `len` bytes from its first [`MAX_HEADER_BYTES`]. Returns `None` if it can be sent unchanged, which
+/// includes any non-WAV file when no format is `wanted`.
 ///
 /// # Errors
-/// [`BadAudioError`] when it is damaged, or cannot be made what is wanted.
+/// [`BadAudioError`] if the file is damaged or cannot be converted to the wanted format.
 pub fn plan_conversion(
     head: &[u8],
     len: u64,
@@ -77,7 +77,7 @@ pub fn plan_conversion(
     Ok((from != to).then_some(conversion))
 }
 
-/// How many bytes of such a file may be sound: all but those before the samples of an undamaged WAV.
+/// Returns how many of the file's bytes may be audio: all of them, minus the header of a valid WAV file.
 #[must_use]
 pub fn max_audio_bytes(head: &[u8], len: u64) -> u64 {
     let found = is_wav(head).then(|| read(head, len).ok().flatten()).flatten();
@@ -85,20 +85,20 @@ pub fn max_audio_bytes(head: &[u8], len: u64) -> u64 {
 }
 
 impl WavConversion {
-    /// Bytes of one sample of all channels, before the conversion.
+    /// Returns the size of one source frame (one sample per channel).
     #[must_use]
     pub fn frame_bytes(&self) -> usize {
         self.from.frame_bytes().into()
     }
 
-    /// Bytes of all samples after it.
+    /// Returns the size of the converted samples in bytes.
     #[must_use]
     pub fn data_len(&self) -> u64 {
         ((self.data.end - self.data.start) / u64::from(self.from.frame_bytes()))
             .saturating_mul(self.to.frame_bytes().into())
     }
 
-    /// What stands before them.
+    /// Builds the header of the converted file.
     #[must_use]
     pub fn header(&self) -> Vec<u8> {
         let (to, len) = (self.to, u32::try_from(self.data_len()).unwrap_or(UNKNOWN_SIZE));
@@ -116,7 +116,7 @@ impl WavConversion {
         out
     }
 
-    /// Converts whole [frames](Self::frame).
+    /// Converts complete [frames](Self::frame_bytes).
     #[must_use]
     pub fn convert(&self, frames: &[u8]) -> Vec<u8> {
         let Self { from, to, .. } = *self;
@@ -141,7 +141,7 @@ impl PcmFormat {
         samples::width(self.sample).saturating_mul(self.channels)
     }
 
-    /// Reads a `fmt ` chunk; `None` for compressed sound.
+    /// Parses a `fmt ` chunk; `None` for compressed audio.
     fn read(chunk: &[u8]) -> Result<Option<Self>, String> {
         let mut fields = chunk.get(..16).ok_or("has a `fmt ` chunk that is too short")?;
         let (tag, channels, rate) = (fields.get_u16_le(), fields.get_u16_le(), fields.get_u32_le());
@@ -175,7 +175,7 @@ impl fmt::Display for BadAudioError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let WavSpec { sample, rate, channels } =
             self.wanted.unwrap_or(WavSpec { sample: SampleFormat::S16, rate: None, channels: None });
-        write!(f, "The recording {}. Encode it anew: ffmpeg -i INPUT", self.problem)?;
+        write!(f, "The recording {}. Re-encode it: ffmpeg -i INPUT", self.problem)?;
         rate.map_or(Ok(()), |rate| write!(f, " -ar {rate}"))?;
         channels.map_or(Ok(()), |channels| write!(f, " -ac {channels}"))?;
         write!(f, " -c:a {} output.wav", samples::codec(sample))
@@ -186,7 +186,7 @@ fn is_wav(head: &[u8]) -> bool {
     head.starts_with(b"RIFF") && head.get(8..12) == Some(b"WAVE")
 }
 
-/// The format and the place of uncompressed samples.
+/// Returns the format and byte range of uncompressed samples.
 fn read(head: &[u8], len: u64) -> Result<Option<(PcmFormat, Range<u64>)>, String> {
     let end_of =
         |start: usize, size: u32| if size >= UNKNOWN_SIZE { len } else { start as u64 + u64::from(size) };

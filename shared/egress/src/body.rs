@@ -1,4 +1,4 @@
-//! An answer's body, wherever it comes from.
+//! A response body, from a local upstream or from another node.
 
 use std::future::poll_fn;
 use std::mem;
@@ -18,14 +18,14 @@ use crate::forward::ForwardedBody;
 use crate::pool::EgressState;
 use crate::transport::websocket::Uplink;
 
-/// How long the upstream's usage is awaited after its finish reason, once the client has left.
+/// How long to wait for the upstream's usage report after the finish reason, once the client has disconnected.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Most bytes that are read, without waiting, of a stream whose client left before the finish reason.
+/// Maximum bytes read, without waiting, from a stream whose client disconnected before the finish reason.
 const MAX_BUFFERED: usize = 256 * 1024;
 
-/// An answer's body. Of an event stream each item is one or more whole events. Dropping it before its end cancels the
-/// upstream's work.
+/// A response body. For an event stream, each item is one or more complete events. Dropping the body before its end
+/// cancels the upstream request.
 #[derive(Debug)]
 pub struct UpstreamBody {
     kind: BodyOrigin,
@@ -47,7 +47,7 @@ struct LocalBody {
     status: u16,
     attempt: AttemptProgress,
     hops: Vec<Hop>,
-    /// When the last byte came.
+    /// When the last byte arrived.
     ended: Option<Mono>,
     content: LocalContent,
 }
@@ -82,12 +82,12 @@ impl UpstreamBody {
         Self { kind: BodyOrigin::Forwarded(Box::new(forwarded)), bytes: 0 }
     }
 
-    /// The next item; `None` at the end, after which [`Self::tail`] says whether it was a good one.
+    /// Returns the next item, or `None` at the end. [`Self::tail`] then reports whether the body was complete.
     pub async fn next(&mut self) -> Option<Bytes> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// The same, to be polled.
+    /// Polling version of [`Self::next`].
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let next = match &mut self.kind {
             BodyOrigin::Local(local) => local.poll_next(cx),
@@ -100,7 +100,7 @@ impl UpstreamBody {
         next
     }
 
-    /// The whole body, when it is one piece at hand: an answer that is no stream.
+    /// Takes the entire body if it is a non-streaming response that is buffered locally.
     pub fn take_buffered(&mut self) -> Option<Bytes> {
         match &mut self.kind {
             BodyOrigin::Local(local) => match &mut local.content {
@@ -111,7 +111,7 @@ impl UpstreamBody {
         }
     }
 
-    /// The way to the upstream, where the answer is a session.
+    /// Returns the channel to the upstream if the response is a realtime session.
     #[must_use]
     pub fn uplink(&self) -> Option<Uplink> {
         match &self.kind {
@@ -127,20 +127,20 @@ impl UpstreamBody {
         }
     }
 
-    /// Bytes handed on so far; what a caller who left has got.
+    /// Bytes yielded so far, which is all that a disconnected client can have received.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Moves the body out and leaves an ended one, for owners that implement `Drop`.
+    /// Moves the body out and leaves a finished one behind, for owners that implement `Drop`.
     #[must_use]
     pub fn take(&mut self) -> Self {
         let ended = Self { kind: BodyOrigin::Taken(Box::new(self.tail())), bytes: self.bytes };
         mem::replace(self, ended)
     }
 
-    /// Whether [`Self::cancel`] could learn nothing beyond [`Self::tail`].
+    /// Whether the tail is final, so that [`Self::cancel`] would add nothing to [`Self::tail`].
     #[must_use]
     pub fn is_final(&self) -> bool {
         match &self.kind {
@@ -150,8 +150,8 @@ impl UpstreamBody {
         }
     }
 
-    /// The caller left: ends the call and returns its tail, within 3 s. An answer past its finish reason is read on for its
-    /// usage; any other is cancelled at once. Items that were already under way go to `unsent`.
+    /// Ends the call after a client disconnect and returns its tail within 3 s. A response past its finish reason is
+    /// drained to get its usage; any other is cancelled at once. Items already in transit go to `unsent`.
     pub async fn cancel(self, unsent: impl FnMut(&Bytes)) -> CallTail {
         match self.kind {
             BodyOrigin::Local(local) => local.cancel(unsent).await,
@@ -160,7 +160,8 @@ impl UpstreamBody {
         }
     }
 
-    /// How the call went. Before the body's end: as if its caller left now.
+    /// Returns the call's outcome and usage. Before the end of the body, reports them as if the client disconnected
+    /// now.
     #[must_use]
     pub fn tail(&self) -> CallTail {
         match &self.kind {
@@ -214,7 +215,7 @@ impl LocalBody {
             }
             Poll::Ready(())
         });
-        // Late or not, the usage reported by then counts.
+        // Usage reported so far counts even if the wait times out.
         let _elapsed = host.timeout(USAGE_TIMEOUT, draining).await;
         while let LocalContent::Events(events) = &mut self.content
             && let Some(item) = events.take_buffered()
@@ -227,7 +228,7 @@ impl LocalBody {
     fn current_result(&self) -> (Outcome, Option<Code>, Option<Usage>) {
         let (ended, usage) = match &self.content {
             LocalContent::Buffered(_body, usage) => (Some(Ok(())), *usage),
-            // Many callers leave as soon as they saw the finish.
+            // Many clients disconnect as soon as they see the finish reason.
             LocalContent::Events(events) => {
                 (events.ended().or_else(|| events.is_complete().then_some(Ok(()))), events.usage())
             }

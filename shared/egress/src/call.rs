@@ -1,4 +1,4 @@
-//! One attempt at one instance: a connection, a request, and what came of it.
+//! One attempt at one upstream instance: connect, send the request and classify the response.
 
 pub(crate) mod api;
 pub(crate) mod events;
@@ -29,16 +29,16 @@ use crate::pool::instance::InstancePermit;
 use crate::spans::{AttemptOutcome, AttemptTrace};
 use crate::{MemoryFullError, Payload};
 
-/// Longest error body that is read, in bytes; callers get no more either.
+/// Maximum size in bytes of an error body that is read and passed to the client.
 pub(crate) const MAX_ERROR_BODY: usize = 64 * 1024;
 
-/// Most characters of an upstream's words that records hold.
+/// Maximum characters of an upstream error message kept in records.
 const MAX_UPSTREAM_MESSAGE: usize = 300;
 
-/// When room for answers comes back, nobody knows.
+/// Retry hint for an exhausted memory budget, whose recovery time is unknown.
 const RETRY_AFTER_MS: u32 = 1_000;
 
-/// An attempt to be made.
+/// The inputs of one attempt.
 pub(crate) struct UpstreamAttempt<'a> {
     pub(crate) shared: &'a EgressState,
     pub(crate) call: &'a CallHead,
@@ -48,20 +48,20 @@ pub(crate) struct UpstreamAttempt<'a> {
     pub(crate) is_retry: bool,
 }
 
-/// When an attempt reached what.
+/// The upstream, key and timestamps of an attempt.
 #[derive(Clone, Debug)]
 pub(crate) struct AttemptProgress {
     upstream: Name,
-    /// The key that it is made with.
+    /// The provider key used.
     pub(crate) key: Option<Name>,
     started: Mono,
     connected: Option<Mono>,
     pub(crate) first_byte: Option<Mono>,
-    /// If it is traced.
+    /// Set if the call is traced.
     trace: Option<AttemptTrace>,
 }
 
-/// An answer.
+/// A successful response that has started.
 pub(crate) struct AttemptResponse {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
@@ -69,33 +69,33 @@ pub(crate) struct AttemptResponse {
     pub(crate) progress: AttemptProgress,
 }
 
-/// An answer's body.
+/// The body of a successful response.
 pub(crate) enum ResponseContent {
     Events(Box<UpstreamEvents>),
     Opaque(Box<OpaqueStream>),
     Buffered(Bytes, Option<Usage>),
 }
 
-/// An attempt without an answer.
+/// A failed attempt.
 pub(crate) struct AttemptError {
     pub(crate) verdict: FailureVerdict,
     pub(crate) message: Cow<'static, str>,
     pub(crate) status: Option<u16>,
-    /// The upstream's words, for operators.
+    /// The upstream's error message, for operators.
     pub(crate) upstream_message: Box<str>,
     pub(crate) body: Option<Bytes>,
-    /// For how long the upstream asked to be left alone, in milliseconds.
+    /// The delay that the upstream requested, in milliseconds.
     pub(crate) wait_ms: Option<u32>,
     pub(crate) progress: AttemptProgress,
-    /// Whether the upstream may have begun to work.
+    /// Whether the upstream may have started processing the request.
     pub(crate) reached_upstream: bool,
     /// The usage that the upstream reported despite the failure.
     pub(crate) usage: Option<Usage>,
-    /// Whether a reused connection closed without an answer, which a new connection may cure.
+    /// Whether a reused connection closed without a response. A new connection may succeed.
     pub(crate) stale_connection: bool,
 }
 
-/// The same, before it is known how far the attempt came.
+/// An [`AttemptError`] without the attempt's progress.
 struct ExchangeError {
     verdict: FailureVerdict,
     message: Cow<'static, str>,
@@ -113,7 +113,7 @@ impl AttemptProgress {
         Self { upstream, key, started: now, connected: None, first_byte: None, trace }
     }
 
-    /// Whether the upstream may have begun to work.
+    /// Whether the upstream may have started processing the request.
     pub(crate) const fn reached_upstream(&self) -> bool {
         self.connected.is_some()
     }
@@ -122,7 +122,7 @@ impl AttemptProgress {
         self.trace.as_ref().map(AttemptTrace::context)
     }
 
-    /// The attempt is over: its span, if it is traced, is handed over.
+    /// Exports the attempt's span, if the call is traced.
     pub(crate) fn finish(&self, tracer: &Tracer, status: Option<u16>, error: Option<Code>, now: Mono) {
         if let Some(trace) = &self.trace {
             trace.finish(
@@ -133,7 +133,7 @@ impl AttemptProgress {
         }
     }
 
-    /// The attempt in the call's tale.
+    /// Builds the attempt's entry in the call's list of hops.
     pub(crate) fn hop(&self, node: &Name, result: Result<u16, Code>, now: Mono) -> Hop {
         let us = |at: Mono| u32::try_from(at.since(self.started).as_micros()).unwrap_or(u32::MAX);
         Hop {
@@ -163,7 +163,8 @@ impl ExchangeError {
         }
     }
 
-    /// Nothing was handed on yet: what broke off may be had elsewhere.
+    /// Nothing has reached the client yet, so a broken response counts as a closed connection and can be retried
+    /// elsewhere.
     fn from_fault(fault: UpstreamFault) -> Self {
         let fault = if matches!(fault, UpstreamFault::Cut | UpstreamFault::Aborted) {
             UpstreamFault::Closed
@@ -173,7 +174,7 @@ impl ExchangeError {
         Self::new(classify_fault(fault), fault_message(fault))
     }
 
-    /// What says nothing about the instance's health.
+    /// An error that does not affect the instance's health.
     fn without_health_signal(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(
             FailureVerdict { code, health: HealthSignal::Unknown, elsewhere: code.elsewhere() },
@@ -200,14 +201,14 @@ impl ExchangeError {
                 error_message(verdict.code, String::new())
             }
             AccessTokenError::Unavailable(_) => {
-                "the model's provider gave no access token; try again shortly".into()
+                "the model's provider did not issue an access token; try again shortly".into()
             }
         };
         Self { upstream_message: why.to_string().into(), ..Self::new(verdict, message) }
     }
 
-    /// Of a request with `proof`: without the secrets that the upstream repeated. A token that it refused in other words than a 401
-    /// is not sent again either.
+    /// Masks any secret of `auth` that the upstream echoed. Also discards an access token that the upstream rejected
+    /// with a status other than 401.
     fn scrubbed(self, auth: Option<&RequestAuth>) -> Self {
         let Some(auth) = auth else { return self };
         if self.verdict.code == Code::UpstreamAuth {
@@ -223,23 +224,24 @@ impl ExchangeError {
         }
     }
 
-    /// This node holds as many answers as it can. The upstream did its work: asked again, it would do it twice.
+    /// The memory budget for responses is exhausted. The call is not retried, because the upstream has already done the
+    /// work.
     fn out_of_memory(_full: MemoryFullError) -> Self {
         let verdict = FailureVerdict {
             code: Code::Overloaded,
             health: HealthSignal::Unknown,
             elsewhere: Elsewhere::No,
         };
-        let message = "this node holds as many answers as it can; try again shortly";
+        let message = "this node has no memory for more responses; try again shortly";
         Self { wait_ms: Some(RETRY_AFTER_MS), ..Self::new(verdict, message) }
     }
 }
 
 impl UpstreamAttempt<'_> {
-    /// Makes the attempt; what it reached stands in `trial` at any moment.
+    /// Runs the attempt. `progress` is kept current, so it is valid even if the future is dropped.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// [`AttemptError`] if no valid response started.
     pub(crate) async fn run(
         &self,
         permit: InstancePermit,
@@ -303,7 +305,7 @@ impl UpstreamAttempt<'_> {
         };
         let (mut parts, feed) = response.into_parts();
         permit.observe_headers(&mut parts.headers);
-        // One limit covers the head and what follows it: a head alone is no answer.
+        // The first-byte timeout covers both the headers and the start of the body: headers alone are not a response.
         let (timeouts, keep_alive) = (self.timeouts, self.shared.keep_alive);
         let source = BodySource::new(BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent });
         let status = parts.status.as_u16();
@@ -330,7 +332,7 @@ impl UpstreamAttempt<'_> {
     }
 }
 
-/// An upstream's words as operators may see them.
+/// Redacts and truncates an upstream error message for operators.
 fn redact_message(message: &str) -> Box<str> {
     redact(message, MAX_UPSTREAM_MESSAGE).into()
 }

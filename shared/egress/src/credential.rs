@@ -1,4 +1,4 @@
-//! What makes us known to an upstream, and how it is put on a request. It shows itself neither in logs nor to callers.
+//! Upstream credentials and how they are applied to requests. Secrets never appear in logs or in responses to clients.
 
 mod token;
 
@@ -16,10 +16,10 @@ use crate::UpstreamTls;
 use crate::call::api;
 pub(crate) use token::AccessTokenError;
 
-/// A shorter secret is not looked for in what an upstream says: it would be found in any text.
+/// Shorter secrets are not masked in upstream responses, because they would match almost any text.
 const MIN_SECRET_LEN: usize = 8;
 
-/// A secret under its scheme. Clones share their access token.
+/// A secret and its authentication scheme. Clones share the cached access token.
 #[derive(Clone)]
 pub struct Credential(Arc<CredentialInner>);
 
@@ -29,15 +29,15 @@ struct CredentialInner {
     token: token::TokenCache,
 }
 
-/// A credential as one request shows it.
+/// A credential resolved for one request.
 pub(crate) struct RequestAuth {
     credential: Credential,
-    /// Where the scheme has tokens.
+    /// Set for schemes that use access tokens.
     token: Option<Arc<str>>,
 }
 
 impl Credential {
-    /// Of a secret. One that does not fit the scheme fails its calls as one that was refused.
+    /// Creates a credential. A secret that is invalid for the scheme fails calls as a rejected credential does.
     #[must_use]
     pub fn new(auth: Auth, secret: &str) -> Self {
         Self(Arc::new(CredentialInner {
@@ -47,12 +47,13 @@ impl Credential {
         }))
     }
 
-    /// Whether all of a body must be at hand before its request is sent.
+    /// Whether the whole body must be buffered to sign the request.
     pub(crate) fn signs_body(&self) -> bool {
         matches!(self.0.auth, Auth::Hmac(_) | Auth::Sigv4(_))
     }
 
-    /// Waits only where the scheme has tokens and none holds.
+    /// Resolves the credential for a request. Waits only if the scheme needs an access token and no valid one is
+    /// cached.
     pub(crate) async fn authenticate(
         &self,
         host: &Host,
@@ -81,7 +82,7 @@ impl fmt::Debug for Credential {
 }
 
 impl RequestAuth {
-    /// What it adds to a request's query.
+    /// Returns the query parameter to add, for query authentication.
     pub(crate) fn query(&self) -> Option<String> {
         let CredentialInner { auth: Auth::Query { name }, secret, .. } = &*self.credential.0 else {
             return None;
@@ -89,7 +90,7 @@ impl RequestAuth {
         Some(format!("{}={}", signing::percent_encode(name), signing::percent_encode(secret)))
     }
 
-    /// Adds its headers; `None` when one cannot be written.
+    /// Adds the authentication headers. Returns `None` if one cannot be built.
     pub(crate) fn sign(
         &self,
         host: &Host,
@@ -115,12 +116,12 @@ impl RequestAuth {
         Some(())
     }
 
-    /// The upstream did not take it. Whether another proof of the same credential may do.
+    /// Discards the access token after the upstream rejected it. Returns whether a retry with a new token may succeed.
     pub(crate) fn invalidate(&self) -> bool {
         self.token.as_ref().inspect(|token| self.credential.0.token.discard(token)).is_some()
     }
 
-    /// What an upstream said, with stars where it repeats a secret.
+    /// Returns `text` with every echoed secret replaced by asterisks.
     pub(crate) fn mask_secrets(&self, text: &[u8]) -> Bytes {
         let mut scrubbed = text.to_vec();
         for secret in self.secrets() {
@@ -131,7 +132,7 @@ impl RequestAuth {
         scrubbed.into()
     }
 
-    /// Removes the headers of an answer that repeat a secret.
+    /// Removes response headers that echo a secret.
     pub(crate) fn remove_secret_headers(&self, headers: &mut HeaderMap) {
         for secret in self.secrets() {
             let finder = memmem::Finder::new(&secret);
@@ -142,7 +143,7 @@ impl RequestAuth {
         }
     }
 
-    /// As they are, as a URL has them, and as some write them in JSON.
+    /// Yields each secret in raw, URL-encoded and JSON slash-escaped form.
     fn secrets(&self) -> impl Iterator<Item = String> {
         let shown = self.token.as_deref().unwrap_or(&self.credential.0.secret);
         let parts = shown.split(':').filter(move |part| *part != shown).chain([shown]);

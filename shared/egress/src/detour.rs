@@ -17,7 +17,7 @@ use crate::forward::progress::cancelled_tail;
 /// Forwards a stream that `origin` opened as a detour. `lookup` finds the nodes that this node may forward to.
 ///
 /// # Errors
-/// [`MeshError`] when the origin broke the protocol or is gone.
+/// [`MeshError`] if the origin violated the protocol or disconnected.
 pub async fn forward_detour(
     links: &PeerLinks,
     lookup: impl FnOnce(&Name) -> Option<NodeAddr>,

@@ -1,4 +1,4 @@
-//! What a call comes to: an answer that begins, or a failure before its first byte. Both tell their attempts.
+//! The result of a call: a started response, or a failure before its first byte. Both report their attempts.
 
 use base::Name;
 use http::HeaderMap;
@@ -6,31 +6,30 @@ use wire::call::{AttemptNote, CallFailure, CallTail};
 
 use crate::UpstreamBody;
 
-/// What a call comes to.
+/// A started response, or the failure of all attempts.
 pub type CallResult = Result<UpstreamResponse, Box<CallError>>;
 
-/// An answer begins; it was found to be one.
+/// A response whose start has been validated.
 #[derive(Debug)]
 pub struct UpstreamResponse {
-    /// The upstream's status, a success.
+    /// The upstream's success status.
     pub status: u16,
-    /// The headers that the caller may see. Neither length nor encoding of the body is among them.
+    /// The headers that the client may see, without the body's length and encoding.
     pub headers: HeaderMap,
-    /// The body.
     pub body: UpstreamBody,
-    /// The key of the provider that it was asked with.
+    /// The name of the provider key used.
     pub provider_key: Option<Name>,
-    /// What upstreams said to the attempts before it.
+    /// The upstream errors of earlier attempts.
     pub notes: Vec<AttemptNote>,
 }
 
-/// No answer; nothing of one was handed on.
+/// A call failed before any part of a response was passed on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallError {
-    /// What happened, for the caller.
+    /// The error for the client.
     pub failure: CallFailure,
-    /// How it went.
+    /// The call's outcome, usage and hops.
     pub tail: CallTail,
-    /// What upstreams said to its attempts.
+    /// The upstream errors of its attempts.
     pub notes: Vec<AttemptNote>,
 }

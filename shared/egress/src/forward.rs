@@ -1,4 +1,4 @@
-//! A call to another node's upstreams, over the mesh: this end.
+//! The client side of a call that is forwarded to another node's upstreams over the mesh.
 
 pub(crate) mod errors;
 pub(crate) mod memory;
@@ -31,22 +31,22 @@ use crate::forward::progress::{CallProgress, PendingTail, TAIL_TIMEOUT};
 use crate::transport::websocket::Uplink;
 use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse, target_of};
 
-/// Up to this many bytes the serving node keeps a body, and can try several instances with it.
+/// The serving node buffers a body up to this size, so that it can retry it on several instances.
 const MAX_REPLAYABLE_BYTES: u64 = 1 << 20;
 
-/// The answer of a forwarded call. The serving end keeps the limits of time between its pieces; here counts the whole
-/// call's, and the connection's own liveness.
+/// The response body of a forwarded call. The serving node enforces the idle timeout; this side enforces the call's
+/// deadline and relies on the connection's liveness check.
 #[derive(Debug)]
 pub(crate) struct ForwardedBody {
-    /// Kept open until the end: dropping it resets the stream, which cancels the call.
+    /// Held until the end, because dropping it resets the stream and cancels the call.
     sender: Option<FrameSender>,
-    /// In a session, a task has the sender.
+    /// In a realtime session, a task owns the sender.
     uplink: Option<(Uplink, AbortOnDrop<FrameSender>)>,
     receiver: FrameReceiver,
     deadline: CallDeadline,
-    /// An item that may go on in the next frame.
+    /// An incomplete event that may continue in the next frame.
     partial: BytesMut,
-    /// The two items handed on last; a usage chunk may follow the one with the finish reason.
+    /// The last two items yielded. A usage chunk may follow the one with the finish reason.
     last: [Bytes; 2],
     stream: bool,
     target: UpstreamApi,
@@ -65,12 +65,12 @@ impl std::fmt::Debug for CallDeadline {
 }
 
 impl Egress {
-    /// Has the node at the other end of `connection` serve `call`. Dropping the exchange, or this future, resets the
-    /// stream, which cancels the call there. The future dropped puts into `left` how far it came; of a call that was
-    /// sent, the other node is asked.
+    /// Forwards `call` to the peer of `connection`. Dropping the response or this future resets the stream, which
+    /// cancels the call there. A dropped future records in `progress` how far the call got; if the call was sent, the
+    /// peer reports that.
     ///
     /// # Errors
-    /// [`Failed`] when no answer began: what the other node said, or that it could not be reached.
+    /// [`CallError`] if no response started: the peer's error, or that the peer was unreachable.
     pub async fn forward(
         &self,
         connection: &MeshConnection,
@@ -78,7 +78,7 @@ impl Egress {
         body: Payload,
         progress: Option<&mut CallProgress>,
     ) -> CallResult {
-        // By its certificate, whatever routing thought of it.
+        // Enforce data residency by the peer's certificate, independently of routing.
         if !call.residency.allows(&connection.peer().region) {
             return Err(unreachable(false));
         }
@@ -99,7 +99,7 @@ impl Egress {
         };
         match begun {
             Err(runtime::Elapsed) => {
-                Err(CallError::aborted(Code::DeadlineExceeded, "the call's time limit passed", ongoing.sent))
+                Err(CallError::aborted(Code::DeadlineExceeded, "the request timed out", ongoing.sent))
             }
             Ok(Err(error)) => {
                 tracing::debug!(peer = %connection.peer(), %error, "a forwarded call failed");
@@ -144,18 +144,18 @@ enum ForwardResult {
     Failed(Box<CallError>),
 }
 
-/// A call at another node until its exchange is decided. Dropped before that, its caller left.
+/// Tracks a forwarded call until its result is known. A drop before that means that the client disconnected.
 struct CancelGuard<'a> {
     host: &'a Host,
-    /// Whether all of it was handed over; no upstream is asked before.
+    /// Whether the whole request was sent. The peer contacts no upstream before that.
     sent: bool,
     streams: Option<(FrameSender, FrameReceiver)>,
-    /// Who hears of it when the caller leaves.
+    /// Receives the call's progress on cancellation.
     progress: Option<&'a mut CallProgress>,
 }
 
 impl CancelGuard<'_> {
-    /// Whoever leaves from now on leaves an exchange.
+    /// From here on, the call's result reports its progress.
     fn disarm(&mut self) -> Option<(FrameSender, FrameReceiver)> {
         if let Some(progress) = self.progress.take() {
             *progress = CallProgress::Unknown;
@@ -168,7 +168,7 @@ impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         let Some(progress) = self.progress.take() else { return };
         *progress = match self.streams.take() {
-            // Only the direction to the other node is given up.
+            // Reset only the sending direction, so that the tail can still arrive.
             Some((_reset, receiver)) if self.sent => {
                 CallProgress::Pending(Box::new(PendingTail::new(self.host.clone(), receiver)))
             }
@@ -183,7 +183,7 @@ async fn begin(
     body: Payload,
     sent: &mut bool,
 ) -> Result<ForwardResult, MeshError> {
-    // A node that refuses may stop reading before all is sent; its answer says why.
+    // A node that rejects the call may stop reading early. Its response has the reason.
     match send(sender, call, body).await {
         Ok(()) | Err(MeshError::Stopped) => {}
         Err(lost) => return Err(lost),
@@ -230,7 +230,7 @@ async fn send(sender: &mut FrameSender, call: &CallHead, body: Payload) -> Resul
     sender.end(FrameKind::MESSAGE_END).await
 }
 
-/// What a caller says in a session follows the call's end as data.
+/// Spawns a task that sends the client's session messages as data frames after the end of the request.
 fn uplink(host: &Host, mut sender: FrameSender) -> (Uplink, AbortOnDrop<FrameSender>) {
     let (uplink, mut messages) = mpsc::channel(1);
     let sending = host.spawn("uplink", async move {
@@ -250,7 +250,7 @@ impl ForwardedBody {
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         while self.end.is_none() {
             let frame = {
-                // Made anew for each poll: it keeps nothing between polls but what the receiver itself keeps.
+                // The future is recreated for each poll. All state between polls is in the receiver.
                 let mut receiving = pin!(self.receiver.recv());
                 receiving.as_mut().poll(cx)
             };
@@ -280,12 +280,12 @@ impl ForwardedBody {
                 self.finish(tail);
                 None
             }
-            // The end of the body says nothing that the tail does not.
+            // The end-of-body frame adds nothing to the tail.
             _end_or_newer => None,
         }
     }
 
-    /// Whole events: one that fills its frame may go on in the next.
+    /// Yields only complete events. An event that fills its frame may continue in the next one.
     fn reassemble(&mut self, payload: Bytes) -> Option<Bytes> {
         let full = payload.len() == MAX_DATA;
         if self.partial.is_empty() && (!self.stream || !full || sse::ends_event(&payload)) {
@@ -309,8 +309,9 @@ impl ForwardedBody {
         self.end.is_some()
     }
 
-    /// Reads on to the tail. An unfinished answer is cancelled by resetting only the direction to the serving node, which
-    /// then sends its tail; a node of the first release resets its own direction instead, and no usage is learned.
+    /// Reads until the tail arrives. An unfinished response is cancelled by resetting only the sending direction, after
+    /// which the serving node sends its tail. A node of the first release resets its own direction instead, so no usage
+    /// is reported.
     pub(crate) async fn cancel(mut self: Box<Self>, mut unsent: impl FnMut(&Bytes)) -> CallTail {
         if !self.is_complete() {
             (self.sender, self.uplink) = (None, None);
@@ -340,7 +341,7 @@ impl ForwardedBody {
     }
 }
 
-/// Ends our direction in good order; a stream that the peer closed needs no end.
+/// Closes the sending direction cleanly. The error is ignored: it means that the peer already closed the stream.
 fn finish(sender: &mut FrameSender) {
     drop(sender.finish());
 }
@@ -357,7 +358,8 @@ fn headers(head: &ReplyHead) -> HeaderMap {
 }
 
 impl CallError {
-    /// An attempt that was given up for `code`; `reached`: an upstream may have begun to work.
+    /// Builds the error for an attempt aborted with `code`. `reached` is whether an upstream may have started
+    /// processing.
     #[must_use]
     pub fn aborted(code: Code, message: &str, reached: bool) -> Box<Self> {
         let failure = CallFailure {

@@ -1,15 +1,16 @@
-//! What talks to a model. [`Egress::serve`] is the one function that local dispatch, a peer edge and central's relay all
-//! call; [`Egress::forward`] and [`serve_forwarded()`] are the two ends of a call that crosses the mesh.
+//! The upstream client. Local dispatch, peer edges and central's relay all call models through [`Egress::serve`].
+//! [`Egress::forward`] and [`serve_forwarded`] are the two ends of a call that crosses the mesh.
 //!
-//! Decided here: which instance of a model serves (`upstream`'s rules), whether what it answered is
-//! an answer, whether another instance of the same set is tried (at most [`EgressOptions::attempts`] in all, each instance
-//! once, never after the first event or byte of an answer was handed on), how connections are kept and replaced, and
-//! every time limit of an attempt. A provider's keys are shared by its models; a call that a key was refused or limited for is
-//! made with another key at once, each key once, which is no other attempt at the instance. Never here: which region or provider (routing), money, the caller's connection.
+//! This crate selects the instance of a model (by the rules of the `upstream` crate), validates responses, pools
+//! connections and enforces the timeouts of an attempt. It retries on other instances: at most
+//! [`EgressOptions::attempts`] in total, each instance once, and never after the first event or byte of a response was
+//! passed on. A provider's models share its keys. If a key is rejected or rate-limited, the call is retried at once
+//! with another key, each key once, which does not count as an attempt. The choice of region or provider, billing and
+//! the client's connection are handled elsewhere.
 //!
-//! A call drives its own connection: no task stands between the upstream's socket and the caller's. Dropping an
-//! exchange at any moment, or its future, closes the connection and thereby cancels the upstream's work; [`CallProgress`] says how
-//! far it came.
+//! Each call drives its own connection, with no task between the upstream's socket and the client's. Dropping a
+//! response or its future closes the connection, which cancels the upstream request. [`CallProgress`] reports how far
+//! the call got.
 
 mod body;
 pub mod call;

@@ -1,4 +1,4 @@
-//! A call's body on its way: at hand, or of a known length and read piece by piece as it is taken.
+//! Request bodies: either buffered in memory, or of known length and read in chunks on demand.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use http_body::{Body, Frame, SizeHint};
 use runtime::{Host, Lock};
 use tokio::sync::mpsc;
 
-/// Parts at hand are joined up to this many bytes.
+/// Buffered parts are copied into one buffer up to this total size.
 const MAX_JOINED_BYTES: u64 = 64 * 1024;
 
-/// Bytes as they are read.
+/// A stream of body chunks.
 pub type ChunkStream = BoxStream<'static, io::Result<Bytes>>;
 
-/// A call's body. Cheap to clone.
+/// A request body. Cheap to clone.
 #[derive(Clone)]
 pub struct Payload {
     size: u64,
@@ -31,14 +31,14 @@ pub struct Payload {
 #[derive(Clone)]
 enum PayloadKind {
     Buffered(Bytes),
-    /// Read from its start for each attempt.
+    /// Re-read from the start for each attempt.
     Stored(Arc<dyn Fn() -> ChunkStream + Send + Sync>),
-    /// Another node is sending it, once.
+    /// Streamed from another node. Can be read only once.
     Incoming(Arc<Lock<Option<mpsc::Receiver<Bytes>>>>),
 }
 
 impl Payload {
-    /// Of the `size` bytes that `read` gives each time.
+    /// Creates a payload of `size` bytes. Each call of `read` must yield all of them from the start.
     pub fn stored(size: u64, read: impl Fn() -> ChunkStream + Send + Sync + 'static) -> Self {
         Self { size, kind: PayloadKind::Stored(Arc::new(read)) }
     }
@@ -47,7 +47,7 @@ impl Payload {
         Self { size, kind: PayloadKind::Incoming(Arc::new(Lock::new(Some(chunks)))) }
     }
 
-    /// One after the other; large ones are not copied.
+    /// Concatenates payloads. Large ones are not copied.
     pub fn concat(parts: impl IntoIterator<Item = impl Into<Self>>) -> Self {
         let parts: Vec<Self> = parts.into_iter().map(Into::into).collect();
         let size = parts.iter().map(Self::size).sum();
@@ -59,7 +59,7 @@ impl Payload {
         }
     }
 
-    /// The same in base64, encoded as it is read.
+    /// Encodes the payload as base64 while it is read.
     #[must_use]
     pub fn base64(self) -> Self {
         Self::stored(self.size.div_ceil(3) * 4, move || {
@@ -74,19 +74,19 @@ impl Payload {
         })
     }
 
-    /// Its length in bytes.
+    /// The length in bytes.
     #[must_use]
     pub const fn size(&self) -> u64 {
         self.size
     }
 
-    /// All of it, if it is in one piece in memory.
+    /// Returns the whole body if it is one buffer in memory.
     #[must_use]
     pub const fn as_bytes(&self) -> Option<&Bytes> {
         if let PayloadKind::Buffered(bytes) = &self.kind { Some(bytes) } else { None }
     }
 
-    /// Reads it from its start.
+    /// Reads the body from the start.
     #[must_use]
     pub fn chunks(&self) -> ChunkStream {
         match &self.kind {
@@ -103,12 +103,12 @@ impl Payload {
         }
     }
 
-    /// Whether it can be read once only.
+    /// Whether the body can be read only once.
     pub(crate) const fn is_one_shot(&self) -> bool {
         matches!(self.kind, PayloadKind::Incoming(_))
     }
 
-    /// Whether it was, so that only its sender can try again.
+    /// Whether a one-shot body was already read, so that only its sender can retry.
     pub(crate) fn is_consumed(&self) -> bool {
         matches!(&self.kind, PayloadKind::Incoming(chunks) if chunks.lock().is_none())
     }
@@ -126,16 +126,16 @@ impl fmt::Debug for Payload {
     }
 }
 
-/// A payload as the body of a request.
+/// Adapts a [`Payload`] to hyper's request body.
 pub(crate) enum OutgoingBody {
     Buffered(Option<Bytes>),
     Chunks(Lock<ChunkStream>, Arc<UploadProgress>),
 }
 
-/// How far an upload has come.
+/// The progress of a chunked upload.
 pub(crate) struct UploadProgress {
     host: Host,
-    /// When the last piece was taken, and how many bytes are left.
+    /// When the last chunk was read, and the remaining bytes.
     pub(crate) state: Lock<(Mono, u64)>,
 }
 

@@ -1,4 +1,4 @@
-//! The upstreams a node has: which models they serve, in which instances.
+//! The pool of a node's upstreams, grouped by model, and its reconfiguration.
 
 pub(crate) mod group;
 pub(crate) mod health;
@@ -28,49 +28,49 @@ use crate::pool::provider::{KeySummary, ProviderAccount, UpstreamKey};
 use crate::pool::waiting::{SlotQueue, SlotRequest, TriedTargets};
 use crate::{Credential, HealthProbe, InstanceStatus, MemoryBudget, Origin, UpstreamTls};
 
-/// How often kept connections are looked at.
+/// Interval of connection pool maintenance.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Bounds and habits.
+/// Limits and settings of an [`Egress`].
 #[derive(Clone, Debug)]
 pub struct EgressOptions {
-    /// This node's name, in the tale of attempts.
+    /// This node's name, recorded in each hop.
     pub node: Name,
-    /// Whom to trust among upstreams that speak TLS; `None`: those are unreachable.
+    /// TLS trust settings. With `None`, upstreams that use TLS are unreachable.
     pub tls: Option<UpstreamTls>,
-    /// Instances tried for one call within one `serve`.
+    /// Maximum instances tried for one call within one `serve`.
     pub attempts: usize,
-    /// Longest answer that is no event stream, in bytes.
+    /// Maximum size of a response other than an event stream, in bytes.
     pub max_reply: usize,
-    /// Longest event of a stream, in bytes; also what a stream may hold in memory.
+    /// Maximum size of a stream event in bytes. Also bounds a stream's buffer.
     pub max_event: usize,
-    /// Longest body of a forwarded call, in bytes.
+    /// Maximum body size of a forwarded call, in bytes.
     pub max_request: usize,
-    /// Room for the bodies of calls.
+    /// Memory budget for request bodies.
     pub bodies: MemoryBudget,
-    /// Room for answers that are no event streams.
+    /// Memory budget for responses other than event streams.
     pub responses: MemoryBudget,
-    /// How long a connection may rest when its peer announces nothing.
+    /// Idle timeout for connections whose peer announces none.
     pub idle_timeout: Duration,
-    /// Most connections at rest per instance.
+    /// Maximum idle connections per instance.
     pub max_idle: usize,
-    /// Connections held ready per instance.
+    /// Idle connections kept open in advance per instance.
     pub min_idle: usize,
-    /// Calls that may wait for a place at a model's instances, and how long batch work yields.
+    /// Size limits and batch aging time of each model's queue.
     pub queue_limits: QueueLimits,
-    /// What is counted of those.
+    /// Metrics of those queues.
     pub queue: QueueMetrics,
-    /// What is counted of providers' keys.
+    /// Metrics of provider keys.
     pub keys: KeyMetrics,
-    /// Where spans go.
+    /// Exports spans.
     pub tracer: Tracer,
 }
 
 impl EgressOptions {
-    /// The defaults of a node: 3 attempts, answers of 32 MiB, events of 8 MiB, forwarded bodies of 64 MiB,
-    /// 1 GiB of bodies and 1 GiB of answers at once, connections
-    /// that rest at most 50 s (common servers close after 60 s or more, or announce less), 256 of them, 1 ready, 256
-    /// calls that wait for a place, half of them of one tenant at most, batch work yielding for 10 s, no traces.
+    /// Returns the defaults: 3 attempts; 32 MiB per response, 8 MiB per event and 64 MiB per forwarded body; 1 GiB of
+    /// memory each for bodies and responses; 1 to 256 idle connections with a 50 s timeout (common servers close after
+    /// 60 s or more, or announce a shorter timeout); 256 queued calls, at most half from one tenant; batch calls yield
+    /// for 10 s; no tracing.
     #[must_use]
     pub fn new(node: Name) -> Self {
         Self {
@@ -96,37 +96,37 @@ impl EgressOptions {
 /// A server of a model: a replica in this region, or a provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upstream {
-    /// Which calls it is for.
+    /// Whether the upstream serves replica calls or provider calls.
     pub at: ServeAt,
-    /// The model it serves, as the mesh names it.
+    /// The model's name in the catalog.
     pub model: ModelName,
     /// The replica's or provider's name.
     pub name: Name,
-    /// The API it speaks.
+    /// The upstream's API.
     pub dialect: Dialect,
-    /// What makes chat completions of its answers, where its dialect needs that.
+    /// Converts responses to chat completions, if the dialect needs that.
     pub adapter: Option<ApiAdapter>,
-    /// Where its requests differ from its dialect's.
+    /// Request overrides relative to the dialect's defaults.
     pub request: RequestOverrides,
-    /// What its model takes and gives.
+    /// The model's input and output schema.
     pub schema: Arc<ModelSchema>,
-    /// Input tokens of a second of sound, where it reports seconds.
+    /// Input tokens per second of audio, for upstreams that report seconds.
     pub tokens_per_s: Option<u32>,
-    /// What it calls the model.
+    /// The upstream's name for the model.
     pub upstream_model: String,
-    /// Root of its API.
+    /// The base URL.
     pub origin: Origin,
-    /// What makes us known to it, the same for every model of one name; without any, it is called without a credential.
+    /// Provider API keys, identical for all upstreams with this name. May be empty.
     pub keys: Vec<UpstreamKey>,
-    /// A replica's credential. Unlike a key it has no health of its own: a refusal counts against the replica.
+    /// A replica's credential. Unlike a key it has no health of its own: a rejection counts against the replica.
     pub credential: Option<Credential>,
-    /// What it takes, whichever key a call is made with.
+    /// Concurrency and rate limits across all keys.
     pub limits: UpstreamLimits,
-    /// Where it is; `None`: anywhere, so it gets no calls that are bound.
+    /// With `None` the location is unknown, so the upstream gets no calls with a residency restriction.
     pub region: Option<RegionName>,
-    /// How it is chosen and watched, the same for every server of one model.
+    /// Load balancing and health settings, identical for all servers of a model.
     pub serving: Arc<ServingPolicy>,
-    /// What it is asked when it is idle or out.
+    /// The health check to run while the upstream is idle or ejected.
     pub probe: Option<HealthProbe>,
 }
 
@@ -135,7 +135,7 @@ impl Upstream {
         self.adapter.as_ref()?.mapping()
     }
 
-    /// Whether it is asked for a stream.
+    /// Whether the upstream request for `call` is a streaming one.
     pub(crate) fn streams(&self, call: &CallHead) -> bool {
         match (self.mapping(), call.operation) {
             (Some(mapping), operation) => mapping.streams(call.stream || operation == Operation::Speech),
@@ -144,13 +144,13 @@ impl Upstream {
         }
     }
 
-    /// Whether it speaks MessagePack.
+    /// Whether bodies are encoded as `MessagePack`.
     pub(crate) fn uses_msgpack(&self) -> bool {
         self.mapping().is_some_and(|mapping| mapping.encoding == PayloadEncoding::Msgpack)
     }
 }
 
-/// Talks to models. Cheap to clone.
+/// The client for a node's upstreams. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Egress {
     pub(crate) shared: Arc<EgressState>,
@@ -162,7 +162,7 @@ pub(crate) struct EgressState {
     pub(crate) options: EgressOptions,
     pub(crate) keep_alive: KeepAliveOptions,
     pub(crate) groups: ArcSwap<Groups>,
-    /// Instances that are gone and may still have calls.
+    /// Removed instances that may still have calls in flight.
     pub(crate) retired: Lock<Vec<Arc<UpstreamInstance>>>,
     accounts: ArcSwap<Accounts>,
     rotation: AtomicU32,
@@ -175,13 +175,13 @@ type Groups = BTreeMap<ModelName, InstanceGroup>;
 type Accounts = BTreeMap<(ServeAt, Name), Arc<ProviderAccount>>;
 
 impl Egress {
-    /// Room for answers that are no event streams.
+    /// The memory budget for responses other than event streams.
     #[must_use]
     pub fn response_memory(&self) -> &MemoryBudget {
         &self.shared.options.responses
     }
 
-    /// No upstreams yet. Call it within a runtime.
+    /// Creates a client with no upstreams. Must be called within a runtime.
     #[must_use]
     pub fn new(host: &Host, options: EgressOptions) -> Self {
         let keep_alive = KeepAliveOptions {
@@ -205,8 +205,8 @@ impl Egress {
         Self { shared }
     }
 
-    /// Replaces the set of upstreams. What did not change keeps its connections, its calls and its health; calls under
-    /// way at one that is gone run to their end.
+    /// Replaces the set of upstreams. Unchanged ones keep their connections, calls and health. Calls in flight at a
+    /// removed upstream run to completion.
     pub fn install(&self, upstreams: Vec<Upstream>) {
         let (old, now) = (self.shared.groups.load_full(), self.shared.host.now());
         let accounts = self.accounts(&upstreams, now);
@@ -250,12 +250,12 @@ impl Egress {
         self.shared.groups.store(Arc::new(groups));
         gone.into_iter().for_each(|member| member.retire());
         self.shared.accounts.store(Arc::new(accounts));
-        // Also those who wait for what is gone now.
+        // Also wakes calls that are queued for a removed model.
         old.values().for_each(|group| self.shared.dispatch_queue(&group.queue));
         self.shared.maintain_pools();
     }
 
-    /// The accounts of `upstreams`. At another address nothing is known of a key.
+    /// Builds the accounts for `upstreams`. Key state is reset if the provider's address changed.
     fn accounts(&self, upstreams: &[Upstream], now: Mono) -> Accounts {
         let (old, groups) = (self.shared.accounts.load(), self.shared.groups.load());
         let mut accounts = Accounts::new();
@@ -276,14 +276,14 @@ impl Egress {
         accounts
     }
 
-    /// How the keys of every account are, for operators.
+    /// Returns the status of every provider key.
     #[must_use]
     pub fn keys(&self) -> Vec<KeySummary> {
         let now = self.shared.host.now();
         self.shared.accounts.load().values().flat_map(|account| account.status(now)).collect()
     }
 
-    /// Whether some upstream here serves `model` at `at`.
+    /// Whether a local upstream serves `model` at `at`.
     #[must_use]
     pub fn serves(&self, at: ServeAt, model: &ModelName) -> bool {
         self.shared
@@ -293,7 +293,7 @@ impl Egress {
             .is_some_and(|group| group.instances.iter().any(|member| member.spec.at == at))
     }
 
-    /// Every instance, for operators.
+    /// Returns the status of every instance.
     #[must_use]
     pub fn instances(&self) -> Vec<InstanceStatus> {
         let groups = self.shared.groups.load();
@@ -308,29 +308,29 @@ impl Egress {
     }
 }
 
-/// A call's place, or why there is none.
+/// A slot for a call, or the reason why there is none.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "the large one is the usual one, on the path of every call")]
+#[expect(clippy::large_enum_variant, reason = "the large variant is the common one, on the hot path")]
 pub(crate) enum SlotResult {
     Acquired(InstancePermit),
-    /// Every instance is full.
+    /// Every instance is at capacity.
     Full {
-        /// When rates let the call pass; `None`: once a call ends.
+        /// When a rate limit admits the call. `None` if another call must end first.
         until: Option<Mono>,
     },
-    /// Every instance is full, and so is the line before them.
+    /// Every instance is at capacity and the queue is full.
     QueueFull {
-        /// When to come again.
+        /// Suggested retry delay.
         after: Duration,
     },
     Ejected(Mono),
-    /// The provider keeps every key away.
+    /// Every provider key is rate-limited or suspended.
     KeysBlocked(KeyBlock),
     None,
 }
 
 impl EgressState {
-    /// A place for a new call where it was not `tried`: none before the calls that wait.
+    /// Acquires a slot on an instance that is not in `tried`. A new call never overtakes queued calls.
     pub(crate) fn acquire(self: &Arc<Self>, call: &CallHead, tried: &TriedTargets, now: Mono) -> SlotResult {
         match self.queue(&call.model) {
             Some(queue) if !queue.is_empty() => SlotResult::Full { until: None },
@@ -339,7 +339,6 @@ impl EgressState {
         }
     }
 
-    /// The line before a model's instances.
     pub(crate) fn queue(&self, model: &ModelName) -> Option<Arc<SlotQueue>> {
         self.groups.load().get(model).map(|group| Arc::clone(&group.queue))
     }
@@ -348,10 +347,10 @@ impl EgressState {
         SlotQueue::new(self.host.clone(), self.options.queue_limits, self.options.queue.clone())
     }
 
-    /// A place for a call whose turn it is.
+    /// Acquires a slot without regard to the queue, for a call that is next in order.
     pub(crate) fn acquire_now(self: &Arc<Self>, request: SlotRequest<'_>, now: Mono) -> SlotResult {
         let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
-        // A key or an instance may be gone by the time it is taken; by then the others' offers tell the truth.
+        // A key or an instance can become unavailable between the check and the acquisition, so retry a few times.
         for _race in 0..4 {
             let groups = self.groups.load();
             let Some(group) = groups.get(&request.call.model) else { return SlotResult::None };
@@ -364,11 +363,11 @@ impl EgressState {
         SlotResult::Full { until: None }
     }
 
-    /// Looks at every kept connection, and dials ahead of need.
+    /// Sweeps the connection pools and pre-warms connections.
     fn maintain_pools(self: &Arc<Self>) {
         let now = self.host.now();
         let groups = self.groups.load();
-        // What came back or was given more room is noticed here at the latest.
+        // Also catches capacity that appeared because an instance recovered or a limit was raised.
         groups.values().for_each(|group| self.dispatch_queue(&group.queue));
         for instance in groups.values().flat_map(|group| &group.instances) {
             if instance.sweep(now, self.keep_alive) {

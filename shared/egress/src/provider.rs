@@ -1,4 +1,4 @@
-//! The upstreams of a provider. Central's relay and edges that call a provider directly build them the same way.
+//! Builds the upstreams of a provider, for both central's relay and edges that call a provider directly.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use wire::catalog::{Catalog, DEFAULT_KEY, Provider, ProviderKey};
 
 use crate::{Credential, Origin, Upstream, UpstreamKey};
 
-/// One upstream for each model that `provider` serves. `secret` gives the secret of a key; a key without one is left out.
+/// Returns one upstream per model of `provider`. `secret` looks up a key's secret; keys without one are skipped.
 #[must_use]
 pub fn provider_upstreams(
     catalog: &Catalog,
@@ -20,7 +20,7 @@ pub fn provider_upstreams(
     let origin: Origin = match provider.base_url.parse() {
         Ok(origin) => origin,
         Err(error) => {
-            tracing::error!(provider = %provider.name, %error, "a provider cannot be called");
+            tracing::error!(provider = %provider.name, %error, "ignoring a provider with an invalid base URL");
             return Vec::new();
         }
     };
@@ -42,7 +42,7 @@ pub fn provider_upstreams(
             credential: None,
             limits: UpstreamLimits::default(),
             region: provider.region.clone(),
-            // A probe would cost money that no budget holds.
+            // A health check would cost money that no budget covers.
             probe: None,
             serving: Arc::default(),
         })

@@ -1,4 +1,4 @@
-//! The one function that local dispatch, a peer edge and central's relay all call.
+//! The retry loop over a model's instances. Local dispatch, peer edges and central's relay all enter here.
 
 use std::mem;
 use std::sync::Arc;
@@ -18,32 +18,32 @@ use crate::pool::{EgressState, SlotResult};
 use crate::spans::AttemptTrace;
 use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse};
 
-/// What a call went through so far.
+/// The attempts of one call so far.
 struct AttemptHistory<'a> {
     shared: &'a EgressState,
-    /// Where the call stands in its trace, if it is traced here.
+    /// Set if this node traces the call.
     trace: Option<AttemptTrace>,
     tried: TriedTargets,
     /// The attempt in progress.
     current: Option<AttemptProgress>,
     hops: Vec<Hop>,
-    /// What upstreams said to those.
+    /// The upstream errors of those hops.
     notes: Vec<AttemptNote>,
-    /// The shortest wait that any upstream asked for.
+    /// The shortest retry delay that any upstream requested.
     wait_ms: Option<u32>,
     reached: bool,
     last: Option<Box<AttemptError>>,
-    /// Who hears of it when the caller leaves, until the exchange is decided.
+    /// Receives the call's progress if it is cancelled before its result is known.
     progress: Option<&'a mut CallProgress>,
 }
 
 impl Egress {
-    /// Has one of this node's upstreams answer `call`, whose `body` is in the upstream's dialect. Other instances are
-    /// tried until an answer begins; dropping the exchange, or this future, cancels the upstream's work. The future
-    /// dropped puts into `left` how far it came.
+    /// Sends `call` to one of this node's upstreams. `body` is in the upstream's dialect. Other instances are tried
+    /// until a response starts. Dropping the response or this future cancels the upstream request; a dropped future
+    /// records in `progress` how far the call got.
     ///
     /// # Errors
-    /// [`Failed`] when no answer began.
+    /// [`CallError`] if no response started.
     pub async fn serve(
         &self,
         call: CallHead,
@@ -125,7 +125,7 @@ impl<'a> AttemptHistory<'a> {
         self.current.insert(AttemptProgress::begin(permit, now, trace))
     }
 
-    /// What is not tried again: the key, where the failure was the key's, so that another one may do; else the instance.
+    /// Excludes the key from retries if the failure was specific to it, and otherwise the instance.
     fn exclude_target(&mut self, instance: Arc<UpstreamInstance>, error: &AttemptError) {
         match &error.progress.key {
             Some(key) if error.verdict.health.is_key_specific() => {
@@ -139,7 +139,7 @@ impl<'a> AttemptHistory<'a> {
     fn record_failure(&mut self, error: Box<AttemptError>) {
         self.current = None;
         self.wait_ms = [self.wait_ms, error.wait_ms].into_iter().flatten().min();
-        // A key that was turned away made nobody work.
+        // A request whose key was rejected caused no work upstream.
         let key_was_rejected = self
             .last
             .as_ref()
@@ -160,7 +160,7 @@ impl<'a> AttemptHistory<'a> {
         self.hops.push(attempt_progress.hop(&options.node, Err(code), now));
     }
 
-    /// Whoever leaves from now on leaves an exchange.
+    /// From here on, the call's result reports its progress.
     fn disarm(&mut self) {
         self.current = None;
         if let Some(progress) = self.progress.take() {
@@ -168,19 +168,19 @@ impl<'a> AttemptHistory<'a> {
         }
     }
 
-    /// The answer's attempt is told by its body; here are those before it.
+    /// Returns the failed attempts. The response body reports the successful one.
     fn into_attempts(mut self) -> (Vec<Hop>, Vec<AttemptNote>) {
         self.disarm();
         (mem::take(&mut self.hops), mem::take(&mut self.notes))
     }
 
-    /// The failure: the last attempt's, or that there was no place for one.
+    /// Builds the call's error from the last attempt, or from the lack of a slot.
     fn into_error(mut self, slot: &SlotResult) -> Box<CallError> {
         self.disarm();
         let now = self.shared.host.now();
         let usage = self.last.as_ref().and_then(|last| last.usage);
         let failure = match (self.last.take(), slot) {
-            // The key that is back first tells more than the one that was tried last.
+            // The key that recovers first gives a better error and retry hint than the key tried last.
             (Some(error), SlotResult::KeysBlocked(block)) if error.verdict.health.is_key_specific() => {
                 let first = failure_without_slot(slot, now);
                 let same = first.code == error.verdict.code;
@@ -201,7 +201,7 @@ impl<'a> AttemptHistory<'a> {
 }
 
 impl Drop for AttemptHistory<'_> {
-    /// Undecided, in the middle of an attempt or in line for a place: the caller left.
+    /// A drop during an attempt or in the queue means that the client disconnected.
     fn drop(&mut self) {
         if let Some(attempt_progress) = self.current.take() {
             self.reached |= attempt_progress.reached_upstream();
@@ -226,11 +226,11 @@ fn failure_from_attempt(error: AttemptError, retry_after_ms: Option<u32>) -> Cal
     }
 }
 
-/// When to come back after calls that are in progress: when one ends, nobody knows.
+/// Retry hint when waiting for calls in flight, whose end cannot be predicted.
 const RETRY_AFTER_MS: u32 = 1_000;
 
 fn wait_ms(until: Mono, now: Mono) -> u32 {
-    // A part of a millisecond is one: the call would come too early else.
+    // Round up, or the retry would come too early.
     u32::try_from(until.since(now).as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
 }
 
@@ -245,21 +245,21 @@ fn failure_without_slot(slot: &SlotResult, now: Mono) -> CallFailure {
         }
         SlotResult::QueueFull { after } => {
             let wait = u32::try_from(after.as_millis()).unwrap_or(u32::MAX);
-            (Code::QueueFull, "too many calls wait for this model already; try again later", Some(wait))
+            (Code::QueueFull, "the queue for this model is full; try again later", Some(wait))
         }
         SlotResult::Ejected(until) => (
             Code::NoTarget,
-            "every server of the model failed a moment ago; try again shortly",
+            "every server of the model is unavailable after recent failures; try again shortly",
             Some(wait_ms(*until, now)),
         ),
         SlotResult::KeysBlocked(KeyBlock { until, reason: KeyBlockReason::RateLimited }) => (
             Code::UpstreamRateLimited,
-            "the model's provider limits every key that the gateway has for it; try again later",
+            "the model's provider is rate-limiting all of the gateway's API keys; try again later",
             Some(wait_ms(*until, now)),
         ),
         SlotResult::KeysBlocked(KeyBlock { until, reason: KeyBlockReason::Suspended }) => (
             Code::UpstreamAuth,
-            "the model's provider refuses every key that the gateway has for it; its operator must look",
+            "the model's provider rejected all of the gateway's API keys; ask your administrator to update them",
             Some(wait_ms(*until, now)),
         ),
     };

@@ -1,5 +1,5 @@
-//! The spans of a node that serves calls: one of each call that another node sent, and one of each attempt at an upstream.
-//! Each is handed over once, when its work ended or whoever wanted it left.
+//! Trace spans of a serving node: one per forwarded call and one per upstream attempt. Each is exported once, on
+//! completion or cancellation.
 
 use std::mem;
 
@@ -20,7 +20,7 @@ pub(crate) struct AttemptOutcome {
     pub(crate) error: Option<Code>,
 }
 
-/// Where an attempt at an upstream stands in its call's trace.
+/// The position of an upstream attempt in its call's trace.
 #[derive(Clone, Debug)]
 pub(crate) struct AttemptTrace {
     context: TraceContext,
@@ -29,7 +29,7 @@ pub(crate) struct AttemptTrace {
 }
 
 impl AttemptTrace {
-    /// Where the attempts of a call stand that asks to be traced at a node that traces.
+    /// Returns `None` unless the call is sampled and this node exports traces.
     pub(crate) fn for_call(tracer: &Tracer, call: &CallHead) -> Option<Self> {
         let context = tracer.sampled_context(call.traceparent.as_deref())?;
         Some(Self { context, parent: context.span, model: call.model.clone() })
@@ -41,12 +41,12 @@ impl AttemptTrace {
         Self { context: self.context.nth(n), ..self.clone() }
     }
 
-    /// What the upstream is sent.
+    /// The trace context sent to the upstream.
     pub(crate) const fn context(&self) -> TraceContext {
         self.context
     }
 
-    /// The attempt is over.
+    /// Exports the attempt's span.
     pub(crate) fn finish(
         &self,
         tracer: &Tracer,
@@ -71,7 +71,7 @@ impl AttemptTrace {
     }
 }
 
-/// A call of another node being served. Dropped before it [ended](Self::ended), its caller is gone.
+/// The span of a forwarded call, exported on drop. Without [`Self::set_result`] it reports a client disconnect.
 pub(crate) struct ServerSpan {
     tracer: Tracer,
     host: Host,
@@ -79,7 +79,8 @@ pub(crate) struct ServerSpan {
 }
 
 impl ServerSpan {
-    /// Begins to serve `call`, which from now on asks for work below this node's span; `None` when it is not traced.
+    /// Starts the span and makes it the parent in the `traceparent` of `call`. Returns `None` if the call is not
+    /// traced.
     pub(crate) fn begin(egress: &Egress, call: &mut CallHead) -> Option<Box<Self>> {
         let (tracer, host) = (&egress.shared.options.tracer, &egress.shared.host);
         let parent_context = tracer.sampled_context(call.traceparent.as_deref())?;
@@ -104,7 +105,7 @@ impl ServerSpan {
         Some(Box::new(Self { tracer: tracer.clone(), host: host.clone(), span }))
     }
 
-    /// The call ended, and why when it did not end well.
+    /// Records the call's error code, or `None` for success.
     pub(crate) fn set_result(&mut self, code: Option<Code>) {
         self.span.error = code.map(Code::as_str);
     }

@@ -1,5 +1,4 @@
-//! Upstreams that behave and misbehave, over an in-memory network on a paused clock. What they share is here, each theme
-//! has its file.
+//! Tests against scripted upstreams, on an in-memory network with a paused clock. This file has the shared helpers.
 
 mod auth;
 mod cancelling;
@@ -39,7 +38,7 @@ const FINISH: &str = "data: {\"choices\":[{\"index\":0,\"delta\":{},\"finish_rea
 const USAGE: &str = "data: {\"choices\":[],\"usage\":{\"prompt_tokens\":9,\"completion_tokens\":2}}\n\n";
 const DONE: &str = "data: [DONE]\n\n";
 
-/// The head of an event stream in chunks.
+/// The response head of a chunked event stream.
 const STREAM: &str =
     "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n";
 const LAST_CHUNK: &str = "0\r\n\r\n";
@@ -132,7 +131,7 @@ fn upstream(name: &str, fake: &FakeUpstream) -> Upstream {
     }
 }
 
-/// A key of a weight, named as its credential.
+/// A key with the given weight, named after its secret.
 fn key(secret: &str, weight: u32) -> UpstreamKey {
     let settings = KeySettings { name: node(secret), weight, limits: UpstreamLimits::default() };
     UpstreamKey { settings, credential: Credential::new(Auth::Dialect, secret) }
@@ -150,7 +149,7 @@ async fn ask(egress: &Egress, stream: bool) -> CallResult {
     egress.serve(call(stream), Bytes::from_static(BODY.as_bytes()).into(), None).await
 }
 
-/// The rest of an answer and its tail.
+/// Reads the rest of a response, and its tail.
 async fn read(mut reply: UpstreamResponse) -> (String, CallTail) {
     let mut all = Vec::new();
     while let Some(item) = reply.body.next().await {
@@ -160,12 +159,12 @@ async fn read(mut reply: UpstreamResponse) -> (String, CallTail) {
     (String::from_utf8(all).unwrap(), reply.body.tail())
 }
 
-/// Where each attempt went and how it ended.
+/// The upstream and result of each attempt.
 fn hops(tail: &CallTail) -> Vec<(&str, Result<u16, Code>)> {
     tail.hops.iter().map(|hop| (hop.upstream.as_str(), hop.result)).collect()
 }
 
-/// What was told of a call that was left at this node.
+/// The tail of a call that was cancelled at this node.
 fn told(left: CallProgress) -> CallTail {
     let CallProgress::Known(tail) = left else { panic!("{left:?}") };
     assert_eq!((tail.outcome, tail.code), (Outcome::CallerGone, Some(Code::CallerGone)));

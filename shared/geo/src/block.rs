@@ -1,16 +1,16 @@
-//! The finest unit of addresses: a /24 of IPv4 or a /56 of IPv6, as much as resolvers tell (RFC 7871, 11.1).
+//! The smallest unit of addresses: an IPv4 /24 or an IPv6 /56, the most that resolvers reveal (RFC 7871, 11.1).
 
 use std::net::IpAddr;
 
-/// Marks the numbers of IPv6, which so come after those of IPv4.
+/// Flag bit of IPv6 blocks, which sorts them after IPv4 blocks.
 const V6: u64 = 1 << 56;
 
-/// A /24 of IPv4 or a /56 of IPv6.
+/// An IPv4 /24 or an IPv6 /56.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AddressBlock(pub(crate) u64);
 
 impl AddressBlock {
-    /// The block of an address, in the family that it is written in.
+    /// The block that contains an address. IPv4-mapped addresses are not converted.
     #[must_use]
     pub fn of(address: IpAddr) -> Self {
         match address {
@@ -19,25 +19,25 @@ impl AddressBlock {
         }
     }
 
-    /// Whether it is of IPv6.
+    /// Whether this is an IPv6 block.
     #[must_use]
     pub const fn is_v6(self) -> bool {
         self.0 >= V6
     }
 
-    /// Its prefix length.
+    /// The block's prefix length.
     #[must_use]
     pub const fn bits(self) -> u8 {
         if self.is_v6() { 56 } else { 24 }
     }
 
-    /// A number that all blocks share which have the same first `bits`, and no others.
+    /// A key shared by exactly the blocks with the same first `bits` bits.
     #[must_use]
     pub const fn prefix(self, bits: u8) -> u64 {
         self.0 & !(self.span(bits) - 1)
     }
 
-    /// How many blocks of its family a prefix of `bits` touches.
+    /// The number of blocks of this address family that a prefix of length `bits` covers.
     pub(crate) const fn span(self, bits: u8) -> u64 {
         1 << self.bits().saturating_sub(bits)
     }

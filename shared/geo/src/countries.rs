@@ -1,8 +1,8 @@
-//! A point for each country, for databases that tell no more: roughly where its people live.
+//! The approximate population centre of each country, for databases without coordinates.
 
 use crate::{Country, GeoPoint};
 
-/// Code, degrees north, degrees east; sorted.
+/// Country code, latitude and longitude, sorted by code.
 #[rustfmt::skip]
 const CENTRES: &[(&str, i16, i16)] = &[
     ("AD", 43, 2), ("AE", 25, 55), ("AF", 35, 68), ("AG", 17, -62), ("AI", 18, -63), ("AL", 41, 20),

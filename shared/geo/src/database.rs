@@ -1,7 +1,7 @@
-//! The place of every block of addresses, from one database or from several laid over one another.
+//! Maps address blocks to locations, from one GeoIP database or several layered ones.
 //!
-//! A block that a database divides goes to the widest network in it, the first of equals. Private addresses are nowhere,
-//! whatever a database says: some put them in the country of a registry.
+//! If a database subdivides a block, the widest network in it wins, and the first of equally wide ones. Private
+//! addresses never have a location, although some databases assign them a registry's country.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -12,46 +12,46 @@ use maxminddb::{MaxMindDbError, Reader, WithinOptions};
 use crate::record::GeoRecord;
 use crate::{AddressBlock, BlockRanges, GeoLocation};
 
-/// Networks walked at most: several times those of the largest city databases.
+/// Maximum networks visited: several times the count in the largest city databases.
 const MAX_NETWORKS: u64 = 256 << 20;
 
-/// A tree has one network more than it has nodes; branches that are shared, as that of IPv4 is, make a few times as many.
+/// A tree has one more network than nodes. Shared branches, such as the IPv4 one, multiply that a few times.
 const NETWORKS_PER_NODE: u64 = 16;
 
-/// A database cannot be used.
+/// A GeoIP database is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum GeoDatabaseError {
-    /// It is not of the format, or damaged.
-    #[error("it is no sound MaxMind DB file")]
+    /// The file is damaged or has another format.
+    #[error("it is not a valid MaxMind DB file")]
     Malformed(#[from] MaxMindDbError),
-    /// Walking it would not end in reasonable time.
-    #[error("it has more networks than a sound file of its size")]
+    /// Traversing the file would take unreasonably long.
+    #[error("it has more networks than a valid file of its size")]
     TooManyNetworks,
-    /// It is about something else.
-    #[error("it tells no country, point or autonomous system of any network")]
+    /// The file has no location data.
+    #[error("it has no country, coordinates or autonomous system for any network")]
     Empty,
 }
 
-/// The place of every address. The default knows none.
+/// An in-memory map from IP addresses to locations. The default is empty.
 #[derive(Clone, Debug)]
 pub struct GeoDatabase {
     ranges: BlockRanges,
-    /// By the numbers of the runs; the first is the unknown one.
+    /// Indexed by the values of `ranges`. Index 0 is the unknown location.
     locations: Vec<GeoLocation>,
 }
 
 impl GeoDatabase {
-    /// Reads every network and record of a MaxMind DB file; seconds for a large one.
+    /// Reads every network and record of a MaxMind DB file. This takes seconds for a large one.
     ///
     /// # Errors
-    /// [`GeoDatabaseError`] when any part of it cannot be read.
+    /// [`GeoDatabaseError`] if any part is unreadable.
     pub fn read(file: &[u8]) -> Result<Self, GeoDatabaseError> {
         let reader = Reader::from_source(file)?;
         let mut remaining = MAX_NETWORKS.min(u64::from(reader.metadata().node_count) * NETWORKS_PER_NODE);
         let (mut ranges, mut places, mut records) =
             (BlockRanges::default(), LocationInterner::new(), BTreeMap::new());
         let mut last = None;
-        // What the reader passes over by itself, it passes over without a bound.
+        // Visit every network, because the reader's own skipping is unbounded.
         let everything = WithinOptions::default().include_networks_without_data().include_aliased_networks();
         for found in reader.networks(everything)? {
             remaining = remaining.checked_sub(1).ok_or(GeoDatabaseError::TooManyNetworks)?;
@@ -74,7 +74,7 @@ impl GeoDatabase {
         last.map(|_| Self { ranges, locations: places.all }).ok_or(GeoDatabaseError::Empty)
     }
 
-    /// With what it lacks taken from `other`.
+    /// Returns a database that fills this one's gaps from `other`.
     #[must_use]
     pub fn with_fallback(&self, other: &Self) -> Self {
         let mut places = LocationInterner::new();
@@ -82,13 +82,13 @@ impl GeoDatabase {
         Self { ranges: self.ranges.zip(&other.ranges, join), locations: places.all }
     }
 
-    /// Where an address is.
+    /// Looks up an address.
     #[must_use]
     pub fn locate(&self, address: IpAddr) -> GeoLocation {
         self.location_by_id(self.ranges.find(AddressBlock::of(address.to_canonical())).0)
     }
 
-    /// Sorts all blocks into classes by their places; `class` is asked once a place. Unknown blocks are of class 0.
+    /// Maps every block to a class, calling `class` once per distinct location. Unknown blocks get class 0.
     #[must_use]
     pub fn classify(&self, class: impl FnMut(&GeoLocation) -> u32) -> BlockRanges {
         let classes: Vec<u32> = [0].into_iter().chain(self.locations.iter().skip(1).map(class)).collect();
@@ -106,7 +106,7 @@ impl Default for GeoDatabase {
     }
 }
 
-/// 1 for what is private, shared, local, multicast or reserved (RFC 6890).
+/// Maps private, shared, local, multicast and reserved addresses (RFC 6890) to 1.
 fn private_ranges() -> BlockRanges {
     let v4 = [
         (0, 0, 8),
@@ -125,12 +125,12 @@ fn private_ranges() -> BlockRanges {
     runs
 }
 
-/// Whether it is where databases repeat all of IPv4: mapped, Teredo or 6to4.
+/// Whether the address is in a range where databases alias all of IPv4: IPv4-mapped, Teredo or 6to4.
 fn is_alias(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if matches!(address.segments(), [0, 0, 0, 0, 0, 0xffff, ..] | [0x2001, 0, ..] | [0x2002, ..]))
 }
 
-/// Distinct places, numbered as they come.
+/// Assigns consecutive ids to distinct locations.
 struct LocationInterner {
     all: Vec<GeoLocation>,
     numbers: BTreeMap<GeoLocation, u32>,

@@ -1,8 +1,7 @@
-//! Where an address is: its country, its network's number and its point on the globe.
+//! IP geolocation: the country, autonomous system number and coordinates of an address.
 //!
-//! Decided from the bytes of MaxMind DB files, which are read whole and once into an [`GeoDatabase`], so that a broken file
-//! is refused before it is used and a look-up cannot fail. Addresses are told apart no finer than a [`AddressBlock`]. Nothing
-//! here opens a file.
+//! MaxMind DB files are parsed completely, once, into a [`GeoDatabase`], so a damaged file is rejected before use and
+//! lookups cannot fail. The resolution is one [`AddressBlock`]. This crate does no file I/O.
 
 mod block;
 mod countries;

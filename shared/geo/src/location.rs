@@ -1,29 +1,28 @@
-//! What is known of where an address is, and how far apart two points are, in kilometres.
+//! Locations, country codes and great-circle distances.
 
 use crate::countries;
 
-/// The Earth's mean radius in kilometres.
+/// The Earth's mean radius.
 const EARTH_RADIUS_KM: f64 = 6_371.0;
 
-/// Where an address is, as far as it is known.
+/// The known parts of an address's location.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GeoLocation {
-    /// Its country.
     pub country: Option<Country>,
-    /// The number of its autonomous system.
+    /// The autonomous system number.
     pub asn: Option<u32>,
-    /// Its point on the globe.
+    /// The coordinates.
     pub point: Option<GeoPoint>,
 }
 
 impl GeoLocation {
-    /// Its point, or else that of its country.
+    /// The coordinates, or else the centre of the country.
     #[must_use]
     pub fn likely_point(&self) -> Option<GeoPoint> {
         self.point.or_else(|| countries::centre(self.country?))
     }
 
-    /// With what it lacks taken from `other`; a point in another country is not taken.
+    /// Fills missing parts from `other`, except coordinates in a different country.
     pub(crate) fn or(self, other: Self) -> Self {
         let agree = self.country.zip(other.country).is_none_or(|(ours, theirs)| ours == theirs);
         let point = other.point.filter(|_| agree);
@@ -35,26 +34,26 @@ impl GeoLocation {
     }
 }
 
-/// Two capital letters, as in ISO 3166-1.
+/// An ISO 3166-1 alpha-2 country code, in upper case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Country([u8; 2]);
 
 impl Country {
-    /// `None` unless `code` is two letters.
+    /// Returns `None` unless `code` is two ASCII letters.
     #[must_use]
     pub fn new(code: &str) -> Option<Self> {
         let letters: [u8; 2] = code.as_bytes().try_into().ok()?;
         letters.iter().all(u8::is_ascii_alphabetic).then(|| Self(letters.map(|one| one.to_ascii_uppercase())))
     }
 
-    /// Its letters.
+    /// The two-letter code.
     #[must_use]
     pub fn as_str(&self) -> &str {
         str::from_utf8(&self.0).unwrap_or_default()
     }
 }
 
-/// A point on the globe in whole degrees: within 80 km, about a millisecond of round trip.
+/// Coordinates in whole degrees. That is accurate to 80 km, or about a millisecond of round-trip time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GeoPoint {
     latitude: i16,
@@ -62,7 +61,7 @@ pub struct GeoPoint {
 }
 
 impl GeoPoint {
-    /// From degrees north and east; `None` when that is not on the globe.
+    /// Rounds degrees north and east. Returns `None` if they are out of range.
     #[must_use]
     #[expect(clippy::cast_possible_truncation, reason = "rounded, and at most 180")]
     pub fn new(latitude: f64, longitude: f64) -> Option<Self> {
@@ -70,7 +69,7 @@ impl GeoPoint {
             .then(|| Self { latitude: latitude.round() as i16, longitude: longitude.round() as i16 })
     }
 
-    /// Kilometres along the great circle.
+    /// The great-circle distance in kilometres.
     #[must_use]
     pub fn km_to(self, other: Self) -> f64 {
         let cos = |degrees: i16| f64::from(degrees).to_radians().cos();

@@ -1,25 +1,25 @@
-//! A number for every block of addresses: a prefix trie with equal siblings merged, laid flat as sorted runs.
+//! A map from address blocks to numbers: a prefix trie with equal siblings merged, flattened into sorted ranges.
 //!
-//! The trie's leaf of a block is the widest prefix around it that lies within its run, so leaves never overlap.
+//! A block's trie leaf is the widest enclosing prefix within its range, so leaves never overlap.
 
 use crate::AddressBlock;
 
-/// Runs from one mark to the next: a few lines of cache, which are fetched together.
+/// Ranges per index entry: a few cache lines, which are fetched together.
 const STRIDE: usize = 32;
 
-/// A number for every block; 0 where nothing was said. Twelve bytes a run.
+/// Maps every address block to a number, 0 by default. Uses twelve bytes per range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BlockRanges {
-    /// Ascending.
+    /// The first block of each range, ascending.
     starts: Vec<u64>,
-    /// Of each start; neighbours differ.
+    /// The value of each range. Adjacent values differ.
     values: Vec<u32>,
-    /// The last start of every whole stride. Halving all starts would wait for memory at most steps.
+    /// The last start of each full stride. A binary search over all starts would miss the cache at most steps.
     sparse_index: Vec<u64>,
 }
 
 impl BlockRanges {
-    /// The number of a block, and the length of the widest prefix around it that has this number throughout.
+    /// Returns a block's value, and the length of the widest enclosing prefix that has this value throughout.
     #[must_use]
     pub fn find(&self, block: AddressBlock) -> (u32, u8) {
         let passed = self.sparse_index.partition_point(|mark| *mark <= block.0) * STRIDE;
@@ -32,7 +32,7 @@ impl BlockRanges {
         (own.and_then(|own| self.values.get(own)).copied().unwrap_or(0), bits.unwrap_or(0))
     }
 
-    /// The same blocks with other numbers, merged where those are equal. `to` must leave 0 as it is.
+    /// Maps the values and merges adjacent equal ranges. `to` must map 0 to 0.
     #[must_use]
     pub fn map(&self, to: impl Fn(u32) -> u32) -> Self {
         let mut mapped = Self::default();
@@ -40,7 +40,7 @@ impl BlockRanges {
         mapped
     }
 
-    /// One number of each block's two.
+    /// Combines the two maps' values for each block with `join`.
     pub(crate) fn zip(&self, other: &Self, mut join: impl FnMut(u32, u32) -> u32) -> Self {
         let (mut left, mut right) = (self.iter().peekable(), other.iter().peekable());
         let (mut joined, mut ours, mut theirs) = (Self::default(), 0, 0);
@@ -52,13 +52,13 @@ impl BlockRanges {
         joined
     }
 
-    /// Gives `value` to the prefix of `bits` that begins with `first`, and 0 to all after it.
+    /// Assigns `value` to the prefix of length `bits` that starts at `first`, and 0 to all later blocks.
     pub(crate) fn append(&mut self, first: AddressBlock, bits: u8, value: u32) {
         self.set_from(first.0, value);
         self.set_from(first.0 + first.span(bits), 0);
     }
 
-    /// Gives `value` to all blocks from `start` on.
+    /// Assigns `value` to all blocks from `start` on.
     fn set_from(&mut self, start: u64, value: u32) {
         while self.starts.pop_if(|last| *last >= start).is_some() {
             self.values.pop();

@@ -1,4 +1,4 @@
-//! What a database says of a network, in MaxMind's nested layout or in the flat one of ip-location-db.
+//! A network's database record, in MaxMind's nested layout or ip-location-db's flat layout.
 
 use serde::Deserialize;
 
@@ -28,7 +28,7 @@ struct CoordinatesRecord {
     longitude: Option<Degrees>,
 }
 
-/// Floats of either width: the reader widens none by itself.
+/// Accepts both float widths, because the reader does not widen `f32` by itself.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Degrees {
@@ -40,7 +40,7 @@ impl GeoRecord<'_> {
         let nested = self.country.or(self.registered_country).and_then(|nation| nation.iso_code);
         let at =
             self.location.unwrap_or(CoordinatesRecord { latitude: self.latitude, longitude: self.longitude });
-        // Databases write ZZ, and 0° north 0° east, for what they do not know.
+        // Databases use the country ZZ and the coordinates 0, 0 for unknown.
         let degrees =
             at.latitude.zip(at.longitude).map(|(Degrees::Any(north), Degrees::Any(east))| (north, east));
         let degrees = degrees.filter(|degrees| *degrees != (0.0, 0.0));

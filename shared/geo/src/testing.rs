@@ -1,6 +1,6 @@
 //! Writes MaxMind DB files for tests.
 
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "its failure is a test's")]
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "test support: a panic fails the test")]
 
 use std::net::IpAddr;
 
@@ -11,10 +11,10 @@ enum Branch {
     Record(usize),
 }
 
-/// A file of networks that do not overlap, such as `11.0.0.0/8`, each with its record.
+/// Builds a database from non-overlapping networks, such as `11.0.0.0/8`, and their records.
 ///
 /// # Panics
-/// When a network is not written so.
+/// If a network is not in CIDR notation.
 #[must_use]
 pub fn database(networks: &[(impl AsRef<str>, Vec<u8>)]) -> Vec<u8> {
     let (mut nodes, mut records) = (vec![[Branch::Empty; 2]], Vec::new());
@@ -68,7 +68,7 @@ pub fn country(code: &str) -> Vec<u8> {
     map(&[("country_code", text(code))])
 }
 
-/// A record as in the databases of autonomous systems.
+/// A record as in ASN databases.
 #[must_use]
 pub fn asn(number: u32) -> Vec<u8> {
     map(&[("autonomous_system_number", value(6, &number.to_be_bytes()))])
@@ -104,7 +104,7 @@ fn value(kind: u8, bytes: &[u8]) -> Vec<u8> {
     [&head(kind, bytes.len()), bytes].concat()
 }
 
-/// For sizes below 29.
+/// Encodes a field header. Supports only sizes below 29.
 fn head(kind: u8, size: usize) -> Vec<u8> {
     let size = u8::try_from(size).unwrap();
     if kind < 8 { vec![(kind << 5) | size] } else { vec![size, kind - 7] }

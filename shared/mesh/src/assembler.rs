@@ -1,21 +1,21 @@
-//! Bytes of a stream in, frames out. Pure: it knows lengths and kinds, nothing of networks.
+//! Reassembles frames from a stream's bytes, without I/O.
 //!
-//! A length is checked against its kind's limit before it counts; memory grows with what arrived, never with what was
-//! claimed. A frame that lies whole in one chunk is a slice of it.
+//! A frame's length is checked against the limit for its kind first, and memory grows only with received bytes, never
+//! with the claimed length. A frame contained in one chunk is a zero-copy slice of it.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use wire::frame::{FrameHeader, FrameKind, FrameLengthError, HEADER_LEN};
 
 use crate::stream::MeshFrame;
 
-/// A frame that ends the session.
+/// A protocol violation that closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameError {
     TooLong(FrameLengthError),
     Unknown(FrameKind),
 }
 
-/// Puts frames together from chunks.
+/// Reassembles frames from chunks.
 #[derive(Debug, Default)]
 pub(crate) struct FrameAssembler {
     chunk: Bytes,
@@ -25,18 +25,18 @@ pub(crate) struct FrameAssembler {
 }
 
 impl FrameAssembler {
-    /// Adds what arrived. Call [`Self::next`] until it gives `None` before adding more.
+    /// Adds a chunk. Call [`Self::next`] until it returns `None` before adding another.
     pub(crate) fn push(&mut self, chunk: Bytes) {
-        debug_assert!(self.chunk.is_empty(), "a chunk was left");
+        debug_assert!(self.chunk.is_empty(), "the previous chunk was not consumed");
         self.chunk = chunk;
     }
 
-    /// Whether nothing of a frame has arrived.
+    /// Whether no partial frame is buffered.
     pub(crate) fn is_at_boundary(&self) -> bool {
         self.chunk.is_empty() && self.partial.is_empty() && self.header.is_none()
     }
 
-    /// The next whole frame of a known kind; others are skipped.
+    /// Returns the next complete frame of a known kind. Unknown optional frames are skipped.
     pub(crate) fn next(&mut self) -> Result<Option<MeshFrame>, FrameError> {
         loop {
             let Some(header) = self.header()? else { return Ok(None) };
@@ -65,7 +65,7 @@ impl FrameAssembler {
         Ok(self.header)
     }
 
-    /// Exactly `len` bytes, or none while they are not all here.
+    /// Takes exactly `len` bytes, or returns `None` until all have arrived.
     fn take(&mut self, len: usize) -> Option<Bytes> {
         if self.partial.is_empty() && self.chunk.len() >= len {
             return Some(self.chunk.split_to(len));
@@ -75,7 +75,7 @@ impl FrameAssembler {
         (self.partial.len() == len).then(|| self.partial.split().freeze())
     }
 
-    /// Forgets bytes of an unknown frame; true when its end was reached.
+    /// Discards bytes of an unknown frame. Returns true at its end.
     fn skip(&mut self, header: FrameHeader) -> bool {
         let more = header.len.min(self.chunk.len());
         self.chunk.advance(more);

@@ -1,4 +1,4 @@
-//! Whether a peer is let in: the checks of a verified certificate's identity, and the one that failed.
+//! Peer authorization: checks of the identity in a verified certificate.
 
 use std::fmt;
 
@@ -6,37 +6,36 @@ use base::{Name, RegionName, Role};
 
 use crate::NodeIdentity;
 
-/// Who the dialled node must be.
+/// The identity that a dialled node must have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpectedPeer {
-    /// Its role.
     pub role: Role,
-    /// Its region, when known.
+    /// Checked only if set.
     pub region: Option<RegionName>,
-    /// Its name, when known.
+    /// Checked only if set.
     pub node: Option<Name>,
 }
 
 /// The check that a peer failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerCheck {
-    /// The certificate itself is malformed or unfit.
+    /// The certificate is malformed or unsuitable.
     Certificate,
-    /// Another authority signed it.
+    /// The certificate is signed by an untrusted CA.
     Authority,
-    /// It is no longer valid.
+    /// The certificate has expired.
     Expired,
-    /// It is not valid yet.
+    /// The certificate is not yet valid.
     NotYetValid,
-    /// It names no node.
+    /// The certificate has no node identity.
     Identity,
-    /// It is of another mesh.
+    /// The node belongs to another mesh.
     Mesh,
-    /// The node's role is not the one expected, or may not do this.
+    /// The node's role is unexpected or not permitted.
     Role,
-    /// The node is of another region.
+    /// The node is in another region.
     Region,
-    /// It is another node.
+    /// The node has another name.
     Node,
 }
 
@@ -53,7 +52,7 @@ impl PeerCheck {
         Self::Node,
     ];
 
-    /// The failure in words; also how it crosses the wire in a closing reason.
+    /// A description of the failure. Peers parse it from close reasons, so it is part of the protocol.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -69,7 +68,7 @@ impl PeerCheck {
         }
     }
 
-    /// The check named in a closing reason, and the refusal's words without what TLS wraps around them.
+    /// Finds the check named in a close reason. Also returns the message without the TLS error wrapper.
     pub(crate) fn parse_close_reason(reason: &str) -> Option<(Self, &str)> {
         let found = |check: Self| Some((check, reason.get(reason.find(check.as_str())?..)?));
         let (check, message) = Self::ALL.into_iter().find_map(found)?;
@@ -83,13 +82,13 @@ impl fmt::Display for PeerCheck {
     }
 }
 
-/// Why a peer is not let in. Goes to the peer as well: it names what the peer showed and what was expected.
+/// The reason why a peer was rejected. It is sent to the peer too.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{check}: {detail}")]
 pub struct PeerRejection {
     /// The check that failed.
     pub check: PeerCheck,
-    /// What was shown and what was expected.
+    /// The presented and the expected value.
     pub detail: String,
 }
 
@@ -109,13 +108,13 @@ impl PeerRejection {
 }
 
 impl ExpectedPeer {
-    /// A node of `role`, whichever and wherever it is.
+    /// Accepts any node with `role`.
     #[must_use]
     pub const fn role(role: Role) -> Self {
         Self { role, region: None, node: None }
     }
 
-    /// The node that `addr` describes.
+    /// Accepts only the node that `addr` describes.
     #[must_use]
     pub fn node(addr: &wire::control::NodeAddr) -> Self {
         Self { role: addr.role, region: Some(addr.region.clone()), node: Some(addr.name.clone()) }

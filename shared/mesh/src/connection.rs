@@ -1,4 +1,4 @@
-//! An authenticated connection to a peer, and the streams on it.
+//! An authenticated QUIC connection to a peer, and its streams.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -19,16 +19,16 @@ use crate::stall::StallDetector;
 use crate::transport::{CLOSED, STREAM_LIMIT_RAISE_AT};
 use crate::{ConnectionPurpose, FrameReceiver, FrameSender, MeshError, NodeIdentity};
 
-/// A stream whose first frame is not here after this long is given up.
+/// A stream is dropped if its first frame does not arrive within this time.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
-/// Streams whose first frame may be awaited at once; a lost packet of one does not hold up the others.
+/// Streams whose first frame is awaited concurrently, so that packet loss on one does not block the others.
 const MAX_PENDING_OPENINGS: usize = 64;
 
 type OpeningFuture =
     Pin<Box<dyn Future<Output = Option<(StreamPurpose, FrameSender, FrameReceiver)>> + Send>>;
 
-/// A connection whose peer is verified. Cheap to clone; it ends when all clones and streams are gone, or by
-/// [`Connection::close`].
+/// A connection to a verified peer. Cheap to clone. It closes when all clones and streams are dropped, or on
+/// [`MeshConnection::close`].
 #[derive(Clone, Debug)]
 pub struct MeshConnection {
     shared: Arc<ConnectionInner>,
@@ -36,7 +36,7 @@ pub struct MeshConnection {
     onward: Option<Name>,
 }
 
-/// A connection that this does not keep.
+/// A handle that does not keep the connection open.
 #[derive(Clone, Debug)]
 pub(crate) struct WeakConnection(Weak<ConnectionInner>);
 
@@ -52,11 +52,10 @@ struct ConnectionInner {
     quinn: quinn::Connection,
     peer: NodeIdentity,
     purpose: ConnectionPurpose,
-    /// When it was made.
     established: Mono,
     stall_detector: StallDetector,
     openings: Mutex<FuturesUnordered<OpeningFuture>>,
-    /// Streams that the peer opened.
+    /// Number of streams that the peer has opened.
     accepted: AtomicU32,
 }
 
@@ -90,13 +89,13 @@ impl MeshConnection {
         WeakConnection(Arc::downgrade(&self.shared))
     }
 
-    /// Who the peer is.
+    /// The peer's verified identity.
     #[must_use]
     pub fn peer(&self) -> &NodeIdentity {
         &self.shared.peer
     }
 
-    /// What the connection is for.
+    /// The kind of traffic that the connection carries.
     #[must_use]
     pub fn purpose(&self) -> ConnectionPurpose {
         self.shared.purpose
@@ -108,26 +107,27 @@ impl MeshConnection {
         self.shared.quinn.remote_address()
     }
 
-    /// The smoothed round trip.
+    /// The smoothed round-trip time.
     #[must_use]
     pub fn rtt(&self) -> Duration {
         self.shared.quinn.rtt()
     }
 
-    /// UDP datagrams that have come from the peer, acknowledgements among them: it stands still when the peer is silent.
+    /// Number of UDP datagrams received, including acknowledgements. It stops increasing when the peer is silent.
     #[must_use]
     pub fn received(&self) -> u64 {
         self.shared.quinn.stats().udp_rx.datagrams
     }
 
-    /// Sends a message that fits one packet, once (RFC 9221). It may be lost, as it is when the connection has ended.
+    /// Sends a message that fits in one packet as an unreliable datagram (RFC 9221). It is silently dropped on a closed
+    /// connection.
     pub fn send_datagram(&self, message: &impl serde::Serialize) {
         if let Ok(bytes) = wire::codec::encode_at(message, self.shared.host.formats().in_force()) {
             drop(self.shared.quinn.send_datagram(bytes.into()));
         }
     }
 
-    /// The peer's next datagram that is a `T`; `None` when the connection has ended. Cancel safe.
+    /// Receives the next datagram that decodes as `T`. Returns `None` once the connection is closed. Cancel safe.
     pub async fn datagram<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
         loop {
             if let Ok(message) = wire::codec::decode(&self.shared.quinn.read_datagram().await.ok()?) {
@@ -136,19 +136,19 @@ impl MeshConnection {
         }
     }
 
-    /// Whether the connection has not ended.
+    /// Whether the connection is open.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.shared.quinn.close_reason().is_none()
     }
 
-    /// Whether the peer may still wait for what it asked. A connection that this node stood still on for longer than a
-    /// silent link lives was given up by its peer, and ends here, too.
+    /// Checks that the peer may still be waiting for responses. If this node stalled for longer than the idle timeout,
+    /// the peer has abandoned the connection, so it is closed here too.
     ///
     /// # Errors
-    /// [`MeshError::Closed`] when it has ended.
+    /// [`MeshError::Closed`] if the connection is closed.
     pub fn check_alive(&self) -> Result<(), MeshError> {
-        const STALLED: &str = "this node stood still for longer than a silent link lives";
+        const STALLED: &str = "this node stalled for longer than the connection's idle timeout";
         if self.shared.stall_detector.resumed_at().is_some_and(|woke| woke > self.shared.established) {
             self.close(STALLED);
             return Err(MeshError::Closed(STALLED.to_owned()));
@@ -159,12 +159,12 @@ impl MeshConnection {
         }
     }
 
-    /// Waits until the connection ends, and says why.
+    /// Waits until the connection closes, and returns the reason.
     pub async fn closed(&self) -> MeshError {
         MeshError::closed(&self.shared.quinn.closed().await)
     }
 
-    /// Ends the connection and all its streams at once; `reason` reaches the peer.
+    /// Closes the connection and all its streams immediately, and sends `reason` to the peer.
     pub fn close(&self, reason: &str) {
         self.shared.quinn.close(CLOSED, reason.as_bytes());
     }
@@ -175,10 +175,10 @@ impl MeshConnection {
         Self { onward: Some(node), ..self }
     }
 
-    /// Waits until the other end of a new stream answers. Needs format level 2.
+    /// Opens a stream and waits for the other end's reply. Needs format level 2.
     ///
     /// # Errors
-    /// [`MeshError`] when the stream ends without that answer.
+    /// [`MeshError`] if the stream ends without the reply.
     pub async fn ping(&self) -> Result<(), MeshError> {
         let (_open, mut receiver) = self.open(StreamPurpose::Ping(Only(()))).await?;
         match receiver.recv().await?.map(|frame| frame.kind) {
@@ -187,19 +187,19 @@ impl MeshConnection {
         }
     }
 
-    /// Answers a [`Connection::ping`].
+    /// Replies to a [`MeshConnection::ping`].
     ///
     /// # Errors
-    /// [`MeshError`] when the stream or connection ended.
+    /// [`MeshError`] if the stream or connection is closed.
     pub async fn pong(mut sender: FrameSender) -> Result<(), MeshError> {
         sender.end(FrameKind::MESSAGE_END).await?;
         sender.finish()
     }
 
-    /// Opens a stream. Waits while the peer's limit of streams is reached.
+    /// Opens a stream. Waits while the peer's stream limit is reached.
     ///
     /// # Errors
-    /// [`MeshError`] when the connection ended.
+    /// [`MeshError`] if the connection is closed.
     pub async fn open(&self, opening: StreamPurpose) -> Result<(FrameSender, FrameReceiver), MeshError> {
         let (send, receive) = self.shared.quinn.open_bi().await.map_err(|lost| MeshError::closed(&lost))?;
         let mut sender = FrameSender::new(send, self.shared.host.formats().clone());
@@ -213,10 +213,10 @@ impl MeshConnection {
         Ok((sender, FrameReceiver::new(receive, self.shared.quinn.clone(), self.shared.host.formats())))
     }
 
-    /// The next stream the peer opened. Cancel safe; calls at the same time take turns.
+    /// Accepts the next stream that the peer opened. Cancel safe; concurrent callers are serialized.
     ///
     /// # Errors
-    /// [`MeshError`] when the connection ended.
+    /// [`MeshError`] if the connection is closed.
     pub async fn accept_stream(&self) -> Result<(StreamPurpose, FrameSender, FrameReceiver), MeshError> {
         let mut openings = self.shared.openings.lock().await;
         loop {
@@ -251,7 +251,7 @@ impl MeshConnection {
             match host.timeout(OPENING_TIMEOUT, receiver.expect(FrameKind::OPENING)).await {
                 Ok(Ok(opening)) => Some((opening, sender, receiver)),
                 Ok(Err(error)) => {
-                    tracing::debug!(%error, "a stream without an opening");
+                    tracing::debug!(%error, "dropping a stream without a valid opening frame");
                     None
                 }
                 Err(runtime::Elapsed) => None,

@@ -1,7 +1,7 @@
-//! A node's own certificate, key and authorities: read from files, replaced without a restart.
+//! A node's mTLS certificate, key and CA certificates, read from files and rotated without a restart.
 //!
-//! New files are taken whole or not at all: certificate and key must fit, the certificate must be valid under the
-//! authorities beside it, and name the node that runs. Handshakes after the change use the new ones; connections stay.
+//! New files are applied atomically or not at all: the key must match the certificate, which must be valid under the CA
+//! file and name the running node. Later handshakes use the new files; existing connections stay open.
 
 use std::fmt;
 use std::io;
@@ -26,19 +26,19 @@ use crate::pki::describe;
 use crate::tls::chain_rejection;
 use crate::{IdentityError, NodeIdentity, PeerRejection};
 
-/// The node's certificate chain.
+/// File name of the node's certificate chain.
 pub const CERTIFICATE_FILE: &str = "node.pem";
-/// The node's private key.
+/// File name of the node's private key.
 pub const KEY_FILE: &str = "node.key";
-/// Certificates of the authorities that the node trusts; during a change of authority, the old and the new.
+/// File name of the trusted CA certificates. During a CA rotation it has both the old and the new one.
 pub const CA_FILE: &str = "ca.pem";
 
-/// How often files are read again; new ones are in force after twice this.
+/// How often the files are re-read. A change takes effect within two intervals.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-/// From this much validity left, taking up warns.
+/// Loading a certificate with less validity left logs a warning.
 const EXPIRES_SOON: Duration = Duration::from_secs(3 * 24 * 3600);
 
-/// What a node proves itself with. Cheap to clone; all clones see a change.
+/// A node's mTLS credentials. Cheap to clone; all clones see a reload.
 #[derive(Clone)]
 pub struct NodeCredentials {
     shared: Arc<CredentialsInner>,
@@ -48,7 +48,7 @@ struct CredentialsInner {
     host: Host,
     dir: Option<PathBuf>,
     current: ArcSwap<Keyring>,
-    /// The files last looked at, so that a broken one is reported once.
+    /// The files last examined, so that an invalid set is reported once.
     seen: Lock<PemFiles>,
 }
 
@@ -69,40 +69,35 @@ struct PemFiles {
     authorities: Bytes,
 }
 
-/// Credentials that cannot be used.
+/// A node's credentials are unreadable or invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// A file cannot be read.
     #[error("cannot read {path}: {source}")]
-    Read {
-        /// Which.
-        path: PathBuf,
-        /// What the disk said.
-        source: io::Error,
-    },
-    /// A file is not the PEM it should be.
+    Read { path: PathBuf, source: io::Error },
+    /// A file is not valid PEM of the expected kind.
     #[error("{file} is not usable PEM: {why}")]
     Pem {
-        /// Which.
+        /// The file name.
         file: &'static str,
-        /// What is wrong.
+        /// The parser's error message.
         why: String,
     },
     /// The key does not belong to the certificate.
     #[error("node.key does not belong to node.pem: {0}")]
     Key(String),
-    /// The certificate names no node.
+    /// The certificate has no valid node identity.
     #[error("node.pem: {0}")]
     Identity(#[from] IdentityError),
-    /// The certificate is not valid under the authorities.
+    /// The certificate is not valid under the trusted CAs.
     #[error("node.pem is not valid under ca.pem: {0}")]
     Invalid(PeerRejection),
-    /// The new certificate names another node than the one that runs.
+    /// The new certificate names a different node from the running one.
     #[error("node.pem now names {found}, this node runs as {running}")]
     OtherNode {
-        /// Named in the file.
+        /// The identity in the file.
         found: Box<NodeIdentity>,
-        /// Running.
+        /// The identity of the running node.
         running: Box<NodeIdentity>,
     },
 }
@@ -111,16 +106,16 @@ impl NodeCredentials {
     /// Reads `node.pem`, `node.key` and `ca.pem` in `dir`.
     ///
     /// # Errors
-    /// [`CredentialsError`] names the file and what is wrong with it.
+    /// [`CredentialsError`] with the file and the cause.
     pub async fn load(host: &Host, dir: &Path) -> Result<Self, CredentialsError> {
         let files = PemFiles::read(host, dir).await?;
         Self::new(host, Some(dir.to_owned()), files)
     }
 
-    /// Takes credentials from memory.
+    /// Creates credentials from PEM strings.
     ///
     /// # Errors
-    /// [`CredentialsError`] says what is wrong.
+    /// [`CredentialsError`] if they are invalid.
     pub fn from_pem(
         host: &Host,
         certificate: &str,
@@ -147,7 +142,7 @@ impl NodeCredentials {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Who this node is.
+    /// This node's identity.
     #[must_use]
     pub fn identity(&self) -> NodeIdentity {
         self.keyring().identity.clone()
@@ -168,7 +163,7 @@ impl NodeCredentials {
         key
     }
 
-    /// Follows the files until `stop`: new ones are taken up, broken ones reported once and left alone.
+    /// Reloads the files when they change, until `stop`. Invalid files are reported once and ignored.
     pub async fn watch(&self, stop: StopToken) {
         let mut before = None;
         loop {
@@ -177,21 +172,22 @@ impl NodeCredentials {
                 () = stop.requested() => return,
                 () = self.shared.host.sleep(RELOAD_INTERVAL) => {}
             }
-            // A rotation replaces three files one after the other: they are judged once they rest.
+            // A rotation replaces three files one by one, so wait until two reads agree.
             let now = self.read().await.ok();
             if let Some(files) = now.clone().filter(|_files| now == before)
                 && let Err(error) = self.install(files)
             {
-                tracing::warn!(%error, "new credentials refused, the old ones stay");
+                tracing::warn!(%error, "rejected the new certificate files; keeping the previous ones");
             }
             before = now;
         }
     }
 
-    /// Reads the files now; true when new ones are in force. Those refused before are not looked at again.
+    /// Reloads the files now. Returns true if new ones took effect. Files that were rejected before are not checked
+    /// again.
     ///
     /// # Errors
-    /// [`CredentialsError`] when they cannot be read or used; the old ones stay in force.
+    /// [`CredentialsError`] if the files are unreadable or invalid. The old credentials stay in effect.
     pub async fn reload(&self) -> Result<bool, CredentialsError> {
         let files = self.read().await?;
         self.install(files)
@@ -280,7 +276,7 @@ impl Keyring {
         Ok(Self { identity, certified: Arc::new(certified), roots, clients, expires, key })
     }
 
-    /// The private key's bytes, for keys derived from it.
+    /// The private key's bytes, for key derivation.
     pub(crate) fn secret(&self) -> &[u8] {
         self.key.secret_der()
     }

@@ -1,6 +1,6 @@
-//! A node's socket in the mesh: dials peers and takes their connections, both only after each has proved itself.
+//! A node's QUIC endpoint in the mesh. It dials and accepts peers, with mutual TLS in both cases.
 //!
-//! A refusal is logged once on either side, with the check that failed: the refusing side's words travel in the closing
+//! Both sides log a rejection once, with the check that failed. The rejecting side sends its message as the close
 //! reason.
 
 use std::collections::BTreeMap;
@@ -23,22 +23,23 @@ use crate::{
     ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, NodeCredentials, NodeIdentity, PeerCheck, tls,
 };
 
-/// Handshakes at once; more are turned away. Above half, addresses must prove themselves first.
+/// Maximum concurrent handshakes; further ones are refused. Above half of this, QUIC address validation (Retry) is
+/// required.
 const MAX_HANDSHAKES: usize = 128;
-/// Connections accepted and not yet taken up.
+/// Maximum connections waiting for [`MeshEndpoint::accept`].
 const BACKLOG: usize = 64;
-/// A handshake takes at most this long.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The acceptor's first words: its newest level. Room for more in later versions.
+/// Size limit of the acceptor's welcome message. It holds the newest supported format level, with space for later
+/// additions.
 const WELCOME_LIMIT: usize = 64;
 
 /// Roles that may connect to a node. Operators use the admin interface.
 const NODE_ROLES: &[Role] = &[Role::Central, Role::Edge];
 
-/// The newest connection with each node that either side may open streams on.
+/// The newest connection to each node on which both sides may open streams.
 type SharedConnections = Arc<Lock<BTreeMap<(ConnectionPurpose, Name), WeakConnection>>>;
 
-/// A node's end of the mesh. Cheap to clone; closes when the last clone is gone.
+/// A node's mesh endpoint. Cheap to clone; closes when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct MeshEndpoint {
     shared: Arc<EndpointInner>,
@@ -49,7 +50,7 @@ struct EndpointInner {
     host: Host,
     quinn: quinn::Endpoint,
     credentials: NodeCredentials,
-    /// Where connections that nobody serves yet go; ends with the endpoint.
+    /// Passes dialled, shared connections to `accept`. Weak, so that the channel closes with the acceptor.
     accept_queue: mpsc::WeakSender<MeshConnection>,
     accepted: Mutex<mpsc::Receiver<MeshConnection>>,
     connections: SharedConnections,
@@ -59,10 +60,10 @@ struct EndpointInner {
 }
 
 impl MeshEndpoint {
-    /// Opens the endpoint at `at`; port 0 takes a free one.
+    /// Binds the endpoint to `at`. Port 0 picks a free port.
     ///
     /// # Errors
-    /// [`MeshError::Bind`] when the address is taken or cannot be used.
+    /// [`MeshError::Bind`] if the address is in use or invalid.
     pub fn bind(host: &Host, at: SocketAddr, credentials: NodeCredentials) -> Result<Self, MeshError> {
         let failed = |why: String| MeshError::Bind { at, why };
         let socket = host.datagram(at).map_err(|error| failed(error.to_string()))?;
@@ -98,24 +99,24 @@ impl MeshEndpoint {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// The address bound.
+    /// The bound address.
     ///
     /// # Errors
-    /// [`MeshError::Closed`] when the socket is gone.
+    /// [`MeshError::Closed`] if the socket is closed.
     pub fn local_addr(&self) -> Result<SocketAddr, MeshError> {
         self.shared.quinn.local_addr().map_err(|error| MeshError::Closed(error.to_string()))
     }
 
-    /// Who this node is.
+    /// This node's identity.
     #[must_use]
     pub fn identity(&self) -> NodeIdentity {
         self.shared.credentials.identity()
     }
 
-    /// Dials a node. Returns once both sides have let the other in.
+    /// Dials a node. Returns once both sides have authenticated each other.
     ///
     /// # Errors
-    /// [`MeshError`]: one side refused, or nobody answered.
+    /// [`MeshError`] if either side rejected the other, or the peer did not respond.
     pub async fn connect(
         &self,
         at: SocketAddr,
@@ -126,15 +127,16 @@ impl MeshEndpoint {
         dialled.unwrap_or(Err(MeshError::Unreachable { remote: at }))
     }
 
-    /// The next verified connection, one that [`crate::Links`] dialled and shares with its peer included; `None` once the endpoint is closed. Cancel safe.
+    /// Returns the next verified connection, including those that [`crate::PeerLinks`] dialled and shares with the
+    /// peer. Returns `None` once the endpoint is closed. Cancel safe.
     pub async fn accept(&self) -> Option<MeshConnection> {
         self.shared.accepted.lock().await.recv().await
     }
 
-    /// Ends all connections and takes no more; `reason` reaches the peers. Waits until they are told, at most a second.
+    /// Closes all connections with `reason` and stops accepting. Waits up to a second for the peers to be notified.
     pub async fn close(&self, reason: &str) {
         self.shared.quinn.close(CLOSED, reason.as_bytes());
-        // Peers that do not acknowledge notice by themselves.
+        // Peers that do not acknowledge will time out.
         let _acknowledged =
             self.shared.host.timeout(Duration::from_secs(1), self.shared.quinn.wait_idle()).await;
     }
@@ -143,13 +145,13 @@ impl MeshEndpoint {
         &self.shared.host
     }
 
-    /// Whether one connection with a node of `role` does for both: each may open streams on it, whoever dialled. Nodes of
-    /// unlike roles ask in one direction only.
+    /// Whether one connection to a node of `role` serves both directions, whoever dialled. Between different roles,
+    /// requests go in one direction only.
     pub(crate) fn shares_with(&self, role: Role) -> bool {
         self.identity().role == role
     }
 
-    /// A connection with `node` that either side may open streams on, if one stands.
+    /// An open connection to `node` on which both sides may open streams, if there is one.
     pub(crate) fn shared_connection(
         &self,
         purpose: ConnectionPurpose,
@@ -163,10 +165,10 @@ impl MeshEndpoint {
             .filter(MeshConnection::is_open)
     }
 
-    /// Lets this node's acceptor answer what the peer opens on a connection that was dialled, and others find it.
+    /// Registers a dialled connection as shared, and passes it to `accept` so that the peer's streams are served.
     pub(crate) async fn share(&self, connection: &MeshConnection) {
         register_shared(&self.shared.connections, connection);
-        // A node that accepts nothing more is closing.
+        // If the acceptor is gone, the node is shutting down.
         if let Some(accept_queue) = self.shared.accept_queue.upgrade() {
             drop(accept_queue.send(connection.clone()).await);
         }
@@ -187,10 +189,10 @@ impl MeshEndpoint {
             .connect_with(config, remote, tls::SERVER_NAME)
             .map_err(|error| failed(error.to_string()))?;
         let quinn = connecting.await.map_err(|lost| handshake_error(remote, lost))?;
-        // The acceptor has checked this node only when it says so.
+        // Only the welcome message confirms that the acceptor has verified this node.
         let mut welcome = quinn.accept_uni().await.map_err(|lost| handshake_error(remote, lost))?;
         welcome.read_to_end(WELCOME_LIMIT).await.map_err(|error| failed(error.to_string()))?;
-        let peer = peer_of(&quinn).ok_or_else(|| failed("the peer showed no certificate".to_owned()))?;
+        let peer = peer_of(&quinn).ok_or_else(|| failed("the peer presented no certificate".to_owned()))?;
         let (host, stall_detector) = (self.shared.host.clone(), self.shared.stall_detector.clone());
         Ok(MeshConnection::new(host, quinn, peer, purpose, stall_detector))
     }
@@ -226,7 +228,7 @@ fn server_config(host: &Host, credentials: &NodeCredentials) -> Result<ServerCon
     Ok(config)
 }
 
-/// Takes connections.
+/// The state of the accept loop.
 #[derive(Clone, Debug)]
 struct AcceptLoop {
     host: Host,
@@ -244,7 +246,7 @@ async fn accept_all(endpoint: quinn::Endpoint, acceptor_state: AcceptLoop) {
             continue;
         };
         if permits.available_permits() < MAX_HANDSHAKES / 2 && incoming.may_retry() {
-            // An address that was not asked to prove itself may be asked.
+            // This cannot fail, because `may_retry` is true.
             drop(incoming.retry());
             continue;
         }
@@ -265,16 +267,16 @@ impl AcceptLoop {
                 if connection.peer().role == self.role {
                     register_shared(&self.connections, &connection);
                 }
-                // A closed endpoint wants no connections.
+                // Sending fails only if the endpoint is closed.
                 drop(self.accepted.send(connection).await);
             }
             Ok(Err(error)) => tracing::debug!(%remote, %error, "mesh handshake failed"),
-            Err(runtime::Elapsed) => tracing::debug!(%remote, "mesh handshake took too long"),
+            Err(runtime::Elapsed) => tracing::debug!(%remote, "mesh handshake timed out"),
         }
     }
 }
 
-/// Notes a connection that either side may open streams on, and forgets those that ended.
+/// Registers a shared connection and prunes closed ones.
 fn register_shared(connections: &SharedConnections, connection: &MeshConnection) {
     let mut connections = connections.lock();
     connections.retain(|_node, known| known.upgrade().is_some_and(|known| known.is_open()));
@@ -290,7 +292,7 @@ async fn handshake(
     let remote = incoming.remote_address();
     let quinn = incoming.await.map_err(|lost| handshake_error(remote, lost))?;
     let (Some(peer), Some(purpose)) = (peer_of(&quinn), purpose_of(&quinn)) else {
-        return Err(MeshError::Closed("the handshake left no identity or protocol".to_owned()));
+        return Err(MeshError::Closed("the handshake yielded no identity or protocol".to_owned()));
     };
     let allowed: &[Role] = match purpose {
         ConnectionPurpose::Calls => NODE_ROLES,
@@ -322,7 +324,7 @@ fn purpose_of(quinn: &quinn::Connection) -> Option<ConnectionPurpose> {
     ConnectionPurpose::from_alpn(data.protocol.as_deref()?)
 }
 
-/// What a failed handshake means; a refusal is logged here, on either side.
+/// Converts a handshake failure to an error, and logs a rejection by either side.
 fn handshake_error(remote: SocketAddr, lost: ConnectionError) -> MeshError {
     match lost {
         ConnectionError::TransportError(ours) => match PeerCheck::parse_close_reason(&ours.reason) {

@@ -1,4 +1,4 @@
-//! What can go wrong between two nodes.
+//! Errors of mesh connections and streams.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,70 +11,70 @@ use crate::PeerCheck;
 /// A connection, a stream or a frame failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MeshError {
-    /// The endpoint could not be made.
+    /// The endpoint could not be created.
     #[error("cannot open the mesh endpoint at {at}: {why}")]
     Bind {
-        /// Where.
+        /// The address to bind.
         at: SocketAddr,
-        /// What the network said.
+        /// The underlying error message.
         why: String,
     },
-    /// This node did not let the peer in.
+    /// This node rejected the peer.
     #[error("refused the peer at {remote}: {reason}")]
     Refused {
         /// The peer's address.
         remote: SocketAddr,
-        /// The check it failed.
+        /// The check that the peer failed.
         check: PeerCheck,
-        /// In words.
+        /// A description of the failure.
         reason: String,
     },
-    /// The peer did not let this node in.
+    /// The peer rejected this node.
     #[error("the peer at {remote} refused this node: {reason}")]
     RefusedByPeer {
         /// The peer's address.
         remote: SocketAddr,
-        /// The check this node failed, when the peer named it.
+        /// The check that this node failed, if the peer named it.
         check: Option<PeerCheck>,
-        /// The peer's words.
+        /// The peer's message.
         reason: String,
     },
-    /// The peer did not answer.
-    #[error("the node at {remote} did not answer")]
+    /// The peer did not respond.
+    #[error("the node at {remote} did not respond")]
     Unreachable {
         /// The peer's address.
         remote: SocketAddr,
     },
-    /// The last try failed a moment ago; the next is not due yet.
+    /// A recent dial failed and the backoff has not elapsed.
     #[error("not trying again for {retry_in:?}: {last}")]
     BackingOff {
-        /// Time until the next try.
+        /// Time until the next attempt.
         retry_in: Duration,
-        /// What the last try said.
+        /// The error of the last attempt.
         last: String,
     },
-    /// The connection is gone.
+    /// The connection is closed.
     #[error("the connection ended: {0}")]
     Closed(String),
-    /// The peer gave this stream up.
+    /// The peer reset the stream.
     #[error("the peer reset the stream")]
     Reset,
-    /// The peer does not want more of this stream.
+    /// The peer stopped reading the stream.
     #[error("the peer stopped reading the stream")]
     Stopped,
-    /// An earlier send was given up half-way, so that nothing more fits on the stream.
-    #[error("an earlier send on the stream was given up half-way")]
+    /// An earlier send was cancelled mid-frame, so the stream is unusable.
+    #[error("an earlier send on the stream was cancelled mid-frame")]
     HalfSent,
     /// The stream ended within a frame.
     #[error("the stream ended within a frame")]
     Truncated,
-    /// A frame claims more than its kind allows.
+    /// A frame's length exceeds the limit for its kind.
     #[error(transparent)]
     TooLong(#[from] FrameLengthError),
-    /// A frame that must be understood and is not.
-    #[error("frames of kind {:#06x} must be understood and are not", .0.0)]
+    /// A mandatory frame has an unknown kind.
+    #[error("unknown mandatory frame kind {:#06x}", .0.0)]
     UnknownKind(FrameKind),
-    /// A frame of another kind than the protocol has here.
+    /// The protocol requires a different kind of frame here.
     #[error("expected a frame of kind {:#06x}, found {}", expected.0, found.map_or_else(|| "the end".to_owned(), |kind| format!("{:#06x}", kind.0)))]
     Unexpected {
         /// The kind expected.

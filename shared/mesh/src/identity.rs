@@ -1,4 +1,4 @@
-//! Who a node is: the URI in its certificate's subject alternative names, `portolan://MESH/ROLE/REGION/NODE`.
+//! Node identity: the URI `portolan://MESH/ROLE/REGION/NODE` in a certificate's subject alternative names.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,20 +9,18 @@ use x509_parser::parse_x509_certificate;
 
 const SCHEME: &str = "portolan://";
 
-/// A node as its certificate names it.
+/// A node's identity, as stated in its certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeIdentity {
-    /// The mesh it belongs to.
+    /// The name of the mesh.
     pub mesh: Name,
-    /// What it may do.
     pub role: Role,
-    /// Where it is.
     pub region: RegionName,
-    /// Its name, unique in the mesh.
+    /// The node's name, unique in the mesh.
     pub node: Name,
 }
 
-/// A text or certificate names no identity.
+/// A string or certificate has no valid node identity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     /// The certificate cannot be parsed.
@@ -37,20 +35,20 @@ pub enum IdentityError {
     /// One part is not well formed.
     #[error("the {part} {text:?} {why}")]
     Part {
-        /// Which part.
+        /// The name of the part.
         part: &'static str,
-        /// What it says.
+        /// The invalid value.
         text: String,
-        /// What is wrong with it.
+        /// The cause.
         why: IdError,
     },
 }
 
 impl NodeIdentity {
-    /// The identity in a certificate (DER).
+    /// Extracts the identity from a DER certificate.
     ///
     /// # Errors
-    /// [`IdentityError`] when it is malformed or names none.
+    /// [`IdentityError`] if the certificate is malformed or has no identity.
     pub fn from_certificate(der: &[u8]) -> Result<Self, IdentityError> {
         let (_rest, certificate) = parse_x509_certificate(der).map_err(|_error| IdentityError::Malformed)?;
         let names = certificate.subject_alternative_name().map_err(|_error| IdentityError::Malformed)?;

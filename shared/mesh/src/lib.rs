@@ -1,10 +1,10 @@
-//! The mesh between nodes: QUIC with mutual TLS from the mesh's own authority.
+//! The transport between nodes: QUIC with mutual TLS (mTLS) under the mesh's own CA.
 //!
-//! Decided here: who a peer is ([`NodeIdentity`], from its certificate), whether it is let in ([`ExpectedPeer`]), how streams and
-//! frames are bounded, when a link is dead and when it is tried again ([`PeerLinks`]). What the messages mean is `wire`'s
-//! and their readers' business. Nothing here retries a call.
+//! The crate authenticates peers ([`NodeIdentity`]), authorizes them ([`ExpectedPeer`]), bounds streams and frames,
+//! detects dead links and reconnects with backoff ([`PeerLinks`]). The messages are defined in `wire`. Calls are never
+//! retried here.
 //!
-//! Connections for consensus and for calls are apart ([`ConnectionPurpose`]), so that bulk never delays a heartbeat.
+//! Consensus and calls use separate connections ([`ConnectionPurpose`]), so that bulk traffic never delays a heartbeat.
 
 mod assembler;
 mod authorize;

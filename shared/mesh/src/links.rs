@@ -1,12 +1,13 @@
-//! One kept connection per node: dialled once however many ask, dropped when dead, tried again with growing patience.
+//! One persistent connection per node. Concurrent callers share a dial, dead connections are dropped, and dials are
+//! retried with exponential backoff.
 //!
-//! Two nodes of one role need one connection between them: what one of them dialled, the other uses, too, and both answer
-//! what comes on it. So that they do not both dial, the one whose name comes later waits a moment ([`PeerLinks::prepare`])
-//! unless it needs the connection at once ([`PeerLinks::connect`]).
+//! Two nodes of the same role share one connection, whichever dialled it, and both serve its streams. To avoid
+//! simultaneous dials, the node whose name sorts later waits briefly ([`PeerLinks::prepare`]), unless it needs the
+//! connection now ([`PeerLinks::connect`]).
 //!
-//! A failed dial is remembered for a while ([`MeshError::BackingOff`]), so that callers go elsewhere at once and a
-//! returning node meets no storm. Nobody who gives up waiting ends the dial that others wait for, and nobody waits long
-//! for a node that has just failed: the dial goes on behind them.
+//! A failed dial is cached ([`MeshError::BackingOff`]), so that callers fail over at once and a recovering node is not
+//! flooded. Cancelling one caller does not cancel a shared dial. Callers wait only briefly for a node that has just
+//! failed, while the dial continues in the background.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,20 +21,20 @@ use wire::control::NodeAddr;
 
 use crate::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshEndpoint, MeshError};
 
-/// Patience after the first failure; doubles with each.
+/// Backoff after the first failure. It doubles with each further one.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// Longest patience with a node for calls; there are others to go to.
+/// Maximum backoff for call connections, where other nodes can serve instead.
 const MAX_BACKOFF: Duration = Duration::from_secs(4);
-/// Longest patience with a member of the consensus; nobody stands in for it.
+/// Maximum backoff for a Raft member, which no other node can replace.
 const MAX_CONSENSUS_BACKOFF: Duration = Duration::from_millis(500);
 
-/// How long a caller waits for a node whose last dial failed, or whose dial has taken this long already.
+/// How long a caller waits for a node whose last dial failed, or whose current dial has already taken this long.
 const SUSPECT_DIAL_WAIT: Duration = Duration::from_millis(300);
 
-/// How long the node whose name comes later leaves it to the other to dial.
+/// How long the node whose name sorts later waits for the other to dial.
 const DIAL_DEFERRAL: Duration = Duration::from_millis(1_500);
 
-/// Connections to nodes, for one purpose. Cheap to clone.
+/// A pool of connections to other nodes, for one purpose. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct PeerLinks {
     shared: Arc<LinksInner>,
@@ -51,17 +52,17 @@ struct PeerLink {
     to: NodeAddr,
     live: Lock<Option<MeshConnection>>,
     failures: Lock<DialBackoff>,
-    /// What the dial under way will come to.
+    /// The dial in progress.
     dial: Lock<Option<PendingDial>>,
-    /// Since when somebody looks for a connection and finds none.
+    /// When a connection was first found missing.
     missing_since: Lock<Option<Mono>>,
 }
 
-/// A dial under way.
+/// A dial in progress.
 #[derive(Clone, Debug)]
 struct PendingDial {
     since: Mono,
-    /// What it came to, once it is over.
+    /// The result, once the dial has finished.
     done: watch::Receiver<Option<Result<MeshConnection, MeshError>>>,
 }
 
@@ -73,28 +74,28 @@ struct DialBackoff {
 }
 
 impl PeerLinks {
-    /// Links for calls and control.
+    /// Creates links for calls and control sessions.
     #[must_use]
     pub fn new(endpoint: MeshEndpoint) -> Self {
         Self::for_purpose(endpoint, ConnectionPurpose::Calls)
     }
 
-    /// Links for `purpose`.
+    /// Creates links for `purpose`.
     #[must_use]
     pub fn for_purpose(endpoint: MeshEndpoint, purpose: ConnectionPurpose) -> Self {
         Self { shared: Arc::new(LinksInner { endpoint, purpose, links: Lock::default() }) }
     }
 
-    /// The endpoint they go out from.
+    /// The local endpoint.
     #[must_use]
     pub fn endpoint(&self) -> &MeshEndpoint {
         &self.shared.endpoint
     }
 
-    /// A live connection to `node`.
+    /// Returns an open connection to `node`, dialling if necessary.
     ///
     /// # Errors
-    /// [`MeshError`] when it cannot be reached, refuses or is refused, or when the last try failed a moment ago.
+    /// [`MeshError`] if the node is unreachable, either side rejects the other, or a backoff is in effect.
     pub async fn connect(&self, node: &NodeAddr) -> Result<MeshConnection, MeshError> {
         let link = self.link(node);
         if let Some(live) = self.existing_connection(&link) {
@@ -113,8 +114,8 @@ impl PeerLinks {
         }
     }
 
-    /// Dials `node` unless it is connected, is being dialled, failed a moment ago, or may be expected to dial this node;
-    /// waits for nothing. For those who keep links up: asked again and again, it dials in the end.
+    /// Starts a background dial unless `node` is connected, being dialled, in backoff, or expected to dial this node.
+    /// Call it periodically to keep a link up: it dials eventually.
     pub fn prepare(&self, node: &NodeAddr) {
         let link = self.link(node);
         if self.existing_connection(&link).is_some() {
@@ -133,21 +134,21 @@ impl PeerLinks {
         !endpoint.shares_with(to.role) || endpoint.identity().node < to.name
     }
 
-    /// The kept connection to `node` if it is live; never dials.
+    /// Returns the pooled connection to `node` if it is open. Never dials.
     #[must_use]
     pub fn live(&self, node: &Name) -> Option<MeshConnection> {
         let link = self.shared.links.lock().get(node).cloned();
         link.and_then(|link| link.live())
     }
 
-    /// Round trips of the live connections.
+    /// The round-trip time of each open connection.
     #[must_use]
     pub fn rtts(&self) -> Vec<(Name, Duration)> {
         let links = self.shared.links.lock();
         links.iter().filter_map(|(name, link)| Some((name.clone(), link.live()?.rtt()))).collect()
     }
 
-    /// Closes and forgets links to all nodes but those `wanted`.
+    /// Closes and removes the links to all nodes that are not `wanted`.
     pub fn retain(&self, wanted: impl Fn(&Name) -> bool) {
         self.shared.links.lock().retain(|name, link| {
             let keep = wanted(name);
@@ -158,7 +159,7 @@ impl PeerLinks {
         });
     }
 
-    /// The connection to a link's node: the one kept, or one that the node dialled and both share.
+    /// The pooled connection to a link's node, or a shared one that the node dialled.
     fn existing_connection(&self, link: &PeerLink) -> Option<MeshConnection> {
         let live = link.live().or_else(|| self.shared_with(link));
         if live.is_some() {
@@ -188,7 +189,7 @@ impl PeerLinks {
         }
     }
 
-    /// The link to `node`; a new one when it moved.
+    /// Returns the link to `node`, replacing it if the node's address changed.
     fn link(&self, node: &NodeAddr) -> Arc<PeerLink> {
         let mut links = self.shared.links.lock();
         match links.get(&node.name).filter(|link| link.to == *node) {
@@ -201,11 +202,10 @@ impl PeerLinks {
         }
     }
 
-    /// The dial under way, or a new one. It runs as its own task: it is nobody's alone, and who leaves leaves nothing
-    /// behind.
+    /// Returns the dial in progress, or starts one. It runs in its own task, so cancelling a caller does not affect it.
     fn join_or_start_dial(&self, link: &Arc<PeerLink>) -> PendingDial {
         let mut dial = link.dial.lock();
-        // One whose task is gone ended with the process.
+        // A dial whose task is gone was aborted by process shutdown.
         if let Some(pending) = dial.as_ref().filter(|dial| dial.done.has_changed().is_ok()) {
             return pending.clone();
         }
@@ -224,7 +224,7 @@ impl PeerLinks {
 
     async fn dial(&self, link: &PeerLink) -> Result<MeshConnection, MeshError> {
         let host = self.shared.endpoint.host();
-        // Another dial may have ended since somebody looked.
+        // Another dial may have finished in the meantime.
         if let Some(live) = self.existing_connection(link) {
             return Ok(live);
         }
@@ -243,7 +243,7 @@ impl PeerLinks {
                 *link.live.lock() = Some(connection.clone());
             }
             Err(error) => {
-                tracing::debug!(node = %link.to.name, %error, "a link does not stand");
+                tracing::debug!(node = %link.to.name, %error, "failed to connect to a mesh peer");
                 failures.count = failures.count.saturating_add(1);
                 failures.next_try =
                     host.now() + backoff(failures.count, host.random_u64(), self.max_backoff());
@@ -255,10 +255,10 @@ impl PeerLinks {
 }
 
 impl DialBackoff {
-    /// Whether the last dial failed.
+    /// Returns whether the last dial failed.
     ///
     /// # Errors
-    /// [`MeshError::BackingOff`] while it is too early for the next.
+    /// [`MeshError::BackingOff`] until the backoff has elapsed.
     fn check(&self, now: Mono) -> Result<bool, MeshError> {
         if now < self.next_try {
             let retry_in = self.next_try.since(now);
@@ -288,7 +288,7 @@ impl PeerLink {
     }
 }
 
-/// An address without the form that IPv6 sockets give to those of IPv4.
+/// Converts an IPv4-mapped IPv6 address to IPv4.
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
@@ -299,7 +299,7 @@ async fn dialled(mut dial: PendingDial) -> Result<MeshConnection, MeshError> {
     done.clone().ok_or_else(stopping)?
 }
 
-/// Time to wait after the `failures`th failure in a row, between half of it and all of it by `drawn`.
+/// The backoff after `failures` consecutive failures, jittered by `random` to between half and all of it.
 fn backoff(failures: u32, random: u64, max: Duration) -> Duration {
     let doublings = failures.saturating_sub(1).min(16);
     let half = INITIAL_BACKOFF.saturating_mul(1 << doublings).min(max) / 2;

@@ -1,7 +1,7 @@
-//! The mesh's own authority and the certificates it signs. Nothing here touches files.
+//! Creates the mesh's CAs and issues certificates. There is no file I/O here.
 //!
-//! Node certificates are Ed25519 and carry the node's identity; those of listeners that callers reach are ECDSA P-256,
-//! since not every client knows Ed25519, from an authority of their own.
+//! Node certificates use Ed25519 and carry the node's identity. Client-facing listener certificates come from a
+//! separate CA and use ECDSA P-256, because not every client supports Ed25519.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,37 +18,35 @@ use time::OffsetDateTime;
 
 use crate::{IdentityError, NodeIdentity};
 
-/// Certificates count from this long before they are made: clocks differ.
+/// Certificates are backdated by this much to tolerate clock skew.
 const BACKDATE: Duration = Duration::from_secs(3600);
-/// What precedes the 32 bytes of an Ed25519 key in PKCS#8 (RFC 8410, section 7).
+/// The PKCS#8 prefix of a 32-byte Ed25519 key (RFC 8410, section 7).
 const ED25519_PKCS8: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// A certificate could not be made.
+/// A certificate could not be issued.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PkiError {
-    /// The authority's certificate or key cannot be used.
-    #[error("the authority's certificate or key is unusable: {0}")]
+    /// The CA's certificate or key is invalid.
+    #[error("the CA's certificate or key is unusable: {0}")]
     Authority(String),
-    /// A name does not fit into a certificate.
-    #[error("{name:?} cannot stand in a certificate: {why}")]
+    /// A name is not valid in a certificate.
+    #[error("{name:?} is not valid in a certificate: {why}")]
     Name {
-        /// The name.
         name: String,
-        /// What is wrong with it.
+        /// The cause.
         why: String,
     },
     /// Signing failed.
-    #[error("cannot make the certificate: {0}")]
+    #[error("cannot sign the certificate: {0}")]
     Sign(String),
 }
 
 /// A certificate and its private key, as PEM.
 #[derive(Clone, PartialEq, Eq)]
 pub struct IssuedCertificate {
-    /// The certificate.
     pub certificate: String,
-    /// Its private key, PKCS#8. Keep it in a file that only its owner reads.
+    /// The private key in PKCS#8. Store it in a file that only its owner can read.
     pub key: String,
 }
 
@@ -58,7 +56,7 @@ impl fmt::Debug for IssuedCertificate {
     }
 }
 
-/// Makes the authority of a mesh.
+/// Creates the CA for a mesh's nodes.
 ///
 /// # Errors
 /// [`PkiError`] when signing fails.
@@ -66,7 +64,7 @@ pub fn create_authority(host: &Host, mesh: &Name, validity: Duration) -> Result<
     authority(host, &format!("portolan mesh {mesh}"), &ed25519(host)?, validity)
 }
 
-/// Makes the authority of a mesh's listeners.
+/// Creates the CA for a mesh's listeners.
 ///
 /// # Errors
 /// [`PkiError`] when signing fails.
@@ -78,10 +76,10 @@ pub fn create_listener_authority(
     authority(host, &format!("portolan listeners {mesh}"), &p256()?, validity)
 }
 
-/// Makes a node's certificate.
+/// Issues a node certificate.
 ///
 /// # Errors
-/// [`PkiError`] when the authority cannot be used.
+/// [`PkiError`] if the CA is invalid.
 pub fn issue(
     host: &Host,
     authority: &IssuedCertificate,
@@ -91,7 +89,7 @@ pub fn issue(
     let mut params = params(identity.node.as_str(), host.wall(), validity);
     params.subject_alt_names = vec![SanType::URI(text(&identity.to_string())?)];
     if identity.role == Role::Central {
-        // For clients of the admin API that check a host's name and know nothing of identities.
+        // For admin API clients that verify a host name and do not know node identities.
         params.subject_alt_names.push(SanType::DnsName(text(identity.node.as_str())?));
     }
     params.extended_key_usages =
@@ -99,10 +97,10 @@ pub fn issue(
     sign(authority, &params, &ed25519(host)?)
 }
 
-/// Makes the certificate of a listener that callers reach under `names` (DNS names and IP addresses).
+/// Issues a listener certificate for `names` (DNS names and IP addresses).
 ///
 /// # Errors
-/// [`PkiError`] when a name is malformed or the authority cannot be used.
+/// [`PkiError`] if a name is malformed or the CA is invalid.
 pub fn issue_listener(
     host: &Host,
     authority: &IssuedCertificate,
@@ -116,22 +114,22 @@ pub fn issue_listener(
     sign(authority, &params, &p256()?)
 }
 
-/// What a certificate says.
+/// A summary of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateInfo {
-    /// The node it names; of an authority or a listener its subject and addresses.
+    /// The node identity, or the subject name of a CA or listener certificate.
     pub subject: String,
-    /// The authority that signed it.
+    /// The name of the issuing CA.
     pub issuer: String,
-    /// When it expires.
+    /// The end of the validity period.
     pub expires: WallMs,
-    /// When it begins to count.
+    /// The start of the validity period.
     pub begins: WallMs,
-    /// SHA-256 of the certificate, in hexadecimal: tells two apart that say the same.
+    /// The certificate's SHA-256 in hexadecimal. It distinguishes otherwise identical certificates.
     pub fingerprint: String,
 }
 
-/// Reads what a certificate (DER) says; nothing is verified.
+/// Summarizes a DER certificate without verifying it.
 ///
 /// # Errors
 /// [`IdentityError::Malformed`] when it cannot be parsed.
@@ -191,7 +189,7 @@ fn sign(
     Ok(IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
-/// An Ed25519 key drawn from the host.
+/// Generates an Ed25519 key from the host's entropy.
 fn ed25519(host: &Host) -> Result<KeyPair, PkiError> {
     let mut seed = [0; 32];
     host.fill_random(&mut seed);
@@ -200,7 +198,7 @@ fn ed25519(host: &Host) -> Result<KeyPair, PkiError> {
         .map_err(|error| PkiError::Sign(error.to_string()))
 }
 
-#[expect(clippy::disallowed_methods, reason = "an operator's command draws a listener's key, never a node")]
+#[expect(clippy::disallowed_methods, reason = "only CLI commands generate listener keys, never nodes")]
 fn p256() -> Result<KeyPair, PkiError> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| PkiError::Sign(error.to_string()))
 }
@@ -217,7 +215,7 @@ fn text(name: &str) -> Result<Ia5String, PkiError> {
         .map_err(|error: rcgen::Error| PkiError::Name { name: name.to_owned(), why: error.to_string() })
 }
 
-/// Certificates count in whole seconds up to the year 9999.
+/// Converts to a certificate time: whole seconds, capped at the year 9999.
 fn date(at: WallMs) -> OffsetDateTime {
     const YEAR_9999: i64 = 253_370_764_800;
     let seconds = i64::try_from(at.as_millis() / 1000).unwrap_or(YEAR_9999).min(YEAR_9999);

@@ -1,8 +1,8 @@
-//! Whether this node stood still for longer than a silent link lives.
+//! Detects that this process stalled for longer than the connection idle timeout.
 //!
-//! A process that is stopped, or whose machine has no time for it, keeps what arrives meanwhile in its socket. Its peers
-//! give it up after [`IDLE_TIMEOUT`] and ask elsewhere, but no timer of a connection here says so: the packets that
-//! waited are read first and pass for signs of life. Decided from the times at which the node looked at its own clock.
+//! While a process is stopped or starved of CPU, packets accumulate in its socket. Its peers give up after
+//! [`IDLE_TIMEOUT`] and retry elsewhere, but no local connection timer fires: the buffered packets are read first and
+//! count as activity. A stall is therefore detected from gaps between clock samples.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use runtime::{AbortOnDrop, Host, Lock};
 
 use crate::transport::IDLE_TIMEOUT;
 
-/// Between two looks. A standstill is told from those that a link outlives to within this.
+/// The sampling interval, and so the precision with which a stall's length is known.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The node's looks at its clock. Cheap to clone; all clones are the same.
+/// Samples the clock to detect stalls. Cheap to clone; clones share state.
 #[derive(Clone, Debug)]
 pub(crate) struct StallDetector {
     host: Host,
@@ -25,12 +25,12 @@ pub(crate) struct StallDetector {
 #[derive(Debug)]
 struct ClockSamples {
     last: Mono,
-    /// When the node last went on after it had stood still.
+    /// When the node last resumed after a stall.
     resumed_at: Option<Mono>,
 }
 
 impl StallDetector {
-    /// A pulse, which beats until the guard is dropped.
+    /// Starts a detector that samples until the returned guard is dropped.
     pub(crate) fn start(host: &Host) -> (Self, AbortOnDrop<()>) {
         let samples = Arc::new(Lock::new(ClockSamples { last: host.now(), resumed_at: None }));
         let detector = Self { host: host.clone(), samples };
@@ -45,7 +45,8 @@ impl StallDetector {
         (detector, task)
     }
 
-    /// When the node last went on after it had stood still. Whoever asks first after that notices.
+    /// When the node last resumed after a stall. This also takes a sample, so the first caller after a stall detects
+    /// it.
     pub(crate) fn resumed_at(&self) -> Option<Mono> {
         let now = self.host.now();
         self.samples.lock().sample(now)

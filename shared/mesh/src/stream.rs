@@ -1,4 +1,4 @@
-//! The two directions of a stream, in frames. Dropping an unfinished direction resets it, which cancels its call.
+//! The framed send and receive halves of a stream. Dropping an unfinished half resets it, which cancels its call.
 
 use std::fmt;
 use std::future::Future;
@@ -14,15 +14,13 @@ use crate::MeshError;
 use crate::assembler::{FrameAssembler, FrameError};
 use crate::transport::{CANCELLED, PROTOCOL};
 
-/// Below this size a data frame is copied behind its header: one chunk costs less than two.
+/// A smaller payload is copied behind its header, because one chunk is cheaper than two.
 const COPY_BELOW: usize = 2048;
 
-/// One frame.
+/// A received frame.
 #[derive(Clone, PartialEq, Eq)]
 pub struct MeshFrame {
-    /// What it holds.
     pub kind: FrameKind,
-    /// Its payload.
     pub payload: Bytes,
     /// Newest format level that the receiving process supports.
     pub(crate) supported: u16,
@@ -32,7 +30,7 @@ impl MeshFrame {
     /// Decodes the payload.
     ///
     /// # Errors
-    /// [`MeshError::Codec`] when it is not exactly one such message.
+    /// [`MeshError::Codec`] unless the payload is exactly one `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, MeshError> {
         Ok(codec::decode_at(&self.payload, self.supported)?)
     }
@@ -44,13 +42,13 @@ impl fmt::Debug for MeshFrame {
     }
 }
 
-/// The sending direction. Sends wait while the receiver does not read (at most a window is under way).
+/// The sending half of a stream. Sends block once the receiver has a full flow-control window unread.
 ///
-/// Not cancel safe: a send that is dropped half-way makes all later sends fail with [`MeshError::HalfSent`].
+/// Not cancel safe: dropping a send midway makes all later sends fail with [`MeshError::HalfSent`].
 #[derive(Debug)]
 pub struct FrameSender {
     stream: quinn::SendStream,
-    /// A send has begun and not ended.
+    /// Whether a send has started and not finished.
     sending: bool,
     finished: bool,
     formats: FormatLevels,
@@ -73,7 +71,7 @@ impl FrameSender {
         self.write(&mut [frame::message(kind, message, self.formats.in_force())?]).await
     }
 
-    /// Sends bytes of a body, in frames of at most [`MAX_DATA`] each; no bytes send nothing.
+    /// Sends body bytes in frames of at most [`MAX_DATA`]. Empty data sends nothing.
     ///
     /// # Errors
     /// [`MeshError`] when the stream or connection ended.
@@ -112,10 +110,10 @@ impl FrameSender {
         self.send_frame(kind, Bytes::new()).await
     }
 
-    /// Ends the direction in good order: the peer reads all that was sent, then the end.
+    /// Closes this half cleanly. The peer reads all sent data, then the end of the stream.
     ///
     /// # Errors
-    /// [`MeshError`] when the peer stopped it or it is closed.
+    /// [`MeshError`] if a send was cancelled midway or the stream is closed.
     pub fn finish(&mut self) -> Result<(), MeshError> {
         if self.sending {
             return Err(MeshError::HalfSent);
@@ -124,26 +122,26 @@ impl FrameSender {
         self.stream.finish().map_err(|_closed| MeshError::Closed("the stream is closed".to_owned()))
     }
 
-    /// Gives the direction up: what is under way is thrown away and the peer is told.
+    /// Resets this half: discards unsent data and notifies the peer.
     pub fn reset(&mut self) {
         self.finished = true;
-        // One that is closed already needs no reset.
+        // Fails only if the stream is already closed.
         drop(self.stream.reset(CANCELLED));
     }
 
-    /// Completes when the peer reads no further: it stopped the stream, has received all of a finished one, or is gone.
+    /// Completes when the peer stops the stream, has received all of a finished stream, or disconnects.
     pub fn stopped(&self) -> impl Future<Output = ()> + Send + Sync + 'static {
         let stopped = self.stream.stopped();
         async move { drop(stopped.await) }
     }
 
-    /// Sets the order among the connection's streams: higher goes first, 0 is usual.
+    /// Sets the stream's priority within its connection. Higher is sent first; the default is 0.
     pub fn set_priority(&self, priority: i32) {
-        // A closed stream sends nothing that could be ordered.
+        // Fails only if the stream is already closed.
         drop(self.stream.set_priority(priority));
     }
 
-    /// Puts bytes on the stream as they are.
+    /// Writes bytes without framing.
     #[cfg(test)]
     pub(crate) async fn write_raw(&mut self, bytes: Bytes) -> Result<(), MeshError> {
         self.write(&mut [bytes]).await
@@ -168,7 +166,7 @@ impl Drop for FrameSender {
     }
 }
 
-/// The receiving direction. Dropping it tells the peer to stop.
+/// The receiving half of a stream. Dropping it asks the peer to stop sending.
 #[derive(Debug)]
 pub struct FrameReceiver {
     stream: quinn::RecvStream,
@@ -186,10 +184,11 @@ impl FrameReceiver {
         Self { stream, assembler: FrameAssembler::default(), connection, supported: formats.supported() }
     }
 
-    /// The next frame; `None` at the end in good order. Cancel safe.
+    /// Receives the next frame, or `None` at a clean end. Cancel safe.
     ///
     /// # Errors
-    /// [`MeshError`] when the peer reset the stream, broke the protocol (which ends the connection), or is gone.
+    /// [`MeshError`] if the peer reset the stream, disconnected or violated the protocol. A violation closes the
+    /// connection.
     pub async fn recv(&mut self) -> Result<Option<MeshFrame>, MeshError> {
         loop {
             match self.assembler.next() {
@@ -205,7 +204,7 @@ impl FrameReceiver {
         }
     }
 
-    /// The next frame, which must be of `kind`, decoded.
+    /// Receives and decodes the next frame, which must be of `kind`.
     ///
     /// # Errors
     /// [`MeshError`] as [`Self::recv`], or when the frame is of another kind or malformed.
@@ -216,9 +215,9 @@ impl FrameReceiver {
         }
     }
 
-    /// Tells the peer to stop sending; what arrives is thrown away.
+    /// Asks the peer to stop sending, and discards further data.
     pub fn stop(&mut self) {
-        // One that has ended needs no stop.
+        // Fails only if the stream has already ended.
         drop(self.stream.stop(CANCELLED));
     }
 

@@ -1,4 +1,4 @@
-//! Nodes over loopback: what they share is here, each theme has its file.
+//! Tests of nodes over loopback. This file has the shared helpers.
 
 mod calls;
 mod reconnecting;

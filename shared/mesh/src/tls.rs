@@ -1,7 +1,7 @@
-//! TLS 1.3 with certificates on both sides, read from [`NodeCredentials`] at each handshake: a rotation needs no restart.
+//! Mutual TLS 1.3. [`NodeCredentials`] are read at each handshake, so certificate rotation needs no restart.
 //!
-//! A peer's certificate is checked in this order: authority and validity, identity, mesh, then what this node expects.
-//! Nothing is resumed, because a resumed session skips these checks.
+//! A peer's certificate is checked in this order: CA and validity, identity, mesh, and then the expected role, region
+//! and name. Session resumption is disabled because it would skip these checks.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use crate::authorize::{check_mesh, check_roles};
 use crate::credentials::Keyring;
 use crate::{ExpectedPeer, NodeCredentials, NodeIdentity, PeerCheck, PeerRejection};
 
-/// The name sent in the handshake. Identities are in certificates; this one only satisfies the protocol.
+/// The SNI name. It only satisfies the protocol; identities come from certificates.
 pub const SERVER_NAME: &str = "node.portolan.internal";
 
-/// A TLS client that connects only to the node that `expect` describes.
+/// Builds a TLS client configuration that accepts only the node described by `expect`.
 ///
 /// # Errors
 /// When the provider lacks TLS 1.3.
@@ -53,7 +53,7 @@ pub fn client_config(
     Ok(config)
 }
 
-/// A TLS server that lets in nodes of its own mesh with one of `roles`.
+/// Builds a TLS server configuration that accepts nodes of the same mesh with one of `roles`.
 ///
 /// # Errors
 /// When the provider lacks TLS 1.3.
@@ -74,14 +74,14 @@ pub fn server_config(
     Ok(config)
 }
 
-/// The key of address validation tokens, drawn from the host.
+/// Generates the key for address validation tokens from the host's entropy.
 pub(crate) fn token_key(host: &Host) -> hkdf::Prk {
     let mut secret = [0; 64];
     host.fill_random(&mut secret);
     hkdf::Salt::new(hkdf::HKDF_SHA256, &[]).extract(&secret)
 }
 
-/// The host's wall clock: certificates expire by the clock of the node that checks them.
+/// Makes rustls check certificate validity against the host's wall clock.
 #[derive(Debug)]
 struct HostTime(Host);
 
@@ -91,7 +91,7 @@ impl TimeProvider for HostTime {
     }
 }
 
-/// The node's certificate as it now stands.
+/// Resolves the node's current certificate.
 #[derive(Debug)]
 struct OwnCertificate(NodeCredentials);
 
@@ -212,7 +212,7 @@ impl ClientCertVerifier for AllowedClients {
     }
 }
 
-/// The peer's identity, once its chain is good and its mesh is ours.
+/// Returns the peer's identity if its chain is valid and it belongs to this mesh.
 fn peer(
     keyring: &Keyring,
     certificate: &CertificateDer<'_>,
@@ -244,12 +244,12 @@ pub(crate) fn chain_rejection(error: &rustls::Error, claimed: Option<&NodeIdenti
     PeerRejection::new(check, format!("{error} (it claims {claimed})"))
 }
 
-/// Carries the refusal's words through TLS: they become the closing reason that the peer reads.
+/// Wraps a rejection as a TLS error. Its message becomes the close reason that the peer reads.
 fn into_tls_error(refusal: PeerRejection) -> rustls::Error {
     CertificateError::Other(OtherError(Arc::new(RejectionMessage(refusal)))).into()
 }
 
-/// TLS shows a foreign error by its debug form alone.
+/// Implements `Debug` as the plain message, because rustls prints custom errors only with `Debug`.
 #[derive(thiserror::Error)]
 #[error("{0}")]
 struct RejectionMessage(PeerRejection);

@@ -1,6 +1,7 @@
-//! What QUIC is told: limits, timers, keys, and the codes that end streams and sessions.
+//! QUIC configuration: limits, timers, keys, and the error codes that close streams and connections.
 //!
-//! Every bound of a connection is here. A stream's window is its backpressure: a sender waits once that much is unread.
+//! All connection limits are defined here. A stream's flow-control window provides backpressure: the sender waits once
+//! that much is unread.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,43 +11,43 @@ use quinn::{ConnectionId, ConnectionIdGenerator, EndpointConfig, TransportConfig
 use ring::hmac;
 use runtime::Host;
 
-/// The peer is not let in; the reason names the check.
+/// The peer was rejected. The close reason names the failed check.
 pub(crate) const REFUSED: VarInt = VarInt::from_u32(1);
-/// The peer broke the protocol.
+/// The peer violated the protocol.
 pub(crate) const PROTOCOL: VarInt = VarInt::from_u32(2);
-/// The node closes a session in good order.
+/// The connection was closed normally.
 pub(crate) const CLOSED: VarInt = VarInt::from_u32(3);
-/// A stream given up: its call is cancelled.
+/// The stream's call was cancelled.
 pub(crate) const CANCELLED: VarInt = VarInt::from_u32(1);
 
-/// A link without a packet for this long is dead. Three keep-alives.
+/// A connection is dead after this long without a packet: three keep-alive intervals.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same in milliseconds, as QUIC has it.
+/// [`IDLE_TIMEOUT`] in QUIC's representation.
 const IDLE_TIMEOUT_MS: VarInt = VarInt::from_u32(3_000);
-/// Packets flow at least this often.
+/// The keep-alive interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// What may be under way or unread on one stream: two data frames' worth would hide a stalled reader for longer.
+/// Maximum in-flight or unread bytes per stream. Two data frames' worth would hide a stalled reader for longer.
 const STREAM_WINDOW: u32 = 256 * 1024;
-/// Calls at once over one connection. With [`STREAM_WINDOW`] this bounds what stalled readers can pile up.
+/// Maximum concurrent calls per connection. With [`STREAM_WINDOW`], this bounds the memory that stalled readers hold.
 const CALL_STREAMS: u32 = 2_048;
-/// Streams at once over a new connection: each that may come costs memory before anybody comes, and whoever dials may
-/// be nobody.
+/// The stream limit of a new connection. Each allowed stream costs memory in advance, and the dialler is not yet
+/// authenticated.
 const INITIAL_STREAMS: u32 = 128;
-/// A connection that carried so many may have as many at once as its purpose allows.
+/// After this many streams, a connection gets the full stream limit of its purpose.
 pub(crate) const STREAM_LIMIT_RAISE_AT: u32 = INITIAL_STREAMS / 2;
-/// Consensus has a few questions at once; snapshots go in parts.
+/// Raft has few concurrent requests, and snapshots are sent in parts.
 const CONSENSUS_STREAMS: u32 = 128;
-/// Sent and not yet acknowledged, over all streams of a connection: 100 ms at 2 Gbit/s.
+/// Maximum unacknowledged bytes across a connection's streams: 100 ms at 2 Gbit/s.
 const SEND_WINDOW: u64 = 24 * 1024 * 1024;
-/// Bytes of datagrams that may wait each way; the oldest give way.
+/// Datagram buffer size in bytes, per direction. The oldest datagrams are dropped first.
 const DATAGRAM_BUFFER: usize = 64 * 1024;
-/// Length of our connection identifiers.
+/// Length of local connection ids.
 const CID_LEN: usize = 12;
 
-/// What a connection is for.
+/// The kind of traffic that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConnectionPurpose {
-    /// Control sessions, forwarded calls, questions between central nodes.
+    /// Control sessions, forwarded calls and requests between central nodes.
     Calls,
     /// Raft.
     Consensus,
@@ -55,7 +56,7 @@ pub enum ConnectionPurpose {
 impl ConnectionPurpose {
     pub(crate) const ALL: [Self; 2] = [Self::Calls, Self::Consensus];
 
-    /// The application protocol; its number is the major version.
+    /// The ALPN protocol id. Its number is the major version.
     #[must_use]
     pub const fn alpn(self) -> &'static [u8] {
         match self {
@@ -77,8 +78,8 @@ impl ConnectionPurpose {
     }
 }
 
-/// Limits and timers of connections for `purpose`. The acceptor learns the purpose only after the handshake, so that it
-/// starts with those of calls.
+/// The transport limits and timers for `purpose`. An acceptor learns the purpose only after the handshake, so it starts
+/// with those for calls.
 pub(crate) fn transport(purpose: ConnectionPurpose) -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     let window = u64::from(STREAM_WINDOW) * u64::from(purpose.max_streams());
@@ -88,7 +89,7 @@ pub(crate) fn transport(purpose: ConnectionPurpose) -> Arc<TransportConfig> {
         .max_concurrent_bidi_streams(VarInt::from_u32(purpose.max_streams().min(INITIAL_STREAMS)))
         .max_concurrent_uni_streams(VarInt::from_u32(1))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
-        // Stalled streams must not hold up the others, so that the connection's window is the sum of theirs.
+        // The connection window is the sum of the stream windows, so stalled streams cannot block the others.
         .receive_window(VarInt::from_u64(window).unwrap_or(VarInt::MAX))
         .send_window(SEND_WINDOW)
         .datagram_send_buffer_size(DATAGRAM_BUFFER)
@@ -98,8 +99,8 @@ pub(crate) fn transport(purpose: ConnectionPurpose) -> Arc<TransportConfig> {
     Arc::new(config)
 }
 
-/// The endpoint's own settings. The reset key comes from the node's key, so that a restarted node can tell its peers at
-/// once that the connections of its earlier life are gone; everything else is drawn from the host.
+/// The endpoint configuration. The stateless reset key is derived from the node's key, so that a restarted node can
+/// reset its previous incarnation's connections at once. All other randomness comes from the host.
 pub(crate) fn endpoint_config(host: &Host, node_key: &[u8]) -> EndpointConfig {
     let own = hmac::Key::new(hmac::HMAC_SHA256, node_key);
     let reset = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&own, b"portolan stateless reset").as_ref());
@@ -111,7 +112,7 @@ pub(crate) fn endpoint_config(host: &Host, node_key: &[u8]) -> EndpointConfig {
     config
 }
 
-/// Draws connection identifiers from the host.
+/// Generates connection ids from the host's entropy.
 struct HostCidGenerator(Host);
 
 impl ConnectionIdGenerator for HostCidGenerator {

@@ -1,4 +1,4 @@
-//! The link emulator: one thread between all hosts.
+//! The link emulator: one thread that forwards packets between all hosts.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -23,7 +23,7 @@ const UNDER_WAY: usize = 262_144;
 /// How soon a change of links or the end is noticed without traffic.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// What happens to one packet.
+/// The emulator's decision for one packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PacketFate {
     /// It arrives at this time since the emulator's start.
@@ -36,7 +36,7 @@ pub enum PacketFate {
     Held,
 }
 
-/// Decides packets' fates. Hosts are told by their place in the list that the emulator was given.
+/// Decides whether and when each packet is delivered. Hosts are identified by their index in the emulator's host list.
 pub trait LinkModel: Send + 'static {
     /// The fate of a packet of `bytes` bytes sent at `now` (since the emulator's start). `is_datagram`: it is UDP.
     fn fate(&mut self, from: usize, to: usize, bytes: usize, is_datagram: bool, now: Duration) -> PacketFate;
@@ -50,7 +50,7 @@ pub struct Emulator<F> {
     streams: Option<JoinHandle<()>>,
 }
 
-/// What all threads share.
+/// State shared by all emulator threads.
 #[derive(Debug)]
 pub(crate) struct EmulatorShared<F> {
     fates: Mutex<F>,
@@ -167,14 +167,14 @@ impl<F> Drop for Emulator<F> {
     }
 }
 
-/// A packet under way.
+/// A packet waiting for its delivery time.
 struct InFlightPacket {
     due: Duration,
     sequence: u64,
     taken: SentPacket,
 }
 
-/// The emulator's thread.
+/// State of the emulator's thread.
 struct EmulatorLoop<F> {
     shared: Arc<EmulatorShared<F>>,
     medium: Box<dyn PacketIo>,

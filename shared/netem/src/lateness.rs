@@ -1,4 +1,4 @@
-//! How late packets left the emulator: what a busy machine adds to every link.
+//! Measures how late the emulator delivered packets: the delay that a busy machine adds to every link.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,7 +12,7 @@ const STEP: Duration = Duration::from_micros(10);
 /// Buckets: up to 100 ms, and one for all above.
 const BUCKETS: usize = 10_001;
 
-/// What an emulator did.
+/// Packet counts and delivery lateness of an emulator.
 #[derive(Clone, Debug)]
 pub struct EmulatorStats {
     /// Packets by how many [`STEP`]s late they were.

@@ -1,10 +1,10 @@
-//! Hosts without namespaces, for those who are not root: each is a pair of addresses of the loopback device. A process
-//! binds its host's *seat* and is reached at its *face*, where sockets of the emulator take datagrams and streams and
-//! carry them on to the seat.
+//! Hosts without namespaces, for unprivileged users. Each host is a pair of loopback addresses. A process binds its
+//! host's private address (`seat`) and is reached at the public one (`face`), where the emulator accepts datagrams and
+//! streams and forwards them to the private address.
 //!
-//! Datagrams meet the links as packets do. Streams are the kernel's up to the face: what a link loses of them comes later,
-//! and who connects learns that nobody listens by the end of the connection. A stream of a process that binds no seat is
-//! of unknown origin and meets no link.
+//! Datagrams cross the emulated links as packets. Streams use the kernel's TCP up to the public address, so packet loss
+//! shows as delay, and connecting to a port without a listener shows as a closed connection. A stream from a process
+//! that does not bind its private address has no known source and bypasses the links.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -19,14 +19,14 @@ const MOST: usize = 250;
 const FACES: u8 = 64;
 const SEATS: u8 = 128;
 
-/// Addresses for hosts, told by their places in a list, which differ from those of most other processes.
+/// Loopback addresses for a list of hosts, by index. They differ from the addresses that most other processes choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loopback {
     hosts: usize,
     number: [u8; 2],
 }
 
-/// What the emulator carries on to every host.
+/// Ports that the emulator forwards to every host.
 #[derive(Clone, Copy, Debug)]
 pub struct ForwardedPorts<'a> {
     /// The port of datagrams.
@@ -35,7 +35,7 @@ pub struct ForwardedPorts<'a> {
     pub streams: &'a [u16],
 }
 
-/// A host whose datagrams are carried.
+/// A host whose datagrams the emulator forwards.
 #[derive(Clone, Copy, Debug)]
 pub struct RelayedHost {
     /// Where others reach it; the emulator binds this.
@@ -88,7 +88,7 @@ impl Loopback {
     }
 }
 
-/// The sockets at all faces.
+/// The UDP sockets at the public addresses of all hosts.
 #[derive(Debug)]
 pub(crate) struct DatagramSockets {
     seats: Vec<SocketAddr>,

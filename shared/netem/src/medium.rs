@@ -1,4 +1,4 @@
-//! What packets come from and go to: the hosts' devices, or sockets in their stead.
+//! The emulator's packet source and sink: the hosts' TUN devices, or loopback sockets.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -16,7 +16,7 @@ pub struct SentPacket {
     pub bytes: Box<[u8]>,
 }
 
-/// Where the emulator's packets come from.
+/// Reads packets from hosts and delivers packets to them.
 pub trait PacketIo: Send + 'static {
     /// What can be read, a descriptor that does not block for each host.
     fn devices(&self) -> Vec<BorrowedFd<'_>>;

@@ -1,5 +1,5 @@
-//! Streams between hosts of the loopback device: accepted at the receiver's face, carried on to its seat, each piece
-//! when its link says so.
+//! Forwards TCP streams between loopback hosts: accepts at the receiver's public address and passes each chunk to its
+//! private address after the link's delay.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -28,7 +28,7 @@ const LOOK: Duration = Duration::from_millis(20);
 /// What opens a stream counts as so many bytes.
 const OPENING: usize = 40;
 
-/// A listener at the face of a host, and where its streams go.
+/// A listener at a host's public address, and the address to which it forwards.
 #[derive(Debug)]
 struct HostListener {
     listener: TcpListener,
@@ -103,7 +103,7 @@ fn accept<F: LinkModel>(
     }
 }
 
-/// Counts a stream while it lives.
+/// Counts a stream as open until dropped.
 struct StreamCountGuard(Arc<AtomicUsize>);
 
 impl Drop for StreamCountGuard {
@@ -112,7 +112,7 @@ impl Drop for StreamCountGuard {
     }
 }
 
-/// A directed link, as streams use it.
+/// A directed link that carries streams.
 struct StreamLink<F> {
     from: usize,
     to: usize,
@@ -164,7 +164,7 @@ fn carry<F: LinkModel>(stream: TcpStream, seat: SocketAddr, link: &StreamLink<F>
     Ok(())
 }
 
-/// A piece of a stream and when it arrives; empty at the end of the stream.
+/// A chunk of a stream and its arrival time. An empty chunk marks the end of the stream.
 type TimedChunk = (Duration, Vec<u8>);
 
 fn read<F: LinkModel>(link: &StreamLink<F>, mut source: &TcpStream, pieces: &SyncSender<TimedChunk>) {

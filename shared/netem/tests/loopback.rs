@@ -1,4 +1,4 @@
-//! Hosts on the loopback device: datagrams and streams between them meet the links.
+//! Tests that datagrams and streams between loopback hosts cross the emulated links.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -8,7 +8,7 @@ use netem::{Emulator, ForwardedPorts, LinkModel, Loopback, PacketFate};
 
 const MS: Duration = Duration::from_millis(1);
 
-/// All links take this long, and are cut when it is absent.
+/// The delay of every link; `None` cuts all links.
 struct UniformLinks(Option<Duration>);
 
 impl LinkModel for UniformLinks {

@@ -1,5 +1,5 @@
-//! Files, as logs, journals and snapshots need them. Nothing is durable before it is synced, and a name is durable
-//! only when its directory is synced too.
+//! The file system interface for logs, journals and snapshots. Data is durable only after a sync, and a file name only
+//! after its directory is synced too.
 
 use std::fmt;
 use std::io;
@@ -20,7 +20,7 @@ pub enum OpenMode {
     Create,
 }
 
-/// A host's disk.
+/// A host's file system.
 pub trait Disk: fmt::Debug + Send + Sync {
     /// Opens a file.
     fn open<'a>(&'a self, path: &'a Path, mode: OpenMode) -> BoxFuture<'a, io::Result<Box<dyn DiskFile>>>;
@@ -28,27 +28,28 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// Reads a whole file.
     fn read<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Bytes>>;
 
-    /// Names in a directory, sorted.
+    /// Lists the file names in a directory, sorted.
     fn list<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>>;
 
-    /// Makes a directory and its parents, for their owner only, and syncs them; one that exists is fine.
+    /// Creates and syncs a directory and its parents, accessible only to the owner. An existing directory is not an
+    /// error.
     fn create_dir_all<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;
 
-    /// Renames a file over whatever has the new name.
+    /// Renames a file, replacing any file at `to`.
     fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> BoxFuture<'a, io::Result<()>>;
 
     /// Removes a file.
     fn remove<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>>;
 
-    /// Makes the names in a directory durable.
+    /// Makes a directory's entries durable.
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;
 
-    /// Takes an exclusive lock on a file, made when absent; `WouldBlock` when another process holds it. The lock
-    /// ends when it is dropped or its process ends.
+    /// Takes an exclusive lock on a file, creating it if needed. Fails with `WouldBlock` if another process holds it.
+    /// The lock is released on drop or process exit.
     fn lock<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Box<dyn DiskLock>>>;
 
-    /// Where the operating system finds the file, for libraries that open files themselves; `None` where it does not, as
-    /// on a simulated disk.
+    /// The operating system path, for libraries that open files themselves. `None` if there is none, as on a simulated
+    /// disk.
     fn native(&self, _path: &Path) -> Option<PathBuf> {
         None
     }
@@ -66,7 +67,7 @@ pub trait Disk: fmt::Debug + Send + Sync {
     }
 }
 
-/// An exclusive lock that ends when dropped.
+/// An exclusive file lock, released on drop.
 pub trait DiskLock: fmt::Debug + Send + Sync {}
 
 /// An open file.
@@ -89,23 +90,23 @@ pub trait DiskFile: fmt::Debug + Send + Sync {
     /// Makes contents and length durable (`fdatasync`).
     fn sync_data(&self) -> BoxFuture<'_, io::Result<()>>;
 
-    /// Cuts or extends the file; an extension reads as zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>>;
 
-    /// Extends the file to `len` bytes of zeros and claims their space now, so that a full disk shows here and not at
-    /// a later write. A longer file keeps its length.
+    /// Extends the file with zeros to `len` bytes and allocates the space now, so that a full disk fails here instead
+    /// of at a later write. A longer file keeps its length.
     fn allocate(&self, len: u64) -> BoxFuture<'_, io::Result<()>>;
 
     /// The file's length in bytes.
     fn size(&self) -> BoxFuture<'_, io::Result<u64>>;
 }
 
-/// Replaces a file's contents so that after a crash it holds either the old or the new, whole and durable.
+/// Atomically and durably replaces a file's contents. After a crash it has either the old or the new contents.
 ///
 /// # Errors
-/// What the disk said; the old contents then stand.
+/// The I/O error. The old contents then remain.
 pub async fn write_atomic(disk: &dyn Disk, path: &Path, bytes: Bytes) -> io::Result<()> {
-    // Beside it under a name of its own: `node.pem` and `node.key` may be replaced at once.
+    // Append to the full file name, because `node.pem` and `node.key` may be replaced concurrently.
     let mut temp_path = path.as_os_str().to_owned();
     temp_path.push(".new");
     let temp_path = PathBuf::from(temp_path);

@@ -1,4 +1,4 @@
-//! A host: the handle through which all of a node's code reaches the outside.
+//! The host: a node's only handle to time, tasks, network, disk and entropy.
 
 use std::future::Future;
 use std::io;
@@ -19,35 +19,35 @@ tokio::task_local! {
     static CURRENT: Host;
 }
 
-/// The host whose task is running, for libraries that spawn without a handle.
+/// Returns the host of the running task, for libraries that spawn without a handle.
 #[must_use]
 pub fn current() -> Option<Host> {
     CURRENT.try_with(Clone::clone).ok()
 }
 
-/// One node's access to the outside. Cheap to clone.
+/// A node's handle to time, tasks, network, disk and entropy, real or simulated. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Host {
     parts: Arc<HostParts>,
     formats: FormatLevels,
 }
 
-/// The task ended without a result: it was aborted or it panicked.
+/// A task ended without a result, because it was aborted or panicked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JoinError;
 
-/// The time given ran out.
+/// A timeout expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Elapsed;
 
 impl Host {
-    /// The operating system's host. Call it within a tokio runtime.
+    /// Creates a host backed by the operating system. Must be called within a tokio runtime.
     #[must_use]
     pub fn real() -> Self {
         Self::from_parts(crate::real::parts())
     }
 
-    /// A host made of `parts`.
+    /// Creates a host from custom implementations.
     #[must_use]
     pub fn from_parts(parts: HostParts) -> Self {
         Self { parts: Arc::new(parts), formats: FormatLevels::new(base::level::NEWEST_LEVEL) }
@@ -65,7 +65,7 @@ impl Host {
         &self.formats
     }
 
-    /// What the host is made of, to build one that differs in a part.
+    /// The host's implementations, for building a host that replaces one of them.
     #[must_use]
     pub fn parts(&self) -> &HostParts {
         &self.parts
@@ -77,19 +77,19 @@ impl Host {
         self.parts.clock.mono()
     }
 
-    /// Wall time; may step either way.
+    /// Wall-clock time. It may jump in either direction.
     #[must_use]
     pub fn wall(&self) -> WallMs {
         self.parts.clock.wall()
     }
 
     /// Waits for `time`.
-    #[expect(clippy::disallowed_methods, reason = "the one door to timers")]
+    #[expect(clippy::disallowed_methods, reason = "the only wrapper of tokio's timers")]
     pub fn sleep(&self, time: Duration) -> tokio::time::Sleep {
         tokio::time::sleep(time)
     }
 
-    /// Waits until this host's clock shows `at`.
+    /// Waits until this host's clock reaches `at`.
     pub fn sleep_until(&self, at: Mono) -> tokio::time::Sleep {
         self.sleep(at.since(self.now()))
     }
@@ -97,13 +97,13 @@ impl Host {
     /// Runs `work` for at most `time`.
     ///
     /// # Errors
-    /// [`Elapsed`] when the time ran out; `work` is dropped.
-    #[expect(clippy::disallowed_methods, reason = "the one door to timers")]
+    /// [`Elapsed`] if the timeout expires. `work` is then dropped.
+    #[expect(clippy::disallowed_methods, reason = "the only wrapper of tokio's timers")]
     pub fn timeout<F: Future>(&self, time: Duration, work: F) -> Timed<F> {
         Timed::new(tokio::time::timeout(time, work))
     }
 
-    /// Starts a task of this host. It runs on when the returned handle is dropped; see [`Task::abort_on_drop`].
+    /// Spawns a task on this host. Dropping the handle detaches it; see [`Task::abort_on_drop`].
     pub fn spawn<F>(&self, name: &'static str, work: F) -> Task<F::Output>
     where
         F: Future + Send + 'static,
@@ -115,15 +115,15 @@ impl Host {
         Task { result, abort }
     }
 
-    /// Runs `work` as this host's, in the task that awaits it.
+    /// Runs `work` in the calling task, with this host as the [`current`] one.
     pub fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         CURRENT.scope(self.clone(), work)
     }
 
-    /// Runs heavy or blocking work away from the tasks.
+    /// Runs CPU-heavy or blocking work off the async worker threads.
     ///
     /// # Errors
-    /// [`JoinError`] when the work panicked or the process is ending.
+    /// [`JoinError`] if the work panicked or the process is shutting down.
     pub async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -133,26 +133,26 @@ impl Host {
         result.await.map_err(|_dropped| JoinError)
     }
 
-    /// Binds a datagram socket for QUIC; port 0 takes a free one.
+    /// Binds a datagram socket for QUIC. Port 0 picks a free port.
     ///
     /// # Errors
-    /// What the network said, such as an address in use.
+    /// The network error, such as an address in use.
     pub fn datagram(&self, at: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
         self.parts.net.datagram(at)
     }
 
-    /// Listens for byte streams; port 0 takes a free one.
+    /// Listens for byte streams. Port 0 picks a free port.
     ///
     /// # Errors
-    /// What the network said, such as an address in use.
+    /// The network error, such as an address in use.
     pub async fn listen(&self, at: SocketAddr) -> io::Result<Box<dyn StreamListener>> {
         self.parts.net.listen(at).await
     }
 
-    /// The addresses of `host` (a name or an address), each with `port`.
+    /// Resolves `host`, a name or an address, to socket addresses with `port`.
     ///
     /// # Errors
-    /// What name resolution said.
+    /// The name resolution error.
     pub async fn lookup(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         self.parts.net.lookup(host, port).await
     }
@@ -160,7 +160,7 @@ impl Host {
     /// Connects a byte stream to `host` (a name or an address) and `port`.
     ///
     /// # Errors
-    /// What the network or name resolution said.
+    /// The network or name resolution error.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<ByteStream> {
         self.parts.net.connect(host, port).await
     }
@@ -171,7 +171,7 @@ impl Host {
         &self.parts.disk
     }
 
-    /// Fills `bytes` with random bytes fit for keys.
+    /// Fills `bytes` with cryptographically secure random bytes.
     pub fn fill_random(&self, bytes: &mut [u8]) {
         self.parts.entropy.fill(bytes);
     }
@@ -193,7 +193,7 @@ impl Host {
     }
 }
 
-/// A running task; awaiting it gives its result.
+/// A handle to a spawned task. Await it for the task's result.
 #[derive(Debug)]
 pub struct Task<T> {
     result: oneshot::Receiver<T>,
@@ -201,7 +201,7 @@ pub struct Task<T> {
 }
 
 impl<T> Task<T> {
-    /// Ends the task at its next await.
+    /// Aborts the task at its next await point.
     pub fn abort(&self) {
         self.abort.abort();
     }
@@ -212,7 +212,7 @@ impl<T> Task<T> {
         self.abort.is_finished()
     }
 
-    /// Ties the task to the returned guard: it ends when the guard is dropped.
+    /// Returns a guard that aborts the task when dropped.
     #[must_use]
     pub fn abort_on_drop(self) -> AbortOnDrop<T> {
         AbortOnDrop(self)
@@ -227,7 +227,7 @@ impl<T> Future for Task<T> {
     }
 }
 
-/// A task that ends with this guard.
+/// A task handle that aborts the task on drop.
 #[derive(Debug)]
 pub struct AbortOnDrop<T>(Task<T>);
 

@@ -1,9 +1,9 @@
-//! The only doors to the outside: clock, tasks, heavy computation, datagram sockets, byte streams, disk, entropy.
+//! The runtime abstraction: clock, tasks, blocking work, datagram sockets, byte streams, disk and entropy.
 //!
-//! Every node runs on a [`Host`]. Production's host ([`Host::real`]) opens the doors to the operating system; the
-//! simulator builds one from its own parts ([`Host::from_parts`]), so that the same node code runs on either. No
-//! other package of edge or central may name the operating system's clock, sockets, files or entropy (the lints in
-//! `.clippy.toml` hold that).
+//! Every node runs on a [`Host`]. In production it uses the operating system ([`Host::real`]). The simulator supplies
+//! its own implementations ([`Host::from_parts`]), so the same node code runs on both. No other package of edge or
+//! central may use the operating system's clock, sockets, files or entropy directly; the lints in `.clippy.toml`
+//! enforce that.
 
 mod disk;
 mod formats;

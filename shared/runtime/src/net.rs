@@ -14,21 +14,22 @@ pub trait AsyncStream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> AsyncStream for T {}
 
-/// A byte stream of whichever network the host has.
+/// A byte stream on the host's network, real or simulated.
 pub type ByteStream = Box<dyn AsyncStream>;
 
 /// Accepts byte streams. Dropping it stops listening.
 pub trait StreamListener: fmt::Debug + Send + Sync {
-    /// The next stream and its peer. Cancel safe.
+    /// Accepts the next stream and returns it with the peer's address. Cancel safe.
     ///
     /// # Errors
-    /// What the network said; transient errors (a peer that left, no free descriptor) may be followed by streams.
+    /// The network error. Accepting may succeed again after a transient one, such as an aborted connection or no free
+    /// descriptor.
     fn accept(&self) -> BoxFuture<'_, io::Result<(ByteStream, SocketAddr)>>;
 
-    /// The address bound.
+    /// The bound address.
     ///
     /// # Errors
-    /// When the socket is gone.
+    /// If the socket is closed.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
@@ -37,13 +38,13 @@ pub trait HostNetwork: fmt::Debug + Send + Sync {
     /// Binds a datagram socket.
     ///
     /// # Errors
-    /// What the network said.
+    /// The network error, such as an address in use.
     fn datagram(&self, at: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>>;
 
     /// Listens for byte streams.
     fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>>;
 
-    /// The addresses of a name, or of an address written out.
+    /// Resolves a name or a literal address.
     fn lookup<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
 
     /// Connects a byte stream to a name or an address.

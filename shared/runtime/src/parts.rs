@@ -1,4 +1,4 @@
-//! What a host is made of. Each trait has two implementations: the operating system's and the simulator's.
+//! The traits behind a host. Each is implemented for the operating system and for the simulator.
 
 use std::fmt;
 use std::future::Future;
@@ -10,44 +10,39 @@ use tokio::task::AbortHandle;
 
 use crate::{Disk, HostNetwork};
 
-/// A future behind a pointer, as object-safe traits need.
+/// A boxed future, as object-safe traits require.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Tells the time of one host. Timers run on tokio's clock, which the simulator pauses.
+/// A host's clock. Timers run on tokio's clock, which the simulator pauses.
 pub trait HostClock: fmt::Debug + Send + Sync {
     /// Monotonic time since the host started.
     fn mono(&self) -> Mono;
 
-    /// Wall time; may step either way.
+    /// Wall-clock time. It may jump in either direction.
     fn wall(&self) -> WallMs;
 }
 
 /// Runs a host's tasks.
 pub trait TaskSpawner: fmt::Debug + Send + Sync {
-    /// Starts `task`; `name` tells it apart in diagnostics.
+    /// Spawns `task`. `name` identifies it in diagnostics.
     fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) -> AbortHandle;
 
-    /// Runs blocking or heavy `work` away from the tasks, or inline where time is simulated.
+    /// Runs blocking or CPU-heavy `work` off the async worker threads, or inline in a simulation.
     fn compute(&self, work: Box<dyn FnOnce() + Send>);
 }
 
-/// Draws random bytes fit for keys.
+/// A source of cryptographically secure random bytes.
 pub trait Entropy: fmt::Debug + Send + Sync {
     /// Fills `bytes` with random bytes.
     fn fill(&self, bytes: &mut [u8]);
 }
 
-/// The parts of a host.
+/// The implementations that make up a host.
 #[derive(Clone, Debug)]
 pub struct HostParts {
-    /// Its clock.
     pub clock: Arc<dyn HostClock>,
-    /// Its tasks.
     pub tasks: Arc<dyn TaskSpawner>,
-    /// Its network.
     pub net: Arc<dyn HostNetwork>,
-    /// Its disk.
     pub disk: Arc<dyn Disk>,
-    /// Its entropy.
     pub entropy: Arc<dyn Entropy>,
 }

@@ -1,4 +1,4 @@
-//! Other programs on this machine. Only a real host has any, so nothing that is simulated may ask for one.
+//! Runs external programs. Simulated code must not use this.
 
 use std::io;
 use std::process::Stdio;
@@ -6,14 +6,15 @@ use std::process::Stdio;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-/// Runs a program with its arguments, without a shell, to its end. What it writes goes to this process's standard error. When this is
-/// dropped before that, or this process dies, the program is killed with its process group. What it leaves running at its end lives on.
+/// Runs a program with its arguments to completion, without a shell. Its output goes to this process's standard error.
+/// If the future is dropped or this process dies first, the program's process group is killed. Processes that it leaves
+/// running when it exits are not killed.
 ///
 /// # Errors
-/// It cannot be started, or its status is no success.
+/// If the program cannot be started or exits unsuccessfully.
 pub async fn run_program(command: &[String]) -> io::Result<()> {
     let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    // It leads the group, and ends it unless it is told a line before its input closes.
+    // The watchdog leads the process group, and kills it unless it reads a line before its input closes.
     let mut watchdog = Command::new("sh")
         .args(["-c", "read -r done || kill -KILL 0"])
         .stdin(Stdio::piped())
@@ -28,7 +29,7 @@ pub async fn run_program(command: &[String]) -> io::Result<()> {
         .process_group(group.cast_signed())
         .status()
         .await?;
-    // A program may have ended its whole group itself.
+    // The write fails if the program has killed its own process group.
     drop(watchdog_stdin.write_all(b"\n").await);
     watchdog.wait().await?;
     if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }

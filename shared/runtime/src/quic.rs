@@ -1,4 +1,4 @@
-//! quinn's runtime on a host: its timers, tasks and clock.
+//! Implements quinn's runtime (timers, tasks and clock) on a host.
 
 use std::future::Future;
 use std::io;
@@ -15,7 +15,7 @@ use crate::Host;
 pub struct QuicRuntime(pub Host);
 
 impl quinn::Runtime for QuicRuntime {
-    #[expect(clippy::disallowed_methods, reason = "quinn counts in standard instants, on tokio's clock")]
+    #[expect(clippy::disallowed_methods, reason = "quinn needs std instants on tokio's clock")]
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn quinn::AsyncTimer>> {
         Box::pin(Timer(Box::pin(tokio::time::sleep_until(at.into()))))
     }
@@ -28,7 +28,7 @@ impl quinn::Runtime for QuicRuntime {
         Err(io::Error::new(io::ErrorKind::Unsupported, "sockets come from the host"))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "quinn counts in standard instants, on tokio's clock")]
+    #[expect(clippy::disallowed_methods, reason = "quinn needs std instants on tokio's clock")]
     fn now(&self) -> Instant {
         tokio::time::Instant::now().into_std()
     }

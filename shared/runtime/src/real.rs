@@ -1,6 +1,6 @@
-//! The operating system's side of every door.
+//! The operating system's implementations of the host traits.
 
-#![expect(clippy::disallowed_methods, reason = "the one module that opens the operating system's doors")]
+#![expect(clippy::disallowed_methods, reason = "the one module that calls the operating system")]
 
 mod disk;
 mod net;

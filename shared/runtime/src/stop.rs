@@ -1,29 +1,29 @@
-//! Asking tasks to stop. A node first drains (takes nothing new, ends what it has), then stops.
+//! The signal for graceful shutdown. A node first drains (accepts no new work and finishes the rest), then stops.
 
 use tokio::sync::watch;
 
-/// Asks all holders of its [`StopToken`] to stop. Dropping it asks too.
+/// Triggers its [`StopToken`]s, explicitly or on drop.
 #[derive(Debug)]
 pub struct StopHandle(watch::Sender<bool>);
 
-/// Tells whether to stop. Cheap to clone.
+/// The receiving side of a stop request. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct StopToken(watch::Receiver<bool>);
 
 impl StopHandle {
-    /// A stopper and what it controls.
+    /// Creates a handle and its token.
     #[must_use]
     pub fn new() -> (Self, StopToken) {
         let (sender, receiver) = watch::channel(false);
         (Self(sender), StopToken(receiver))
     }
 
-    /// Asks to stop.
+    /// Requests a stop.
     pub fn stop(&self) {
         self.0.send_replace(true);
     }
 
-    /// Another handle on what this controls.
+    /// Returns another token for this handle.
     #[must_use]
     pub fn subscribe(&self) -> StopToken {
         StopToken(self.0.subscribe())
@@ -31,16 +31,16 @@ impl StopHandle {
 }
 
 impl StopToken {
-    /// Whether a stop was asked for.
+    /// Whether a stop was requested.
     #[must_use]
     pub fn is_requested(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()
     }
 
-    /// Waits until a stop is asked for. Cancel safe.
+    /// Waits until a stop is requested. Cancel safe.
     pub async fn requested(&self) {
         let mut receiver = self.0.clone();
-        // An error means that the stopper is gone, which asks to stop as well.
+        // An error means that the handle was dropped, which also requests a stop.
         drop(receiver.wait_for(|stop| *stop).await);
     }
 }

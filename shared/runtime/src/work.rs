@@ -1,5 +1,5 @@
-//! Futures that hold the work they drive in place. An `async` block would hold it twice: once as captured, once as
-//! awaited; with every layer the size of a task would double.
+//! Hand-written futures that store their inner future once. An `async` block would store it twice, as captured and as
+//! awaited, which doubles a task's size with each layer.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tokio::time::Timeout;
 use crate::Elapsed;
 
 pin_project! {
-    /// Work whose result goes to whoever waits for it.
+    /// Runs a future and sends its output to a channel.
     pub(crate) struct Reporting<F: Future> {
         #[pin]
         work: F,
@@ -32,14 +32,14 @@ impl<F: Future> Future for Reporting<F> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.project();
         let result = ready!(this.work.poll(cx));
-        // The receiver may be gone: then nobody wants the result.
+        // The receiver is gone if the task was detached.
         drop(this.done.take().map(|done| done.send(result)));
         Poll::Ready(())
     }
 }
 
 pin_project! {
-    /// Work under a limit of time; [`Elapsed`] when it ran out.
+    /// A future with a timeout. Yields [`Elapsed`] if it expires.
     #[must_use = "futures do nothing unless polled"]
     pub struct Timed<F> {
         #[pin]

@@ -1,4 +1,5 @@
-//! JSON Schema, draft 2020-12 unless `$schema` names another. A schema stands alone: no `$ref` leads to a file or a server.
+//! JSON Schema validation, using draft 2020-12 unless `$schema` names another. Schemas must be self-contained: `$ref`
+//! never loads a file or URL.
 
 use std::fmt;
 
@@ -13,18 +14,18 @@ pub struct SchemaValidator {
     root: SchemaIndex,
 }
 
-/// A text that is no schema.
+/// A text is not a valid, self-contained JSON Schema.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("is no JSON Schema that stands alone: {0}")]
+#[error("is not a valid, self-contained JSON Schema: {0}")]
 pub struct InvalidSchemaError(String);
 
-/// The first place at which a document breaks its schema.
+/// The first location at which a document violates its schema.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("at {pointer:?}: {rule}")]
 pub struct SchemaViolationError {
     /// A JSON Pointer.
     pub pointer: String,
-    /// What is wanted there. It may quote the document, and so does not belong in logs.
+    /// The violated rule. It may quote the document, so it must not be logged.
     pub rule: String,
 }
 
@@ -32,7 +33,7 @@ impl SchemaValidator {
     /// Compiles the text of a schema.
     ///
     /// # Errors
-    /// [`InvalidSchemaError`] says what is wrong.
+    /// [`InvalidSchemaError`] describes the problem.
     pub fn new(text: &str) -> Result<Self, InvalidSchemaError> {
         let bad = |error: &dyn fmt::Display| InvalidSchemaError(format!("{error:#}").replace('\n', " "));
         let (mut schemas, mut compiler) = (Schemas::new(), Compiler::new());
@@ -47,7 +48,7 @@ impl SchemaValidator {
     /// Checks a document.
     ///
     /// # Errors
-    /// [`SchemaViolationError`], also when it is no JSON.
+    /// [`SchemaViolationError`] if the document violates the schema or is not JSON.
     pub fn check(&self, document: &[u8]) -> Result<(), SchemaViolationError> {
         let document: Value = serde_json::from_slice(document).map_err(|_no_json| SchemaViolationError {
             pointer: String::new(),
@@ -67,7 +68,7 @@ impl SchemaValidator {
 
 impl fmt::Debug for SchemaValidator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Validator")
+        f.write_str("SchemaValidator")
     }
 }
 

@@ -1,14 +1,14 @@
-//! Decimal amounts of money, read digit by digit: exact, or refused.
+//! Exact parsing and formatting of decimal dollar amounts, without floating point.
 
 use base::NanoUsd;
 
-/// Decimals of a dollar that a nano-dollar has.
+/// The decimal places of a nano-dollar.
 const DECIMALS: usize = 9;
 
-/// Reads dollars such as `0.15` or `12`.
+/// Parses dollars such as `0.15` or `12`.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with the problem and a hint.
 pub fn dollars(text: &str) -> Result<NanoUsd, String> {
     let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
@@ -17,7 +17,7 @@ pub fn dollars(text: &str) -> Result<NanoUsd, String> {
     }
     let kept = fraction.trim_end_matches('0');
     if kept.len() > DECIMALS {
-        return Err(format!("has {} decimals; a dollar has {DECIMALS} at most here", kept.len()));
+        return Err(format!("has {} decimals; at most {DECIMALS} are allowed", kept.len()));
     }
     let too_large = |_overflow| format!("{text} exceeds the largest amount, $18446744073.70");
     let whole: u128 = whole.parse().map_err(too_large)?;
@@ -28,7 +28,7 @@ pub fn dollars(text: &str) -> Result<NanoUsd, String> {
         .map_err(|_large| format!("{text} exceeds the largest amount, $18446744073.70"))
 }
 
-/// Writes dollars as [`dollars`] reads them.
+/// Formats an amount so that [`dollars`] parses it back.
 #[must_use]
 pub fn text(amount: NanoUsd) -> String {
     let (whole, nano) = (amount.0 / 1_000_000_000, amount.0 % 1_000_000_000);

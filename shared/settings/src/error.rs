@@ -1,21 +1,21 @@
-//! A fault of a file and its place.
+//! An error in a configuration file, with its position.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A fault and its place.
+/// An error in a configuration file, with its position.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SettingError {
-    /// The file; empty when the fault is of something that no file mentions.
+    /// The file name. Empty if the error concerns something that no file mentions.
     pub file: String,
-    /// Line, from 1; 0 without a file.
+    /// The line, from 1; 0 without a file.
     pub line: u32,
-    /// Column, from 1; 0 without a file.
+    /// The column, from 1; 0 without a file.
     pub column: u32,
-    /// The field, from the top of the file; empty when it is the file as a whole.
+    /// The path of the field. Empty for the file as a whole.
     pub field: String,
-    /// What is wrong and how to mend it.
+    /// The problem and a hint for fixing it.
     pub what: String,
 }
 
@@ -31,7 +31,7 @@ impl fmt::Display for SettingError {
     }
 }
 
-/// Faults as people read them, one a line.
+/// Formats errors for display, one per line.
 #[must_use]
 pub fn list(faults: &[SettingError]) -> String {
     faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")

@@ -1,4 +1,4 @@
-//! Reads the fields of one mapping; what no one asked for is a fault.
+//! Reads the fields of a mapping and collects all errors. Unknown fields are errors.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,14 +10,13 @@ use base::NanoUsd;
 use crate::redact::{redact, redact_field};
 use crate::{FieldKey, SettingError, SettingValue, SourcePosition, ValueKind, decimal};
 
-/// A value and how an operator calls it.
+/// A value with its file and field path.
 #[derive(Clone, Debug)]
 pub struct SettingNode<'a> {
     /// The file's name.
     pub file: &'a str,
-    /// The value's fields from the top, such as `models[2].name`; empty for the whole.
+    /// The field path, such as `models[2].name`. Empty for the root.
     pub path: String,
-    /// The value.
     pub value: &'a SettingValue,
 }
 
@@ -33,7 +32,7 @@ impl<'a> SettingNode<'a> {
         Some(items.iter().enumerate().map(item).collect())
     }
 
-    /// A fault of this value.
+    /// Creates an error at this value.
     pub fn error(&self, message: impl Into<String>) -> SettingError {
         self.error_at(self.value.at, message)
     }
@@ -49,10 +48,10 @@ impl<'a> SettingNode<'a> {
     }
 }
 
-/// Reads a value, or says what is wrong with it.
+/// Parses a value, or returns an error message.
 pub type ValueParser<T> = fn(&SettingValue) -> Result<T, String>;
 
-/// The fields of one mapping.
+/// Reads the fields of one mapping and records errors.
 #[derive(Debug)]
 pub struct FieldReader<'a, 'f> {
     node: SettingNode<'a>,
@@ -62,24 +61,23 @@ pub struct FieldReader<'a, 'f> {
 }
 
 impl<'a, 'f> FieldReader<'a, 'f> {
-    /// The fields of `node`; `None`, and a fault, when it is not a mapping.
+    /// Starts reading `node`. Records an error and returns `None` if it is not a mapping.
     pub fn open(node: &SettingNode<'a>, errors: &'f mut Vec<SettingError>) -> Option<Self> {
         let ValueKind::Map(fields) = &node.value.kind else {
-            errors
-                .push(node.error(format!("must be a mapping of fields, this is {}", node.value.describe())));
+            errors.push(node.error(format!("must be a mapping of fields, found {}", node.value.describe())));
             return None;
         };
         let fields = fields.iter().map(|(key, value)| (key, value, false)).collect();
         Some(Self { node: node.clone(), fields, known_fields: Vec::new(), errors })
     }
 
-    /// Reports every field that nobody asked for.
+    /// Reports every field that was not read as unknown.
     pub fn finish(self) {
         for (key, _value, _taken) in self.fields.iter().filter(|(_key, _value, taken)| !taken) {
             let known = self.known_fields.join(", ");
             let message = match nearest(&key.name, &self.known_fields) {
                 Some(near) => format!("no such field; did you mean {near:?}?"),
-                None => format!("no such field; known here are {known}"),
+                None => format!("no such field; the known fields are {known}"),
             };
             let node =
                 SettingNode { path: join(&self.node.path, &redact_field(&key.name)), ..self.node.clone() };
@@ -106,7 +104,7 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         }
     }
 
-    /// A field that must be there.
+    /// Reads a required field.
     pub fn required<T>(&mut self, name: &'static str, read: ValueParser<T>) -> Option<T> {
         match self.take(name) {
             Some(node) => self.read(&node, read),
@@ -117,20 +115,20 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         }
     }
 
-    /// Reports that a field is absent, at the mapping that lacks it.
+    /// Reports a missing field, at the position of its mapping.
     pub fn missing(&mut self, name: &str, message: impl Into<String>) {
         let node = SettingNode { path: join(&self.node.path, name), ..self.node.clone() };
         self.errors.push(node.error(message));
     }
 
-    /// Reports a fault of a field that is there, at its value.
+    /// Reports an error at the value of an existing field.
     pub fn invalid(&mut self, name: &str, message: impl Into<String>) {
         let at = self.node.value.position_of(name);
         let node = SettingNode { path: join(&self.node.path, name), ..self.node.clone() };
         self.errors.push(node.error_at(at, message));
     }
 
-    /// A field that may be absent: outer `None` when it is at fault.
+    /// Reads an optional field. The outer `None` means an error.
     pub fn optional<T>(&mut self, name: &'static str, read: ValueParser<T>) -> Option<Option<T>> {
         match self.take(name) {
             Some(node) => self.read(&node, read).map(Some),
@@ -138,12 +136,12 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         }
     }
 
-    /// A field that may be absent, with what then counts.
+    /// Reads an optional field that has a default.
     pub fn or<T>(&mut self, name: &'static str, read: ValueParser<T>, default: T) -> Option<T> {
         self.optional(name, read).map(|given| given.unwrap_or(default))
     }
 
-    /// A field that is a list of plain values; `None` when absent.
+    /// Reads a list of scalars. The inner `None` means absent, the outer an error.
     pub fn list<T>(&mut self, name: &'static str, read: ValueParser<T>) -> Option<Option<Vec<T>>> {
         if !self.has(name) {
             self.known_fields.push(name);
@@ -155,7 +153,7 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         (read.len() == count).then_some(Some(read))
     }
 
-    /// A field that is a mapping whose names are the writer's; empty when absent, `None` when at fault.
+    /// Reads a mapping with user-defined keys. Returns an empty map if it is absent, and `None` on error.
     pub fn entries<T>(
         &mut self,
         name: &'static str,
@@ -177,17 +175,17 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         self.fields.iter().any(|(key, value, _taken)| key.name == name && !value.is_null())
     }
 
-    /// The items of a list; none when it is absent, and a fault when it is not a list.
+    /// Returns the items of a list, or none if it is absent. Records an error if the field is not a list.
     pub fn items(&mut self, name: &'static str) -> Vec<SettingNode<'a>> {
         let Some(node) = self.take(name) else { return Vec::new() };
         let Some(items) = node.items() else {
-            self.errors.push(node.error(format!("must be a list, this is {}", node.value.describe())));
+            self.errors.push(node.error(format!("must be a list, found {}", node.value.describe())));
             return Vec::new();
         };
         items
     }
 
-    /// Reads each item of a list as a mapping; `None` when one is at fault.
+    /// Reads a list of mappings. Returns `None` if any has an error.
     pub fn mappings<T>(
         &mut self,
         name: &'static str,
@@ -199,7 +197,7 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         (self.errors.len() == before).then_some(read)
     }
 
-    /// Reads a field that is one mapping or a list of mappings; none when it is absent, `None` when it is at fault.
+    /// Reads one mapping or a list of mappings. Returns an empty list if the field is absent, and `None` on error.
     pub fn one_or_more<T>(
         &mut self,
         name: &'static str,
@@ -212,7 +210,7 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         (read.len() == count).then_some(read)
     }
 
-    /// Reads a field that is a mapping; inner `None` when it is absent, outer when it is at fault.
+    /// Reads a nested mapping. The inner `None` means absent, the outer an error.
     pub fn mapping<T>(
         &mut self,
         name: &'static str,
@@ -224,7 +222,7 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         }
     }
 
-    /// Reads one mapping below this one.
+    /// Reads `node` as a nested mapping.
     pub fn mapping_of<T>(
         &mut self,
         node: &SettingNode<'_>,
@@ -237,7 +235,7 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         value.filter(|_value| self.errors.len() == before)
     }
 
-    /// Records a fault of a node below this mapping.
+    /// Records an error of a nested node.
     pub fn push_error(&mut self, fault: SettingError) {
         self.errors.push(fault);
     }
@@ -247,13 +245,13 @@ fn join(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }
 
-/// The known name that `wrong` most likely meant.
+/// The known name closest to the misspelled `wrong`, if one is close enough.
 fn nearest<'n>(wrong: &str, known: &[&'n str]) -> Option<&'n str> {
     let scored = known.iter().map(|name| (distance(wrong, name), *name));
     scored.min().filter(|(edits, name)| *edits <= 2.max(name.len() / 3)).map(|(_edits, name)| name)
 }
 
-/// Edits that turn one word into another (Levenshtein), one row at a time.
+/// The Levenshtein distance, computed one row at a time.
 fn distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, left) in a.bytes().enumerate() {
@@ -272,25 +270,25 @@ fn distance(a: &str, b: &str) -> usize {
     row.last().copied().unwrap_or(0)
 }
 
-/// A text. A bare number is one too: names may look like numbers.
+/// Parses a string. Bare numbers are accepted, because names may look like numbers.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with the problem and a hint.
 pub fn text(value: &SettingValue) -> Result<String, String> {
     match &value.kind {
         ValueKind::Text(text) => Ok(text.clone()),
         ValueKind::Number(digits) => Ok(digits.clone()),
-        ValueKind::Bool(_) => Err("must be a text, this is true or false; put it in quotes".to_owned()),
+        ValueKind::Bool(_) => Err("must be a string, found a boolean; put it in quotes".to_owned()),
         ValueKind::Null | ValueKind::List(_) | ValueKind::Map(_) => {
-            Err(format!("must be a text, this is {}", value.describe()))
+            Err(format!("must be a string, found {}", value.describe()))
         }
     }
 }
 
-/// The path of a file or a directory; a bare number is none.
+/// Parses a file or directory path. Bare numbers are rejected.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with the problem and a hint.
 pub fn path(value: &SettingValue) -> Result<PathBuf, String> {
     match &value.kind {
         ValueKind::Text(text) if text.is_empty() => {
@@ -302,24 +300,24 @@ pub fn path(value: &SettingValue) -> Result<PathBuf, String> {
         | ValueKind::Null
         | ValueKind::List(_)
         | ValueKind::Map(_) => {
-            Err(format!("must be a text, this is {}; put a path in quotes", value.describe()))
+            Err(format!("must be a string, found {}; put a path in quotes", value.describe()))
         }
     }
 }
 
-/// A name or another word with rules of its own.
+/// Parses a name or another validated identifier.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with the problem and a hint.
 pub fn word<T: FromStr<Err = base::IdError>>(value: &SettingValue) -> Result<T, String> {
     let text = text(value)?;
     text.parse().map_err(|error| format!("{text:?} {error}"))
 }
 
-/// An address and a port.
+/// Parses an IP address and port.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with the problem and a hint.
 pub fn address(value: &SettingValue) -> Result<SocketAddr, String> {
     let text = text(value)?;
     text.parse().map_err(|_bad| {
@@ -327,10 +325,11 @@ pub fn address(value: &SettingValue) -> Result<SocketAddr, String> {
     })
 }
 
-/// The root of an OTLP/HTTP endpoint. Spans go there in cleartext: a collector runs beside the node and encrypts onwards.
+/// Parses the base URL of an OTLP/HTTP collector. Only cleartext is supported: the collector runs beside the node and
+/// encrypts onward traffic.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with the problem and a hint.
 pub fn collector(value: &SettingValue) -> Result<String, String> {
     let given = text(value)?;
     let uri = given.parse::<http::Uri>().ok();
@@ -340,15 +339,15 @@ pub fn collector(value: &SettingValue) -> Result<String, String> {
     if good {
         Ok(given)
     } else {
-        Err("is no collector's address; give the root of its OTLP/HTTP endpoint, such as http://127.0.0.1:4318"
+        Err("is not a collector URL; give the root of its OTLP/HTTP endpoint, such as http://127.0.0.1:4318"
             .to_owned())
     }
 }
 
-/// True or false.
+/// Parses a boolean.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with the problem and a hint.
 pub fn flag(value: &SettingValue) -> Result<bool, String> {
     match value.kind {
         ValueKind::Bool(flag) => Ok(flag),
@@ -356,17 +355,17 @@ pub fn flag(value: &SettingValue) -> Result<bool, String> {
         | ValueKind::Number(_)
         | ValueKind::Text(_)
         | ValueKind::List(_)
-        | ValueKind::Map(_) => Err(format!("must be true or false, this is {}", value.describe())),
+        | ValueKind::Map(_) => Err(format!("must be true or false, found {}", value.describe())),
     }
 }
 
-/// A whole number that fits `T`.
+/// Parses a non-negative integer that fits `T`.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with the problem and a hint.
 pub fn whole<T: FromStr>(value: &SettingValue) -> Result<T, String> {
     let (ValueKind::Number(digits) | ValueKind::Text(digits)) = &value.kind else {
-        return Err(format!("must be a whole number, this is {}", value.describe()));
+        return Err(format!("must be a whole number, found {}", value.describe()));
     };
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!("must be a whole number of digits, not {digits:?}"));
@@ -374,36 +373,36 @@ pub fn whole<T: FromStr>(value: &SettingValue) -> Result<T, String> {
     digits.parse().map_err(|_too_large| format!("{digits} is too large"))
 }
 
-/// An exact amount of dollars.
+/// Parses an exact amount of dollars.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with the problem and a hint.
 pub fn dollars(value: &SettingValue) -> Result<NanoUsd, String> {
     match &value.kind {
         ValueKind::Number(digits) | ValueKind::Text(digits) => decimal::dollars(digits),
         ValueKind::Null | ValueKind::Bool(_) | ValueKind::List(_) | ValueKind::Map(_) => {
-            Err(format!("must be an amount of dollars, this is {}", value.describe()))
+            Err(format!("must be an amount of dollars, found {}", value.describe()))
         }
     }
 }
 
-/// Digits that are read once their unit is known.
+/// Returns a number's digits, to be parsed once its unit is known.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with the problem and a hint.
 pub fn number(value: &SettingValue) -> Result<String, String> {
     match &value.kind {
         ValueKind::Number(digits) | ValueKind::Text(digits) => Ok(digits.clone()),
         ValueKind::Null | ValueKind::Bool(_) | ValueKind::List(_) | ValueKind::Map(_) => {
-            Err(format!("must be a number, this is {}", value.describe()))
+            Err(format!("must be a number, found {}", value.describe()))
         }
     }
 }
 
-/// A whole number of which nothing would be left if it were zero.
+/// Parses an integer of at least 1.
 ///
 /// # Errors
-/// What is wrong, in words.
+/// A message that describes the problem.
 pub fn positive<T: FromStr + Default + PartialOrd>(value: &SettingValue) -> Result<T, String> {
     Some(whole(value)?).filter(|number| *number > T::default()).ok_or_else(|| "must be at least 1".to_owned())
 }

@@ -1,4 +1,4 @@
-//! Where another node is: a host by name or by address, and a port. A name is looked up by whoever dials, each time anew.
+//! A node's address as a host and a port. A host name is resolved on every dial.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,14 +9,13 @@ use crate::{SettingValue, text};
 /// A host and a port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
-    /// A name, or an address without brackets.
+    /// A host name, or an IP address without brackets.
     pub host: String,
-    /// The port.
     pub port: u16,
 }
 
 impl HostPort {
-    /// The address, when it is written out.
+    /// Returns the socket address if the host is a literal IP address.
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         Some(SocketAddr::new(self.host.parse().ok()?, self.port))
@@ -38,7 +37,7 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// It is neither an address nor a name with a port.
+/// A string is not a valid host and port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("is not a host and a port, such as central-eu.example:7400, 10.0.0.1:7400 or [2001:db8::1]:7400")]
 pub struct ParseHostPortError;
@@ -52,7 +51,7 @@ impl FromStr for HostPort {
         }
         let (host, port) = text.rsplit_once(':').ok_or(ParseHostPortError)?;
         let port = port.parse().map_err(|_not_a_port| ParseHostPortError)?;
-        // What looks like an IPv4 address and is none would be looked up in vain.
+        // Reject a malformed IPv4 address, which would never resolve.
         let digits = host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
         if digits || host.len() > 253 || !host.split('.').all(is_label) {
             return Err(ParseHostPortError);
@@ -61,7 +60,8 @@ impl FromStr for HostPort {
     }
 }
 
-/// A part of a name (RFC 1123, section 2.1; underscores occur inside clusters).
+/// Whether `label` is a valid DNS label (RFC 1123, section 2.1). Underscores are allowed because they occur inside
+/// clusters.
 fn is_label(label: &str) -> bool {
     let inside = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     (1..=63).contains(&label.len())
@@ -70,10 +70,10 @@ fn is_label(label: &str) -> bool {
         && !label.ends_with('-')
 }
 
-/// A host by name or address, and a port.
+/// Parses a host name or address with a port.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with the problem and a hint.
 pub fn host_port(value: &SettingValue) -> Result<HostPort, String> {
     let text = text(value)?;
     text.parse().map_err(|error: ParseHostPortError| format!("{text:?} {error}"))

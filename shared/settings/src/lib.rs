@@ -1,7 +1,7 @@
-//! Files that people write, as trees whose every value knows its place, and a reader that reports every fault at once.
+//! Parses YAML and TOML configuration into a tree with source positions, and reports all errors at once.
 //!
-//! A fault reads `file:line:column: field: what is wrong and the mend`. Fields that nobody asked for are faults. Numbers
-//! keep the digits that were written, so that money is never read through a float. Nothing here opens a file.
+//! An error reads `file:line:column: field: problem and hint`. Unknown fields are errors. Numbers keep their original
+//! digits, so money never passes through a float. This crate does no file I/O.
 
 pub mod decimal;
 mod error;

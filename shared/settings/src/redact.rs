@@ -15,7 +15,7 @@ const MIN_PREFIXED_LEN: usize = 12;
 /// A run of letters and digits looks random from this length on. Names have separators long before it.
 const MIN_RANDOM_LEN: usize = 20;
 
-/// `text` with every word that looks like a secret replaced by stars. Digests behind `sha256:` stay.
+/// Replaces every word that looks like a secret with asterisks. Digests after `sha256:` are kept.
 #[must_use]
 pub fn redact(text: &str) -> String {
     let (mut redacted, mut is_digest) = (String::with_capacity(text.len()), false);
@@ -29,8 +29,8 @@ pub fn redact(text: &str) -> String {
     redacted
 }
 
-/// The name of an unknown field, for a message. With its colon left out a field's name includes the value, so everything
-/// behind the first word is starred.
+/// Redacts the name of an unknown field. If the colon was forgotten, the name includes the value, so everything after
+/// the first word is masked.
 pub(crate) fn redact_field(name: &str) -> String {
     let word = name.split(|c| !is_word_character(c) || c == '=').next().unwrap_or_default();
     let is_random = word.len() >= MIN_RANDOM_LEN && word.bytes().any(|byte| byte.is_ascii_digit());

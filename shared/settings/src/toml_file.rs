@@ -1,14 +1,14 @@
-//! TOML as a tree.
+//! Parses TOML into a value tree.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use crate::{FieldKey, SettingValue, SourcePosition, SyntaxError, ValueKind};
 
-/// Reads a TOML document.
+/// Parses a TOML document.
 ///
 /// # Errors
-/// Every place where it is not well formed.
+/// Every syntax error.
 pub fn toml(text: &str) -> Result<SettingValue, Vec<SyntaxError>> {
     let (table, errors) = DeTable::parse_recoverable(text);
     let lines = &LineIndex::of(text);
@@ -54,7 +54,7 @@ fn to_value(value: Spanned<DeValue<'_>>, lines: &LineIndex<'_>) -> SettingValue 
     SettingValue { at, kind }
 }
 
-/// A text and where its lines start, so that a place is found without reading all before it.
+/// The line starts of a document, to convert an offset to a position without a scan.
 struct LineIndex<'a> {
     text: &'a str,
     starts: Vec<usize>,

@@ -1,79 +1,74 @@
-//! The tree of a file.
+//! The value tree of a configuration file.
 
-/// Where a value begins.
+/// A position in a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SourcePosition {
-    /// From 1.
+    /// Counted from 1.
     pub line: u32,
-    /// From 1.
+    /// Counted from 1.
     pub column: u32,
 }
 
-/// A value and its place.
+/// A value with its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingValue {
-    /// Where it begins.
+    /// The start of the value.
     pub at: SourcePosition,
-    /// What it is.
     pub kind: ValueKind,
 }
 
-/// What a value is.
+/// The type and content of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ValueKind {
-    /// Nothing was written.
+    /// An empty value.
     Null,
-    /// True or false.
     Bool(bool),
-    /// Digits as they were written.
+    /// The digits exactly as written.
     Number(String),
-    /// Characters.
+    /// A string.
     Text(String),
-    /// Values in order.
     List(Vec<SettingValue>),
-    /// Fields in order.
+    /// Fields in file order.
     Map(Vec<(FieldKey, SettingValue)>),
 }
 
-/// A field's name and its place.
+/// A field name with its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldKey {
-    /// Where it begins.
+    /// The start of the name.
     pub at: SourcePosition,
-    /// Its name.
     pub name: String,
 }
 
-/// The text is not of its format.
+/// A file is not well-formed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyntaxError {
-    /// Where, as far as the reader knows.
+    /// The position, as far as the parser knows it.
     pub at: SourcePosition,
-    /// Why.
     pub message: String,
 }
 
 impl SettingValue {
-    /// Whether nothing was written.
+    /// Whether the value is empty.
     #[must_use]
     pub const fn is_null(&self) -> bool {
         matches!(self.kind, ValueKind::Null)
     }
 
-    /// What the value is, in words.
+    /// The value's type, for error messages.
     #[must_use]
     pub const fn describe(&self) -> &'static str {
         match self.kind {
             ValueKind::Null => "nothing",
-            ValueKind::Bool(_) => "true or false",
+            ValueKind::Bool(_) => "a boolean",
             ValueKind::Number(_) => "a number",
-            ValueKind::Text(_) => "a text",
+            ValueKind::Text(_) => "a string",
             ValueKind::List(_) => "a list",
             ValueKind::Map(_) => "a mapping",
         }
     }
 
-    /// The place of the field that `path` (such as `replicas[0].url`) names, or of the nearest value around it.
+    /// The position of the field at `path` (such as `replicas[0].url`), or of its nearest existing ancestor.
     #[must_use]
     pub fn position_of(&self, path: &str) -> SourcePosition {
         let mut value = self;

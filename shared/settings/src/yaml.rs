@@ -1,4 +1,4 @@
-//! YAML as a tree.
+//! Parses YAML into a value tree.
 
 use std::fmt;
 use std::ops::Range;
@@ -8,22 +8,22 @@ use serde_saphyr::{Location, Spanned};
 
 use crate::{FieldKey, SettingValue, SourcePosition, SyntaxError, ValueKind, redact};
 
-/// Deepest nesting of a file; ours need five.
+/// Maximum nesting depth. Valid configuration needs five levels.
 const MAX_DEPTH: usize = 32;
 
-/// Most values of a file of up to 6 MB, those that aliases repeat included.
+/// Maximum values in a file of up to 6 MB, including those that aliases repeat.
 const MAX_VALUES: usize = 2_000_000;
 
 /// A larger file may have one value per this many bytes, so that aliases cannot multiply its size.
 const BYTES_PER_VALUE: usize = 3;
 
-/// Most bytes of text in all values of a small file, those that aliases repeat included.
+/// Maximum total size of the scalars in a small file, including those that aliases repeat.
 const MAX_TEXT_BYTES: usize = 64 * 1024 * 1024;
 
-/// Reads one YAML document.
+/// Parses one YAML document.
 ///
 /// # Errors
-/// [`SyntaxError`] when it is not well formed.
+/// [`SyntaxError`] if it is not well-formed.
 pub fn yaml(text: &str) -> Result<SettingValue, SyntaxError> {
     parse_bounded(text, MAX_VALUES.max(text.len() / BYTES_PER_VALUE))
 }
@@ -54,7 +54,7 @@ fn error_message(error: &str, max_values: usize) -> String {
         line if line.starts_with("budget breached") => {
             format!("more values or aliases than a file may have ({max_values} values); split the file")
         }
-        // What follows speaks of the reader's options, which are not the operator's.
+        // Cut the advice about parser options, which an operator cannot set.
         line => {
             let what = line.split_once(", set DuplicateKeyPolicy").map_or(line, |(what, _option)| what);
             format!("not well-formed YAML: {what}")
@@ -62,7 +62,7 @@ fn error_message(error: &str, max_values: usize) -> String {
     }
 }
 
-/// The first line of a message, without the position that we print ourselves.
+/// The first line of a message, without the position, which is printed separately.
 fn first_line(what: &str) -> &str {
     let line = what.lines().next().unwrap_or(what);
     line.split_once(" at line ").map_or(line, |(before, _position)| before)
@@ -73,7 +73,7 @@ fn to_position(location: Location) -> SourcePosition {
     SourcePosition { line: narrow(location.line()), column: narrow(location.column()) }
 }
 
-/// A value as the YAML reader gives it.
+/// A value as the YAML parser yields it.
 enum RawYaml {
     Null,
     Bool(bool),
@@ -83,10 +83,10 @@ enum RawYaml {
     Map(Vec<(FieldKey, PositionedYaml)>),
 }
 
-/// A value with the parts of its location that are needed, which takes a fraction of the memory of a `Spanned`.
+/// A value with only the needed parts of its location. It uses a fraction of the memory of a `Spanned`.
 struct PositionedYaml {
     at: SourcePosition,
-    /// The bytes of the file that define it.
+    /// The byte range that defines the value.
     written: Range<u32>,
     raw: RawYaml,
 }
@@ -123,7 +123,7 @@ fn to_value(positioned: PositionedYaml, text: &str) -> SettingValue {
     SettingValue { at: positioned.at, kind }
 }
 
-/// The characters of a value as they stand in the file.
+/// The value's source text.
 fn written(bytes: Range<u32>, text: &str) -> Option<&str> {
     let bytes = usize::try_from(bytes.start).ok()?..usize::try_from(bytes.end).ok()?;
     text.get(bytes).map(str::trim).filter(|written| !written.is_empty())

@@ -1,4 +1,4 @@
-//! Signatures of private APIs: HMAC-SHA256 (RFC 2104) of a text that the operator describes.
+//! Request signatures for private APIs: HMAC-SHA256 (RFC 2104) over an operator-defined template.
 
 use base::template;
 use data_encoding::{BASE64, HEXLOWER};
@@ -6,14 +6,15 @@ use wire::catalog::{Hmac, SignatureEncoding};
 
 use crate::{CredentialFormatError, SignableRequest, mac, sha256_hex, split_credential, to_datetime};
 
-/// What both the signed text and the headers may name. The text may name `body` too, the headers `signature`.
+/// Placeholders allowed in both the signed text and the headers. The text may also use `body`, and the headers
+/// `signature`.
 pub const PLACEHOLDERS: [&str; 9] =
     ["method", "host", "path", "body_sha256", "timestamp", "timestamp_ms", "date", "nonce", "key_id"];
 
-/// The headers that sign `request`; `nonce` is drawn for it.
+/// Returns the headers that sign `request`. `nonce` must be a fresh random number.
 ///
 /// # Errors
-/// [`CredentialFormatError`] when it lacks the key's id.
+/// [`CredentialFormatError`] if the credential lacks the key id.
 pub fn sign<'a>(
     scheme: &'a Hmac,
     credential: &str,

@@ -13,10 +13,10 @@ use crate::{CredentialFormatError, mac};
 const NO_RSA_KEY: CredentialFormatError =
     CredentialFormatError("an RSA private key of 2048, 3072 or 4096 bits in PEM, not encrypted");
 
-/// A token issued `at`; `id` is drawn for it.
+/// Creates a token issued at time `at`. `id` must be a fresh random number.
 ///
 /// # Errors
-/// [`CredentialFormatError`] when it is no key of the algorithm.
+/// [`CredentialFormatError`] if the credential is not a key for the algorithm.
 pub fn sign(scheme: &Jwt, credential: &str, at: WallMs, id: u128) -> Result<String, CredentialFormatError> {
     let key_id = scheme.key_id.as_ref().map(|id| ("kid", json!(id)));
     let header: Value =
@@ -48,7 +48,7 @@ pub(crate) fn rsa_key(pem: &str) -> Result<RsaKeyPair, CredentialFormatError> {
 fn rsa_signature(key: &RsaKeyPair, text: &str) -> Result<Vec<u8>, CredentialFormatError> {
     #[expect(
         clippy::disallowed_methods,
-        reason = "the library asks for a source that this padding never draws from"
+        reason = "the library requires an RNG, which this padding never uses"
     )]
     let unused = ring::rand::SystemRandom::new();
     let mut signature = vec![0; key.public().modulus_len()];

@@ -1,6 +1,7 @@
-//! What a credential becomes on the wire: signatures of requests, signed tokens, and requests for access tokens.
+//! Turns credentials into what is sent to upstreams: request signatures, signed tokens and access token requests.
 //!
-//! The time and a drawn number are handed in. Nothing here does I/O or keeps a token, and no error shows a credential.
+//! The caller supplies the time and random numbers. Nothing here does I/O or stores a token, and no error reveals a
+//! credential.
 
 pub mod hmac;
 pub mod jwt;
@@ -15,7 +16,7 @@ use wire::catalog::{Auth, JwtAlgorithm};
 /// All but the unreserved characters of RFC 3986 §2.3.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// A credential that its scheme cannot use.
+/// A credential has the wrong format for its scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("must be {0}")]
 pub struct CredentialFormatError(&'static str);
@@ -23,22 +24,22 @@ pub struct CredentialFormatError(&'static str);
 /// A request to be signed.
 #[derive(Clone, Copy, Debug)]
 pub struct SignableRequest<'a> {
-    /// In upper case.
+    /// The HTTP method, in upper case.
     pub method: &'a str,
-    /// As in the header `host`.
+    /// The value of the `host` header.
     pub host: &'a str,
     /// Path and query, as on the wire.
     pub target: &'a str,
-    /// As on the wire.
+    /// The body, as on the wire.
     pub body: &'a [u8],
-    /// When it is sent.
+    /// The time of sending.
     pub at: WallMs,
 }
 
 /// Checks that `auth` can use `credential`.
 ///
 /// # Errors
-/// [`CredentialFormatError`] says what it takes.
+/// [`CredentialFormatError`] describes the expected format.
 pub fn check(auth: &Auth, credential: &str) -> Result<(), CredentialFormatError> {
     let visible = !credential.is_empty() && credential.bytes().all(|byte| byte.is_ascii_graphic());
     match auth {
@@ -53,7 +54,7 @@ pub fn check(auth: &Auth, credential: &str) -> Result<(), CredentialFormatError>
     }
 }
 
-/// `text` as it may stand in a segment of a path, a query or a form.
+/// Percent-encodes `text` for a path segment, query or form.
 #[must_use]
 pub fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
@@ -77,7 +78,7 @@ fn mac(key: &[u8], text: &str) -> Vec<u8> {
     ring::hmac::sign(&ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
 }
 
-/// The calendar ends with the year 9999; a clock beyond it signs nothing that is accepted.
+/// Dates end at the year 9999. A later clock falls back to the Unix epoch, so its signatures are rejected.
 fn to_datetime(at: WallMs) -> time::OffsetDateTime {
     let seconds = i64::try_from(at.as_millis() / 1_000).unwrap_or_default();
     time::OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(time::OffsetDateTime::UNIX_EPOCH)

@@ -1,4 +1,4 @@
-//! Requests to a token endpoint, and its answers (RFC 6749 §4.4 and §5, RFC 7523 §2.1).
+//! Token endpoint requests and responses (RFC 6749 §4.4 and §5, RFC 7523 §2.1).
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use wire::catalog::{ClientAuth, Oauth2};
 
 use crate::{CredentialFormatError, percent_encode, split_credential};
 
-/// Seconds that a token is used for whose answer tells none, and that any is used for at most.
+/// The token lifetime used when the response gives none, and the cap on any lifetime.
 const DEFAULT_LIFETIME_S: u64 = 300;
 const MAX_LIFETIME_S: u64 = 24 * 3_600;
 
@@ -26,17 +26,17 @@ const ERRORS: [&str; 6] = [
 /// A request for a token.
 #[expect(missing_debug_implementations, reason = "all of it is secret")]
 pub struct TokenRequest {
-    /// Its body, as `application/x-www-form-urlencoded`.
+    /// The body, as `application/x-www-form-urlencoded`.
     pub form: String,
-    /// Its header `authorization`.
+    /// The `authorization` header.
     pub authorization: Option<String>,
 }
 
 impl TokenRequest {
-    /// For client credentials. A colon within the client's id is written `%3A`.
+    /// Builds a client credentials request. A colon in the client id must be written as `%3A`.
     ///
     /// # Errors
-    /// [`CredentialFormatError`] when it lacks the id or the secret.
+    /// [`CredentialFormatError`] if the credential lacks the id or the secret.
     pub fn client_credentials(scheme: &Oauth2, credential: &str) -> Result<Self, CredentialFormatError> {
         let (id, secret) = client(credential)?;
         let id = percent_decode_str(id).decode_utf8_lossy();
@@ -55,7 +55,7 @@ impl TokenRequest {
         Ok(Self { form: form(&params), authorization })
     }
 
-    /// For a signed token.
+    /// Builds a JWT bearer request from a signed token.
     #[must_use]
     pub fn jwt_bearer(token: &str) -> Self {
         let form =
@@ -64,7 +64,7 @@ impl TokenRequest {
     }
 }
 
-/// The bearer token of a successful answer, and for how long it holds; `None` when there is none.
+/// Returns the bearer token and its lifetime from a successful response; `None` if there is none.
 #[must_use]
 pub fn token(body: &[u8]) -> Option<(String, Duration)> {
     let body: Value = serde_json::from_slice(body).ok()?;
@@ -83,7 +83,7 @@ pub fn token(body: &[u8]) -> Option<(String, Duration)> {
     })
 }
 
-/// The standard code of a refusal. Its other words are not read: they may repeat the credential.
+/// Returns the standard code of an error response. The other fields are ignored because they may echo the credential.
 #[must_use]
 pub fn error(body: &[u8]) -> Option<&'static str> {
     let body: Value = serde_json::from_slice(body).ok()?;

@@ -1,4 +1,5 @@
-//! AWS Signature Version 4 in headers, as every service but S3 takes it (IAM User Guide, "Create a signed AWS API request").
+//! AWS Signature Version 4 in headers, as used by every service except S3 (IAM User Guide, "Create a signed AWS API
+//! request").
 
 use data_encoding::HEXLOWER;
 use percent_encoding::percent_decode_str;
@@ -13,7 +14,7 @@ const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// The headers that sign `request`: its method, target, host, time and body.
 ///
 /// # Errors
-/// [`CredentialFormatError`] when it is no access key.
+/// [`CredentialFormatError`] if the credential is not an access key.
 pub fn sign(
     scheme: &Sigv4,
     credential: &str,

@@ -1,4 +1,4 @@
-//! Expected signatures were made by others: botocore, Python's `hmac`, and `openssl dgst -sign`.
+//! The expected signatures come from independent implementations: botocore, Python's `hmac`, and `openssl dgst -sign`.
 
 use std::time::Duration;
 

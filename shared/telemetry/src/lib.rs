@@ -1,7 +1,7 @@
-//! What operators see: metrics, call records, traces and logs.
+//! Observability: metrics, call records (the access log), traces and logs.
 //!
-//! Decided here: every name of a metric, record field and span ([`names`]), which calls are recorded, and how much of
-//! each may wait in memory. Keys, prompts and completions never pass through here.
+//! The crate defines the names of all metrics ([`names`]), record fields and spans, which calls are recorded, and how
+//! much of each is buffered in memory. Keys, prompts and completions never pass through it.
 
 pub mod logs;
 pub mod metrics;

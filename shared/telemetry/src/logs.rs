@@ -1,4 +1,4 @@
-//! Logs of a node: what changed, what deviates, what is broken. Written to standard error, for which no call waits.
+//! A node's logs. They go to standard error through a queue, so logging never blocks a call.
 
 mod queue;
 
@@ -9,13 +9,13 @@ use tracing_subscriber::util::TryInitError;
 
 use queue::LogQueue;
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
-    /// For a person.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -25,26 +25,26 @@ pub enum LogError {
     /// The filter is malformed, such as `info,quinn=loud`.
     #[error("the log filter {filter:?} is not of the form `info,portolan=debug`")]
     Filter {
-        /// The filter given.
+        /// The invalid filter.
         filter: String,
-        /// What is wrong with it.
         source: tracing_subscriber::filter::ParseError,
     },
-    /// Logs were set up before.
+    /// Logging was already initialized.
     #[error("logs are already set up")]
     AlreadyInitialized(#[from] TryInitError),
-    /// The operating system gave no thread.
+    /// The writer thread could not be spawned.
     #[error("cannot start the thread that writes logs")]
     Thread(#[from] std::io::Error),
 }
 
-/// This process's logs. Dropping it waits for the lines so far to be written, for two seconds at most.
+/// Flushes queued log lines on drop, waiting at most two seconds.
 #[derive(Debug)]
 #[must_use = "a process that ends before this is dropped loses its last lines"]
 pub struct LogGuard(LogQueue);
 
 impl LogGuard {
-    /// Ends the logs with a text as it is, such as why the process fails. Written directly, that could keep it from ever ending.
+    /// Writes a final unformatted line, such as a fatal error, and flushes. A direct write could block the process from
+    /// exiting.
     pub fn end_with(self, text: &str) {
         self.0.put_last(text);
     }
@@ -56,8 +56,9 @@ impl Drop for LogGuard {
     }
 }
 
-/// Sends this process's logs to standard error, those that `filter` lets through. While that takes none, 8 MiB of them wait; the
-/// rest are dropped, and a warning says later how many. Lines of the target `audit` have 8 MiB more, and are waited for, 0.1 s at most.
+/// Sends the logs that match `filter` to standard error. If that blocks, up to 8 MiB are queued; further lines are
+/// dropped, and a later warning reports how many. Lines with the target `audit` get another 8 MiB, and their writer
+/// waits for them for up to 0.1 s.
 ///
 /// # Errors
 /// [`LogError`] when the filter is malformed, logs were set up before, or no thread can be started.
@@ -65,7 +66,7 @@ pub fn init(format: Format, filter: &str) -> Result<LogGuard, LogError> {
     let filter = EnvFilter::try_new(filter)
         .map_err(|source| LogError::Filter { filter: filter.to_owned(), source })?;
     let report_dropped =
-        |lines| tracing::warn!(lines, "logs were dropped: standard error took them too slowly");
+        |lines| tracing::warn!(lines, "logs were dropped: standard error was read too slowly");
     let queue = LogQueue::start(std::io::stderr(), report_dropped)?;
     let registry = tracing_subscriber::registry().with(filter);
     match format {

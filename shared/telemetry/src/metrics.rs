@@ -1,7 +1,7 @@
-//! Prometheus metrics. Handles are resolved when configuration changes, so that a call only adds to atomics.
+//! Prometheus metrics. Handles are resolved when the configuration changes, so a call only updates atomics.
 //!
-//! Label values come from configuration alone (models, tenants, budgets, nodes) or from closed enums; what callers
-//! invent is counted under no label, so that cardinality is bounded by the configuration.
+//! Label values come only from the configuration (models, tenants, budgets, nodes) or from closed enums, never from
+//! client input. The configuration therefore bounds cardinality.
 
 mod central;
 mod edge;
@@ -28,25 +28,23 @@ use prometheus_client::registry::{Metric as Registrable, Registry};
 
 use crate::names::MetricDescriptor;
 
-/// A node's metrics, ready to be scraped.
+/// Renders a node's metrics for scraping.
 #[derive(Clone, Debug)]
 pub struct MetricsExporter(Arc<Registry>);
 
-/// What a scraper reads.
+/// The response to a scrape.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetricsPage {
-    /// Its `content-type`.
     pub content_type: &'static str,
-    /// The metrics.
     pub text: String,
 }
 
 impl MetricsExporter {
-    /// The text a scraper reads, by its `accept` header: `OpenMetrics` 1.0 for those who ask for it, as Prometheus does,
-    /// else Prometheus' own format 0.0.4.
+    /// Renders `OpenMetrics` 1.0 if the `accept` header asks for it, as Prometheus does, and otherwise Prometheus text
+    /// format 0.0.4.
     ///
     /// # Errors
-    /// [`fmt::Error`] when a metric cannot be written, which only a fault in the encoder causes.
+    /// [`fmt::Error`] if a metric cannot be encoded, which only an encoder bug causes.
     pub fn render(&self, accept: Option<&str>) -> Result<MetricsPage, fmt::Error> {
         let mut text = String::new();
         text::encode(&mut text, &self.0)?;
@@ -58,10 +56,10 @@ impl MetricsExporter {
     }
 }
 
-/// `OpenMetrics` in Prometheus' own format: there a counter's family is named as its samples are, with `_total`.
+/// Converts `OpenMetrics` to Prometheus text format, in which a counter's family name includes `_total`.
 fn plain(open: &str) -> String {
     let mut plain = String::with_capacity(open.len());
-    // The help stands before the type that tells a counter.
+    // The HELP line precedes the TYPE line that identifies a counter.
     let mut help: Option<(&str, &str)> = None;
     for line in open.lines() {
         if let Some(rest) = line.strip_prefix("# HELP ") {
@@ -85,7 +83,7 @@ fn register<M: Registrable + Clone>(registry: &mut Registry, metric: MetricDescr
     registry.register(metric.name, metric.help, value.clone());
 }
 
-/// Seconds from 100 µs to 200 s, doubling: 22 buckets.
+/// A histogram with 22 doubling buckets from 100 µs to 200 s.
 const SECONDS: fn() -> prometheus_client::metrics::histogram::Histogram = || {
     prometheus_client::metrics::histogram::Histogram::new(
         prometheus_client::metrics::histogram::exponential_buckets(0.0001, 2.0, 22),

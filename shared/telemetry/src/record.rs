@@ -1,5 +1,6 @@
-//! One JSON record per call with its whole timeline (REQ OBS-1). Failures and slow calls are always kept, successes
-//! sampled. Records wait in a bounded queue; when their sink is slower than the calls, they are dropped and counted.
+//! The access log: one JSON record per call, with its timeline (REQ OBS-1). Failures and slow calls are always
+//! recorded, and successes are sampled. Records pass through a bounded queue, and are dropped and counted if the sink
+//! cannot keep up.
 
 mod attempt;
 
@@ -18,93 +19,94 @@ use wire::ledger::{Outcome, Usage};
 
 pub use attempt::AttemptRecord;
 
-/// Records that may wait for the sink.
+/// Maximum records queued for the sink.
 const QUEUE_CAPACITY: usize = 8_192;
-/// A record file's size before the next is begun, in bytes.
+/// The size at which a record file is rotated.
 const MAX_FILE_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Everything worth knowing about one call. Times are microseconds since its first byte came in.
+/// The access log record of one call. Times are microseconds since the request's first byte arrived.
 #[derive(Clone, Debug, Serialize)]
 pub struct CallRecord {
-    /// Which call.
+    /// The request id.
     pub request: String,
-    /// When its first byte came in.
+    /// When the request's first byte arrived.
     pub at: WallMs,
-    /// The edge that took it.
+    /// The edge that received the call.
     pub node: Name,
     /// That edge's region.
     pub region: RegionName,
-    /// The trace, as 32 hexadecimal digits.
+    /// The trace id, as 32 hexadecimal digits.
     pub trace: Option<String>,
-    /// Who asked; absent when the key was refused.
+    /// The authenticated caller. Absent if the key was rejected.
     #[serde(flatten)]
     pub caller: Option<CallerRecord>,
-    /// The HTTP version it came by.
+    /// The request's HTTP version.
     pub http: &'static str,
-    /// What was asked to be done; absent when the path was unknown.
+    /// Absent if the path was unknown.
     pub operation: Option<Operation>,
-    /// The name asked for; absent when the body was not read so far or holds none.
+    /// The requested model name. Absent if the body has none or was not read that far.
     pub asked: Option<ModelName>,
     /// The physical model of the last attempt.
     pub model: Option<ModelName>,
-    /// Whether an event stream was asked for.
+    /// Whether a streaming response was requested.
     pub stream: bool,
     /// The last attempt's path: `local`, `peer:REGION`, `relay:NODE` or `direct`.
     pub served_by: Option<String>,
     /// The provider, when central served it.
     pub provider: Option<Name>,
-    /// The name of the provider's key that it was asked with.
+    /// The name of the provider key used.
     pub provider_key: Option<Name>,
-    /// The scenario that the caller said.
+    /// The scenario that the client named.
     pub scenario: Option<Name>,
-    /// The hash of the end user that the caller named.
+    /// The hash of the end user that the client named.
     pub user: Option<String>,
-    /// The hash of its idempotency key.
+    /// The hash of the idempotency key.
     pub idempotency_key: Option<String>,
-    /// The request whose answer it was given again.
+    /// The id of the request whose response was replayed.
     pub replay_of: Option<String>,
     /// HTTP status sent.
     pub status: u16,
     /// How the call ended.
     pub outcome: Outcome,
-    /// Why, when it did not end well.
+    /// The error code, if the call did not succeed.
     #[serde(serialize_with = "attempt::stable")]
     pub code: Option<Code>,
-    /// Features that thresholds of its budgets turned off.
+    /// Features that budget thresholds disabled.
     pub features_off: Vec<&'static str>,
     /// The output cap in tokens, if it was lowered to fit a budget.
     pub lowered_output_cap: Option<u64>,
-    /// What the target's API could not carry of it, by the caller's names, and what became of it.
+    /// Request fields that the target's API could not represent, by the client's names, and how each was handled.
     pub lost: Vec<String>,
-    /// The budget that refused it, or that holds no more for its stream.
+    /// The budget that rejected the call or ran out during its stream.
     pub budget: Option<Name>,
-    /// The limit that refused it: whose, `node`, `tenant`, `app`, `key` or `model`, and which, such as `key.requests_per_s`.
+    /// The limit that rejected the call: its level (`node`, `tenant`, `app`, `key` or `model`) and name, such as
+    /// `key.requests_per_s`.
     pub limit: Option<String>,
-    /// Until identity was known.
+    /// Time until the caller was authenticated.
     pub identified_us: Option<u32>,
-    /// Until limits and budgets admitted it.
+    /// Time until limits and budgets admitted the call.
     pub admitted_us: Option<u32>,
-    /// Until the answer's head was in hand.
+    /// Time until the response headers arrived.
     pub head_us: Option<u32>,
-    /// Until the first byte of the answer's body left.
+    /// Time until the first byte of the response body was sent.
     pub first_byte_us: Option<u32>,
     /// Longest time between two chunks.
     pub longest_gap_us: Option<u32>,
-    /// Until the call was over.
+    /// Time until the call ended.
     pub total_us: u32,
     /// Chunks sent.
     pub chunks: u32,
-    /// Bytes of the body in.
+    /// Request body size in bytes.
     pub bytes_in: u64,
-    /// Bytes of the body out.
+    /// Response body size in bytes.
     pub bytes_out: u64,
     /// Tokens settled.
     pub usage: Usage,
-    /// Whether `usage` is a bound because none was reported.
+    /// Whether `usage` is an upper bound because the upstream reported none.
     pub estimated: bool,
-    /// What the call cost.
+    /// The cost charged for the call.
     pub cost: NanoUsd,
-    /// Failed attempts that providers may bill; no part of `cost`.
+    /// Failed attempts that providers may bill. Not included in `cost`.
     pub overhead: Vec<OverheadRecord>,
     /// Whether the call waited for credit.
     pub waited_for_credit: bool,
@@ -112,66 +114,62 @@ pub struct CallRecord {
     pub hops: Vec<AttemptRecord>,
 }
 
-/// What an attempt was charged to its provider's budgets.
+/// The amount that an attempt was charged to its provider's budgets.
 #[derive(Clone, Debug, Serialize)]
 pub struct OverheadRecord {
-    /// Who may bill it.
+    /// The provider that may bill the attempt.
     pub provider: Name,
-    /// Input and output.
+    /// Input plus output tokens.
     pub tokens: Tokens,
-    /// Money.
     pub cost: NanoUsd,
-    /// Whether the attempt did not fail, and this is the worst case beyond the caller's estimate.
+    /// If true, the attempt did not fail, and this is the worst case beyond the estimate charged to the caller.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub remainder: bool,
 }
 
-/// Who asked.
+/// The authenticated caller of a call.
 #[derive(Clone, Debug, Serialize)]
 pub struct CallerRecord {
-    /// The tenant.
     pub tenant: TenantName,
-    /// The application.
     pub app: Name,
     /// The key's name.
     pub key: Name,
 }
 
-/// Where records go.
+/// The destination of call records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RecordSink {
-    /// Nowhere.
+    /// Recording is disabled.
     #[default]
     Off,
-    /// Standard output, one line each.
+    /// Standard output, one line per record.
     Stdout,
-    /// Files `calls-N.jsonl` in a directory, the newest few kept.
+    /// Rotated files named `calls-N.jsonl` in a directory.
     Directory {
-        /// Where.
         path: PathBuf,
-        /// Files of 64 MiB to keep.
+        /// Number of 64 MiB files to retain.
         keep: u32,
     },
 }
 
-/// Which records are kept.
+/// The sampling policy for call records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordSampling {
-    /// Of a thousand calls that ended well, how many.
+    /// Successful calls recorded per thousand.
     pub success_per_mille: u16,
-    /// Calls that took longer are always kept.
+    /// Calls that take at least this long are always recorded.
     pub slow: Duration,
 }
 
 impl Default for RecordSampling {
-    /// A tenth of the successes; everything above 10 s.
+    /// Records a tenth of successes, and every call that takes 10 s or more.
     fn default() -> Self {
         Self { success_per_mille: 100, slow: Duration::from_secs(10) }
     }
 }
 
 impl RecordSampling {
-    /// Whether to keep the record of a call; decided by its identifier, so that every node decides alike.
+    /// Whether to record a call. Sampling uses the request id, so that all nodes agree.
     #[must_use]
     pub fn should_record(&self, request: RequestId, outcome: Outcome, total: Duration) -> bool {
         let bucket = u16::try_from(request.0 % 1_000).unwrap_or_default();
@@ -179,7 +177,7 @@ impl RecordSampling {
     }
 }
 
-/// Takes records. Cheap to clone.
+/// Queues call records for the sink. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct CallRecorder {
     queue: Option<mpsc::Sender<CallRecord>>,
@@ -187,7 +185,7 @@ pub struct CallRecorder {
 }
 
 impl CallRecorder {
-    /// A recorder that writes to `sink` until `stop`, then what is left.
+    /// Starts a recorder that writes to `sink` until `stop`, and then flushes its queue.
     #[must_use]
     pub fn start(host: &Host, sink: RecordSink, dropped: Counter, stop: StopToken) -> Self {
         if sink == RecordSink::Off {
@@ -206,13 +204,13 @@ impl CallRecorder {
         Self { queue: Some(queue), dropped }
     }
 
-    /// Whether records go anywhere.
+    /// Whether recording is enabled.
     #[must_use]
     pub const fn is_enabled(&self) -> bool {
         self.queue.is_some()
     }
 
-    /// Hands over a record; never waits.
+    /// Queues a record without blocking.
     pub fn record(&self, record: CallRecord) {
         if let Some(queue) = &self.queue
             && queue.try_send(record).is_err()
@@ -259,7 +257,7 @@ impl RecordWriter {
                 self.dropped.inc_by(count as u64);
                 self.file = None;
                 if !self.failing {
-                    tracing::warn!(%error, "call records cannot be written; they are dropped until they can");
+                    tracing::warn!(%error, "failed to write call records; dropping them until writing succeeds");
                 }
                 self.failing = true;
             }
@@ -317,7 +315,7 @@ fn number(name: &str) -> Option<u64> {
 fn lines(records: &[CallRecord]) -> Bytes {
     let mut lines = BytesMut::new();
     for record in records {
-        // A record holds only strings, numbers and lists of them: it always has a JSON form.
+        // A record has only strings, numbers and lists, so serialization cannot fail.
         if let Ok(line) = serde_json::to_vec(record) {
             lines.extend_from_slice(&line);
             lines.extend_from_slice(b"\n");

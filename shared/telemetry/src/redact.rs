@@ -1,18 +1,18 @@
-//! What others said, fit for operators' eyes: short, of one line, and without what looks like a secret. It takes out too
-//! much rather than too little: a long unbroken run of letters and digits goes, whatever it is.
+//! Prepares external messages for operators: one line, truncated, with likely secrets removed. It errs towards removing
+//! too much: any word with a long run of letters and digits is redacted.
 
-/// A run of letters and digits without a break is taken for a secret from this length on. Words and names are shorter;
-/// a key of 80 bits in base 32 is as long.
+/// An alphanumeric run of this length counts as a secret. Words and names are shorter; an 80-bit key in base 32 is this
+/// long.
 const MIN_SECRET_RUN: usize = 16;
 
 const REDACTED: &str = "[redacted]";
 
-/// At most `most` characters of `text`, redacted.
+/// Redacts `text` and truncates it to `max_chars` characters.
 #[must_use]
 pub fn redact(text: &str, max_chars: usize) -> String {
     let mut out = String::new();
     let mut after_bearer = false;
-    // More is not looked at: what is cut off is not shown.
+    // Bound the work. Text beyond this is never shown.
     let start: String = text.chars().take(max_chars.saturating_mul(4)).collect();
     for word in start.split(|c: char| c.is_whitespace() || c.is_control()).filter(|word| !word.is_empty()) {
         if !out.is_empty() {

@@ -1,8 +1,8 @@
-//! Traces joined across caller, edge, peer, central and upstream by W3C Trace Context (level 1, `traceparent`), exported
-//! by OTLP over HTTP. A span is built once, when its work ends, by the node that did it, from times that are held anyway.
+//! Distributed tracing across client, edge, peer, central and upstream, with W3C Trace Context (level 1, `traceparent`)
+//! and OTLP/HTTP export. Each span is built once, when its work ends, from timestamps that the node keeps anyway.
 //!
-//! What a node sends on names a span that exists: a node that traces a call puts its own span into `traceparent`; a node
-//! that does not (no collector, or the trace is not sampled) passes on what it got.
+//! A propagated `traceparent` always names a span that exists. A node that traces a call sends its own span. A node
+//! that does not (no collector, or not sampled) passes on the header that it received.
 
 mod export;
 
@@ -18,22 +18,23 @@ use prometheus_client::metrics::counter::Counter;
 use runtime::{Host, StopToken};
 use tokio::sync::mpsc;
 
-/// Spans that may wait for the exporter; more are dropped and counted.
+/// Maximum spans queued for the exporter. Further spans are dropped and counted.
 const QUEUE_CAPACITY: usize = 4_096;
 
-/// Where in a trace a piece of work stands.
+/// The trace id, span id and sampling flag of a span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceContext {
-    /// The whole trace; never zero.
+    /// The trace id; never zero.
     pub trace: u128,
-    /// This span; never zero.
+    /// The span id; never zero.
     pub span: u64,
     /// Whether the trace is exported.
     pub sampled: bool,
 }
 
 impl TraceContext {
-    /// Reads a `traceparent` header (W3C Trace Context §3.2); a malformed one is `None` and starts a new trace.
+    /// Parses a `traceparent` header (W3C Trace Context §3.2). Returns `None` if it is malformed, which starts a new
+    /// trace.
     #[must_use]
     pub fn parse(header: &str) -> Option<Self> {
         let mut parts = header.trim().splitn(5, '-');
@@ -52,20 +53,20 @@ impl TraceContext {
         Some(Self { trace, span, sampled })
     }
 
-    /// A new trace; `random` draws both identifiers.
+    /// Starts a new trace. `random` supplies both ids.
     #[must_use]
     pub fn root(random: (u128, u64), sampled: bool) -> Self {
         Self { trace: random.0.max(1), span: random.1.max(1), sampled }
     }
 
-    /// A span within this one.
+    /// Creates a child span.
     #[must_use]
     pub fn child(self, random: u64) -> Self {
         Self { span: random.max(1), ..self }
     }
 
-    /// The `n`th span within this one. It follows from this one's identifier alone (mixed by splitmix64), so that it is
-    /// known before the work begins and need not be kept until it ends.
+    /// The `n`th child span. Its id is derived from this span's id (splitmix64), so it is known before the work starts
+    /// and need not be stored.
     #[must_use]
     pub fn nth(self, n: u16) -> Self {
         let mixed = self.span.wrapping_add(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(u64::from(n) + 1));
@@ -76,45 +77,41 @@ impl TraceContext {
 }
 
 impl fmt::Display for TraceContext {
-    /// The `traceparent` header.
+    /// Formats the `traceparent` header.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace, self.span, u8::from(self.sampled))
     }
 }
 
-/// Which side of a call a span describes.
+/// The OpenTelemetry span kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpanRole {
-    /// Answering someone.
+    /// Handles an incoming request.
     Server,
-    /// Asking someone.
+    /// Sends an outgoing request.
     Client,
-    /// Neither: work within a node.
+    /// Work within a node.
     Internal,
 }
 
-/// A finished piece of work.
+/// A completed span, ready for export.
 #[derive(Clone, Debug)]
 pub struct FinishedSpan {
-    /// Where it stands.
     pub context: TraceContext,
-    /// The span that caused it.
+    /// The parent's span id.
     pub parent: Option<u64>,
-    /// Its name, of low cardinality.
+    /// A low-cardinality name.
     pub name: &'static str,
-    /// Which side it describes.
     pub role: SpanRole,
-    /// When it began.
     pub started: Mono,
-    /// When it ended.
     pub ended: Mono,
-    /// Facts, under OpenTelemetry's names.
+    /// Attributes, named by OpenTelemetry's conventions.
     pub attributes: Vec<(&'static str, Value)>,
-    /// What went wrong.
+    /// The error code, if the work failed.
     pub error: Option<&'static str>,
 }
 
-/// Takes finished spans. Cheap to clone; without an exporter it drops them.
+/// Queues finished spans for export, or drops them if there is no exporter. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Tracer {
     queue: Option<mpsc::Sender<FinishedSpan>>,
@@ -123,15 +120,16 @@ pub struct Tracer {
 
 /// The exporter could not be set up.
 #[derive(Debug, thiserror::Error)]
-#[error("no traces can be sent to {endpoint}")]
+#[error("cannot export traces to {endpoint}")]
 pub struct TraceError {
-    /// Where to.
+    /// The collector's URL.
     pub endpoint: String,
     source: opentelemetry_otlp::ExporterBuildError,
 }
 
 impl Tracer {
-    /// A tracer that sends to an OTLP/HTTP collector's root, such as `http://127.0.0.1:4318`, until `stop`.
+    /// Creates a tracer that exports to an OTLP/HTTP collector's base URL, such as `http://127.0.0.1:4318`, until
+    /// `stop`.
     ///
     /// # Errors
     /// [`TraceError`] when the address is malformed.
@@ -154,33 +152,33 @@ impl Tracer {
         Ok(tracer)
     }
 
-    /// A tracer whose spans wait for whoever takes them.
+    /// Creates a tracer that delivers spans to the returned channel.
     #[must_use]
     pub fn queue(dropped: Counter) -> (Self, mpsc::Receiver<FinishedSpan>) {
         let (queue, spans) = mpsc::channel(QUEUE_CAPACITY);
         (Self { queue: Some(queue), dropped }, spans)
     }
 
-    /// Whether spans go anywhere.
+    /// Whether there is an exporter.
     #[must_use]
     pub const fn is_enabled(&self) -> bool {
         self.queue.is_some()
     }
 
-    /// Whether spans of this trace go anywhere.
+    /// Whether the spans of this trace are exported.
     #[must_use]
     pub const fn is_exported(&self, context: TraceContext) -> bool {
         self.is_enabled() && context.sampled
     }
 
-    /// Where work belongs that a `traceparent` header asks for, if its spans go anywhere.
+    /// Parses a `traceparent` header. Returns `None` unless the trace is sampled and there is an exporter.
     #[must_use]
     pub fn sampled_context(&self, header: Option<&str>) -> Option<TraceContext> {
         let header = header.filter(|_header| self.is_enabled())?;
         TraceContext::parse(header).filter(|context| context.sampled)
     }
 
-    /// Hands over a finished span; never waits.
+    /// Queues a finished span without blocking.
     pub fn finish(&self, span: FinishedSpan) {
         if let Some(queue) = self.queue.as_ref().filter(|_| span.context.sampled)
             && queue.try_send(span).is_err()
@@ -190,14 +188,13 @@ impl Tracer {
     }
 }
 
-/// Which node the spans come from.
+/// The OpenTelemetry resource attributes that identify this node.
 #[derive(Clone, Debug)]
 pub struct TraceResource {
     /// `portolan-edge` or `portolan-central`.
     pub service: &'static str,
     /// The node's name.
     pub name: String,
-    /// Its region.
     pub region: String,
     /// The build's version.
     pub version: &'static str,

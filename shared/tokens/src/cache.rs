@@ -1,4 +1,4 @@
-//! Counts that are remembered: prompts begin alike, and a conversation sends all that was said again with each call.
+//! Caches token counts, since prompts share prefixes and a conversation resends its history with each call.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -7,11 +7,12 @@ use base::Tokens;
 
 use crate::tokenizer::TokenizerId;
 
-/// A cryptographic digest of a text: two texts never share one, not even on purpose.
+/// A cryptographic digest of a text, so that collisions cannot be forged.
 pub type ContentDigest = [u8; 32];
 
-/// Counts of texts, by tokenizer, in its version, and digest. Two halves: when the newer one is full it becomes the older one, whose counts
-/// are forgotten; a count that is asked for moves to the newer one. What is asked for stays, and memory is bounded.
+/// A bounded cache of token counts, keyed by tokenizer version and text digest. It has two generations: when the newer
+/// one is full it replaces the older one, and a hit moves its entry to the newer one. Entries in use therefore stay
+/// cached.
 #[derive(Debug)]
 pub struct TokenCountCache {
     generation_capacity: usize,
@@ -20,13 +21,13 @@ pub struct TokenCountCache {
 }
 
 impl TokenCountCache {
-    /// Remembers at most `most` counts, each some 80 bytes.
+    /// Creates a cache for at most `capacity` counts of about 80 bytes each.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
         Self { generation_capacity: capacity / 2, newer: BTreeMap::new(), older: BTreeMap::new() }
     }
 
-    /// The count of the text with this digest, if it is remembered.
+    /// Returns the cached count of the text with this digest.
     pub fn get(&mut self, tokenizer: TokenizerId, digest: &ContentDigest) -> Option<Tokens> {
         let key = (tokenizer, *digest);
         if let Some(known) = self.newer.get(&key) {
@@ -37,7 +38,7 @@ impl TokenCountCache {
         Some(known)
     }
 
-    /// Remembers a count.
+    /// Caches a count.
     pub fn insert(&mut self, tokenizer: TokenizerId, digest: ContentDigest, count: Tokens) {
         if self.newer.len() >= self.generation_capacity {
             self.older = mem::take(&mut self.newer);
@@ -47,13 +48,13 @@ impl TokenCountCache {
         }
     }
 
-    /// Counts remembered.
+    /// Returns the number of cached counts.
     #[must_use]
     pub fn len(&self) -> usize {
         self.newer.len() + self.older.len()
     }
 
-    /// Whether there is none.
+    /// Whether the cache is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -83,7 +84,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever comes, no more is remembered than asked for, and nothing but what was told.
+        /// The cache never exceeds its capacity and returns only inserted values.
         #[test]
         fn memory_is_bounded_and_true(capacity in 0usize..20, texts in proptest::collection::vec(0u8..40, 0..200)) {
             let mut counts = TokenCountCache::with_capacity(capacity);

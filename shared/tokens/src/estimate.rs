@@ -1,29 +1,29 @@
-//! An estimate of a text's tokens from its characters, for models whose tokenizer is not known.
+//! Estimates a text's tokens from its characters, for models whose tokenizer is unknown.
 //!
-//! A text is read once, character by character. Each costs a share of a token that depends on its kind and on how many of
-//! the kind came before it in a row: a word costs about one token and a little more for each character beyond the fifth,
-//! three digits cost one, a Chinese character three quarters. The shares were fitted to OpenAI's o200k vocabulary on prose,
-//! code and data in several scripts; those in `texts/` hold them to [`ERROR_PER_MILLE`].
+//! The text is read once. Each character costs a fraction of a token, depending on its class and its position in a run
+//! of that class: a word costs about one token plus a little per character beyond the fifth, three digits cost one, and
+//! a Chinese character three quarters. The costs were fitted to OpenAI's o200k vocabulary on prose, code and data in
+//! several scripts; tests on `texts/` hold them to [`ERROR_PER_MILLE`].
 
 use base::Tokens;
 
-/// How far an estimate may be from the count of an ordinary text of a few hundred characters, in thousandths.
+/// Maximum error of an estimate for an ordinary text of a few hundred characters, in thousandths.
 pub const ERROR_PER_MILLE: u64 = 150;
 
-/// An estimate that grows with its text. Where the text is cut into pieces does not matter.
+/// An incremental token estimate. The result does not depend on how the text is split.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TokenEstimator {
     milli_tokens: u64,
-    /// The kind of the last characters, and how many there were.
+    /// The class and length of the current run of characters.
     run: Option<(CharClass, u32)>,
-    /// Whether the run before it was a blank or a line break.
+    /// Whether the previous run was whitespace or a line break.
     after_space: bool,
 }
 
-/// Kinds of characters.
+/// Character classes with distinct token costs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CharClass {
-    /// Latin letters; a capital behind a small one begins a word of its own.
+    /// Lowercase Latin letters. A capital after one starts a new word.
     Lowercase,
     /// Latin capitals.
     Uppercase,
@@ -46,7 +46,7 @@ enum CharClass {
 }
 
 impl TokenEstimator {
-    /// The estimate of a whole text.
+    /// Estimates the tokens of a complete text.
     #[must_use]
     pub fn estimate_text(text: &str) -> Tokens {
         let mut estimate = Self::default();
@@ -54,7 +54,7 @@ impl TokenEstimator {
         estimate.tokens()
     }
 
-    /// More of the text.
+    /// Adds more text.
     pub fn add(&mut self, more: &str) {
         more.chars().for_each(|character| self.add_char(CharClass::classify(character)));
     }
@@ -96,13 +96,13 @@ impl CharClass {
                 Self::WidePunctuation
             }
             letter if letter.is_alphabetic() => Self::Letter,
-            // Signs of vowels and the like belong to the letters before them.
+            // Vowel signs and other combining marks belong to the preceding letters.
             '\u{300}'..='\u{36f}' | '\u{600}'..='\u{1fff}' => Self::Letter,
             _other => Self::Symbol,
         }
     }
 
-    /// Whether it belongs to the run that `last` ended.
+    /// Whether a character of this class continues a run that ended with `last`.
     const fn continues_run(self, last: Self) -> bool {
         matches!(
             (last, self),
@@ -117,8 +117,8 @@ impl CharClass {
         )
     }
 
-    /// Thousandths of a token that the character at this place of its run costs, from 1; `spaced`: the run follows a blank or
-    /// a line break.
+    /// Returns the cost, in thousandths of a token, of the character at `position` (from 1) in its run. `after_space`
+    /// means that the run follows whitespace or a line break.
     const fn milli_token_cost(self, position: u32, after_space: bool) -> u64 {
         match (self, position) {
             (Self::Lowercase | Self::Uppercase, 1) => 1_000,

@@ -1,8 +1,8 @@
-//! Tokenizers as Hugging Face publishes them: `tokenizer.json`, of any kind (byte-level BPE, unigrams, pieces of words …).
+//! Loads Hugging Face `tokenizer.json` files of any kind (byte-level BPE, Unigram, `WordPiece` and others).
 //!
-//! A count is what the model's own tokenizer makes of the text alone: neither cut to a length nor filled up to one, however the
-//! file wants that, and with special tokens as the text that they are. The library may panic on a file or a text that it does
-//! not expect: then the file cannot be used, or the text is not counted.
+//! A count is the model's own tokenization of the text alone. Truncation and padding are disabled whatever the file
+//! says, and special tokens in the text are treated as plain text. The library may panic on an unexpected file or text;
+//! the file is then rejected, or the text is not counted.
 
 use std::fmt;
 use std::panic::{self, AssertUnwindSafe};
@@ -12,14 +12,14 @@ use serde_json::Value;
 
 use crate::ContentDigest;
 
-/// Anything that a model should be able to say. What cannot encode this is no tokenizer of a model.
+/// Sample text that any model's tokenizer must be able to encode.
 const PROBE: &str = "It's 12 o'clock:\n\n\tGrüße, naïve café — 你好，世界! мир, مرحبا, नमस्ते 😀\u{200d}\u{fdfa}\u{1d160}\r\n  {\"a\": [0.5, -7]}";
 
-/// UTF-8 bytes that one byte may become when it is composed or decomposed (UAX #15, table 4).
+/// Maximum UTF-8 expansion factor of canonical composition or decomposition (UAX #15, table 4).
 const CANONICAL_EXPANSION: u64 = 3;
-/// The same where compatible characters are taken for one another.
+/// Maximum expansion factor of compatibility normalization.
 const COMPATIBILITY_EXPANSION: u64 = 11;
-/// The same in lower case: some letters of two bytes have three then.
+/// Maximum expansion factor of lowercasing: some two-byte letters become three bytes.
 const LOWERCASE_EXPANSION: u64 = 2;
 
 /// A tokenizer that was read from a file.
@@ -30,26 +30,26 @@ pub struct FileTokenizer {
     max_tokens_per_byte: u64,
 }
 
-/// Why a file is no tokenizer.
+/// A file is not a usable tokenizer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenizerLoadError {
-    /// It cannot be read as one.
-    #[error("it is no tokenizer.json that can be read: {0}")]
+    /// The file cannot be parsed.
+    #[error("it is not a valid tokenizer.json: {0}")]
     Unparsable(String),
-    /// It leaves out merges at random.
-    #[error("it has a `dropout`, so that its counts differ from one time to the next")]
+    /// The tokenizer skips merges at random.
+    #[error("it has a `dropout`, which makes its counts non-deterministic")]
     HasDropout,
-    /// It fails on ordinary text.
+    /// The tokenizer fails on ordinary text.
     #[error("it cannot encode ordinary text")]
     EncodingFailed,
 }
 
 impl FileTokenizer {
-    /// Reads the contents of a `tokenizer.json` that have this digest. Takes a quarter of a second for a file of 2 MB, and
-    /// twenty times its length in memory.
+    /// Loads a `tokenizer.json` with this digest. A 2 MB file takes a quarter of a second, and twenty times its size in
+    /// memory.
     ///
     /// # Errors
-    /// [`TokenizerLoadError`] says why it is none.
+    /// [`TokenizerLoadError`] says why the file is unusable.
     pub fn read(json: &[u8], digest: ContentDigest) -> Result<Self, TokenizerLoadError> {
         let unparsable = |error: &dyn fmt::Display| TokenizerLoadError::Unparsable(error.to_string());
         let file: Value = serde_json::from_slice(json).map_err(|error| unparsable(&error))?;
@@ -70,25 +70,25 @@ impl FileTokenizer {
         probed.map(|_count| read).ok_or(TokenizerLoadError::EncodingFailed)
     }
 
-    /// What the file is.
+    /// Returns the file's digest.
     #[must_use]
     pub const fn digest(&self) -> ContentDigest {
         self.digest
     }
 
-    /// Tokens that it puts around a text.
+    /// Returns the number of special tokens added around a text.
     #[must_use]
     pub const fn special_tokens(&self) -> Tokens {
         self.special_tokens
     }
 
-    /// The most tokens that it may make of one byte; at least 1.
+    /// Returns the maximum number of tokens per input byte; at least 1.
     #[must_use]
     pub const fn max_tokens_per_byte(&self) -> u64 {
         self.max_tokens_per_byte
     }
 
-    /// Counts a text, some microsecond for each byte at worst; `None`: the library cannot.
+    /// Counts a text's tokens, in about a microsecond per byte at worst; `None` if the library fails.
     #[must_use]
     pub fn count(&self, text: &str) -> Option<Tokens> {
         self.count_tokens(text, false)
@@ -102,17 +102,17 @@ impl FileTokenizer {
 
 impl fmt::Debug for FileTokenizer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Vocabulary").field("digest", &self.digest).finish_non_exhaustive()
+        f.debug_struct("FileTokenizer").field("digest", &self.digest).finish_non_exhaustive()
     }
 }
 
-/// Runs the library; `None`: it panicked. What it keeps between two calls is a cache behind a lock that a panic leaves closed,
-/// and a closed one is not used.
+/// Runs library code; `None` if it panicked. This is unwind-safe: the library's only state between calls is a cache
+/// behind a lock, which is not used once a panic has poisoned it.
 fn catch_panic<T>(work: impl FnOnce() -> T) -> Option<T> {
     panic::catch_unwind(AssertUnwindSafe(work)).ok()
 }
 
-/// How many bytes a byte may become before it is cut into tokens. What is not known is taken for the worst.
+/// Returns the maximum factor by which a normalizer expands text. Unknown normalizers get the worst case.
 fn max_expansion(normalizer: &Value) -> u64 {
     let kind = normalizer.get("type").and_then(Value::as_str);
     match kind {
@@ -130,7 +130,8 @@ fn max_expansion(normalizer: &Value) -> u64 {
     }
 }
 
-/// What is put in counts by characters: one that is put in is one that the vocabulary has, such as a sign for the blank.
+/// Replacements are counted in characters, because an inserted character, such as the space marker, is in the
+/// vocabulary.
 fn replacement_expansion(normalizer: &Value) -> u64 {
     let text = |pointer: &str| normalizer.pointer(pointer).and_then(Value::as_str);
     let length = |text: &str| u64::try_from(text.chars().count()).unwrap_or(u64::MAX);

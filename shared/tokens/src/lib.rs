@@ -1,8 +1,8 @@
-//! How many tokens a text has: counted where the model's tokenizer is known, else estimated from its characters.
+//! Token counts of texts: exact if the model's tokenizer is known, and otherwise estimated from the characters.
 //!
-//! A count is exact and may bound what a call can cost; an estimate is within [`estimate::ERROR_PER_MILLE`] of it on
-//! ordinary texts and bounds nothing. Counts of long texts that come again and again are remembered. Nothing here does
-//! I/O, reads a clock or draws a random number.
+//! An exact count can bound a call's cost. An estimate is within [`estimate::ERROR_PER_MILLE`] of it on ordinary text
+//! and is not a bound. Counts of long, recurring texts are cached. Nothing here does I/O, reads a clock or uses
+//! randomness.
 
 mod cache;
 pub mod estimate;

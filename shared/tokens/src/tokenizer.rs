@@ -1,5 +1,5 @@
-//! Tokenizers: those whose vocabulary is part of this build, and those that are read from a file. A name of the former
-//! stands for one vocabulary for good, so that it is its version, too; of the latter the file's digest is.
+//! Built-in tokenizers and those loaded from a file. A built-in name always means the same vocabulary, so it also
+//! serves as the version. A file's version is its digest.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use base::Tokens;
 use crate::ContentDigest;
 use crate::file::FileTokenizer;
 
-/// A tokenizer that counts exactly. Cheap to clone. Text that looks like a special token is counted as the text that it is,
-/// which is never fewer tokens.
+/// An exact tokenizer. Cheap to clone. Text that looks like a special token is counted as plain text, which never gives
+/// fewer tokens.
 #[derive(Clone, Debug)]
 pub enum Tokenizer {
     /// OpenAI's for GPT-3.5 and GPT-4.
@@ -21,28 +21,28 @@ pub enum Tokenizer {
     File(Arc<FileTokenizer>),
 }
 
-/// Which tokenizer it is, in its version.
+/// Identifies a tokenizer and its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TokenizerId {
     /// [`Tokenizer::Cl100kBase`].
     Cl100kBase,
     /// [`Tokenizer::O200kBase`].
     O200kBase,
-    /// That of the file with this digest.
+    /// The tokenizer file with this digest.
     File(ContentDigest),
 }
 
 impl Tokenizer {
-    /// Every one that this build has.
+    /// Every built-in tokenizer.
     pub const BUILT_IN: [Self; 2] = [Self::Cl100kBase, Self::O200kBase];
 
-    /// The tokenizer of a name; `None`: none that this build has.
+    /// Returns the built-in tokenizer with this name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::BUILT_IN.into_iter().find(|known| known.name() == Some(name))
     }
 
-    /// Its name in configuration, if this build has it.
+    /// Returns the name used in configuration, if the tokenizer is built in.
     #[must_use]
     pub const fn name(&self) -> Option<&'static str> {
         match self {
@@ -52,7 +52,7 @@ impl Tokenizer {
         }
     }
 
-    /// Which it is.
+    /// Returns the tokenizer's id.
     #[must_use]
     pub fn id(&self) -> TokenizerId {
         match self {
@@ -62,8 +62,8 @@ impl Tokenizer {
         }
     }
 
-    /// Counts a text, in time about linear in its length; `None`: it cannot be counted, which only happens to a tokenizer of a
-    /// file. The first count of a process by a tokenizer of this build builds its vocabulary: some 0.1 s, and 40 MB that stay.
+    /// Counts a text's tokens in about linear time. Only a file tokenizer can fail and return `None`. The first use of
+    /// a built-in tokenizer in a process builds its vocabulary, which takes about 0.1 s and keeps 40 MB.
     #[must_use]
     pub fn count(&self, text: &str) -> Option<Tokens> {
         let vocabulary = match self {
@@ -74,7 +74,8 @@ impl Tokenizer {
         Some(Tokens(u64::try_from(vocabulary.count(text)).unwrap_or(u64::MAX)))
     }
 
-    /// Tokens that it puts around each text of its own, such as those that begin and end an input of an embedding.
+    /// Returns the number of special tokens added around each text, such as the start and end markers of an embedding
+    /// input.
     #[must_use]
     pub fn special_tokens(&self) -> Tokens {
         match self {
@@ -83,7 +84,8 @@ impl Tokenizer {
         }
     }
 
-    /// The most tokens that it may make of one byte; at least 1. More than one where it rewrites texts before it cuts them.
+    /// Returns the maximum number of tokens per input byte. At least 1, and more if the tokenizer normalizes text
+    /// first.
     #[must_use]
     pub fn max_tokens_per_byte(&self) -> u64 {
         match self {
@@ -119,7 +121,7 @@ mod tests {
 
     use super::*;
 
-    /// As OpenAI's own library, tiktoken 0.12, counts them (`encode_ordinary`).
+    /// The expected counts come from OpenAI's tiktoken 0.12 (`encode_ordinary`).
     #[test]
     fn configuration_knows_the_built_in_names() {
         assert_eq!(Tokenizer::BUILT_IN.map(|known| known.name()), base::tokenizer::BUILT_IN.map(Some));
@@ -159,7 +161,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// What holds rest on where no tokenizer is known.
+        /// Holds rely on this bound when no tokenizer is known.
         #[test]
         fn no_text_has_more_tokens_than_bytes(text in ".{0,200}") {
             for tokenizer in Tokenizer::BUILT_IN {

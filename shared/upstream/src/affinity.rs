@@ -1,15 +1,15 @@
-//! Where a session or a prefix was served last, and how many of its tokens are likely cached there.
+//! Session and prefix affinity: where a key was last served, and how many of its tokens are probably cached there.
 //!
-//! A table of fixed size in which a key has one place: a newcomer pushes out what was there, which costs one cache miss.
+//! The table is direct-mapped and of fixed size. A colliding key evicts the old entry, which costs one cache miss.
 
 use std::time::Duration;
 
 use base::{Mono, Tokens};
 
-/// How long a model server is taken to keep a prefix.
+/// How long a model server is assumed to cache a prefix.
 const PREFIX_TTL: Duration = Duration::from_secs(600);
 
-/// Places of type `T` by key. A key is a hash of the tenant and of the session or prefix.
+/// Maps a key to the target `T` that last served it. A key is a hash of the tenant and the session or prefix.
 #[derive(Clone, Debug)]
 pub struct AffinityTable<T>(Vec<Option<AffinityEntry<T>>>);
 
@@ -22,20 +22,20 @@ struct AffinityEntry<T> {
 }
 
 impl<T: Copy> AffinityTable<T> {
-    /// A table of `size` entries, 40 bytes each; 0 turns affinity off.
+    /// Creates a table of `size` entries of 40 bytes each. A size of 0 disables affinity.
     #[must_use]
     pub fn new(size: usize) -> Self {
         Self(vec![None; size])
     }
 
-    /// Where `key` was served, and how long its input was.
+    /// Returns the target that last served `key`, and the length of that input.
     #[must_use]
     pub fn get(&self, key: u64, now: Mono) -> Option<(T, Tokens)> {
         let entry = self.0.get(self.index(key)?)?.as_ref()?;
         (entry.key == key && now < entry.until).then_some((entry.target, entry.tokens))
     }
 
-    /// An input of `tokens` was served at `place`.
+    /// Records that `target` served an input of `tokens` for `key`.
     pub fn insert(&mut self, key: u64, target: T, tokens: Tokens, now: Mono) {
         if let Some(entry) = self.index(key).and_then(|index| self.0.get_mut(index)) {
             *entry = Some(AffinityEntry { key, target, tokens, until: now + PREFIX_TTL });

@@ -1,20 +1,21 @@
-//! How long to wait: after failures of our own counting, and as an upstream asks.
+//! Retry delays: exponential backoff with jitter, and `Retry-After` parsing.
 
 use std::time::Duration;
 
 use base::WallMs;
 
-/// Waits that double. Half of each is fixed and half is drawn, so that many waiters do not return at once.
+/// Exponential backoff with equal jitter: half of each delay is fixed and half is random, so that retries do not
+/// synchronize.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
-    /// The longest first wait.
+    /// Upper bound of the first delay.
     pub first: Duration,
-    /// The longest wait of all.
+    /// Upper bound of any delay.
     pub cap: Duration,
 }
 
 impl Backoff {
-    /// The wait of this `round`, from 0; `draw` is any random number.
+    /// Returns the delay for `round`, counted from 0. `random` is any random number.
     #[must_use]
     pub fn delay(self, round: u32, random: u64) -> Duration {
         let full = self.first.saturating_mul(1 << round.min(20)).min(self.cap);
@@ -25,7 +26,7 @@ impl Backoff {
     }
 }
 
-/// Reads a `Retry-After` header: seconds, or a date (RFC 9110 §10.2.3) against `now`.
+/// Parses a `Retry-After` header: seconds, or a date (RFC 9110 §10.2.3) relative to `now`.
 #[must_use]
 pub fn retry_after(value: &str, now: WallMs) -> Option<Duration> {
     let value = value.trim();

@@ -1,7 +1,9 @@
-//! A circuit breaker for one instance: closed, open, half-open, or latched for a human (RES-1, RES-5, RES-7).
+//! A circuit breaker for one instance: closed, open, half-open, or latched until an operator resets it (RES-1, RES-5,
+//! RES-7).
 //!
-//! Half-open holds no slot that could be lost: a probe is due every second, whatever became of those before, and the
-//! answer to any of them closes the breaker, however long it took. Calls that began before it opened say nothing.
+//! The half-open state has no probe slot that could leak. A probe is due every second regardless of earlier ones, and a
+//! response to any of them closes the breaker, however late it is. Outcomes of calls that started before the breaker
+//! opened are ignored.
 
 use std::time::Duration;
 
@@ -9,26 +11,26 @@ use base::Mono;
 
 use crate::{Backoff, BreakerOutcome, OutcomeWindow, TripReason};
 
-/// How long an instance is out. Short at first: a restarted model server is back within seconds.
+/// How long the breaker stays open. It starts short, because a restarted model server is back within seconds.
 const OPEN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration::from_secs(30) };
-/// After this long without an answer a closed one is probed (RES-5).
+/// A closed breaker requests a probe after this long without a response (RES-5).
 const CLOSED_PROBE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Between probes while half-open, and after a failure.
+/// Probe interval while half-open, and after a failure.
 const HALF_OPEN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Shares of calls after a return, two seconds each (RES-5: a tenth, doubling).
+/// Slow start: traffic shares after recovery, for two seconds each (RES-5: start at a tenth and double).
 const SLOW_START_SHARES: [f64; 4] = [0.1, 0.2, 0.4, 0.8];
 
-/// Closed for this long, a breaker forgets that it was open.
+/// The backoff resets after the breaker has been closed for this long.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(30);
 
-/// What operators may set.
+/// Circuit breaker settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BreakerOptions {
-    /// Limit of the 99th percentile of first bytes; 3 s (RES-1).
+    /// Limit for the 99th percentile of time to first byte. Defaults to 3 s (RES-1).
     pub slow: Duration,
-    /// After how long a time of opening again and again it latches (RES-7 names two minutes); never, by default.
+    /// The breaker latches if it keeps reopening for this long (RES-7 suggests two minutes). Defaults to never.
     pub latch_after: Option<Duration>,
 }
 
@@ -38,21 +40,21 @@ impl Default for BreakerOptions {
     }
 }
 
-/// Ties an outcome to the state in which its call began. Losing it harms nothing.
+/// Ties an outcome to the breaker state in which its call started. Dropping it is harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BreakerGeneration(u64);
 
-/// One instance's breaker.
+/// The circuit breaker of one instance.
 #[derive(Clone, Debug)]
 pub struct CircuitBreaker {
     latch_after: Option<Duration>,
     window: OutcomeWindow,
     state: BreakerState,
     generation: u64,
-    /// Since when and how often it opened without being forgiven.
+    /// When the current series of openings started, and its length.
     open_streak: Option<(Mono, u32)>,
     next_probe: Mono,
-    /// Since its last answer a call has ended in a way that only a probe can judge.
+    /// Since the last response, a call has ended ambiguously, so a probe must decide.
     is_suspect: bool,
 }
 
@@ -67,7 +69,7 @@ enum BreakerState {
 }
 
 impl CircuitBreaker {
-    /// A closed breaker that lets all calls pass.
+    /// Creates a closed breaker that admits all calls.
     #[must_use]
     pub fn new(options: BreakerOptions, now: Mono) -> Self {
         Self {
@@ -81,7 +83,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// The share of calls that may be offered to the instance, 0 to 1.
+    /// The fraction of calls that the instance may receive, from 0 to 1.
     #[must_use]
     pub fn traffic_share(&self, now: Mono) -> f64 {
         match self.state {
@@ -93,7 +95,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// Why it is open or half-open, if it is.
+    /// The trip reason, if the breaker is open or half-open.
     #[must_use]
     pub const fn tripped(&self) -> Option<TripReason> {
         match self.state {
@@ -102,13 +104,13 @@ impl CircuitBreaker {
         }
     }
 
-    /// Whether it waits for [`CircuitBreaker::reset`].
+    /// Whether the breaker stays open until [`CircuitBreaker::reset`].
     #[must_use]
     pub fn is_latched(&self) -> bool {
         self.state == BreakerState::Latched
     }
 
-    /// The pass of a call that begins now.
+    /// The generation to record for a call that starts now.
     #[must_use]
     pub const fn generation(&self) -> BreakerGeneration {
         BreakerGeneration(self.generation)
@@ -120,14 +122,15 @@ impl CircuitBreaker {
         self.next_probe
     }
 
-    /// A call ended without an outcome. If it was a probe, the next is due at once.
+    /// Handles a call that ended without an outcome. If it was a probe, the next one is due at once.
     pub fn abandon(&mut self, generation: BreakerGeneration, now: Mono) {
         if generation == self.generation() && self.tripped().is_some() {
             self.next_probe = if base::mutant!(BreakerStuck) { Mono::FAR } else { now };
         }
     }
 
-    /// Asks for a probe at once, however busy the instance is. Says whether something has failed since its last answer.
+    /// Requests an immediate probe, even if the instance is busy. Returns whether a call has failed since the last
+    /// response.
     pub fn mark_suspect(&mut self, now: Mono) -> bool {
         if self.traffic_share(now) > 0.0 {
             (self.is_suspect, self.next_probe) = (true, now);
@@ -143,7 +146,7 @@ impl CircuitBreaker {
         (self.latch_after, self.window) = (options.latch_after, OutcomeWindow::new(options.slow));
     }
 
-    /// Whether a probe is to be made now: an inference of one token, or a caller's call.
+    /// Returns whether a probe is due, and schedules the next. A probe is a one-token inference or a client's call.
     pub fn take_probe(&mut self, now: Mono) -> bool {
         let due = now >= self.next_probe && !self.is_latched();
         if due {
@@ -153,12 +156,13 @@ impl CircuitBreaker {
         due
     }
 
-    /// Takes the outcome of a call or a probe. `draw` is any random number.
+    /// Records the outcome of a call or a probe. `random` is any random number.
     pub fn record(&mut self, generation: BreakerGeneration, outcome: BreakerOutcome, now: Mono, random: u64) {
         self.record_with_alternative(generation, outcome, true, now, random);
     }
 
-    /// Without a stand-in, an instance that answers most of its calls is better than none.
+    /// Without an alternative instance, the burst and timeout rules are ignored: an instance that serves most calls is
+    /// better than none.
     pub(crate) fn record_with_alternative(
         &mut self,
         generation: BreakerGeneration,
@@ -192,7 +196,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// Opens it, for twice as long as the time before. `draw` is any random number.
+    /// Opens the breaker for twice as long as the previous time. `random` is any random number.
     pub fn open(&mut self, trip: TripReason, now: Mono, random: u64) {
         match self.state {
             BreakerState::Latched => return,
@@ -208,12 +212,13 @@ impl CircuitBreaker {
         self.next_probe = now + OPEN_BACKOFF.delay(round, random);
     }
 
-    /// Keeps all calls and probes away until [`CircuitBreaker::reset`].
+    /// Blocks all calls and probes until [`CircuitBreaker::reset`].
     pub fn latch(&mut self) {
         self.enter(BreakerState::Latched);
     }
 
-    /// Closes it whatever its state, with a warm-up: a human released the latch, or the instance is new.
+    /// Closes the breaker from any state, with slow start. Used for a new instance and when an operator releases the
+    /// latch.
     pub fn reset(&mut self, now: Mono) {
         self.open_streak = None;
         self.close(now);

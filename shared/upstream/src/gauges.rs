@@ -1,6 +1,6 @@
-//! What a model server says of its own load: on its page of Prometheus metrics, or in an ORCA header of an answer.
+//! Parses the load that a model server reports, on its Prometheus metrics page or in an ORCA response header.
 //!
-//! The names are those in the metrics references of vLLM, `SGLang`, llama.cpp and Triton. Nonsense counts as not said.
+//! The metric names come from the references of vLLM, `SGLang`, llama.cpp and Triton. Invalid values are ignored.
 
 const CALL_METRICS: [&str; 7] = [
     "num_requests_running",
@@ -20,17 +20,17 @@ const MEMORY_METRICS: [&str; 6] = [
     "mem_utilization",
 ];
 
-/// A server's word on its load.
+/// A model server's self-reported load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ServerLoad {
-    /// Calls that run or wait there, whoever sent them.
+    /// Running and queued requests, from all clients.
     pub calls: Option<u32>,
-    /// Percent in use of its KV cache, or else of its GPUs' memory.
+    /// KV cache utilization in percent, or else GPU memory utilization.
     pub memory_percent: Option<u8>,
 }
 
 impl ServerLoad {
-    /// From a page in Prometheus's text format. Of Triton's models only `model` counts.
+    /// Parses Prometheus text format. Of Triton's per-model samples, only those of `model` count.
     #[must_use]
     pub fn from_prometheus(page: &str, model: &str) -> Self {
         Self::from_samples(page.lines().filter_map(|line| {
@@ -43,7 +43,7 @@ impl ServerLoad {
         }))
     }
 
-    /// From the header `endpoint-load-metrics`, in its format `TEXT` or `JSON`.
+    /// Parses the `endpoint-load-metrics` header in its `TEXT` or `JSON` format.
     #[must_use]
     pub fn from_orca(header: &str) -> Self {
         let fields = header.split_once(' ').map_or("", |(_format, fields)| fields);

@@ -1,5 +1,5 @@
-//! One instance's limits: how many calls it serves, how fast, and whether it asked to be left alone. Whether it is healthy
-//! is its [`crate::CircuitBreaker`]'s to say.
+//! The concurrency limit, rate limits and `Retry-After` cooldown of one instance. Its health is tracked by
+//! [`crate::CircuitBreaker`].
 
 use std::time::Duration;
 
@@ -8,61 +8,61 @@ use base::Mono;
 use crate::UpstreamLimits;
 use crate::limits::UpstreamRates;
 
-/// Longest time for which an upstream's `Retry-After` keeps calls away.
+/// Upper bound on a cooldown requested by `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// What a call's end says about the instance.
+/// The evidence that a finished call gives about its instance or key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HealthSignal {
-    /// It answered.
+    /// The call succeeded.
     Good,
-    /// Nothing: the caller left, or the call itself was at fault.
+    /// No evidence: the client disconnected or the request was invalid.
     Unknown,
-    /// It failed.
+    /// The upstream failed.
     Failed,
-    /// It took too long.
+    /// The upstream timed out.
     TimedOut,
-    /// It cannot serve for now; one such failure is enough.
+    /// The upstream cannot serve for now. One such failure opens the circuit breaker.
     Broken,
-    /// It answered that calls should stay away for this long.
+    /// The upstream is overloaded and asked for no requests for this long.
     Overloaded(Duration),
-    /// It refused the credential: the fault of the key that the call was made with, if it was made with one.
+    /// The upstream rejected the credential. This counts against the key, if the call used one.
     AuthRejected,
-    /// It refused the model to the key, which it may know otherwise.
+    /// The upstream denied this model to the key, which may be valid for others.
     ModelForbidden,
-    /// It says that there is no such model, or none that the key may see.
+    /// The model does not exist or is not visible to the key.
     ModelMissing,
-    /// The key has used what it may, and is to stay away for this long if it said so.
+    /// The key hit a rate limit, with the `Retry-After` delay if there was one.
     RateLimited(Option<Duration>),
 }
 
 impl HealthSignal {
-    /// Whether it says something about the key of a call rather than about the instance.
+    /// Whether the signal concerns the call's key rather than the instance.
     #[must_use]
     pub const fn is_key_specific(self) -> bool {
         matches!(self, Self::AuthRejected | Self::ModelForbidden | Self::ModelMissing | Self::RateLimited(_))
     }
 }
 
-/// What an instance can do for a call now.
+/// Whether an instance can accept a call now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Availability {
-    /// Take it.
+    /// The instance can accept the call.
     Free,
-    /// It serves as many calls, or as much in a span of time, as it may.
+    /// The instance is at its concurrency or rate limit.
     Full {
-        /// When its rates let the call pass; `None`: once a call ends.
+        /// When the rate limits admit the call. `None` if another call must end first.
         until: Option<Mono>,
     },
-    /// It takes no calls.
+    /// The instance accepts no calls.
     Ejected {
-        /// Until when.
+        /// When it may accept calls again.
         until: Mono,
     },
 }
 
 impl Availability {
-    /// The better of two: a call rather waits for one that is full than is turned away.
+    /// Returns the better of the two. Waiting for a full instance is better than being rejected.
     #[must_use]
     pub fn best(self, other: Self) -> Self {
         std::cmp::min_by_key(self, other, |offer| match *offer {
@@ -73,15 +73,15 @@ impl Availability {
     }
 }
 
-/// A call's place at an instance. Tell [`InstanceLimiter::end`] of it, whatever happened.
+/// A call's slot on an instance. Call [`InstanceLimiter::end`] for it, whatever the outcome.
 #[derive(Debug, PartialEq, Eq)]
 pub struct InstanceTicket {
     tokens: u64,
-    /// When those come free.
+    /// When the rate limit has replenished those tokens.
     replenished_at: Mono,
 }
 
-/// One instance's state.
+/// Enforces the limits of one instance.
 #[derive(Clone, Debug)]
 pub struct InstanceLimiter {
     concurrency: Option<u32>,
@@ -91,7 +91,7 @@ pub struct InstanceLimiter {
 }
 
 impl InstanceLimiter {
-    /// An instance without calls.
+    /// Creates a limiter with no calls in flight.
     #[must_use]
     pub fn new(limits: &UpstreamLimits) -> Self {
         Self {
@@ -102,19 +102,19 @@ impl InstanceLimiter {
         }
     }
 
-    /// Calls it serves.
+    /// Calls in flight.
     #[must_use]
     pub const fn outstanding(&self) -> u32 {
         self.outstanding
     }
 
-    /// Changes what it takes; the calls it has go on.
+    /// Changes the limits without affecting calls in flight.
     pub fn set_limits(&mut self, limits: &UpstreamLimits, now: Mono) {
         self.concurrency = limits.concurrency;
         self.rates = self.rates.with_limits(limits, now);
     }
 
-    /// What it can do at `now` for a call of `tokens` at most.
+    /// Returns the availability at `now` for a call of at most `tokens`.
     #[must_use]
     pub fn availability(&self, tokens: u64, now: Mono) -> Availability {
         if self.concurrency.is_some_and(|max| self.outstanding >= max) {
@@ -128,7 +128,7 @@ impl InstanceLimiter {
             .map_or(Availability::Free, |ready_at| Availability::Full { until: Some(ready_at) })
     }
 
-    /// Takes a call of `tokens` at most; `None` when the offer changed since it was made.
+    /// Acquires a slot for a call of at most `tokens`. Returns `None` if availability changed since it was checked.
     pub fn acquire(&mut self, tokens: u64, now: Mono) -> Option<InstanceTicket> {
         (self.availability(tokens, now) == Availability::Free).then(|| {
             self.outstanding = self.outstanding.saturating_add(1);
@@ -136,13 +136,13 @@ impl InstanceLimiter {
         })
     }
 
-    /// It is known of how many tokens a call was.
+    /// Replaces the ticket's token estimate with the actual count.
     pub fn settle(&mut self, ticket: &mut InstanceTicket, tokens: u64) {
         self.rates.settle(ticket.tokens, tokens, ticket.replenished_at);
         ticket.tokens = tokens;
     }
 
-    /// A call ended.
+    /// Releases a slot, and starts a cooldown if the upstream requested one.
     pub fn end(&mut self, health: HealthSignal, now: Mono) {
         self.outstanding = self.outstanding.saturating_sub(1);
         if let HealthSignal::Overloaded(wait) | HealthSignal::RateLimited(Some(wait)) = health {

@@ -1,14 +1,18 @@
-//! The keys of one account at a provider: which of them a call is made with, and when one is left alone.
+//! Load balancing and failover among the API keys of one provider account.
 //!
-//! Among the keys that can serve, calls are shared by weight. A key whose credential was refused is suspended for
-//! 10 s to 20 s, twice as long after each refusal that follows, at most for 5 to 10 minutes; then one call probes it,
-//! before any other key, and is made with another one if it fails. One that was refused a model is suspended in the same
-//! way for that model alone; for all once a second model is forbidden to it before it served any. A key that was told to
-//! wait is left alone for as long as it was told, at most for 10 minutes, and one that was limited without being told how
-//! long, for 1 s to 2 s, twice as long after each such answer to a call made since, at most for 30 to 60 s, until it
-//! serves. A key of whose limits for a model too little is left for a call is not asked for that model until they are
-//! whole again. What is configured that a key takes is of all models together; of failures that are not the key's, nothing is
-//! known here.
+//! Calls are spread over the available keys by smooth weighted round-robin. A key is taken out of rotation in these
+//! cases:
+//!
+//! - Rejected credential: suspended for 10 to 20 s, doubling with each further rejection up to 5 to 10 minutes. Then
+//!   one call probes it before any other key, and fails over if it is rejected.
+//! - Denied model: suspended in the same way, for that model only. If a second model is denied before the key has
+//!   served any call, it is suspended for all.
+//! - Rate limit with `Retry-After`: cools down for that time, at most 10 minutes.
+//! - Rate limit without `Retry-After`: cools down for 1 to 2 s. Until a call succeeds, this doubles with each such
+//!   response to a later call, up to 30 to 60 s.
+//! - Reported quota too low for the call: skipped for that model until the quota resets.
+//!
+//! A key's configured limits cover all models together. Failures that are not specific to the key are ignored here.
 
 use std::time::Duration;
 
@@ -24,131 +28,126 @@ mod tests;
 
 use key::{CallEnd, KeyReadiness, PooledKey};
 
-/// How long a key is left alone whose credential was refused. Longer than a model server that failed: a key seldom comes
-/// back by itself, and each probe costs a call one round trip.
+/// Suspension of a rejected key. It is longer than for a failed model server: a key seldom recovers by itself, and each
+/// probe costs a call one round trip.
 const SUSPENSION_BACKOFF: Backoff = Backoff { first: Duration::from_secs(20), cap: Duration::from_secs(600) };
 
-/// Longest time for which a provider's `Retry-After` keeps a key away.
+/// Upper bound on a cooldown requested by `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 
-/// How long a key is left alone that was limited, its provider saying nothing of when. Rates come free within a minute.
+/// Cooldown of a key that was rate-limited without `Retry-After`. Provider rate limits reset within a minute.
 const RATE_LIMIT_BACKOFF: Backoff = Backoff { first: Duration::from_secs(2), cap: Duration::from_secs(60) };
 
-/// Until limits are whole again calls wait, as they do for a place, for as long at most as they would wait for one; a key of
-/// which they had to wait longer is away.
+/// If a quota resets within this time, calls queue for the key as they do for a slot. Otherwise the key counts as
+/// blocked.
 const MAX_QUOTA_WAIT: Duration = Duration::from_secs(20);
 
-/// What a key is given.
+/// The configuration of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeySettings {
-    /// Its name, unique in its account.
+    /// Unique within the account.
     pub name: Name,
-    /// Its share of calls, against the other keys'; 0 counts as 1.
+    /// The key's share of calls relative to the other keys. 0 counts as 1.
     pub weight: u32,
-    /// What it takes, of all models together.
+    /// Limits across all models.
     pub limits: UpstreamLimits,
 }
 
-/// What a call wants of a key.
+/// A call's request for a key.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRequest<'a> {
-    /// Its model.
     pub model: &'a ModelName,
-    /// The most tokens that it can be.
+    /// Upper bound on the call's tokens.
     pub tokens: u64,
 }
 
-/// What the keys can do for a call now.
+/// Whether any key can accept a call now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyAvailability {
-    /// One of them takes it.
+    /// At least one key can accept the call.
     Free,
-    /// Those that could serve it have as many calls, or as much in a span of time, as they may.
+    /// Every eligible key is at its concurrency or rate limit.
     Full {
-        /// When rates let the call pass at the first of them; `None`: once a call ends.
+        /// When the first key's rate limits admit the call. `None` if another call must end first.
         until: Option<Mono>,
     },
-    /// Each is kept away from its provider.
+    /// The remaining keys are rate-limited or suspended.
     Blocked(KeyBlock),
-    /// The call was tried with each.
+    /// The call has already tried every key.
     None,
 }
 
-/// Why no key serves, as of the one that is back first.
+/// The reason why no key is usable, taken from the key that recovers first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyBlock {
-    /// When it is back.
+    /// When that key recovers.
     pub until: Mono,
-    /// What keeps it away.
     pub reason: KeyBlockReason,
 }
 
-/// What keeps a key away from its provider.
+/// The reason why a key is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyBlockReason {
-    /// The provider asked it to wait, or lets it have no more for now.
+    /// The provider rate-limited the key, or its quota is exhausted.
     RateLimited,
-    /// The provider refused its credential, or the model to it.
+    /// The provider rejected the credential or denied the model.
     Suspended,
 }
 
-/// How a key came to be left alone.
+/// The event that took a key out of rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CooldownCause {
-    /// It was limited.
+    /// The provider rate-limited the key.
     RateLimited,
-    /// Its provider said that nothing is left of a limit for one model.
+    /// The provider reported an exhausted quota for one model.
     QuotaExhausted,
-    /// Its credential was refused.
+    /// The provider rejected the credential.
     Suspended,
-    /// A model was refused to it.
+    /// The provider denied one model to the key.
     SuspendedForModel,
 }
 
-/// A call's place at a key. Hand it back with [`KeyPool::end`], whatever happened.
+/// A call's slot on a key. Return it with [`KeyPool::end`], whatever the outcome.
 #[derive(Debug, PartialEq, Eq)]
 pub struct KeyTicket {
     name: Name,
     model: ModelName,
     serial: u64,
     tokens: u64,
-    /// When those come free.
+    /// When the rate limit has replenished those tokens.
     replenished_at: Mono,
 }
 
-/// How a key is, for operators.
+/// The status of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyStatus {
-    /// Its name.
     pub name: Name,
-    /// Its share.
     pub weight: u32,
-    /// Calls it serves.
+    /// Calls in flight.
     pub outstanding: u32,
-    /// Until when it is suspended; past once a probe is due.
+    /// End of the suspension. In the past once a probe is due.
     pub suspended: Option<Mono>,
-    /// Until when it waits as its provider asked.
+    /// End of the rate limit cooldown.
     pub rate_limited: Option<Mono>,
-    /// What is known of it for single models.
+    /// Per-model status.
     pub models: Vec<KeyModelStatus>,
 }
 
-/// How a key is for one model.
+/// The status of a key for one model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyModelStatus {
-    /// The model.
     pub model: ModelName,
-    /// Until when it is suspended for the model; past once a probe is due.
+    /// End of the suspension for this model. In the past once a probe is due.
     pub suspended: Option<Mono>,
-    /// Until when nothing is left of a limit.
+    /// When an exhausted quota resets.
     pub exhausted: Option<Mono>,
-    /// Calls that are left, as the provider said last.
+    /// Remaining requests, as last reported by the provider.
     pub requests: Option<u64>,
-    /// Tokens that are left, as the provider said last.
+    /// Remaining tokens, as last reported by the provider.
     pub tokens: Option<u64>,
 }
 
-/// The keys of one account.
+/// The API keys of one provider account.
 #[derive(Clone, Debug)]
 pub struct KeyPool {
     keys: Vec<PooledKey>,
@@ -156,14 +155,14 @@ pub struct KeyPool {
 }
 
 impl KeyPool {
-    /// Keys of which nothing is known yet.
+    /// Creates a pool in which every key is presumed healthy.
     #[must_use]
     pub fn new(settings: &[KeySettings]) -> Self {
         Self { keys: settings.iter().map(|settings| PooledKey::new(settings, 0)).collect(), serial: 0 }
     }
 
-    /// Changes which keys there are and what they take; calls under way go on. A key that `is_new` has another credential
-    /// than before: what was known of the old one is forgotten.
+    /// Replaces the keys and their settings without affecting calls in flight. A key for which `is_new` holds has a new
+    /// credential, so its health state is reset.
     pub fn reconfigure(&mut self, settings: &[KeySettings], is_new: impl Fn(&Name) -> bool, now: Mono) {
         let old = std::mem::take(&mut self.keys);
         let renewed = |settings: &KeySettings| {
@@ -176,7 +175,7 @@ impl KeyPool {
         self.keys = settings.iter().map(renewed).collect();
     }
 
-    /// What they can do at `now` for a call that failed with the keys `tried`.
+    /// Returns the availability at `now` for a call that has failed with the keys in `tried`.
     #[must_use]
     pub fn availability(&self, call: KeyRequest<'_>, tried: &[Name], now: Mono) -> KeyAvailability {
         let (mut full, mut blocked) = (None, None);
@@ -197,8 +196,8 @@ impl KeyPool {
         }
     }
 
-    /// Takes a call, at a key not among those `tried`; `None` when the offer changed since it was made. `draw` is any random
-    /// number.
+    /// Acquires a slot on a key that is not in `tried`. Returns `None` if availability changed since it was checked.
+    /// `random` is any random number.
     pub fn acquire(
         &mut self,
         call: KeyRequest<'_>,
@@ -214,8 +213,8 @@ impl KeyPool {
         Some(KeyTicket { name, model, serial, tokens: call.tokens, replenished_at })
     }
 
-    /// A probe that is due, else the key that is owed most: each that could serve is owed its weight, and the one that
-    /// serves gives the sum of them.
+    /// Picks a key that is due for a probe, or else uses smooth weighted round-robin: each eligible key gains its
+    /// weight, and the highest is chosen and loses the sum of the weights.
     fn choose(&mut self, call: KeyRequest<'_>, tried: &[Name], now: Mono) -> Option<usize> {
         let mut eligible = Vec::with_capacity(self.keys.len());
         for (index, key) in self.keys.iter().enumerate() {
@@ -240,8 +239,8 @@ impl KeyPool {
         Some(index)
     }
 
-    /// The provider said what is left of the limits of a call's key for its model. Tells whether the key is left alone
-    /// from now on.
+    /// Records the quota that the provider reported for the ticket's key and model. Returns the cause if this starts a
+    /// cooldown.
     pub fn update_quota(
         &mut self,
         ticket: &KeyTicket,
@@ -251,14 +250,14 @@ impl KeyPool {
         self.key_for(ticket)?.update_quota(&ticket.model, quota, now).then_some(CooldownCause::QuotaExhausted)
     }
 
-    /// An answer began: the provider knows the key, though the call goes on.
+    /// Records that a response started, which proves the key valid before the call ends.
     pub fn record_response(&mut self, ticket: &KeyTicket) {
         if let Some(key) = self.key_for(ticket) {
             key.record_response(ticket);
         }
     }
 
-    /// It is known of how many tokens a call was.
+    /// Replaces the ticket's token estimate with the actual count.
     pub fn settle(&mut self, ticket: &mut KeyTicket, tokens: u64) {
         if let Some(key) = self.key_for(ticket) {
             key.settle(ticket, tokens);
@@ -266,7 +265,7 @@ impl KeyPool {
         ticket.tokens = tokens;
     }
 
-    /// A call ended. `draw` is any random number. Tells whether its key is left alone from now on.
+    /// Releases a slot. Returns the cause if this starts a cooldown. `random` is any random number.
     pub fn end(
         &mut self,
         ticket: &KeyTicket,
@@ -278,7 +277,7 @@ impl KeyPool {
         self.key_for(ticket)?.end(CallEnd { ticket, health, now, random, last_serial })
     }
 
-    /// How each is at `now`.
+    /// Returns the status of each key at `now`.
     #[must_use]
     pub fn status(&self, now: Mono) -> Vec<KeyStatus> {
         self.keys.iter().map(|key| key.status(now)).collect()
@@ -292,13 +291,13 @@ impl KeyPool {
 }
 
 impl KeyTicket {
-    /// The key.
+    /// The key's name.
     #[must_use]
     pub const fn name(&self) -> &Name {
         &self.name
     }
 
-    /// The model.
+    /// The call's model.
     #[must_use]
     pub const fn model(&self) -> &ModelName {
         &self.model

@@ -1,10 +1,9 @@
-//! Which instance of a model serves a call, and what a call's end says about the instance that served it.
+//! Load balancing and health tracking for the upstreams of a model.
 //!
-//! Decided here: the choice among instances ([`ReplicaBalancer`]) and
-//! among the keys of a provider ([`KeyPool`]), what an answer says to be left of a key's limits ([`ProviderQuota`]), when one is out and how it comes back ([`CircuitBreaker`]), whose
-//! fault an answer or a broken connection is ([`classify_status`], [`classify_fault`]), how long to wait ([`Backoff`],
-//! [`retry_after`]), and in which order calls are served that wait ([`WeightedFairQueue`]). From: offers, outcomes, the time and drawn numbers, all handed in. Nothing here does I/O, reads a
-//! clock or draws.
+//! The crate has replica selection ([`ReplicaBalancer`]), provider key selection ([`KeyPool`]), provider quota headers
+//! ([`ProviderQuota`]), the [`CircuitBreaker`], failure classification ([`classify_status`], [`classify_fault`]), retry
+//! delays ([`Backoff`], [`retry_after`]) and the [`WeightedFairQueue`]. It performs no I/O: callers pass in outcomes,
+//! the time and random numbers.
 
 mod affinity;
 mod backoff;

@@ -1,4 +1,4 @@
-//! What an instance takes: calls at once, and calls and tokens in spans of time.
+//! Concurrency and rate limits of an upstream instance or key.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use base::{Mono, RateBucket};
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// What an instance takes; `None` is unlimited. Rates let a whole span's worth pass at once.
+/// Concurrency and rate limits, where `None` is unlimited. A rate allows a burst of one full period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UpstreamLimits {
-    /// Calls at once.
+    /// Maximum concurrent calls.
     pub concurrency: Option<u32>,
     /// Calls per second.
     pub requests_per_s: Option<u32>,
@@ -20,7 +20,7 @@ pub struct UpstreamLimits {
     pub tokens_per_min: Option<u64>,
 }
 
-/// The rates of an instance and what is used of them.
+/// The rate limiter state for one set of [`UpstreamLimits`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UpstreamRates {
     per_s: Option<RateBucket>,
@@ -33,7 +33,7 @@ impl UpstreamRates {
         Self::default().with_limits(limits, Mono::ZERO)
     }
 
-    /// The same under new terms.
+    /// Applies new limits and carries over current usage.
     pub(crate) fn with_limits(&self, limits: &UpstreamLimits, now: Mono) -> Self {
         let pace = |before: Option<RateBucket>, limit: Option<u64>, span| {
             let limit = limit?;
@@ -46,14 +46,14 @@ impl UpstreamRates {
         }
     }
 
-    /// When a call of so many tokens passes; `None`: now.
+    /// When the rates admit a call of `tokens`, or `None` if they do now.
     pub(crate) fn ready_at(&self, tokens: u64, now: Mono) -> Option<Mono> {
         let requests = [self.per_s, self.per_min].into_iter().flatten().map(|pace| pace.available_at(1, now));
         let tokens = self.tokens.map(|pace| pace.available_at(tokens, now));
         requests.chain(tokens).max().filter(|when| *when > now)
     }
 
-    /// A call of so many tokens is given to the instance. Says when its tokens come free.
+    /// Charges a call of `tokens`. Returns when those tokens are replenished.
     pub(crate) fn take(&mut self, tokens: u64, now: Mono) -> Mono {
         for pace in [&mut self.per_s, &mut self.per_min].into_iter().flatten() {
             pace.take(1, now);
@@ -61,7 +61,7 @@ impl UpstreamRates {
         self.tokens.as_mut().map_or(now, |pace| pace.take(tokens, now))
     }
 
-    /// A call of so many tokens, which come free at `free`, was one of `actual`.
+    /// Corrects an estimate of `tokens` to `actual`.
     pub(crate) fn settle(&mut self, tokens: u64, actual: u64, replenished_at: Mono) {
         if let Some(pace) = &mut self.tokens {
             pace.settle(tokens, actual, replenished_at);

@@ -1,70 +1,68 @@
-//! The order in which calls that wait get what comes free: fair between tenants, interactive before batch, no one left out.
+//! A weighted fair queue: fair between tenants, interactive before batch, and free of starvation.
 //!
-//! Start-time fair queueing: each tenant has a tag that moves on by one over its weight with each call served, and the
-//! tenant with the least tag is next; within a tenant the longest waiting. So tenants that keep waiting are served in
-//! proportion to their weights, within one call each, and one that waits seldom is served soon. A call that leaves
-//! moves no tag. Batch work is served when no interactive call can be; once it has waited for [`QueueLimits::batch_aging`], it
-//! counts as interactive of its tenant, so that it waits no longer than any other from then on.
+//! The algorithm is start-time fair queueing. Each served call advances its tenant's tag by 1/weight, and the tenant
+//! with the lowest tag is next; within a tenant the order is FIFO. Backlogged tenants are therefore served in
+//! proportion to their weights, to within one call each, and an occasional tenant is served quickly. A cancelled call
+//! advances no tag. Batch calls are served only if no interactive call can be. After [`QueueLimits::batch_aging`] a
+//! batch call counts as an interactive call of its tenant.
 //!
-//! Not every call can use what came free: whoever asks for the next says who can, and what the others lack. Tags are kept
-//! apart by what is lacked ([`ResourceId`]): tenants are held to their weights against those who want the same, and what is served to
-//! one moves nothing of those who wait for something else. Nothing here reads a clock, wakes anyone or knows what is waited
-//! for.
+//! Not every call can use a freed resource, so the caller of `next` decides which can, and names the resource that the
+//! others wait for. Tags are kept per resource ([`ResourceId`]): weights apply among tenants that compete for the same
+//! resource, and serving one resource does not affect the order for another. The queue reads no clock, wakes no task
+//! and treats resources as opaque.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use base::{Mono, Priority, TenantName};
 
-/// What a call of weight 1 moves its tenant's tag by.
+/// The tag increment for a call of weight 1.
 const STRIDE: u64 = 1 << 32;
 
-/// The shortest time after which one who found the queue full should come again.
+/// The minimum retry delay suggested when the queue is full.
 const MIN_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// How many may wait, and how long batch work yields.
+/// The size limits and batch aging time of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueLimits {
-    /// Calls of all tenants together.
+    /// Maximum queued calls across all tenants.
     pub total: usize,
-    /// Calls of one tenant.
+    /// Maximum queued calls per tenant.
     pub per_tenant: usize,
-    /// After so long a batch call counts as interactive.
+    /// A batch call counts as interactive after waiting this long.
     pub batch_aging: Duration,
 }
 
-/// What a call lacks, by a number that says nothing else: calls of the same number wait for the same.
+/// An opaque id of the resource that a call waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ResourceId(pub u64);
 
-/// Who waits.
+/// The scheduling attributes of a call that joins a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueRequest {
-    /// Whose call it is.
     pub tenant: TenantName,
-    /// The tenant's share against others'; 0 counts as 1.
+    /// The tenant's relative share. 0 counts as 1.
     pub weight: u32,
-    /// How pressing it is.
     pub priority: Priority,
-    /// From then on it is not served any more; whoever waits takes it out.
+    /// The call is not served after this deadline. Its owner must remove it.
     pub until: Mono,
-    /// What it lacks as it joins.
+    /// The resource that the call initially waits for.
     pub resource: ResourceId,
 }
 
-/// There is no place in the queue.
+/// The queue, or the tenant's share of it, is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("as many calls wait as may")]
+#[error("the queue is full")]
 pub struct QueueFullError {
-    /// When to come again: after as long as the call served last had waited, at least a second.
+    /// Suggested retry delay: the wait of the most recently served call, and at least a second.
     pub after: Duration,
 }
 
-/// A place in a queue.
+/// Identifies a queued call. Ids increase in arrival order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueEntryId(u64);
 
-/// Calls that wait, each with what its owner needs to serve it.
+/// A weighted fair queue of calls. Each carries a `T` that its owner needs to serve it.
 #[derive(Debug)]
 pub struct WeightedFairQueue<T> {
     limits: QueueLimits,
@@ -75,21 +73,21 @@ pub struct WeightedFairQueue<T> {
     waited: Duration,
 }
 
-/// What some calls lack.
+/// The scheduling state of one resource.
 #[derive(Clone, Copy, Debug, Default)]
 struct ResourceState {
-    /// How many calls; at least one.
+    /// Number of calls waiting; at least one.
     waiting: usize,
-    /// The tag served last, of each priority.
+    /// Virtual time: the last served tag of each priority.
     clocks: [u64; 2],
 }
 
-/// A tenant's calls.
+/// The queued calls of one tenant.
 #[derive(Debug)]
 struct TenantFlow<T> {
     weight: u32,
     queues: [VecDeque<QueueEntry<T>>; 2],
-    /// When it is next, of each priority.
+    /// The next start tag, per resource and priority.
     tags: BTreeMap<ResourceId, [u64; 2]>,
 }
 
@@ -102,32 +100,32 @@ struct QueueEntry<T> {
     item: T,
 }
 
-/// A call that may be next: the least is.
+/// A call that may be served next. The smallest goes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     tag: u64,
-    /// Which tenant's, by name.
+    /// The tenant's index in name order.
     flow: usize,
     id: QueueEntryId,
-    /// The line that it joined.
+    /// The priority with which the call was enqueued.
     priority: Priority,
 }
 
-/// What was served.
+/// A call that was served and removed from the queue.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Dequeued<T, S> {
-    /// What the call's owner left in the queue.
+    /// The value that was enqueued.
     pub item: T,
-    /// What it got.
+    /// The resource that the call acquired.
     pub granted: S,
-    /// How pressing it was when it joined.
+    /// The priority with which the call was enqueued.
     pub priority: Priority,
-    /// How long it waited.
+    /// Time spent in the queue.
     pub waited: Duration,
 }
 
 impl<T> WeightedFairQueue<T> {
-    /// Nobody waits.
+    /// Creates an empty queue.
     #[must_use]
     pub const fn new(limits: QueueLimits) -> Self {
         Self {
@@ -140,13 +138,13 @@ impl<T> WeightedFairQueue<T> {
         }
     }
 
-    /// Whether nobody waits.
+    /// Whether no call is queued.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.depth(Priority::Interactive) + self.depth(Priority::Batch) == 0
     }
 
-    /// Calls that wait, by how pressing they were when they joined.
+    /// The number of queued calls that were enqueued with `priority`.
     #[must_use]
     pub const fn depth(&self, priority: Priority) -> usize {
         let [interactive, batch] = self.depths;
@@ -156,10 +154,10 @@ impl<T> WeightedFairQueue<T> {
         }
     }
 
-    /// A call waits from now on.
+    /// Adds a call to the queue.
     ///
     /// # Errors
-    /// [`QueueFullError`] when too many do.
+    /// [`QueueFullError`] if the total or per-tenant limit is reached.
     pub fn enqueue(
         &mut self,
         waiter: QueueRequest,
@@ -184,7 +182,7 @@ impl<T> WeightedFairQueue<T> {
         Ok(id)
     }
 
-    /// A call waits no longer. True if it did.
+    /// Removes a call. Returns true if it was queued.
     pub fn remove(&mut self, id: QueueEntryId) -> bool {
         if base::mutant!(WaiterKept) {
             return false;
@@ -201,7 +199,8 @@ impl<T> WeightedFairQueue<T> {
         removed.is_some()
     }
 
-    /// Takes out the call that is next among those to which `offer` gives something; to the others it says what they lack.
+    /// Dequeues the first call, in fair order, for which `try_acquire` succeeds. For the others it returns the resource
+    /// that they wait for.
     pub fn next<S>(
         &mut self,
         now: Mono,
@@ -216,7 +215,7 @@ impl<T> WeightedFairQueue<T> {
         served
     }
 
-    /// The next that is served as `class`.
+    /// Dequeues the next call of `class`.
     fn next_of<S>(
         &mut self,
         class: Priority,
@@ -251,7 +250,7 @@ impl<T> WeightedFairQueue<T> {
         None
     }
 
-    /// Those that may be next of `class`, the first first.
+    /// Returns the unexpired calls of `class` in serving order.
     fn candidates(&self, class: Priority, now: Mono) -> Vec<Candidate> {
         let batch_aging = self.limits.batch_aging;
         let mut candidates = Vec::new();
@@ -278,7 +277,7 @@ impl<T> WeightedFairQueue<T> {
         }
     }
 
-    /// Forgets what nobody lacks any more, and tenants of whom nobody waits and whose tags say nothing.
+    /// Drops resources without waiters, and tenants with no queued calls and no tag ahead of virtual time.
     fn prune(&mut self) {
         self.resources.retain(|_resource, resource_state| resource_state.waiting > 0);
         let resources = &self.resources;
@@ -293,7 +292,6 @@ impl<T> WeightedFairQueue<T> {
     }
 }
 
-/// One call less lacks it.
 fn decrement_waiting(resources: &mut BTreeMap<ResourceId, ResourceState>, resource: ResourceId) {
     if let Some(resource_state) = resources.get_mut(&resource) {
         resource_state.waiting = resource_state.waiting.saturating_sub(1);
@@ -337,7 +335,7 @@ impl<T> TenantFlow<T> {
         queue.remove(at)
     }
 
-    /// One of its calls was served at `tag`.
+    /// Advances the tenant's tag after one of its calls was served at `tag`.
     fn advance_tag(&mut self, resource: ResourceId, class: Priority, tag: u64) {
         let next = tag.saturating_add(STRIDE / u64::from(self.weight));
         if let Some(slot) = self.tags.entry(resource).or_default().get_mut(class as usize) {
@@ -345,7 +343,7 @@ impl<T> TenantFlow<T> {
         }
     }
 
-    /// Its calls that are served as `class`: batch calls that have aged are served as interactive.
+    /// Yields the calls that are served as `class`. Aged batch calls are served as interactive.
     fn of_class(
         &self,
         class: Priority,

@@ -1,25 +1,27 @@
-//! What a provider says in an answer's headers to be left of a key's limits.
+//! Parses a key's remaining quota from a provider's rate limit response headers.
 //!
-//! OpenAI and those who speak as it does send `x-ratelimit-limit-requests`, `-remaining-requests`, `-reset-requests` and
-//! the same of `-tokens`, with resets such as `1s`, `6m0s` or `28ms`, in which the limit is whole again
-//! (<https://platform.openai.com/docs/guides/rate-limits>, read 2026-11-30); Azure sends resets in bare seconds, and −1 where
-//! it knows nothing (<https://learn.microsoft.com/answers/questions/5625878>). Anthropic sends
-//! `anthropic-ratelimit-requests-limit`, `-remaining`, `-reset` and the same of `tokens`, `input-tokens` and
-//! `output-tokens`, with resets as RFC 3339 instants (<https://docs.anthropic.com/en/api/rate-limits>). The limits are of one
-//! model, or of a class of models. What cannot be read, lies in the past or beyond [`MAX_RESET`] is taken as not said.
+//! OpenAI and compatible APIs send `x-ratelimit-limit-requests`, `-remaining-requests`, `-reset-requests` and the same
+//! for `-tokens`, with the time to a full reset as `1s`, `6m0s` or `28ms`
+//! (<https://platform.openai.com/docs/guides/rate-limits>, read 2026-11-30). Azure sends resets in bare seconds, and −1
+//! for unknown (<https://learn.microsoft.com/answers/questions/5625878>). Anthropic sends
+//! `anthropic-ratelimit-requests-limit`, `-remaining`, `-reset` and the same for `tokens`, `input-tokens` and
+//! `output-tokens`, with resets as RFC 3339 timestamps (<https://docs.anthropic.com/en/api/rate-limits>). The limits
+//! apply to one model or a class of models. Unparsable values, and resets in the past or beyond [`MAX_RESET`], are
+//! ignored.
 
 use std::time::Duration;
 
 use base::WallMs;
 use jiff::Timestamp;
 
-/// Longest reset that is believed. Limits are of a minute or a few; what is spent for a day is told by a 429 all the same.
+/// The longest reset time accepted. Limits span a few minutes at most, and an exhausted daily quota still shows as a
+/// 429.
 const MAX_RESET: Duration = Duration::from_secs(600);
 
-/// Names of a limit's headers: the limit, what is left of it, and when it is whole again.
+/// The header names for one quota: limit, remaining and reset.
 type QuotaHeaders = [&'static str; 3];
 
-/// By the field of [`ProviderQuota`]; the first that says what is left counts.
+/// Header sets per field of [`ProviderQuota`]. The first that parses is used.
 const REQUESTS: [QuotaHeaders; 2] = [
     ["x-ratelimit-limit-requests", "x-ratelimit-remaining-requests", "x-ratelimit-reset-requests"],
     [
@@ -47,21 +49,19 @@ const OUTPUT: [QuotaHeaders; 1] = [[
     "anthropic-ratelimit-output-tokens-reset",
 ]];
 
-/// What is left of one limit.
+/// The remainder of one provider quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaRemainder {
-    /// All of it, where that was said.
+    /// The full quota, if reported.
     pub limit: Option<u64>,
-    /// What is left.
     pub remaining: u64,
-    /// When it is whole again.
+    /// Time until the quota is fully replenished.
     pub reset: Duration,
 }
 
-/// What one answer says to be left of the limits of its key and model.
+/// The quotas that one response reports for its key and model.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProviderQuota {
-    /// Calls.
     pub requests: Option<QuotaRemainder>,
     /// Tokens, input and output together.
     pub tokens: Option<QuotaRemainder>,
@@ -72,7 +72,7 @@ pub struct ProviderQuota {
 }
 
 impl ProviderQuota {
-    /// Reads headers at the wall time `now`.
+    /// Parses the headers. `now` converts absolute reset times to durations.
     #[must_use]
     pub fn read<'a>(header: impl Fn(&'static str) -> Option<&'a str>, now: WallMs) -> Self {
         let first =
@@ -96,12 +96,12 @@ fn parse_remainder<'a>(
     let reset = duration(reset).or_else(|| instant(reset, now))?;
     let is_plausible = |reset: &Duration| !reset.is_zero() && *reset <= MAX_RESET;
     let remaining = number(remaining)?;
-    // More than all is left of nothing.
+    // Ignore a limit that is lower than the remainder.
     let limit = number(limit).filter(|limit| *limit >= remaining);
     Some(QuotaRemainder { limit, remaining, reset: Some(reset).filter(is_plausible)? })
 }
 
-/// `6m0s`, `1.5s`, `28ms`, or bare seconds.
+/// Parses `6m0s`, `1.5s`, `28ms` or bare seconds.
 fn duration(text: &str) -> Option<Duration> {
     if let Ok(seconds) = text.parse::<u64>() {
         return Some(Duration::from_secs(seconds));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a provider sends is read without a fault, and nothing of it keeps a key away for longer than is believed.
+        /// No header value causes a panic or blocks a key for longer than `MAX_RESET`.
         #[test]
         fn anything_may_be_sent(remaining in "\\PC{0,12}", reset in "[0-9.hmsuµnT:Z+-]{0,16}") {
             let is_plausible = tokens(&remaining, &reset);

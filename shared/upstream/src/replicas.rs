@@ -1,8 +1,9 @@
-//! Which replica of a region serves a call: the one that has its prefix until that is saturated, else the one with the
-//! least uncached input in flight (RTE-7).
+//! Prefix-aware load balancing among a region's replicas. A call goes to the replica that has its prefix cached unless
+//! that one is saturated, and otherwise to the one with the least uncached input in flight (RTE-7).
 //!
-//! Input is weighed as the time its prefill takes ([`ModelSpeed`]), which makes it comparable with a wait for a slot. All is
-//! counted here; what a server tells only adds. Limits of rates and concurrency stay [`crate::Instance`]'s.
+//! Input is weighted by its prefill time ([`ModelSpeed`]), which makes it comparable to a wait for a slot. Load is
+//! counted locally; a server's own report can only add to it. [`crate::InstanceLimiter`] enforces rate and concurrency
+//! limits.
 
 mod outliers;
 
@@ -16,14 +17,14 @@ use crate::{
     TenantFailureFilter,
 };
 
-/// How long a server's word on its load counts.
+/// How long a server's load report stays valid.
 const LOAD_REPORT_TTL: Duration = Duration::from_secs(3);
-/// From this percentage of its memory on, a server makes room for a new call at the cost of others.
+/// At this memory utilization, a server admits a new call at the expense of others.
 const MEMORY_FULL_PERCENT: u8 = 95;
-/// Shorter times are not told apart.
+/// Lower bound of the expected time to first byte. Shorter times are not distinguished.
 const MIN_EXPECTED_TTFB: Duration = Duration::from_millis(50);
 
-/// The replicas of one model in one region, known by their index.
+/// The load balancer for one model's replicas in one region, which it identifies by index.
 #[derive(Clone, Debug)]
 pub struct ReplicaBalancer {
     speed: ModelSpeed,
@@ -31,18 +32,18 @@ pub struct ReplicaBalancer {
     members: Vec<ReplicaState>,
     sessions: AffinityTable<usize>,
     balance: BalancePolicy,
-    /// Moving average of first bytes: what is expected of a model whose speed is not known.
+    /// EWMA of time to first byte. It is the expected value for a model without a measured speed.
     mean_first_byte: Option<Duration>,
-    /// Whose errors count against them.
+    /// Decides which tenants' errors count against a replica.
     pub tenant_failures: TenantFailureFilter,
 }
 
-/// A call's place at a replica. Hand it back with [`ReplicaBalancer::end`], whatever happened.
+/// A call's assignment to a replica. Return it with [`ReplicaBalancer::end`], whatever the outcome.
 #[derive(Debug)]
 pub struct ReplicaTicket {
     replica: usize,
     generation: BreakerGeneration,
-    /// Its part of the backlog, until it has an outcome.
+    /// The call's contribution to the backlog, until it has an outcome.
     prefill: Duration,
     expected: Duration,
     unobserved_prefill: Duration,
@@ -55,21 +56,21 @@ impl ReplicaTicket {
         self.replica
     }
 
-    /// Its pass at the breaker.
+    /// The circuit breaker generation in which the call started.
     #[must_use]
     pub const fn generation(&self) -> BreakerGeneration {
         self.generation
     }
 }
 
-/// How busy the replicas are that take calls.
+/// The load of the replicas that are in service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Occupancy {
-    /// How long a call would wait at each, shortest first.
+    /// The expected wait at each replica, shortest first.
     pub waits: Vec<Duration>,
-    /// Calls that run or wait.
+    /// Running and queued calls.
     pub calls: u32,
-    /// Percent of GPU memory in use at the fullest that tells it.
+    /// The highest reported GPU memory utilization, in percent.
     pub memory_percent: Option<u8>,
 }
 
@@ -77,27 +78,27 @@ pub struct Occupancy {
 struct ReplicaState {
     breaker: CircuitBreaker,
     calls: u32,
-    /// Prefill of the calls that have no first byte.
+    /// Total prefill time of the calls that have no first byte yet.
     backlog: Duration,
-    /// When the prefill at the backlog's head began.
+    /// When the prefill at the head of the backlog started.
     head_started: Mono,
-    /// Calls and backlog that the region's other edges have here.
+    /// The calls and backlog that the region's other edges have at this replica.
     remote_load: (u32, Duration),
-    /// Moving average of observed by expected time to first byte.
+    /// EWMA of the ratio of observed to expected time to first byte.
     slowdown: f64,
-    /// When the prefill of the calls ends whose first token cannot be seen.
+    /// Estimated end of the prefill of non-streaming calls, whose first token is not observable.
     unobserved_until: Mono,
-    /// All prefill of those that are in flight.
+    /// Total prefill time of those calls in flight.
     unobserved_total: Duration,
-    /// What its server said, with only the calls that no edge knew of, and until when that counts.
+    /// The server's load report and its expiry. Only calls that no edge counted are included.
     reported_load: (ServerLoad, Mono),
     is_removed: bool,
 }
 
-/// The policy, in the order of the fields; the least wins.
+/// The selection policy. Fields are compared in order, and the lowest score wins.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ReplicaScore {
-    /// It warms up, and this call is not of its share.
+    /// The replica is in slow start and this call is outside its share.
     slow_start_skip: bool,
     memory: u8,
     first_byte: Duration,
@@ -106,8 +107,9 @@ struct ReplicaScore {
 }
 
 impl ReplicaBalancer {
-    /// No replicas yet. A call waits up to `stickiness` longer for the replica that has its prefix (half the objective
-    /// for first bytes is a good value); `sessions` is the size of the [`Affinity`] table.
+    /// Creates a balancer with no replicas. A call accepts up to `stickiness` of extra wait for the replica that has
+    /// its prefix; half the time-to-first-byte objective is a good value. `sessions` is the size of the
+    /// [`AffinityTable`].
     #[must_use]
     pub fn new(speed: ModelSpeed, stickiness: Duration, sessions: usize) -> Self {
         Self {
@@ -121,13 +123,13 @@ impl ReplicaBalancer {
         }
     }
 
-    /// Goes on with the settings of `fresh`, and these.
+    /// Adopts the settings of `fresh`, `balance` and `options`, and keeps the replicas.
     pub fn configure(&mut self, fresh: Self, balance: BalancePolicy, options: BreakerOptions) {
         *self = Self { members: std::mem::take(&mut self.members), balance, ..fresh };
         self.members.iter_mut().for_each(|member| member.breaker.configure(options));
     }
 
-    /// Adds a replica, and says its index: the lowest that is free.
+    /// Adds a replica at the lowest free index and returns that index.
     pub fn push(&mut self, options: BreakerOptions, now: Mono) -> usize {
         let (breaker, backlog) = (CircuitBreaker::new(options, now), Duration::ZERO);
         let new = ReplicaState {
@@ -152,7 +154,7 @@ impl ReplicaBalancer {
         self.members.len() - 1
     }
 
-    /// A replica gets no more calls; its index comes free after its last.
+    /// Stops routing to a replica. Its index can be reused after its last call ends.
     pub fn remove(&mut self, replica: usize) {
         if let Some(member) = self.members.get_mut(replica) {
             member.is_removed = true;
@@ -160,7 +162,7 @@ impl ReplicaBalancer {
         }
     }
 
-    /// Takes a server's word on its load. It can make itself look busier than was counted, never less busy.
+    /// Records a server's load report. It can raise the locally counted load, but never lower it.
     pub fn report_load(&mut self, replica: usize, load: ServerLoad, now: Mono) {
         if let Some(member) = self.members.get_mut(replica) {
             let calls = load
@@ -170,19 +172,20 @@ impl ReplicaBalancer {
         }
     }
 
-    /// A call's answer will come whole, so its prefill is taken to end on time.
+    /// Marks a call as non-streaming. Its first token is not observable, so its prefill is assumed to end on schedule.
     pub fn mark_non_streaming(&mut self, ticket: &mut ReplicaTicket, now: Mono) {
         if let Some(member) = self.members.get_mut(ticket.replica) {
             member.backlog = member.backlog.saturating_sub(ticket.prefill);
             ticket.unobserved_prefill = std::mem::take(&mut ticket.prefill);
             member.unobserved_until = member.unobserved_until.max(now) + ticket.unobserved_prefill;
-            // A server that is faster than it was measured must not pile up a queue that is not there.
+            // Cap the estimate, so that a server that is faster than measured accumulates no phantom backlog.
             member.unobserved_total = member.unobserved_total.saturating_add(ticket.unobserved_prefill);
             member.unobserved_until = member.unobserved_until.min(now + member.unobserved_total);
         }
     }
 
-    /// Seats a probe at a replica, if one is due. One that is in and has calls is judged by those, unless it is doubted.
+    /// Assigns a probe to a replica if one is due. A busy replica in service is judged by its calls instead, unless it
+    /// is suspect.
     pub fn probe(&mut self, replica: usize, input: Tokens, now: Mono) -> Option<ReplicaTicket> {
         let member = self.members.get_mut(replica).filter(|member| {
             !member.is_in_service(now) || member.calls(now) == 0 || member.breaker.is_suspect()
@@ -193,24 +196,24 @@ impl ReplicaBalancer {
             .then(|| self.assign(replica, self.speed.prefill(input, Tokens(0)), now))?
     }
 
-    /// A replica's breaker.
+    /// The circuit breaker of a replica.
     pub fn breaker(&mut self, replica: usize) -> Option<&mut CircuitBreaker> {
         self.members.get_mut(replica).map(|member| &mut member.breaker)
     }
 
-    /// The calls and the prefill that this edge has in flight at each replica, for the region's other edges.
+    /// This edge's in-flight calls and prefill backlog per replica, to share with the region's other edges.
     pub fn in_flight(&self) -> impl Iterator<Item = (u32, Duration)> {
         self.members.iter().map(|member| (member.calls, member.backlog))
     }
 
-    /// Takes the sum of the other edges' [`ReplicaBalancer::in_flight`]. It counts until it is told again.
+    /// Sets the sum of the other edges' [`ReplicaBalancer::in_flight`]. It applies until the next update.
     pub fn set_remote_load(&mut self, in_flight: impl IntoIterator<Item = (u32, Duration)>) {
         for (member, remote_load) in self.members.iter_mut().zip(in_flight) {
             member.remote_load = remote_load;
         }
     }
 
-    /// Seats a call at the best `usable` replica; `None` when all are out. `draw` is any random number.
+    /// Assigns a call to the best `usable` replica. Returns `None` if all are ejected. `random` is any random number.
     pub fn acquire(
         &mut self,
         input: Tokens,
@@ -223,7 +226,7 @@ impl ReplicaBalancer {
         let warm = session.and_then(|key| self.sessions.get(key, now));
         let cached = |index| warm.filter(|(at, _)| *at == index).map_or(Tokens(0), |(_, tokens)| tokens);
         let score = |index: usize, member: &ReplicaState| {
-            // Four fifths of the input make a replica warm, as in llm-d's router.
+            // A replica is warm if it has four fifths of the input cached, as in llm-d's router.
             let is_warm = cached(index).0 >= input.0 - input.0 / 5;
             let extra = if is_warm { Duration::ZERO } else { self.stickiness };
             let own = self.speed.prefill(input, cached(index)).saturating_add(extra);
@@ -251,7 +254,7 @@ impl ReplicaBalancer {
         self.assign(index, self.speed.prefill(input, cached(index)), now)
     }
 
-    /// Tells a call's first byte, or its failure. `draw` is any random number.
+    /// Records a call's first byte or failure. `random` is any random number.
     pub fn record(&mut self, ticket: &mut ReplicaTicket, outcome: BreakerOutcome, now: Mono, random: u64) {
         let has_alternative = self.has_alternative(now);
         let Some(member) = self.members.get_mut(ticket.replica) else { return };
@@ -273,13 +276,13 @@ impl ReplicaBalancer {
         member.breaker.record_with_alternative(ticket.generation, outcome, has_alternative, now, random);
     }
 
-    /// Whether more than one takes calls.
+    /// Whether more than one replica is in service.
     #[must_use]
     pub fn has_alternative(&self, now: Mono) -> bool {
         self.members.iter().filter(|member| member.is_in_service(now)).nth(1).is_some()
     }
 
-    /// A call ended.
+    /// Releases the ticket of a finished call.
     pub fn end(&mut self, ticket: ReplicaTicket) {
         if let Some(member) = self.members.get_mut(ticket.replica) {
             member.backlog = member.backlog.saturating_sub(ticket.prefill);
@@ -288,7 +291,7 @@ impl ReplicaBalancer {
         }
     }
 
-    /// Removes an outlier. Call it a few times a second.
+    /// Runs outlier detection and ejects at most one replica. Call it a few times per second.
     pub fn tick(&mut self, now: Mono, random: u64) {
         if let Some((index, trip)) = outliers::find(&self.members, now)
             && let Some(member) = self.members.get_mut(index)
@@ -297,7 +300,7 @@ impl ReplicaBalancer {
         }
     }
 
-    /// How busy they are.
+    /// Returns the load of the replicas that are in service.
     #[must_use]
     pub fn occupancy(&self, now: Mono) -> Occupancy {
         let serving = || self.members.iter().filter(|member| member.is_in_service(now));
@@ -344,7 +347,7 @@ impl ReplicaState {
     }
 
     fn wait(&self, speed: &ModelSpeed, now: Mono) -> Duration {
-        // What is overdue is taken to last as long again, so that a replica that hangs looks ever worse.
+        // Overdue prefill is assumed to need as long again as it is overdue, so a hung replica scores ever worse.
         let own = if self.backlog.is_zero() {
             Duration::ZERO
         } else {

@@ -1,4 +1,4 @@
-//! How long one healthy replica of a model takes, as measured once for the model and its hardware.
+//! A latency model of one healthy replica, measured once per model and hardware.
 
 use std::time::Duration;
 
@@ -6,25 +6,25 @@ use base::{Tokens, Usage};
 use wire::catalog::SpeedProfile;
 use wire::regions::OUTPUT_WEIGHT;
 
-/// A replica reads one input at a time (prefill) and writes many outputs at once (decode).
+/// The latency parameters of a replica, which prefills one input at a time and decodes many outputs concurrently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ModelSpeed {
     /// Prefill of an empty input, in microseconds.
     pub prefill_us: u32,
-    /// Added for each token, in nanoseconds.
+    /// Prefill time per token, in nanoseconds.
     pub token_ns: u32,
-    /// Added for the square of the tokens (attention), in picoseconds.
+    /// Prefill time per squared token count (attention), in picoseconds.
     pub square_ps: u32,
-    /// Between two tokens of output, in microseconds.
+    /// Time between output tokens, in microseconds.
     pub decode_us: u32,
-    /// Calls that it serves at once.
+    /// Calls served concurrently.
     pub slots: u32,
-    /// How long a call keeps its slot on average, in milliseconds.
+    /// Mean time that a call occupies a slot, in milliseconds.
     pub call_ms: u32,
 }
 
 impl ModelSpeed {
-    /// As it was measured. What was not takes no time and is never full.
+    /// Derives the parameters from a measurement. Without one, calls take no time and slots are unlimited.
     #[must_use]
     pub fn from_measured(measured: Option<SpeedProfile>) -> Self {
         let unknown =
@@ -42,7 +42,7 @@ impl ModelSpeed {
         Self { call_ms: u32::try_from(call.as_millis()).unwrap_or(u32::MAX), ..speed }
     }
 
-    /// Tokens of work that a replica does in a second: it reads one input at a time, and has so many slots.
+    /// A replica's peak throughput in weighted tokens per second, bounded by serial prefill and by its slots.
     #[must_use]
     pub fn peak(measured: SpeedProfile) -> u32 {
         let (speed, input) = (Self::from_measured(Some(measured)), u64::from(measured.input_tokens));
@@ -53,7 +53,8 @@ impl ModelSpeed {
         u32::try_from(work * 1_000_000 / each.as_micros().max(1)).unwrap_or(u32::MAX).max(1)
     }
 
-    /// The part of a whole answer's time that would have passed until its first token; zero where that cannot be told.
+    /// Estimates the time to first token from the total time of a non-streaming response. Returns zero if speed or
+    /// usage is unknown.
     #[must_use]
     pub fn estimate_first_token(&self, total: Duration, usage: Option<&Usage>) -> Duration {
         let Some(usage) = usage.filter(|_| self.prefill_us > 0) else { return Duration::ZERO };
@@ -65,7 +66,7 @@ impl ModelSpeed {
         Duration::from_micros(output.0.saturating_mul(self.decode_us.into()))
     }
 
-    /// The prefill of an `input` whose first tokens are `cached`. Saturates.
+    /// The prefill time of `input`, of which the first `cached` tokens are cached. Saturates.
     #[inline]
     #[must_use]
     pub fn prefill(&self, input: Tokens, cached: Tokens) -> Duration {
@@ -77,7 +78,7 @@ impl ModelSpeed {
             + Duration::from_nanos(nanos(input).saturating_sub(nanos(cached)))
     }
 
-    /// How long one more call waits for a slot where `replicas` have `calls` already.
+    /// The expected wait for a slot when `replicas` replicas already have `calls` calls.
     #[inline]
     #[must_use]
     pub fn slot_wait(&self, calls: u32, replicas: u32) -> Duration {

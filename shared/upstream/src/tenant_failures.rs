@@ -1,7 +1,8 @@
-//! Whether an error speaks against a server, or only against what one tenant sends it.
+//! Keeps one tenant's bad requests from tripping a circuit breaker for everyone.
 //!
-//! An input that makes a server answer 500, hang up or hang does so at every replica, and would take a model from all its tenants. So while others are
-//! being answered, one tenant's errors at a place count once until somebody else, or a probe, fails there too.
+//! An input that makes a server return 500, disconnect or hang does so on every replica, and would take the model from
+//! all tenants. So while other tenants are being served, one tenant's errors at a target count only once, until another
+//! tenant or a probe also fails there.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,16 +11,16 @@ use base::{Mono, TenantName};
 
 const RECENT_WINDOW: Duration = Duration::from_secs(60);
 
-/// Who was answered by one model, and who failed last at each of its places.
+/// Tracks the tenants that one model served recently, and the tenant that failed last at each target.
 #[derive(Clone, Debug, Default)]
 pub struct TenantFailureFilter {
-    /// Two different tenants, the later first.
+    /// The last two distinct tenants served, most recent first.
     served: [Option<(TenantName, Mono)>; 2],
     failed: BTreeMap<usize, (TenantName, Mono)>,
 }
 
 impl TenantFailureFilter {
-    /// A tenant's call was answered.
+    /// Records a successful call of `tenant`.
     pub fn served(&mut self, tenant: &TenantName, now: Mono) {
         match &mut self.served[0] {
             Some((last, at)) if last == tenant => *at = now,
@@ -27,7 +28,7 @@ impl TenantFailureFilter {
         }
     }
 
-    /// Notes an error at a place, and says whether it counts.
+    /// Records an error at `target`. Returns whether it counts against the target.
     pub fn record_failure(&mut self, target: usize, tenant: &TenantName, now: Mono) -> bool {
         let is_repeated = self
             .failed
@@ -36,7 +37,7 @@ impl TenantFailureFilter {
         !is_repeated || !self.serves_others(tenant, now)
     }
 
-    /// Whether another tenant than this one was answered lately.
+    /// Whether a tenant other than `tenant` was served recently.
     #[must_use]
     pub fn serves_others(&self, tenant: &TenantName, now: Mono) -> bool {
         self.served.iter().flatten().any(|(other, at)| other != tenant && now < *at + RECENT_WINDOW)

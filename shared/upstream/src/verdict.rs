@@ -1,5 +1,4 @@
-//! Whose fault an upstream's answer is: what the caller is told, what it says about the instance, whether another may
-//! do better.
+//! Classifies upstream failures: the error code for the client, the effect on health, and whether to retry elsewhere.
 
 use std::time::Duration;
 
@@ -7,42 +6,42 @@ use base::{Code, Elsewhere};
 
 use crate::HealthSignal;
 
-/// What a failed attempt means.
+/// The classification of a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailureVerdict {
-    /// What the caller is told.
+    /// The error code for the client.
     pub code: Code,
-    /// What it says about the instance.
+    /// The effect on the health of the instance or key.
     pub health: HealthSignal,
-    /// Whether another instance may do better.
+    /// Whether a retry on another instance may succeed.
     pub elsewhere: Elsewhere,
 }
 
-/// A failure that no status tells.
+/// An upstream failure without an HTTP error status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpstreamFault {
-    /// No connection: refused, unreachable, unknown name, TLS refused, or none in time.
+    /// Connecting failed: refused, unreachable, DNS or TLS failure, or timeout.
     Connect,
-    /// The connection closed before any answer.
+    /// The connection closed before any response.
     Closed,
-    /// No first byte in time.
+    /// The first-byte timeout expired.
     FirstByte,
-    /// Silence between two pieces in time.
+    /// The idle timeout expired between two chunks.
     Idle,
-    /// Broken off after the first byte.
+    /// The response was truncated after its first byte.
     Cut,
-    /// Not HTTP, not this API's shape, a redirect, or more than the bounds allow.
+    /// The response is not HTTP, does not match the API, is a redirect or exceeds a size limit.
     Malformed,
-    /// A success without an answer.
+    /// The response has a success status but no content.
     Empty,
-    /// The call's own deadline passed.
+    /// The call's deadline passed.
     Deadline,
-    /// The server gave this call up after its first byte, and said so: its input may be the cause.
+    /// The server explicitly aborted the call after its first byte. The input may be the cause.
     Aborted,
 }
 
-/// The meaning of an HTTP status, and of what the error body says beyond it. `None`: a success. A success whose body
-/// holds an error is judged by `meaning`, or as 500. `wait` is the upstream's `Retry-After`.
+/// Classifies an HTTP status, refined by the `meaning` of the error body. Returns `None` for success. A success whose
+/// body contains an error is classified by `meaning`, or as 500. `wait` is the upstream's `Retry-After`.
 #[must_use]
 pub fn classify_status(status: u16, meaning: Option<Code>, wait: Option<Duration>) -> Option<FailureVerdict> {
     if (200..300).contains(&status) && meaning.is_none() {
@@ -54,23 +53,23 @@ pub fn classify_status(status: u16, meaning: Option<Code>, wait: Option<Duration
     let refused = |code| verdict(code, HealthSignal::AuthRejected);
     Some(match (meaning, status) {
         (Some(code @ (Code::ContextTooLong | Code::ContentFiltered)), _) => neutral(code),
-        // A refusal may quote the caller's words.
+        // A 4xx error may merely quote the client's input.
         (Some(code @ Code::ModelGpuOom), 400..500) => neutral(code),
         (Some(code @ Code::ModelGpuOom), _) => verdict(code, HealthSignal::Broken),
         (_, 429) => verdict(Code::UpstreamRateLimited, HealthSignal::RateLimited(wait)),
-        // An account without credit, whatever the status: others behind the same key fare no better.
+        // The account is out of credit, whatever the status. Other calls with this key would fail too.
         (Some(code @ (Code::UpstreamAuth | Code::UpstreamRateLimited)), _) => refused(code),
-        // A key that another model may be had with, and a model that another key may have.
+        // The key may work for other models, and the model may work with other keys.
         (Some(Code::ModelNotFound), _) => verdict(Code::UpstreamError, HealthSignal::ModelMissing),
         (Some(Code::Forbidden), _) | (_, 403) => verdict(Code::UpstreamAuth, HealthSignal::ModelForbidden),
         (Some(Code::ModelOverloaded), _) | (_, 503 | 529) => {
             verdict(Code::ModelOverloaded, wait.map_or(HealthSignal::Failed, HealthSignal::Overloaded))
         }
         (_, 401 | 402 | 407) => refused(Code::UpstreamAuth),
-        // The path, the method and the model's name are ours, so that these do not blame the caller.
+        // The gateway chooses the path, method and model name, so these are not the client's fault.
         (_, 404 | 405 | 410 | 411 | 414 | 431 | 499) => neutral(Code::UpstreamError),
         (_, 408 | 504 | 524) => fails(Code::UpstreamTimeout),
-        // Bedrock's word for a model that failed.
+        // Bedrock's status for a model failure.
         (_, 424) => fails(Code::UpstreamError),
         (_, 413) => neutral(Code::BodyTooLarge),
         (_, 415) => neutral(Code::UnsupportedMediaType),
@@ -80,7 +79,7 @@ pub fn classify_status(status: u16, meaning: Option<Code>, wait: Option<Duration
     })
 }
 
-/// The meaning of a failure without a status.
+/// Classifies a failure without an HTTP status.
 #[must_use]
 pub const fn classify_fault(fault: UpstreamFault) -> FailureVerdict {
     let (code, health) = match fault {
@@ -103,7 +102,7 @@ mod tests {
         (verdict.code, verdict.health, verdict.elsewhere)
     }
 
-    /// Case B098: a caller's mistake says nothing about the instance, an account's failure does.
+    /// Case B098: a client error does not affect health, but an account failure does.
     #[test]
     fn b098_blame_falls_on_the_party_at_fault() {
         for (status, code) in

@@ -1,6 +1,7 @@
-//! Exact counts of the last ten seconds' outcomes, and which of them trip a breaker (RES-1).
+//! A sliding window of the last ten seconds' outcomes, and the rules that trip a circuit breaker (RES-1).
 //!
-//! Counts, because a decaying mean hides a short burst of failures. The same rules serve instances, providers and regions.
+//! The window keeps exact counts, because a decaying mean hides a short burst of failures. The same rules apply to
+//! instances, providers and regions.
 
 use std::time::Duration;
 
@@ -9,40 +10,41 @@ use base::Mono;
 const BUCKETS: usize = 20;
 const BUCKET_NS: u64 = 500_000_000;
 
-/// How an attempt went. What is the caller's fault has no outcome.
+/// The outcome of an attempt. Client errors have none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BreakerOutcome {
-    /// Its first byte came after this long; zero where that tells nothing of its speed.
+    /// Success, with the time to first byte. Zero if that time is not meaningful.
     Responded(Duration),
-    /// An error of the server's (5xx).
+    /// A server error (5xx).
     Failed,
-    /// No first or no next byte in time.
+    /// The first-byte or idle timeout expired.
     TimedOut,
-    /// No connection, or a broken one.
+    /// The connection failed or broke.
     Unreachable,
 }
 
-/// Why a breaker opens.
+/// The rule that opened a circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TripReason {
-    /// Three failures in a row.
+    /// Three consecutive failures.
     Consecutive,
-    /// More than half of ten or more calls failed, in two seconds or in ten.
+    /// More than half of at least ten calls failed, within two seconds or within ten.
     FailureShare,
-    /// Three server errors within a second, and a fifth of its calls: a busy server has three now and then.
+    /// Three server errors within a second, and failures in a fifth of that second's calls. A busy server has three
+    /// errors now and then.
     Burst,
-    /// Three timeouts, and a fifth of the calls.
+    /// At least three timeouts that make up a fifth of the calls.
     Timeouts,
-    /// The 99th percentile of first bytes is over the limit.
+    /// The 99th percentile of time to first byte exceeds the limit.
     Slow,
-    /// First bytes are more than three standard deviations slower than at its peers.
+    /// Time to first byte is more than three standard deviations above the peers' mean.
     Outlier,
-    /// One failure that is enough, such as a GPU out of memory.
+    /// A single fatal failure, such as GPU memory exhaustion.
     Broken,
 }
 
 impl TripReason {
-    /// In words, for operators.
+    /// A description for operators.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -50,23 +52,23 @@ impl TripReason {
             Self::FailureShare => "most calls failed",
             Self::Burst => "three errors in a second",
             Self::Timeouts => "timeouts",
-            Self::Slow => "first bytes over `slow_ms`",
+            Self::Slow => "time to first byte over `slow_ms`",
             Self::Outlier => "far slower than its peers",
             Self::Broken => "out of GPU memory",
         }
     }
 }
 
-/// Outcomes in a span of time.
+/// Outcome counts over a period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutcomeCounts {
-    /// All.
+    /// All outcomes.
     pub calls: u64,
-    /// Those that were not answered.
+    /// Outcomes other than success.
     pub failures: u64,
-    /// Of those, timeouts.
+    /// Failures that were timeouts.
     pub timeouts: u64,
-    /// Answers that came after the limit.
+    /// Successes slower than the limit.
     pub late: u64,
 }
 
@@ -75,27 +77,27 @@ pub struct OutcomeCounts {
 pub struct OutcomeWindow {
     limit: Duration,
     buckets: [(u64, OutcomeCounts); BUCKETS],
-    /// The last server errors, oldest first.
+    /// Times of the last three server errors, oldest first.
     errors: [Option<Mono>; 3],
     consecutive_failures: u32,
 }
 
 impl OutcomeWindow {
-    /// How far back it sees.
+    /// The length of the window.
     pub const SPAN: Duration = Duration::from_nanos(BUCKET_NS * BUCKETS as u64);
 
-    /// An empty window in which a first byte is late after `limit`.
+    /// Creates an empty window in which a first byte after `limit` counts as late.
     #[must_use]
     pub fn new(limit: Duration) -> Self {
         Self { limit, buckets: Default::default(), errors: [None; 3], consecutive_failures: 0 }
     }
 
-    /// Forgets all outcomes.
+    /// Discards all outcomes.
     pub fn clear(&mut self) {
         *self = Self::new(self.limit);
     }
 
-    /// Counts an outcome, and says which rule on failures it trips.
+    /// Records an outcome and returns the failure rule that it trips, if any.
     pub fn record(&mut self, outcome: BreakerOutcome, now: Mono) -> Option<TripReason> {
         let number = now.as_nanos() / BUCKET_NS;
         let (bucket_number, counts) = self.buckets.get_mut(usize::try_from(number % BUCKETS as u64).ok()?)?;
@@ -118,13 +120,13 @@ impl OutcomeWindow {
         self.trip(now)
     }
 
-    /// Failures since the last answer.
+    /// Failures since the last success.
     #[must_use]
     pub const fn consecutive_failures(&self) -> u32 {
         self.consecutive_failures
     }
 
-    /// The outcomes of the last `span`, to half a second.
+    /// The counts of the last `span`, at half-second resolution.
     #[must_use]
     pub fn counts(&self, span: Duration, now: Mono) -> OutcomeCounts {
         let recent = self
@@ -139,7 +141,8 @@ impl OutcomeWindow {
         })
     }
 
-    /// Whether the 99th percentile of first bytes is over the limit. It takes three late ones: one is a long prompt.
+    /// Whether the 99th percentile of time to first byte exceeds the limit. Requires three late calls, since one may
+    /// just be a long prompt.
     #[must_use]
     pub fn is_slow(&self, now: Mono) -> bool {
         let counts = self.counts(Self::SPAN, now);

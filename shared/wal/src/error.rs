@@ -1,51 +1,50 @@
-//! What can go wrong with a log.
+//! Errors of the write-ahead log.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why a log could not be opened, or an append did not happen.
+/// Opening or appending to a write-ahead log failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
     /// Another process has the log open.
     #[error("another process has the log in {} open", .0.display())]
     Locked(PathBuf),
-    /// The disk refused while the log was opened.
+    /// An I/O error occurred while opening the log.
     #[error("cannot open the log in {}: {why}", dir.display())]
     Open {
         /// The log's directory.
         dir: PathBuf,
-        /// What the disk said.
+        /// The I/O error message.
         why: String,
     },
-    /// The log holds something that no crash explains. It must not be used.
+    /// The log has damage that a crash cannot explain. It must not be used.
     #[error("the log is corrupt in {} at byte {offset}: {what}", file.display())]
     Corrupt {
-        /// The segment.
+        /// The segment file.
         file: PathBuf,
-        /// Where in it.
+        /// The byte offset in the segment.
         offset: u64,
-        /// What is wrong there.
+        /// A description of the damage.
         what: &'static str,
     },
-    /// No space for another segment. Nothing was written; a later append may succeed.
+    /// The disk has no space for another segment. Nothing was written; a later append may succeed.
     #[error("no space left for the log")]
     Full,
-    /// More waits to be written than the log holds in memory. Nothing was written; a later append may succeed.
-    #[error("too much waits to be written to the log")]
+    /// The in-memory write backlog is full. Nothing was written; a later append may succeed.
+    #[error("the log's write backlog is full")]
     Backlogged,
-    /// A write or sync failed. What was not acknowledged before may or may not be on disk, and nothing is written
-    /// any more.
+    /// A write or sync failed. Unacknowledged records may or may not be on disk, and the log accepts no more writes.
     #[error("writing the log failed: {0}")]
     Failed(String),
-    /// One record is larger than [`crate::Options::max_record`]. Nothing was written.
+    /// A record exceeds [`crate::WalOptions::max_record`]. Nothing was written.
     #[error("a record of {len} bytes exceeds the log's limit of {max}")]
     TooLarge {
-        /// Bytes asked for.
+        /// The record's size in bytes.
         len: usize,
-        /// Bytes allowed.
+        /// The limit in bytes.
         max: usize,
     },
-    /// The kind is one of the log's own.
+    /// The record kind is reserved for internal use.
     #[error("kind {0:#04x} is reserved")]
     ReservedKind(u8),
     /// The log was closed.
@@ -66,7 +65,7 @@ impl WalError {
     }
 }
 
-/// Whether the disk said that it has no room.
+/// Whether the error means that the disk or its quota is full.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -1,18 +1,18 @@
-//! How a record lies on disk: a 32-byte header, the payload, zeros up to a multiple of 8 bytes.
+//! The on-disk record format: a 32-byte header, the payload, and zero padding to a multiple of 8 bytes.
 //!
-//! Header, little-endian: magic `PR`, kind u8, zero, payload length u32, CRC32C of everything else in header and
-//! payload u32, CRC32C of the record before it u32, sequence number u64, synced offset u64. The checksum of the record
-//! before chains records, so that an old one is never taken for a new one. The synced offset says how much of the
-//! segment was durable before this record was written: damage below it is not a crash's doing.
+//! Header, little-endian: magic `PR`, kind u8, zero, payload length u32, CRC32C of the rest of the header and the
+//! payload u32, CRC32C of the previous record u32, sequence number u64, synced offset u64. The previous checksum chains
+//! the records, so that a stale record is never mistaken for a new one. The synced offset is how much of the segment
+//! was durable before this record was written: a crash cannot cause damage below it.
 
 use bytes::{BufMut, BytesMut};
 
 pub(crate) const HEADER_LEN: usize = 32;
 pub(crate) const ALIGN: usize = 8;
 
-/// A mark of the log's own: everything before it is synced. The next record overwrites it.
+/// Internal marker: everything before it is synced. The next record overwrites it.
 pub(crate) const KIND_SYNCED: u8 = 0xf0;
-/// A mark of the log's own: records below a number, and segments below another, are given up.
+/// Internal marker: records below a sequence number, and segments below an id, are purged.
 pub(crate) const KIND_PURGED: u8 = 0xf1;
 
 const MAGIC: [u8; 2] = *b"PR";
@@ -28,7 +28,7 @@ pub(crate) struct RecordFrame<'a> {
     pub(crate) payload: &'a [u8],
 }
 
-/// What a frame says beside its payload.
+/// The header fields that the writer supplies.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecordHeader {
     pub(crate) kind: u8,
@@ -37,7 +37,7 @@ pub(crate) struct RecordHeader {
     pub(crate) synced: u64,
 }
 
-/// Bytes a payload of this length takes on disk.
+/// The on-disk size of a record with a payload of this length.
 pub(crate) const fn size(payload: usize) -> usize {
     (HEADER_LEN + payload).next_multiple_of(ALIGN)
 }
@@ -56,7 +56,7 @@ pub(crate) fn put(out: &mut BytesMut, head: RecordHeader, payload: &[u8]) -> u32
     crc
 }
 
-/// Reads the frame at `at`, or `None` when no whole and unharmed frame is there.
+/// Reads the frame at `at`. Returns `None` if there is no complete, intact frame.
 pub(crate) fn read(segment: &[u8], at: usize) -> Option<RecordFrame<'_>> {
     let rest = segment.get(at..)?;
     let (front, rest) = rest.split_first_chunk::<8>()?;

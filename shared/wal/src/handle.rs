@@ -1,4 +1,4 @@
-//! The handle on an open log.
+//! The handle to an open write-ahead log.
 
 use std::future::Future;
 use std::path::Path;
@@ -14,19 +14,20 @@ use tokio::sync::{mpsc, oneshot};
 use crate::writer::{self, WalJob, WalWriter};
 use crate::{FIRST_RESERVED_KIND, WalError, WalOptions, WalRecord, frame, recover};
 
-/// Bytes that may wait in memory for the writer; an append beyond is refused.
+/// Maximum bytes queued in memory for the writer. Further appends are rejected.
 const MAX_BACKLOG_BYTES: usize = 256 * 1024 * 1024;
 
-/// What the handles and the writer share.
+/// State shared by the handles and the writer task.
 #[derive(Debug, Default)]
 pub(crate) struct WalState {
-    /// Bytes that wait for the writer.
+    /// Bytes queued for the writer.
     pub(crate) backlog: AtomicUsize,
-    /// Why the log is dead.
+    /// The error that permanently failed the log.
     pub(crate) failed: Lock<Option<WalError>>,
 }
 
-/// An open log. Cheap to clone; the log is closed when the last handle is gone and what waited is written.
+/// An open write-ahead log. Cheap to clone. The log closes once the last handle is dropped and queued records are
+/// written.
 #[derive(Clone, Debug)]
 pub struct Wal {
     jobs: mpsc::UnboundedSender<WalJob>,
@@ -35,7 +36,8 @@ pub struct Wal {
     max_record: usize,
 }
 
-/// Tells when an append is durable: the number of its last record. Dropping it does not take the append back.
+/// Resolves to the sequence number of an append's last record once it is durable. Dropping the ticket does not cancel
+/// the append.
 #[derive(Debug)]
 pub struct AppendTicket(oneshot::Receiver<Result<u64, WalError>>);
 
@@ -48,7 +50,7 @@ impl Future for AppendTicket {
 }
 
 impl Wal {
-    /// Opens the log in `dir`, made when absent, and gives back its records in order. Takes the directory's lock.
+    /// Opens or creates the log in `dir`, locks the directory and returns the existing records in order.
     ///
     /// # Errors
     /// [`WalError::Locked`], [`WalError::Corrupt`], [`WalError::Open`], or [`WalError::Full`].
@@ -82,13 +84,14 @@ impl Wal {
     /// Appends one record.
     ///
     /// # Errors
-    /// At once when the log failed or is closed or behind, or the record is too large; later through the ticket.
+    /// Fails at once if the log has failed, is closed or is backlogged, or if the record is too large. The ticket
+    /// reports later errors.
     pub fn append(&self, kind: u8, payload: Bytes) -> Result<AppendTicket, WalError> {
         self.append_all(vec![(kind, payload)])
     }
 
-    /// Appends any number of records that are written in one piece: without room for all of them, none is written. After a crash
-    /// before the ticket resolved, any prefix of them may be found.
+    /// Appends several records in one write. If they do not all fit on disk, none is written. After a crash before the
+    /// ticket resolved, any prefix of them may survive.
     ///
     /// # Errors
     /// As [`Wal::append`].
@@ -96,9 +99,8 @@ impl Wal {
         self.submit(records, |records, done| WalJob::Append { records, done })
     }
 
-    /// Gives up the records below `before`. `carry` is appended first and durable before anything is removed; it may
-    /// use room that is kept free for it, so that a full disk does not keep a log from shrinking. The space comes
-    /// back a whole segment at a time.
+    /// Purges the records below `before`. `carry` is appended and made durable before anything is removed. It may use
+    /// reserved space, so that a log on a full disk can still shrink. Space is reclaimed in whole segments.
     ///
     /// # Errors
     /// As [`Wal::append`].
@@ -106,22 +108,22 @@ impl Wal {
         self.submit(carry, |carry, done| WalJob::Purge { before, carry, done })
     }
 
-    /// Why the log is dead; `None` while it lives.
+    /// The error that permanently failed the log, if any.
     #[must_use]
     pub fn failed(&self) -> Option<WalError> {
         self.shared.failed.lock().clone()
     }
 
-    /// A batch size in bytes, headers included, up to which an append never needs a segment of its own.
+    /// The batch size in bytes, including headers, up to which an append never needs an oversized segment.
     #[must_use]
     pub const fn max_append(&self) -> usize {
         self.max_append
     }
 
-    /// Writes what waits and closes the log, also for other handles; its lock is then free.
+    /// Writes queued records, closes the log for all handles and releases its lock.
     pub async fn close(&self) {
         let (done, closed) = oneshot::channel();
-        // The writer is gone when either is an error; it never answers, it lets go.
+        // The writer never replies: it drops the sender on exit. An error from either step means that it is gone.
         if self.jobs.send(WalJob::Close { done }).is_ok() {
             drop(closed.await);
         }

@@ -1,4 +1,4 @@
-//! Opening a log: which of its bytes are records, what a crash tore off, and what must not be trusted.
+//! Crash recovery: reads a log's records, truncates a torn tail and detects corruption.
 
 use std::path::{Path, PathBuf};
 
@@ -15,33 +15,33 @@ pub(crate) struct RecoveredLog {
     pub(crate) tail: WritePosition,
 }
 
-/// Where writing goes on.
+/// The state from which writing resumes.
 #[derive(Debug)]
 pub(crate) struct WritePosition {
-    /// Segments that are full, oldest first.
+    /// Full segments, oldest first.
     pub(crate) sealed: Vec<SealedSegment>,
-    /// The segment that takes records; none before the first.
+    /// The segment being appended to. `None` in a new log.
     pub(crate) active: Option<ActiveSegment>,
     /// Checksum of the last record.
     pub(crate) chain: u32,
     pub(crate) next_seq: u64,
-    /// Records below this number are given up.
+    /// Records below this sequence number are purged.
     pub(crate) purged_before: u64,
 }
 
-/// A segment that takes no more records.
+/// A segment that accepts no more records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SealedSegment {
     pub(crate) id: u64,
     pub(crate) first_seq: u64,
 }
 
-/// A purge as the log remembers it.
+/// The payload of a purge marker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PurgeMarker {
-    /// Records below this number are given up.
+    /// Records below this sequence number are purged.
     pub(crate) before: u64,
-    /// Segments below this id are given up.
+    /// Segments below this id are purged.
     pub(crate) first_segment: u64,
 }
 
@@ -58,10 +58,10 @@ impl PurgeMarker {
     }
 }
 
-/// Reads the whole log in `dir`, cuts what was torn off, and makes sure that what is left is durable.
+/// Reads the whole log in `dir`, truncates a torn tail and syncs the remainder.
 ///
 /// # Errors
-/// [`WalError::Corrupt`] when something is wrong that no crash explains, [`WalError::OpenMode`] on a disk's refusal.
+/// [`WalError::Corrupt`] for damage that a crash cannot explain, [`WalError::OpenMode`] for an I/O error.
 pub(crate) async fn recover(disk: &dyn Disk, dir: &Path) -> Result<RecoveredLog, WalError> {
     let failed = WalError::opening(dir);
     let names = disk.list(dir).await.map_err(failed)?;
@@ -84,12 +84,12 @@ pub(crate) async fn recover(disk: &dyn Disk, dir: &Path) -> Result<RecoveredLog,
     reader.finish(disk).await
 }
 
-/// A segment whose making a crash cut short: no record was ever in it.
+/// Whether a crash interrupted the segment's creation, before it had any record.
 fn is_unfinished(bytes: &[u8]) -> bool {
     used(bytes) <= segment::HEADER_LEN
 }
 
-/// Where the zeros at the end begin. Most of a segment may be zeros, so that whole pages are compared.
+/// Returns the offset of the trailing zeros. Compares whole pages, because most of a segment may be zeros.
 fn used(bytes: &[u8]) -> usize {
     const PAGE: usize = 4096;
     const ZEROS: [u8; PAGE] = [0; PAGE];
@@ -104,12 +104,12 @@ fn used(bytes: &[u8]) -> usize {
     0
 }
 
-/// The segment read last.
+/// The most recently read segment.
 #[derive(Debug)]
 struct LastSegment {
     header: SegmentHeader,
     bytes: Bytes,
-    /// Where its records end.
+    /// The offset at which its records end.
     end: usize,
 }
 
@@ -138,13 +138,13 @@ impl<'a> LogReader<'a> {
         segment::path(self.dir, id)
     }
 
-    /// Takes the next segment, which vouches for the one before it.
+    /// Reads the next segment and checks the previous one against its header.
     fn segment(&mut self, header: SegmentHeader, id: u64, bytes: Bytes) -> Result<(), WalError> {
         if header.id != id {
-            return Err(self.corrupt(id, 0, "the segment carries another's number"));
+            return Err(self.corrupt(id, 0, "the segment's id does not match its file name"));
         }
         if (bytes.len() as u64) < header.capacity {
-            return Err(self.corrupt(id, bytes.len() as u64, "the file was cut short"));
+            return Err(self.corrupt(id, bytes.len() as u64, "the file is truncated"));
         }
         match self.last.take() {
             None => {
@@ -173,7 +173,7 @@ impl<'a> LogReader<'a> {
         Ok(())
     }
 
-    /// Takes the records of a segment up to the first that does not follow; returns where that is.
+    /// Reads a segment's records up to the first that breaks the chain, and returns that offset.
     fn records(&mut self, header: SegmentHeader, bytes: &[u8]) -> Result<usize, WalError> {
         let mut at = segment::HEADER_LEN;
         while let Some(found) = frame::read(bytes, at) {
@@ -182,7 +182,7 @@ impl<'a> LogReader<'a> {
             }
             if found.kind == frame::KIND_PURGED {
                 self.purged = PurgeMarker::parse(found.payload)
-                    .ok_or_else(|| self.corrupt(header.id, at as u64, "a purge mark says nothing"))?;
+                    .ok_or_else(|| self.corrupt(header.id, at as u64, "a purge marker is malformed"))?;
             } else {
                 let payload = Bytes::copy_from_slice(found.payload);
                 self.records.push(WalRecord { seq: found.seq, kind: found.kind, payload });
@@ -211,8 +211,8 @@ impl<'a> LogReader<'a> {
         Ok(RecoveredLog { records, tail })
     }
 
-    /// Cuts the torn end of the last segment and syncs the rest: what is read must not be lost any more, even when
-    /// the process that wrote it died before its sync.
+    /// Zeroes the torn tail of the last segment and syncs the rest. Recovered records must be durable even if the
+    /// process that wrote them died before its sync.
     async fn open_last(&self, disk: &dyn Disk, last: &LastSegment) -> Result<ActiveSegment, WalError> {
         let failed = WalError::opening(self.dir);
         let SegmentHeader { id, first_seq, .. } = last.header;
@@ -229,7 +229,7 @@ impl<'a> LogReader<'a> {
         Ok(ActiveSegment { file, id, first_seq, end, capacity })
     }
 
-    /// Damage is a torn end only while nothing behind it says that the place had been synced.
+    /// Damage counts as a torn tail only if no later frame shows that the offset had been synced.
     fn check_torn(&self, last: &LastSegment) -> Result<(), WalError> {
         let (damage, bytes) = (last.end as u64, &last.bytes);
         for at in (last.end..used(bytes)).step_by(frame::ALIGN) {
@@ -245,7 +245,7 @@ impl<'a> LogReader<'a> {
         Ok(())
     }
 
-    /// Removes segments that a crash kept from being removed.
+    /// Completes a purge that a crash interrupted.
     async fn resume_purge(&mut self, disk: &dyn Disk) -> Result<(), WalError> {
         let failed = WalError::opening(self.dir);
         let gone = self.sealed.partition_point(|sealed| sealed.id < self.purged.first_segment);

@@ -1,8 +1,9 @@
-//! One file of a log: its name, its header, and how it comes into being with its space claimed.
+//! Segment files: naming, header format, and creation with preallocated space.
 //!
-//! Header, 64 bytes, little-endian: `PORTOWAL`, format u32, zero u32, id u64, first sequence number u64, end of the
-//! segment before it u64, checksum of the record before it u32, size of the file u64, zeros, CRC32C of the rest u32. A segment is made only
-//! when everything in the one before is synced, so that a whole header vouches for that segment up to its end.
+//! Header, 64 bytes, little-endian: `PORTOWAL`, format u32, zero u32, id u64, first sequence number u64, end offset of
+//! the previous segment u64, checksum of the previous record u32, file size u64, zeros, CRC32C of the rest u32. A
+//! segment is created only after the previous one is fully synced, so a valid header proves that segment durable up to
+//! its end offset.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,18 +20,17 @@ const MAGIC: [u8; 8] = *b"PORTOWAL";
 const FORMAT: u32 = 1;
 const CHECKSUMMED_LEN: usize = HEADER_LEN - 4;
 
-/// What a segment says of itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    /// Counts up by one, from 1.
+    /// Consecutive from 1.
     pub(crate) id: u64,
-    /// Sequence number of its first record.
+    /// Sequence number of the segment's first record.
     pub(crate) first_seq: u64,
-    /// Where the records of the segment before it end.
+    /// The offset at which the previous segment's records end.
     pub(crate) prev_end: u64,
-    /// Checksum of the last record before it.
+    /// Checksum of the previous segment's last record.
     pub(crate) prev_crc: u32,
-    /// Size of its file; zero when an earlier version made it.
+    /// The file size. Zero in segments created by an earlier version.
     pub(crate) capacity: u64,
 }
 
@@ -51,7 +51,7 @@ impl SegmentHeader {
         out.freeze()
     }
 
-    /// Reads a header, or `None` when it is not whole or of another format.
+    /// Parses a header. Returns `None` if it is damaged or has another format.
     pub(crate) fn parse(segment: &[u8]) -> Option<Self> {
         let (checked, rest) = segment.split_at_checked(CHECKSUMMED_LEN)?;
         if crc32c::crc32c(checked) != u32::from_le_bytes(*rest.first_chunk()?) {
@@ -67,15 +67,15 @@ impl SegmentHeader {
     }
 }
 
-/// A segment that takes records.
+/// The segment being appended to.
 #[derive(Debug)]
 pub(crate) struct ActiveSegment {
     pub(crate) file: Box<dyn DiskFile>,
     pub(crate) id: u64,
     pub(crate) first_seq: u64,
-    /// Where the next record goes.
+    /// The offset of the next record.
     pub(crate) end: u64,
-    /// Its size; no record goes beyond.
+    /// The file size. No record extends beyond it.
     pub(crate) capacity: u64,
 }
 
@@ -83,16 +83,17 @@ pub(crate) fn path(dir: &Path, id: u64) -> PathBuf {
     dir.join(format!("{id:016x}.wal"))
 }
 
-/// The segment that a file name names.
+/// Parses the segment id from a file name.
 pub(crate) fn parse_name(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(".wal").filter(|digits| digits.len() == 16)?;
     u64::from_str_radix(digits, 16).ok()
 }
 
-/// Makes a segment of the size that its header says, durable, in `dir`.
+/// Durably creates a segment in `dir` with the capacity given in `header`.
 ///
 /// # Errors
-/// [`WalError::Full`] when its space cannot be claimed, and then nothing is left of it; else [`WalError::Failed`].
+/// [`WalError::Full`] if the space cannot be allocated, in which case the file is removed. Otherwise
+/// [`WalError::Failed`].
 pub(crate) async fn create(
     disk: &dyn Disk,
     dir: &Path,
@@ -123,7 +124,7 @@ async fn preallocate(disk: &dyn Disk, path: &Path, capacity: u64) -> io::Result<
     Ok(file)
 }
 
-/// Removes a file; one that is absent is fine.
+/// Removes a file, if it exists.
 pub(crate) async fn remove(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     match disk.remove(path).await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -1,4 +1,4 @@
-//! Crashes at every point, rot at every byte, full and failing disks.
+//! Crashes at every point, corruption at every byte, and full or failing disks.
 
 mod disk;
 
@@ -27,7 +27,7 @@ fn run<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work)
 }
 
-/// What a test asked the log to hold, in order.
+/// The records that the log should contain, in order.
 #[derive(Debug, Default)]
 struct Model {
     entries: Vec<Entry>,
@@ -47,7 +47,7 @@ struct Entry {
 enum Step {
     /// Appends of these lengths, together or one by one, then waits for all.
     Append(Vec<usize>, bool),
-    /// Gives up what is below the acknowledged record at this part (of 8) of the log.
+    /// Purges below the acknowledged record at this position in the log, in eighths.
     Purge(usize),
     /// Replaces the whole log with this many records of 100 bytes.
     Rewrite(usize),
@@ -111,8 +111,8 @@ impl Model {
         }
     }
 
-    /// Acknowledged records survived, and what was found is a prefix of what was appended; the model then is what was
-    /// found.
+    /// Checks that acknowledged records survived and that the recovered records are a prefix of the appended ones. Then
+    /// resets the model to them.
     fn check(&mut self, found: &[WalRecord]) {
         let kept = |entry: &&Entry, before: u64| entry.acked.is_none_or(|seq| seq >= before);
         let fits = |before: u64| {

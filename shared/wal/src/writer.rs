@@ -1,4 +1,5 @@
-//! The one task that writes a log: takes what waits, writes it in one piece, syncs, and answers in order.
+//! The log's single writer task. It does group commit: batches queued appends into one write and sync, and acknowledges
+//! them in order.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,16 +15,16 @@ use crate::handle::WalState;
 use crate::recover::{PurgeMarker, SealedSegment, WritePosition};
 use crate::segment::{self, ActiveSegment};
 
-/// Most appends taken together.
+/// Maximum jobs received at once.
 const MAX_JOBS: usize = 4_096;
-/// A write is not made longer once it has this many bytes.
+/// A batch is flushed once it reaches this many bytes.
 const MAX_WRITE: usize = 4 * 1024 * 1024;
-/// The part of a segment that only purges may use.
+/// A segment's size divided by this is reserved for purges.
 const PURGE_RESERVE_DIVISOR: u64 = 16;
 
 pub(crate) type AckSender = oneshot::Sender<Result<u64, WalError>>;
 
-/// What a handle asks for.
+/// A request from a handle to the writer.
 #[derive(Debug)]
 pub(crate) enum WalJob {
     Append { records: Vec<(u8, Bytes)>, done: AckSender },
@@ -36,13 +37,13 @@ pub(crate) const fn usable_bytes(segment: u64) -> u64 {
     segment.saturating_sub(segment::HEADER_LEN as u64 + segment / PURGE_RESERVE_DIVISOR)
 }
 
-/// The size of a segment in which appends may use `len` bytes.
+/// The segment size at which appends can use `len` bytes.
 const fn capacity_for(len: u64) -> u64 {
     let needed = len.saturating_add(segment::HEADER_LEN as u64);
     needed.saturating_add(needed.div_ceil(PURGE_RESERVE_DIVISOR - 1))
 }
 
-/// Bytes that records take on disk.
+/// The on-disk size of `records`.
 pub(crate) fn size(records: &[(u8, Bytes)]) -> usize {
     records.iter().map(|(_, payload)| frame::size(payload.len())).sum()
 }
@@ -57,7 +58,7 @@ pub(crate) struct WalWriter {
     batch: WriteBatch,
 }
 
-/// Records encoded and not yet written, and who waits for them.
+/// Encoded records that are not yet written, and their acknowledgement channels.
 #[derive(Debug, Default)]
 struct WriteBatch {
     bytes: BytesMut,
@@ -76,8 +77,8 @@ impl WalWriter {
         Self { disk, dir, segment_bytes, shared, tail, batch: WriteBatch::default() }
     }
 
-    /// Works until the last handle is gone or the log is closed; gives back who waits for that. After a failure it
-    /// only answers.
+    /// Runs until the last handle is dropped or the log is closed, and returns the channels that wait for the close.
+    /// After a failure it only replies with the error.
     pub(crate) async fn run(
         mut self,
         mut queue: mpsc::UnboundedReceiver<WalJob>,
@@ -98,7 +99,7 @@ impl WalWriter {
         closers
     }
 
-    /// Takes a job; gives back who waits for the log to close.
+    /// Handles a job. For a close request, returns its channel.
     async fn handle_job(&mut self, job: WalJob) -> Option<oneshot::Sender<()>> {
         match job {
             WalJob::Append { records, done } => {
@@ -109,7 +110,7 @@ impl WalWriter {
             WalJob::Purge { before, carry, done } => {
                 self.shared.backlog.fetch_sub(size(&carry), Ordering::Relaxed);
                 let result = self.purge(before, &carry).await;
-                // Who asked may not wait for the answer.
+                // The requester may have dropped its ticket.
                 drop(done.send(result));
                 None
             }
@@ -131,7 +132,7 @@ impl WalWriter {
         self.batch.done.push((self.tail.next_seq - 1, done));
     }
 
-    /// Sees to it that the active segment has room for `len` more bytes; appends leave the reserve to purges.
+    /// Ensures that the active segment has space for `len` more bytes. Appends leave the reserve to purges.
     async fn ensure_space(&mut self, len: usize, keep_reserve: bool) -> Result<(), WalError> {
         let fits = |active: &ActiveSegment, waiting: usize| {
             let reserve = if keep_reserve { active.capacity / PURGE_RESERVE_DIVISOR } else { 0 };
@@ -145,7 +146,7 @@ impl WalWriter {
         self.roll(len as u64).await.inspect_err(|error| self.record_error(error))
     }
 
-    /// Starts a new segment with room for at least `len` bytes; everything in the one before is synced.
+    /// Starts a new segment with space for at least `len` bytes. The previous one must be fully synced.
     async fn roll(&mut self, len: u64) -> Result<(), WalError> {
         let (id, prev_end) = match &self.tail.active {
             Some(active) => (active.id + 1, active.end),
@@ -168,7 +169,7 @@ impl WalWriter {
         self.tail.next_seq += 1;
     }
 
-    /// Writes and syncs the batch, and answers who waits for it.
+    /// Writes and syncs the batch, then acknowledges its appends.
     async fn flush(&mut self) {
         let WriteBatch { bytes, done } = std::mem::take(&mut self.batch);
         if bytes.is_empty() {
@@ -179,7 +180,7 @@ impl WalWriter {
             Err(error) => Err(error),
         };
         for (seq, done) in done {
-            // Who asked may not wait for the answer.
+            // The requester may have dropped its ticket.
             drop(done.send(result.clone().map(|()| seq)));
         }
     }
@@ -199,8 +200,8 @@ impl WalWriter {
         Ok(())
     }
 
-    /// Says, where the next record will go, that everything before is synced. It is not synced itself: damage to the
-    /// last record is told from a torn write only while the mark survives.
+    /// Writes a marker after the last record to show that everything before it is synced. The marker itself is not
+    /// synced, so damage to the last record can be distinguished from a torn write only if the marker survives.
     async fn mark_synced(&mut self) {
         let Some(active) = self.tail.active.as_ref().filter(|_| self.check_healthy().is_ok()) else { return };
         let head = RecordHeader {
@@ -235,7 +236,7 @@ impl WalWriter {
         Ok(seq)
     }
 
-    /// The first segment that holds a record which is not given up; the active one at the latest.
+    /// The id of the first segment with an unpurged record, or else of the active segment.
     fn first_retained_segment(&self, before: u64) -> u64 {
         let active = self.tail.active.as_ref();
         let starts = self.tail.sealed.iter().map(|sealed| (sealed.id, sealed.first_seq));
@@ -265,13 +266,13 @@ impl WalWriter {
         self.shared.failed.lock().clone().map_or(Ok(()), Err)
     }
 
-    /// Remembers a failure; want of space is none.
+    /// Fails the log permanently, unless the error is only a full disk.
     fn record_error(&self, error: &WalError) {
         if matches!(error, WalError::Full) {
             tracing::warn!(dir = %self.dir.display(), "no space left for the log");
             return;
         }
-        tracing::error!(dir = %self.dir.display(), %error, "the log is dead");
+        tracing::error!(dir = %self.dir.display(), %error, "the write-ahead log failed and accepts no more writes");
         self.shared.failed.lock().get_or_insert_with(|| error.clone());
     }
 }

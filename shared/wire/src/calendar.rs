@@ -1,8 +1,8 @@
-//! Where the windows of budgets begin and end: calendar arithmetic over wall milliseconds, without leap seconds. Days
-//! and months begin at midnight of a [`BudgetTimeZone`], minutes and hours of UTC. A total, and what rolls, has one window, 0, that
-//! never ends.
+//! Boundaries of budget windows: calendar arithmetic on wall milliseconds, without leap seconds. Days and months start
+//! at midnight in a [`BudgetTimeZone`]; minutes and hours follow UTC. Total and rolling budgets have a single window,
+//! 0, that never ends.
 //!
-//! A zone brings its offsets with it: what a day is must not depend on which node's tables say so.
+//! A zone carries its own offsets, so that window boundaries do not depend on each node's time zone database.
 
 use base::{WallMs, WindowId};
 use serde::{Deserialize, Serialize};
@@ -13,17 +13,18 @@ const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// The time of day at some place.
+/// A time zone with its UTC offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BudgetTimeZone {
-    /// Its name in the time zone database; empty: UTC.
+    /// The IANA name; empty for UTC.
     pub name: String,
-    /// Seconds by which its clocks are ahead of UTC, and from when on, in order; before the first, the first. None: UTC.
+    /// Each offset's start time and seconds ahead of UTC, in order. The first also applies before its start. Empty for
+    /// UTC.
     pub offsets: Vec<(WallMs, i32)>,
 }
 
 impl BudgetTimeZone {
-    /// The first instant at which clocks show `local` or later, in milliseconds since 1970 of both.
+    /// The first instant at which local time is `local` or later. Both are in milliseconds since 1970.
     fn first_at(&self, local: u64) -> u64 {
         let mut spans = self.offsets.iter().enumerate().map(|(at, (from, offset))| {
             let from = if at == 0 { 0 } else { from.as_millis() };
@@ -33,7 +34,7 @@ impl BudgetTimeZone {
         spans.find(|(instant, to)| instant < to).map_or(local, |(instant, _to)| instant)
     }
 
-    /// What clocks show at an instant.
+    /// The local time at an instant.
     fn local(&self, at: u64) -> u64 {
         let next = self.offsets.partition_point(|(from, _)| from.as_millis() <= at);
         let offset = self.offsets.get(next.saturating_sub(1)).map_or(0, |(_from, offset)| *offset);
@@ -54,7 +55,7 @@ impl Window {
             Self::Minute => WindowId(ms - ms % MINUTE),
             Self::Hour => WindowId(ms - ms % HOUR),
             Self::Day | Self::Month => {
-                // Where clocks go back over midnight, the day that began stays begun.
+                // If clocks go back across midnight, the new day does not start a second time.
                 let here = self.start(zone.local(ms));
                 let begun = |start: &u64| zone.first_at(*start) <= ms;
                 let latest = [self.next(here), here].into_iter().find(begun);
@@ -64,7 +65,7 @@ impl Window {
         }
     }
 
-    /// The first instant behind `window`; `None` when it never ends.
+    /// The first instant after `window`; `None` if it never ends.
     #[must_use]
     pub fn end(self, window: WindowId, zone: &BudgetTimeZone) -> Option<WallMs> {
         let start = window.0;
@@ -73,7 +74,7 @@ impl Window {
             Self::Hour => start.saturating_add(HOUR),
             Self::Day | Self::Month => {
                 let mut next = self.next(self.start(zone.local(start)));
-                // A start that clocks showed twice.
+                // The local start time occurred twice.
                 if zone.first_at(next) <= start {
                     next = self.next(next);
                 }
@@ -146,7 +147,7 @@ mod tests {
         BudgetTimeZone { name: "Europe/Berlin".to_owned(), offsets }
     }
 
-    /// A place whose clocks go forward over midnight, and back over it.
+    /// A zone whose clocks go forward across midnight, and back across it.
     fn odd() -> BudgetTimeZone {
         let offsets = [(0, 0), (10 * DAY, 3_600), (20 * DAY - HOUR + MINUTE, 0)];
         let offsets = offsets.map(|(from, offset)| (WallMs::from_millis(from), offset)).into();

@@ -1,6 +1,6 @@
-//! A forwarded call: one full-duplex stream. Towards the server: head, data, message end. Back: reply head, data,
-//! message end, tail; or a failure and a tail. Resetting the stream cancels the call; a call that was reset still gets its
-//! tail, which nodes of the first release send only if the answer had not begun.
+//! A forwarded call: one full-duplex stream. The request is a head, data and a message end. The response is a reply
+//! head, data, a message end and a tail; or a failure and a tail. Resetting the stream cancels the call. A cancelled
+//! call still gets its tail, which nodes of the first release send only if the response had not begun.
 //!
 //! A call travels in the target's dialect. The serving side sends whole events in each data frame of an event stream,
 //! so that the forwarding edge need not parse them.
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{Dialect, Operation, Residency, Timeouts};
 use crate::ledger::{Outcome, Usage};
 
-/// Who of the receiver's upstreams shall serve.
+/// The upstreams that the receiving node should use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ServeAt {
     /// The receiving edge's own replicas.
@@ -20,54 +20,50 @@ pub enum ServeAt {
     Provider,
 }
 
-/// The call.
+/// The metadata of a forwarded call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallHead {
-    /// Which call.
     pub request: RequestId,
-    /// Which attempt of it, from 1.
+    /// The attempt number, from 1.
     pub attempt: u16,
-    /// Whose.
     pub tenant: TenantName,
     /// The key's name.
     pub key: Name,
     /// The physical model.
     pub model: ModelName,
-    /// What to do.
     pub operation: Operation,
-    /// Which upstreams.
     pub serve_at: ServeAt,
     /// Whether the caller wants an event stream.
     pub stream: bool,
-    /// Whether we asked for usage on the caller's behalf, so that the usage event must not reach it.
+    /// Whether the gateway requested usage on its own, so that the usage event must be hidden from the client.
     pub hide_usage: bool,
-    /// Time left for the whole call in milliseconds, and the other limits.
+    /// The timeouts, with `total_ms` set to the time that remains for the call.
     pub timeouts: Timeouts,
-    /// How long the call may wait for a place when every instance is full, in milliseconds; 0: it is refused at once.
+    /// Maximum wait for a slot when every instance is full; 0 rejects the call at once.
     pub queue_timeout_ms: u32,
     /// Headers for the upstream, hop-by-hop ones and credentials removed.
     pub headers: Vec<(String, Vec<u8>)>,
     /// W3C `traceparent` of the caller's side.
     pub traceparent: Option<String>,
-    /// The most input and output tokens that it can be, as far as that is known.
+    /// Upper bound of input plus output tokens, as far as known.
     pub tokens: u64,
-    /// How pressing it is, where it has to wait.
+    /// Queue priority.
     pub priority: Priority,
-    /// Its tenant's share against others' there.
+    /// The tenant's weight in queues.
     pub weight: u32,
-    /// The API that the body is in. Only upstreams that speak it are asked, so that a node whose configuration says
-    /// another one asks none.
+    /// The dialect of the body. Only upstreams of that dialect are called, so a node whose configuration has another
+    /// dialect calls none.
     pub dialect: Dialect,
-    /// The regions that it never leaves; the serving side checks them again.
+    /// The regions that the call must stay in. The serving side checks them again.
     pub residency: Residency,
-    /// Its input, estimated.
+    /// Estimated input tokens.
     pub input: Tokens,
-    /// A hash of its tenant and of its session or prefix.
+    /// Affinity key: a hash of the tenant and of the session or prompt prefix.
     pub session: Option<u64>,
 }
 
 impl CallHead {
-    /// Whether its answer begins as soon as its input is read, rather than when all output is written.
+    /// Whether the response starts as soon as the input is processed, rather than after all output is generated.
     #[must_use]
     pub const fn responds_early(&self) -> bool {
         self.stream
@@ -75,40 +71,37 @@ impl CallHead {
     }
 }
 
-/// The upstream's answer begins.
+/// The head of the upstream's response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyHead {
     /// HTTP status.
     pub status: u16,
     /// Headers for the caller, hop-by-hop ones and cookies removed.
     pub headers: Vec<(String, Vec<u8>)>,
-    /// The key of the provider that it was asked with.
+    /// The name of the provider key that was used.
     pub provider_key: Option<Name>,
 }
 
-/// The call failed before the answer began.
+/// An error before the response began.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallFailure {
-    /// What happened.
     pub code: Code,
-    /// For the caller: what happened and what to do; no secrets, no internals.
+    /// The cause and a hint for the client, without secrets or internals.
     pub message: String,
-    /// The upstream's status, when it gave one.
+    /// The upstream's HTTP status, if any.
     pub upstream_status: Option<u16>,
-    /// The upstream's own error body, when the caller may see it (a fault of the caller), at most 64 KiB.
+    /// The upstream's error body, if the client caused the error and may see it; at most 64 KiB.
     pub body: Option<Vec<u8>>,
-    /// When to come back, in milliseconds.
     pub retry_after_ms: Option<u32>,
 }
 
-/// How the call ended at the serving side; always the last frame.
+/// The call's result at the serving side; always the last frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallTail {
-    /// How it ended.
     pub outcome: Outcome,
-    /// Why, when it did not end well.
+    /// The error code, unless the call succeeded.
     pub code: Option<Code>,
-    /// What the upstream reported.
+    /// The usage that the upstream reported.
     pub usage: Option<Usage>,
     /// Whether the upstream may have started work: false only when it certainly did not.
     pub reached_upstream: bool,
@@ -131,34 +124,34 @@ impl CallTail {
     }
 }
 
-/// What an upstream said to an attempt that came to nothing, for operators; never for callers.
+/// Details of a failed attempt. Shown to operators, never to clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptNote {
-    /// The attempt's place among the hops of the exchange that it belongs to, from 0.
+    /// The attempt's index among the hops of its exchange, from 0.
     pub hop: u16,
-    /// The upstream's HTTP status, when it gave one.
+    /// The upstream's HTTP status, if any.
     pub status: Option<u16>,
-    /// Its words, shortened and without what looks like a secret; empty when it gave none.
+    /// The upstream's error message, truncated and with possible secrets redacted; empty if there was none.
     pub message: String,
     /// The usage that it reported despite the failure.
     pub usage: Since<2, Option<Usage>>,
 }
 
-/// One attempt at one upstream, or at a node of which nothing was heard about its upstreams.
+/// One attempt at an upstream, or at a node that reported nothing about its own attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hop {
-    /// The node that tried.
+    /// The node that made the attempt.
     pub node: Name,
-    /// The replica, the provider or the node that was asked.
+    /// The replica, provider or node that was called.
     pub upstream: Name,
-    /// The key of the provider that it was asked with.
+    /// The name of the provider key that was used.
     pub key: Option<Name>,
-    /// How it went.
+    /// The HTTP status or the error code.
     pub result: Result<u16, Code>,
-    /// Microseconds from the attempt's start until a connection was in hand.
+    /// Time from the attempt's start until a connection was available.
     pub connected_us: u32,
-    /// Until the first byte of the body; `None` when none came.
+    /// Time until the first body byte; `None` if none arrived.
     pub first_byte_us: Option<u32>,
-    /// Until the attempt ended.
+    /// Time until the attempt ended.
     pub total_us: u32,
 }

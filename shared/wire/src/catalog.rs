@@ -1,7 +1,7 @@
-//! What operators configure, as every node holds it: tenants, apps, keys, providers, models, groups, routes, budgets.
+//! The configuration that every node holds: tenants, apps, keys, providers, models, groups, routes and budgets.
 //!
-//! Central checks a whole change before it becomes an epoch, so that a [`Catalog`] is always consistent: every name
-//! that an object mentions exists. Credentials are not here: edges that need some get them as [`crate::credentials`].
+//! Central validates a whole change before it becomes an epoch, so a [`Catalog`] is always consistent: every name that
+//! an object refers to exists. Credentials are sent separately, as [`crate::credentials`], to the edges that need them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub use steering::{Residency, TenantSteering, UNKNOWN_COUNTRY};
 pub use thresholds::{CallFeature, Threshold, ThresholdAction};
 pub use transport::Transport;
 
-/// Limits at one level; `None` is unlimited.
+/// Rate and concurrency limits at one level; `None` is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// Calls admitted per second, with a burst of one second's worth.
@@ -63,83 +63,76 @@ pub struct Limits {
 /// A paying customer of the mesh.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
-    /// Its name and identifier.
     pub name: TenantName,
-    /// Limits of all its calls at one edge.
+    /// Per-edge limits on all calls of the tenant.
     pub limits: Limits,
-    /// Longest time an edge may serve it from configuration it could not refresh, in seconds.
+    /// Maximum time for which an edge may serve the tenant from a configuration that it could not refresh.
     pub max_stale_s: u32,
-    /// Its share of what comes free where calls wait, against other tenants'.
+    /// The tenant's share in fair queues, relative to other tenants.
     pub weight: u32,
-    /// How pressing its calls are at most.
+    /// The highest priority that its calls may have.
     pub priority: Priority,
-    /// What becomes of its calls with an idempotency key while central cannot be asked.
+    /// The handling of calls with an idempotency key while central is unavailable.
     pub idempotency_fallback: IdempotencyFallback,
-    /// Where its calls may go.
+    /// Data residency and routing preferences.
     pub steering: Arc<TenantSteering>,
 }
 
 /// One of a tenant's applications.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct App {
-    /// Whose it is.
     pub tenant: TenantName,
-    /// Its name, unique in its tenant.
+    /// Unique within the tenant.
     pub name: Name,
-    /// Limits of its calls at one edge.
+    /// Per-edge limits on the app's calls.
     pub limits: Limits,
 }
 
-/// An API key, by its hash.
+/// An API key (virtual key). Only the hash of its secret is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Key {
-    /// Its name, unique in the mesh; safe to log.
+    /// Unique in the mesh; safe to log.
     pub name: Name,
-    /// Whose it is.
     pub tenant: TenantName,
-    /// The application that holds it.
     pub app: Name,
     /// SHA-256 of the secret.
     pub hash: KeyHash,
-    /// Limits of its calls at one edge.
+    /// Per-edge limits on the key's calls.
     pub limits: Limits,
-    /// Names it may ask for; `None`: all.
+    /// The model names that the key may request; `None` allows all.
     pub models: Option<Vec<ModelName>>,
-    /// Whether it may ask for debugging headers.
+    /// Whether the key may request debug headers.
     pub debug: bool,
-    /// Whether it was revoked.
     pub revoked: bool,
-    /// How pressing its calls are at most.
+    /// The highest priority that its calls may have.
     pub priority: Priority,
 }
 
 /// A company whose models the mesh calls with its own credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provider {
-    /// Its name.
     pub name: Name,
-    /// The API it speaks.
     pub dialect: Dialect,
-    /// Root of its API, without `/v1` or `/v1beta`.
+    /// Base URL of the API, without `/v1` or `/v1beta`.
     pub base_url: String,
-    /// Its keys; none: it has the one that is called [`DEFAULT_KEY`], or is called without a credential.
+    /// If empty, the provider has a single key named [`DEFAULT_KEY`], or is called without a credential.
     pub keys: Vec<ProviderKey>,
-    /// How a credential makes us known to it.
+    /// The authentication scheme.
     pub auth: Auth,
-    /// Where its requests differ from its dialect's.
+    /// Deviations of its requests from the dialect.
     pub request: RequestOverrides,
-    /// Where it processes calls; `None`: anywhere, so it gets none that are bound.
+    /// The region where it processes calls. With `None` it gets no calls that have a residency restriction.
     pub region: Option<RegionName>,
-    /// Prices that its models have unless they give their own.
+    /// Prices that apply to its models unless they set their own.
     #[serde(default)]
     pub default_prices: base::Since<2, DefaultPrices>,
-    /// Regions whose edges get its credentials and call it themselves, in order of name.
+    /// Regions whose edges get its credentials and call it directly, sorted by name.
     #[serde(default)]
     pub direct: base::Since<2, Vec<RegionName>>,
 }
 
 impl Provider {
-    /// Whether it has a key of this name.
+    /// Whether the provider has a key of this name.
     #[must_use]
     pub fn has_key(&self, name: &Name) -> bool {
         let named = self.keys.iter().any(|key| key.name == *name);
@@ -147,17 +140,17 @@ impl Provider {
     }
 }
 
-/// The name of a provider's key where only one is given, and no name for it.
+/// The name of a provider's only key when the configuration gives it none.
 pub const DEFAULT_KEY: &str = "default";
 
-/// A key of a provider, without its credential. Its limits are of all models together, at one central node.
+/// A provider's key, without its credential. Its limits cover all models together, per central node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderKey {
-    /// Its name, unique in its provider; safe to log.
+    /// Unique within the provider; safe to log.
     pub name: Name,
-    /// Its share of calls against the provider's other keys, from 1.
+    /// The key's share of calls relative to the provider's other keys; at least 1.
     pub weight: u32,
-    /// Calls at once.
+    /// Maximum concurrent calls.
     pub concurrency: Option<u32>,
     /// Calls per minute, with a burst of one minute's worth.
     pub requests_per_min: Option<u32>,
@@ -168,33 +161,33 @@ pub struct ProviderKey {
 /// A model server in a region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
-    /// Its name, unique in its model.
+    /// Unique within the model.
     pub name: Name,
     /// The region whose edges may call it.
     pub region: RegionName,
-    /// Root of its API, without `/v1` or `/v1beta`.
+    /// Base URL of the API, without `/v1` or `/v1beta`.
     pub url: String,
-    /// Calls it takes at once; `None`: as many as come.
+    /// Maximum concurrent calls; `None` is unlimited.
     pub concurrency: Option<u32>,
-    /// Calls that one edge gives it per second, with a burst of one second's worth.
+    /// Calls per second from each edge, with a burst of one second's worth.
     pub requests_per_s: Option<u32>,
-    /// Calls that one edge gives it per minute, with a burst of one minute's worth.
+    /// Calls per minute from each edge, with a burst of one minute's worth.
     pub requests_per_min: Option<u32>,
-    /// Input and output tokens that one edge gives it per minute, with a burst of one minute's worth.
+    /// Input and output tokens per minute from each edge, with a burst of one minute's worth.
     pub tokens_per_min: Option<u64>,
     /// Whether it is called with a credential.
     #[serde(default)]
     pub authenticated: base::Since<2, bool>,
 }
 
-/// How long a call may take, in milliseconds.
+/// The timeouts of a call, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeouts {
-    /// Until a connection stands.
+    /// Until a connection is established.
     pub connect_ms: u32,
-    /// From sending until the first byte of the answer's body.
+    /// From sending the request until the first byte of the response body.
     pub first_byte_ms: u32,
-    /// Between two chunks of the answer.
+    /// Between two chunks of the response.
     pub idle_ms: u32,
     /// For the whole call.
     pub total_ms: u32,
@@ -210,84 +203,83 @@ impl Default for Timeouts {
 /// A physical model: replicas in regions, a provider, or both.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Model {
-    /// What callers may ask for.
+    /// The name that clients request.
     pub name: ModelName,
-    /// What its upstreams call it; `None`: as `name`.
+    /// The model's name at its upstreams; defaults to `name`.
     pub upstream_model: Option<String>,
-    /// The API its upstreams speak.
+    /// The API of its upstreams.
     pub dialect: Dialect,
-    /// What it can do.
+    /// The supported operations.
     pub operations: Vec<Operation>,
-    /// What it costs; `None` is unknown, and no strict budget pays for it.
+    /// `None` is unknown, and no strict budget pays for the model.
     pub price: Option<Price>,
-    /// Input and output tokens that fit together; `None` is unknown.
+    /// The context window, for input and output together; `None` is unknown.
     pub context: Option<Tokens>,
-    /// Most output tokens of a call; put on the wire when the caller gave no cap.
+    /// Maximum output tokens of a call; sent upstream when the client sets no cap.
     pub output_cap: Option<Tokens>,
-    /// The tokenizer's name and version; `None`, or one that a build does not have: bytes bound tokens.
+    /// The tokenizer's name and version. If it is `None` or unavailable, the byte count bounds the tokens.
     pub tokenizer: Option<String>,
-    /// Most input tokens of one image; `None`: nothing but `context` bounds calls with images.
+    /// Maximum input tokens of one image; see [`Model::image_bound`] for the default.
     pub image_tokens: Option<Tokens>,
-    /// What bounds the input tokens of sound; `None`: nothing but `context` does.
+    /// Bounds on audio input tokens. With `None`, only `context` bounds them.
     pub audio: Option<AudioBounds>,
-    /// Most input tokens of one file; `None`: nothing but `context` bounds calls with files.
+    /// Maximum input tokens of one file. With `None`, only `context` bounds calls with files.
     pub file_tokens: Option<Tokens>,
     /// Model servers.
     pub replicas: Vec<Replica>,
     /// The provider that serves it through central.
     pub provider: Option<Name>,
-    /// How long a call may take.
     pub timeouts: Timeouts,
-    /// Limits of its calls at one edge, whoever calls and wherever it is served.
+    /// Per-edge limits on the model's calls, across all clients and upstreams.
     pub limits: Limits,
-    /// Where its requests differ from its dialect's; counts before its provider's.
+    /// Deviations of its requests from the dialect. They take precedence over the provider's.
     pub request: Box<RequestOverrides>,
-    /// Its API, where its dialect is [`Dialect::Mapped`].
+    /// The API description, for [`Dialect::Mapped`].
     pub mapping: Option<Arc<Mapping>>,
-    /// What it takes and gives.
+    /// The declared inputs and outputs.
     pub schema: Arc<ModelSchema>,
-    /// How its servers are used.
+    /// Load balancing, health checks and placement of its servers.
     pub serving: Arc<ServingPolicy>,
 }
 
 impl Model {
-    /// What its upstreams call it.
+    /// The model's name at its upstreams.
     #[must_use]
     pub fn upstream_name(&self) -> &str {
         self.upstream_model.as_deref().unwrap_or_else(|| self.name.as_str())
     }
 }
 
-/// What bounds the input tokens of sound in a call: its length, a most for each piece, or the smaller of both.
+/// Bounds on audio input tokens: by duration, by a maximum per clip, or the smaller of both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AudioBounds {
-    /// Input tokens of a second of it.
+    /// Input tokens per second of audio.
     pub tokens_per_s: Option<u32>,
-    /// The lowest bit rate, in 1000 bits a second, of sound that tells none, which is all but uncompressed WAV; `None`: the
-    /// length of such sound is not known.
+    /// The minimum bit rate assumed for audio that declares none, which is everything but uncompressed WAV. With
+    /// `None`, the duration of such audio is unknown.
     pub least_kbps: Option<u32>,
-    /// Most input tokens of one piece.
+    /// Maximum input tokens of one clip.
     pub most_tokens: Option<Tokens>,
 }
 
-/// A capability that several models have.
+/// A named set of models that share a capability.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelGroup {
-    /// What callers may ask for.
+    /// The name that clients request.
     pub name: ModelName,
     /// Models, best first.
     pub models: Vec<ModelName>,
-    /// With it, each call orders them anew.
+    /// If set, the models are ranked by score for each call.
     pub scoring: Option<Arc<GroupScoring>>,
 }
 
-/// How a route picks among its targets.
+/// The order in which a route tries its targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RouteStrategy {
-    /// The first that can serve.
+    /// In the listed order.
     Ordered,
-    /// Drawn by weight, the others after it by weight.
+    /// In weighted random order.
     Weighted,
 }
 
@@ -296,71 +288,54 @@ pub enum RouteStrategy {
 pub struct RouteTarget {
     /// A model or a group.
     pub model: ModelName,
-    /// Its share under [`RouteStrategy::Weighted`].
+    /// The target's share under [`RouteStrategy::Weighted`].
     pub weight: u32,
 }
 
-/// A name that callers may ask for, and what it stands for.
+/// A name that clients can request, resolved to models and groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// What callers may ask for.
     pub name: ModelName,
-    /// Other names for the same.
+    /// Other names of the route.
     pub aliases: Vec<ModelName>,
-    /// How to pick.
     pub strategy: RouteStrategy,
-    /// From what to pick; never empty.
+    /// Never empty.
     pub targets: Vec<RouteTarget>,
-    /// For how many seconds an answer is kept, to be given to the same call when every target fails (RFC 5861, section 4).
+    /// Time for which a response is cached, to be served to an identical call when every target fails (RFC 5861,
+    /// section 4).
     pub stale_if_error_s: Option<u32>,
-    /// The model that is asked when every target fails and no answer is kept; none of the targets.
+    /// The fallback model, used when every target fails and no response is cached. Never one of the targets.
     pub last_resort: Option<ModelName>,
 }
 
-/// Any configured object. A new form of an object is a new variant at the end.
+/// Any configured object. New variants go at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CatalogObject {
-    /// A tenant.
     Tenant(Tenant),
-    /// An application.
     App(App),
-    /// An API key.
     Key(Key),
-    /// A provider.
     Provider(Provider),
-    /// A model.
     Model(Model),
-    /// A group.
     Group(ModelGroup),
-    /// A route.
     Route(Route),
-    /// A budget.
     Budget(Budget),
 }
 
-/// Names any configured object.
+/// Identifies any configured object by kind and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ObjectId {
-    /// A tenant.
     Tenant(TenantName),
-    /// An application.
     App(TenantName, Name),
-    /// An API key.
     Key(Name),
-    /// A provider.
     Provider(Name),
-    /// A model.
     Model(ModelName),
-    /// A group.
     Group(ModelName),
-    /// A route.
     Route(ModelName),
-    /// A budget, by name.
     Budget(Name),
 }
 
 impl CatalogObject {
-    /// The object's name among all.
+    /// The object's kind and name.
     #[must_use]
     pub fn id(&self) -> ObjectId {
         match self {
@@ -398,37 +373,27 @@ impl fmt::Display for ObjectId {
     reason = "objects are moved when configuration changes, and never on a call's path"
 )]
 pub enum Change {
-    /// The object is new or replaces the one of its name.
+    /// Adds the object, or replaces the one of the same name.
     Put(CatalogObject),
-    /// The object is gone.
     Remove(ObjectId),
 }
 
 /// The whole configuration of one epoch. Cheap to clone: clones share every part that neither changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
-    /// Its version.
     pub epoch: Epoch,
-    /// Tenants.
     pub tenants: SharedMap<TenantName, Tenant>,
-    /// Applications.
     pub apps: SharedMap<(TenantName, Name), App>,
-    /// API keys.
     pub keys: SharedMap<Name, Key>,
-    /// Providers.
     pub providers: SharedMap<Name, Provider>,
-    /// Models.
     pub models: SharedMap<ModelName, Model>,
-    /// Groups.
     pub groups: SharedMap<ModelName, ModelGroup>,
-    /// Routes.
     pub routes: SharedMap<ModelName, Route>,
-    /// Budgets, by name.
     pub budgets: SharedMap<Name, Budget>,
 }
 
 impl Catalog {
-    /// Makes one change. The caller keeps the whole consistent.
+    /// Applies one change. The caller is responsible for consistency.
     pub fn apply(&mut self, change: Change) {
         match change {
             Change::Put(object) => self.put(object),
@@ -462,7 +427,7 @@ impl Catalog {
         }
     }
 
-    /// Every object, in an order in which each follows what it mentions.
+    /// All objects, ordered by kind: tenants, apps, keys, providers, models, groups, routes and budgets.
     pub fn objects(&self) -> impl Iterator<Item = CatalogObject> {
         let tenants = self.tenants.values().cloned().map(CatalogObject::Tenant);
         let apps = self.apps.values().cloned().map(CatalogObject::App);

@@ -16,11 +16,12 @@ use crate::LEVEL;
 /// Largest encoded message, in bytes.
 pub const MAX_MESSAGE: usize = 16 * 1024 * 1024;
 
-/// Largest encoded state (a snapshot's), in bytes. It is read from a checked file or a trusted member, whole.
+/// Largest encoded state (a snapshot), in bytes. It is read in full from a checksummed file or a trusted member.
 pub const MAX_STATE: usize = 1024 * 1024 * 1024;
 
-/// bincode's decoder counts each integer at its full width, up to 16 bytes for one encoded byte. Its limit is this many times
-/// the encoder's, so that whatever was encoded can be decoded. The limit still bounds what a false length can allocate.
+/// bincode's decoder counts each integer at its full width, up to 16 bytes for one encoded byte. Its limit is this many
+/// times the encoder's, so that anything encoded can be decoded. The limit still bounds the allocation that a corrupt
+/// length can cause.
 const MAX_INTEGER_WIDTH: usize = 16;
 
 /// First byte of a payload above level 1.
@@ -35,7 +36,7 @@ pub enum CodecError {
     /// The bytes are not a message of this type.
     #[error("malformed message: {0}")]
     Decode(String),
-    /// Bytes were left over behind the message.
+    /// Bytes remain after the message.
     #[error("{0} bytes follow the message")]
     Trailing(usize),
     /// The value or payload is of a higher format level than this node may write or can read.

@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{CatalogObject, Change};
 use crate::ledger::{CreditGrants, CreditReport, FinalReport, ReceiptBatch};
 
-/// What a stream is for; its first frame.
+/// The purpose of a mesh stream, sent as its first frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamPurpose {
     /// An edge's control session.
     Control,
     /// One forwarded call.
     Call,
-    /// A question between central nodes.
+    /// A request between central nodes.
     Rpc,
-    /// A central node asks another how it and the edges attached to it are.
+    /// A central node requests the status of another one and of its attached edges.
     Status,
     /// A central node asks another for receipts that its usage store lacks.
     Usage,
@@ -25,13 +25,13 @@ pub enum StreamPurpose {
     Refusal,
     /// An edge claims an idempotency key at central, or concludes claims.
     Claims,
-    /// An edge asks another for a stored answer.
+    /// An edge requests a stored response from another.
     Replay,
-    /// An edge asks another for a stream, a file or a batch that it keeps.
+    /// An edge requests a resumable stream, a file or a batch that another edge stores.
     Stored,
-    /// An edge that is a name server asks another to keep saying how it is.
+    /// An edge that serves DNS subscribes to another edge's health reports.
     Health,
-    /// An edge tells a central node what it sees of regions, and hears the plan.
+    /// An edge reports its view of the regions to a central node, and receives the plan.
     Regions,
     /// An edge subscribes to its region's [`crate::credentials::CredentialSet`] at a central node.
     Credentials(Only<2, ()>),
@@ -44,83 +44,70 @@ pub enum StreamPurpose {
 /// The destination of a forwarded stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Detour {
-    /// The node that gets the stream.
+    /// The destination node.
     pub to: Name,
-    /// The stream's opening at that node: [`StreamPurpose::Call`] or [`StreamPurpose::Ping`].
+    /// The stream's purpose at that node: [`StreamPurpose::Call`] or [`StreamPurpose::Ping`].
     pub opening: StreamPurpose,
 }
 
-/// What an edge sends.
+/// A control message from an edge to central.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToCentral {
     /// First message.
     Hello(Hello),
-    /// Counters of budgets.
+    /// Budget counters and credit requests.
     Report(CreditReport),
     /// Receipts from the spool.
     Receipts(ReceiptBatch),
-    /// An earlier incarnation's last word.
+    /// The final report of an earlier incarnation.
     FinalReport(FinalReport),
-    /// The configuration now in force at the edge.
-    Applied {
-        /// Of which stamp.
-        stamp: Stamp,
-        /// Of which epoch.
-        epoch: Epoch,
-    },
-    /// What the edge sees; latest wins.
+    /// Acknowledges the configuration that the edge has applied.
+    Applied { stamp: Stamp, epoch: Epoch },
+    /// The edge's health; the latest report wins.
     Health(EdgeHealth),
-    /// The edge leaves in good order: everything settled and returned.
+    /// The edge is shutting down gracefully, with all credit settled or returned.
     Bye,
 }
 
-/// What central sends.
+/// A control message from central to an edge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToEdge {
-    /// Answer to [`ToCentral::Hello`], after the registration committed.
+    /// The response to [`ToCentral::Hello`], sent after the registration commits.
     Welcome(Welcome),
     /// The whole configuration.
     Snapshot {
-        /// When.
         stamp: Stamp,
-        /// Version.
         epoch: Epoch,
-        /// Every object, each after what it mentions.
+        /// All objects, in the order of [`crate::catalog::Catalog::objects`].
         objects: Vec<CatalogObject>,
     },
-    /// What changed since `from`.
+    /// The changes since epoch `from`.
     Delta {
-        /// When.
         stamp: Stamp,
-        /// The epoch this builds on; an edge at another asks for a snapshot by reconnecting.
+        /// The base epoch. An edge at another epoch reconnects to get a snapshot.
         from: Epoch,
-        /// Version after the change.
+        /// The epoch after the change.
         epoch: Epoch,
         /// Changes, in order.
         changes: Vec<Change>,
     },
     /// Every node of the mesh.
     Nodes {
-        /// When.
         stamp: Stamp,
         /// Central nodes and registered edges.
         nodes: Vec<NodeAddr>,
     },
-    /// Credit.
+    /// Credit grants and recalls.
     Grants(CreditGrants),
-    /// Receipts up to here are applied for ever; the spool may forget them.
+    /// Receipts before `next` are applied durably, so the spool may delete them.
     ReceiptsApplied {
-        /// Of which incarnation.
         incarnation: Incarnation,
         /// Position of the next receipt expected.
         next: u64,
     },
-    /// An incarnation is closed for ever; its journal may be forgotten.
-    Closed {
-        /// Which.
-        incarnation: Incarnation,
-    },
-    /// Nothing changed; proof of life several times a second, and proof that the configuration is current.
+    /// An incarnation is closed permanently, so its journal may be deleted.
+    Closed { incarnation: Incarnation },
+    /// A heartbeat, sent several times a second. It also confirms that the configuration is current.
     Current {
         /// The newest stamp.
         stamp: Stamp,
@@ -128,14 +115,11 @@ pub enum ToEdge {
     /// Another process registered with this identity: stop admitting and exit.
     Superseded,
     /// This central node cannot serve the session now; try another.
-    Unavailable {
-        /// Why, in words.
-        reason: String,
-    },
+    Unavailable { reason: String },
     /// The mesh's format level was raised to this during the session.
     Level(Only<2, u16>),
-    /// The beginning of a large [`ToEdge::Snapshot`] or [`ToEdge::Delta`]. More parts may follow, then that message with the
-    /// rest. Nothing is in force before it arrives.
+    /// The beginning of a large [`ToEdge::Snapshot`] or [`ToEdge::Delta`]. More parts may follow, then that message
+    /// with the rest. Nothing takes effect before it arrives.
     Part(Only<2, CatalogPart>),
 }
 
@@ -148,67 +132,63 @@ pub struct CatalogPart {
     pub changes: Vec<Change>,
 }
 
-/// Who is calling and what it remembers.
+/// An edge's first message: its process, versions and saved state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Newest level the edge speaks.
+    /// The newest format level that the edge supports.
     pub level: u16,
     /// The build's version.
     pub build: String,
-    /// Random number of this process.
+    /// Boot ID: a random number that identifies this process.
     pub boot: u64,
     /// The incarnation this process already spends under, after a start without central or a lost session.
     pub resume: Option<Incarnation>,
     /// The highest incarnation in its journal.
     pub last: Option<Incarnation>,
-    /// Where its mesh endpoint listens.
+    /// Address of its mesh endpoint.
     pub mesh: SocketAddr,
-    /// The configuration it has.
+    /// The version of the configuration that it has.
     pub have: Option<(Stamp, Epoch)>,
 }
 
-/// The session's terms.
+/// The parameters of an accepted session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// Level both ends speak.
+    /// The format level that both ends use.
     pub level: u16,
-    /// Era in force.
+    /// The current era.
     pub era: Era,
     /// The incarnation to spend under.
     pub incarnation: Incarnation,
 }
 
-/// What an edge sees of itself and its links.
+/// An edge's report on its load and links.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EdgeHealth {
     /// Calls in progress.
     pub in_flight: u32,
-    /// Whether it is leaving.
+    /// Whether the edge is shutting down.
     pub draining: bool,
     /// Round trips to other nodes, in microseconds.
     pub links: Vec<(Name, u32)>,
 }
 
-/// A tokenizer that models name and that an edge does not have.
+/// A tokenizer that models use but an edge could not load.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingTokenizer {
-    /// As models name it.
+    /// The name in the model's configuration.
     pub name: String,
-    /// What is wrong, in words.
     pub error: String,
-    /// What mends it, in words.
     pub hint: String,
 }
 
-/// Where a node is.
+/// The identity and address of a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NodeAddr {
-    /// Its name, as in its certificate.
+    /// The name in its certificate.
     pub name: Name,
-    /// Its role.
     pub role: Role,
-    /// Its region.
     pub region: RegionName,
-    /// Where its mesh endpoint listens.
+    /// Address of its mesh endpoint.
     pub mesh: SocketAddr,
 }

@@ -15,12 +15,12 @@ pub const MAX_DATA: usize = 256 * 1024;
 
 const MUST_UNDERSTAND: u16 = 0x8000;
 
-/// What a frame holds.
+/// The type of a frame's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FrameKind(pub u16);
 
 impl FrameKind {
-    /// First frame of a stream that either side opens: a [`crate::control::Opening`].
+    /// First frame of a stream that either side opens: a [`crate::control::StreamPurpose`].
     pub const OPENING: Self = Self(0x8001);
     /// A [`crate::control::ToCentral`].
     pub const TO_CENTRAL: Self = Self(0x8010);
@@ -36,17 +36,17 @@ impl FrameKind {
     pub const MESSAGE_END: Self = Self(0x8022);
     /// A [`crate::call::ReplyHead`].
     pub const REPLY_HEAD: Self = Self(0x8023);
-    /// A [`crate::call::Failure`], instead of a reply.
+    /// A [`crate::call::CallFailure`], instead of a reply.
     pub const FAILURE: Self = Self(0x8024);
-    /// A [`crate::call::Tail`]; last frame of a call.
+    /// A [`crate::call::CallTail`]; last frame of a call.
     pub const TAIL: Self = Self(0x8025);
-    /// A list of [`crate::call::Note`], before a reply or a failure; nodes that do not know it skip it.
+    /// A list of [`crate::call::AttemptNote`], before a reply or a failure; nodes that do not know it skip it.
     pub const NOTES: Self = Self(0x0026);
-    /// The length in bytes of a large body, as a `u64` before its data: the receiver may pass it on as it comes.
+    /// The length in bytes of a large body, as a `u64` before its data, so that the receiver can stream it on.
     pub const LENGTH: Self = Self(0x0027);
-    /// A request between central nodes; its payload is central's own.
+    /// A request between central nodes, with a payload that central defines.
     pub const RPC_REQUEST: Self = Self(0x8030);
-    /// The answer to [`FrameKind::RPC_REQUEST`].
+    /// The response to [`FrameKind::RPC_REQUEST`].
     pub const RPC_REPLY: Self = Self(0x8031);
 
     /// Whether this build knows the kind.
@@ -91,19 +91,17 @@ impl FrameKind {
 /// A frame's header, its length already checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
-    /// What the frame holds.
     pub kind: FrameKind,
-    /// Length of its payload in bytes.
+    /// Payload length in bytes.
     pub len: usize,
 }
 
-/// A frame claims more than its kind may hold.
+/// A frame's declared length exceeds the limit of its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a frame of kind {:#06x} claims {len} bytes, at most {} are allowed", kind.0, kind.limit())]
 pub struct FrameLengthError {
-    /// The frame's kind.
     pub kind: FrameKind,
-    /// The length it claims.
+    /// The declared length.
     pub len: usize,
 }
 

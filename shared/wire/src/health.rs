@@ -1,17 +1,17 @@
-//! What an edge says of itself to one that is a name server, again and again on one stream.
+//! Health reports that an edge sends periodically, on one stream, to an edge that serves DNS.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Between two words.
+/// The time between two reports.
 pub const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How an edge is.
+/// An edge's readiness and load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
-    /// Whether it wants new callers.
+    /// Whether the edge accepts new clients.
     pub ready: bool,
-    /// Thousandths in use of whichever of its bounds is nearest.
+    /// Utilization of the node limit that is closest to exhaustion, in thousandths.
     pub load_per_mille: u16,
 }

@@ -1,5 +1,6 @@
-//! Idempotency keys between nodes: an edge claims a key at central and reports how the call ended; another edge asks it for
-//! the answer. Keys and requests travel as hashes, and answers never pass through central.
+//! Idempotency messages between nodes. An edge claims a key at central and later reports how the call ended; another
+//! edge can fetch the response from the first. Keys and requests are sent as hashes, and responses never pass through
+//! central.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::ledger::Outcome;
 
-/// How long a key stays taken after it was claimed; Stripe's API keeps its keys as long.
+/// The time for which a key stays claimed; the same as in Stripe's API.
 pub const KEY_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
-/// Most conclusions in one [`ClaimRequest::Conclude`].
+/// Maximum number of conclusions in one [`ClaimRequest::Conclude`].
 pub const MAX_CONCLUSIONS: usize = 1_024;
 
 /// The first 128 bits of a SHA-256.
@@ -31,105 +32,102 @@ impl fmt::Display for ShortDigest {
 pub struct IdempotencyKey {
     /// The hash of the header's value.
     pub hash: ShortDigest,
-    /// Whose it is.
     pub tenant: TenantName,
 }
 
 /// A request's claim to a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyClaim {
-    /// The key.
     pub key: IdempotencyKey,
     /// The hash of the request's path and body.
     pub fingerprint: ShortDigest,
-    /// The request.
     pub request: RequestId,
 }
 
-/// What an edge asks of central; asking again changes nothing. The answer is an `Option<Verdict>`: `None` when the node does
-/// not know it to be committed.
+/// An edge's request to central, safe to repeat. The response is an `Option<ClaimResponse>`, which is `None` if the
+/// node cannot confirm the commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimRequest {
-    /// May this request be dispatched?
+    /// Claims a key before the request is dispatched.
     Claim(KeyClaim),
-    /// These requests are over; at most [`MAX_CONCLUSIONS`].
+    /// Reports requests that have ended; at most [`MAX_CONCLUSIONS`].
     Conclude(Vec<(KeyClaim, ClaimConclusion)>),
 }
 
-/// What becomes of a key when its request is over.
+/// The fate of a key after its request ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimConclusion {
     /// Nothing was charged: the key is free again.
     Release,
-    /// The call was charged and ended so: the key stays taken.
+    /// The call was charged and had this outcome, so the key stays claimed.
     Keep(Outcome),
 }
 
-/// What central committed.
+/// Central's committed response to a [`ClaimRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimResponse {
-    /// The key is this request's.
+    /// The key belongs to this request.
     Granted,
-    /// Another request came first.
+    /// Another request claimed the key first.
     Taken(ClaimHolder),
-    /// The tenant, or the mesh, has as many keys as it may.
+    /// The tenant or the mesh has reached its limit of keys.
     Full,
-    /// The conclusions are recorded; to a claim: its request was released already.
+    /// The conclusions are recorded. In response to a claim: its request has already released the key.
     Concluded,
 }
 
-/// The request that has a key.
+/// The request that holds a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimHolder {
-    /// Which.
     pub request: RequestId,
     /// The hash of its path and body.
     pub fingerprint: ShortDigest,
-    /// The edge that took it.
+    /// The edge that accepted the request.
     pub edge: Name,
-    /// How it ended; `None`: it is in progress.
+    /// `None` while the request is in progress.
     pub outcome: Option<Outcome>,
 }
 
-/// An edge asks another for an answer that it gave, and gets an `Option<StoredAnswer>` whose body follows in data frames.
+/// An edge's request for a response that another edge stored. The reply is an `Option<ReplayedResponse>`, followed by
+/// the body in data frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplayRequest {
-    /// The request that was answered.
+    /// The original request.
     pub request: RequestId,
-    /// The API key of the repeat; only that of the first request gets the answer.
+    /// The API key of the retry. It must match that of the original request.
     pub api_key: KeyHash,
 }
 
-/// A whole answer as its first caller was sent it.
+/// A complete response, as sent to the original client.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplayedResponse {
     /// The HTTP status.
     pub status: u16,
     /// The headers that describe the body.
     pub headers: Vec<(String, Vec<u8>)>,
-    /// The body; of a stream, all its events.
+    /// The body; for a stream, all its events.
     #[serde(skip)]
     pub body: Bytes,
 }
 
 impl fmt::Debug for ReplayedResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "StoredAnswer({}, {} bytes)", self.status, self.body.len())
+        write!(f, "ReplayedResponse({}, {} bytes)", self.status, self.body.len())
     }
 }
 
-/// What an edge does with a tenant's calls that have an idempotency key while central cannot be asked.
+/// An edge's handling of a tenant's calls with an idempotency key while central is unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdempotencyFallback {
-    /// It refuses them.
+    /// Reject the calls.
     #[default]
     Refuse,
-    /// It serves them, and recognises only repeats of the calls that it took itself.
+    /// Serve the calls, detecting only retries of calls that this edge accepted.
     Local,
 }
 
 impl IdempotencyFallback {
-    /// As configuration files spell it.
+    /// The name in configuration files.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

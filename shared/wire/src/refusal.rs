@@ -1,35 +1,31 @@
-//! Why an edge refused a call, and how the call's budgets stood there when it did. An edge keeps its last refusals; central
-//! asks for one when an operator does.
+//! Records of rejected calls, with the state of their budgets at that moment. An edge retains its recent refusals, and
+//! central fetches one when an operator requests it.
 
 use base::{Amount, BudgetId, Code, ModelName, Name, RequestId, TenantName, WallMs};
 use serde::{Deserialize, Serialize};
 
-/// A call of a known caller that was refused before it was made.
+/// An authenticated call that was rejected before dispatch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusalRecord {
-    /// Which call.
     pub request: RequestId,
-    /// When it came.
+    /// Arrival time of the call.
     pub at: WallMs,
-    /// Whose it was.
     pub tenant: TenantName,
-    /// The application.
     pub app: Name,
-    /// The key, by name.
+    /// The API key's name.
     pub key: Name,
-    /// What was asked for, when that was read.
+    /// `None` if the call was rejected before its model was parsed.
     pub requested_model: Option<ModelName>,
-    /// Why.
     pub code: Code,
-    /// What its caller was told.
+    /// The error message sent to the client.
     pub message: String,
-    /// The limit that refused it, as `tenant.concurrency`.
+    /// The limit that rejected the call, such as `tenant.concurrency`.
     pub limit: Option<String>,
-    /// The budget that did.
+    /// The budget that rejected the call.
     pub budget: Option<Name>,
     /// Whether the edge was attached to central.
     pub attached: bool,
-    /// The budgets that were to pay for it, at the edge.
+    /// The edge's state of the budgets that applied to the call.
     pub budgets: Vec<BudgetAtRefusal>,
 }
 
@@ -38,27 +34,26 @@ pub struct RefusalRecord {
 pub struct BudgetAtRefusal {
     /// The budget, or the end user's account of it.
     pub account: BudgetId,
-    /// Its name.
+    /// The budget's name.
     pub name: Name,
-    /// What the call might have cost at most.
+    /// The call's maximum cost.
     pub needed: Amount,
     /// Credit at the edge that no call held.
     pub free: Amount,
     /// Credit at the edge that calls held.
     pub held: Amount,
-    /// What central had said last; `None`: nothing yet.
+    /// The figures in central's last response; `None` if there was none yet.
     pub last_grant: Option<LastGrantInfo>,
 }
 
-/// What central says of a budget beside its grants.
+/// The budget-wide figures that came with central's last grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastGrantInfo {
-    /// What may be spent in the window.
+    /// The window's limit.
     pub limit: Amount,
-    /// What was spent.
     pub spent: Amount,
-    /// What could still be granted.
+    /// Credit that could still be granted.
     pub remaining: Amount,
-    /// How long before the refusal, in milliseconds.
+    /// Age of these figures at the time of the refusal.
     pub ms_before: u32,
 }

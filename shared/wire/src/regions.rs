@@ -1,8 +1,8 @@
-//! What nodes tell each other to schedule calls across regions: load, demand, and the plan.
+//! Messages for scheduling calls across regions: load, demand and the traffic plan.
 //!
-//! A *site* is a region or a provider. A *pool* is what serves one model, at all sites. A *class* is the calls for one
-//! pool that may go to the same sites. Central gives each its number. *Work* is counted in tokens: the input's, and the
-//! output's times a weight of the pool. All numbers are integers, so no message holds a NaN.
+//! A *site* is a region or a provider. A *pool* is the capacity for one model across all sites. A *class* is the calls
+//! for one pool that may go to the same sites. Central assigns an ID to each. *Work* is measured in tokens: input
+//! tokens plus output tokens times a weight of the pool. All numbers are integers, so no message contains a NaN.
 
 mod datagram;
 mod fleet;
@@ -25,42 +25,43 @@ pub use reports::{
 pub use sites::{Site, SiteSet};
 pub use table::{ClassWeights, OrderKind, SiteWeights, TOTAL_WEIGHT, TableDelta, TrafficOrder, TrafficTable};
 
-/// Tokens of input that are as much work as one of output.
+/// The number of input tokens that are as much work as one output token.
 pub const OUTPUT_WEIGHT: u64 = 10;
 
-/// A pool's number.
+/// The ID of a pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PoolId(pub u16);
 
-/// A class's number.
+/// The ID of a class.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClassId(pub u16);
 
-/// How busy one pool is in one region; sent to every edge and to central. The latest wins.
+/// The load of one pool in one region, sent to every edge and to central. The latest report wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolLoadReport {
-    /// Rises with each report of a sender.
+    /// Increases with each report of a sender.
     pub sequence: u64,
     /// Milliseconds between measuring and sending.
     pub age_ms: u32,
-    /// Replicas that take calls; 0: the pool accepts none.
+    /// Replicas that accept calls; 0 means that the pool accepts none.
     pub replicas: u32,
-    /// Calls that run or wait at them.
+    /// Calls running or queued at those replicas.
     pub calls: u32,
-    /// Milliseconds that a call would wait at the best replica of each quarter, best quarter first. Of fewer than four
-    /// replicas each has its own entry, and the rest is unused.
+    /// The expected wait at the best replica of each quartile, best quartile first. With fewer than four replicas, each
+    /// has its own entry and the rest are unused.
     pub waits_ms: [u32; 4],
 }
 
-/// What one edge was asked of one pool since its last report, and what it thinks of the sites.
+/// One edge's demand on one pool since its last report, and its view of the sites.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EdgeReport {
-    /// Milliseconds that it covers.
+    /// The period that the report covers.
     pub span_ms: u32,
     /// Work by class, in tokens.
     pub work: BTreeMap<ClassId, u64>,
-    /// Sites that it takes for down.
+    /// Sites that the edge considers down.
     pub down: SiteSet,
-    /// How many times slower than it should be each site is that lately answered, queues aside, in thousandths.
+    /// The ratio of observed to expected latency of each site that responded recently, excluding queueing, in
+    /// thousandths.
     pub slowdown: BTreeMap<Site, u32>,
 }

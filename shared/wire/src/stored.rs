@@ -1,37 +1,36 @@
-//! What one edge keeps for callers, asked for at another. The answer is a `Result<(), Failure>`, and the body in data frames.
+//! Requests for objects that another edge stores: files, batches and resumable streams. The response is a `Result<(),
+//! CallFailure>`, followed by the body in data frames.
 
 use base::{KeyHash, RequestId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A caller's question. The edge that answers identifies the caller anew.
+/// A client's request, forwarded to the edge that stores the object. That edge authenticates the client again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredRequest {
-    /// Who asks.
     pub api_key: KeyHash,
-    /// For what.
     pub operation: StoredOperation,
 }
 
-/// What is asked for. Files and batches are named by their ids.
+/// An operation on stored objects. Files and batches are identified by their IDs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoredOperation {
-    /// A call's stream after so many events.
+    /// Resumes a call's stream after the given number of events.
     Resume(RequestId, u64),
-    /// All files.
+    /// Lists files.
     Files,
-    /// What is known of a file.
+    /// Gets a file's metadata.
     File(String),
-    /// A file's bytes.
+    /// Gets a file's content.
     Content(String),
-    /// That a file be deleted.
+    /// Deletes a file.
     Delete(String),
-    /// All batches.
+    /// Lists batches.
     Batches,
-    /// How a batch stands.
+    /// Gets a batch's status.
     Batch(String),
-    /// That a batch be cancelled.
+    /// Cancels a batch.
     Cancel(String),
-    /// A new batch, as its caller's JSON describes it, and the headers that say on whose behalf its calls are.
+    /// Creates a batch from the client's JSON and the attribution headers for its calls.
     Submit(Bytes, Vec<(String, Vec<u8>)>),
 }

@@ -1,5 +1,5 @@
-//! Real processes in a hostile network: each host is a network namespace, and every packet between two of them passes
-//! through one thread that delays, loses, doubles or holds it.
+//! Runs real processes on a faulty network. Each host is a network namespace, and every packet between two hosts passes
+//! through one thread that delays, drops, duplicates or holds it.
 //!
 //! A host's only way out is a TUN device whose other end the [`Emulator`](netem::Emulator) holds, so that UDP and TCP, as the kernel
 //! speaks them, meet the same links. Needs `CAP_NET_ADMIN` and `/dev/net/tun`; nothing outside the namespaces that it
@@ -17,7 +17,7 @@ pub use process::HostProcess;
 pub use thread::{ActorThread, StopSignal, urgent};
 pub use tun::connect_namespaces;
 
-/// The network of real processes cannot be set up or run.
+/// Setting up or running the emulated network failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ChaosError {
     /// The kernel refused.

@@ -1,4 +1,4 @@
-//! Mounts: a view of them that ends with this process, and small disks that can be full.
+//! A private mount namespace that ends with this process, and small in-memory disks for disk-full faults.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ pub fn isolate() -> Result<(), ChaosError> {
     mount_change("/", private).map_err(|error| ChaosError::kernel(doing)(error.into()))
 }
 
-/// A disk in memory. Dropping it unmounts it.
+/// A size-limited in-memory file system, unmounted on drop.
 #[derive(Debug)]
 pub struct SmallDisk {
     at: PathBuf,

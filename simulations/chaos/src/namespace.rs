@@ -1,4 +1,4 @@
-//! Network namespaces: one for each host, gone with the value that made it.
+//! Creates one network namespace per host and removes it on drop.
 
 use std::fs::File;
 use std::net::Ipv4Addr;
@@ -15,7 +15,7 @@ const HANDLES: &str = "/run/netns";
 /// The device in every host.
 const DEVICE: &str = "mesh0";
 
-/// A host to be made.
+/// Name and address of a host to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostSpec {
     /// Its name, unique in the run.

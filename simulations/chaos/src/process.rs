@@ -1,5 +1,5 @@
-//! A process in a host: started with its log in a file, killed, stopped, let go on. Dropping it kills it, and it dies with
-//! the thread that started it.
+//! Starts a process on a host with its log in a file, and kills, pauses or resumes it. The process is killed on drop,
+//! and when the thread that started it exits.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::OpenOptions;
@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{ChaosError, Namespace, namespace};
 
-/// A process.
+/// A child process running on a host.
 #[derive(Debug)]
 pub struct HostProcess {
     child: Child,

@@ -1,4 +1,4 @@
-//! Threads: one at real-time priority for the links, and one in each host for an actor of ours.
+//! Spawns the emulator's real-time thread, and threads that run actors inside a host.
 
 use std::sync::mpsc;
 use std::thread::JoinHandle;
@@ -15,14 +15,14 @@ pub fn urgent() -> bool {
     unsafe { libc::sched_setscheduler(0, libc::SCHED_FIFO, &raw const parameters) == 0 }
 }
 
-/// A thread that lives in a host and runs work until it is told to end.
+/// A thread that runs inside a host until it is signalled to stop.
 #[derive(Debug)]
 pub struct ActorThread {
     end: Option<mpsc::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// What an actor's work waits on to end.
+/// The signal that stops an actor's thread.
 #[derive(Debug)]
 pub struct StopSignal(mpsc::Receiver<()>);
 

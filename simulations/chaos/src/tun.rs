@@ -60,7 +60,7 @@ pub fn connect_namespaces<F: LinkModel>(
     Ok(Emulator::over(TunDevices::of(hosts)?, fates, thread::urgent)?)
 }
 
-/// The devices of all hosts.
+/// The TUN devices of all hosts.
 #[derive(Debug)]
 pub(crate) struct TunDevices {
     devices: Vec<OwnedFd>,

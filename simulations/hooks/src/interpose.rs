@@ -1,5 +1,5 @@
-//! The interposed symbols. A definition in the executable comes before the C library's, for static references and
-//! for look-ups by name alike.
+//! The interposed C library symbols. A definition in the executable takes precedence over the C library's, for both
+//! static references and lookups by name.
 
 use std::ffi::{CStr, c_int, c_long, c_uint, c_void};
 use std::sync::atomic::{AtomicPtr, Ordering};

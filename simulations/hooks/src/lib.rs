@@ -1,12 +1,12 @@
-//! Entropy and clocks of the C library, answered by the simulator on the threads that ask for it.
+//! Replaces the C library's entropy and clocks on simulation threads.
 //!
-//! Decided here: what `getrandom`, `getentropy`, `syscall` and `clock_gettime` give to a thread that runs a
-//! simulation. Hash seeds, TLS keys and nonces then come from the stream of the host that is running, and standard
-//! clocks show simulated time. Every other thread, and everything else that goes through `syscall`, reaches the real
-//! C library. Nothing here allocates or locks: the hooks run inside allocators and thread start-up.
+//! The hooks cover `getrandom`, `getentropy`, `syscall` and `clock_gettime`. On a thread that runs a simulation, hash
+//! seeds, TLS keys and nonces come from the running host's random stream, and standard clocks show simulated time.
+//! Other threads, and all other uses of `syscall`, reach the real C library. The hooks never allocate or lock, because
+//! they run inside allocators and during thread start-up.
 //!
-//! Only the simulator's executables link this package. As a library of its own it is loaded into real processes whose wall
-//! clock shall step.
+//! Only the simulator's executables link this package. It is also built as a shared library that is preloaded into real
+//! processes to step their wall clock.
 
 mod interpose;
 mod random;
@@ -21,6 +21,7 @@ thread_local! {
     static STATE: HookState = const { HookState::new() };
 }
 
+/// Per-thread state of the hooks.
 struct HookState {
     on: Cell<bool>,
     stream: Cell<Option<Random>>,
@@ -45,7 +46,7 @@ impl HookState {
     }
 }
 
-/// How often a thread drew entropy through the C library.
+/// Number of times a thread read entropy through the C library.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EntropyDraws {
     /// Draws answered from a host's stream.

@@ -1,4 +1,5 @@
-//! A small seeded generator (SplitMix64): equal seeds give equal streams on every machine. Not fit for real keys.
+//! A small seeded generator (SplitMix64). The same seed gives the same stream on every machine. Not suitable for real
+//! keys.
 
 /// Added to the state before each draw: 2^64 divided by the golden ratio, from the published algorithm.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,8 +1,8 @@
-//! A wall clock that steps, for processes of which another one is told when.
+//! Steps the wall clock of real processes under the control of another process.
 //!
-//! This package is also built as a library that a real process is started with (`LD_PRELOAD`). The environment then
-//! names a file of eight bytes: how many nanoseconds its `CLOCK_REALTIME` is ahead, in the machine's order of bytes. Who
-//! started it holds the same file as [`ClockOffset`]. Threads that are simulated never look here.
+//! This package is also built as a library for `LD_PRELOAD`. An environment variable then names an eight-byte file that
+//! holds the offset of `CLOCK_REALTIME` in nanoseconds, in native byte order. The parent process writes the same file
+//! through [`ClockOffset`]. Simulated threads ignore it.
 
 use std::ffi::{CStr, CString, c_char};
 use std::io;
@@ -52,7 +52,7 @@ pub(crate) fn put_ahead(clock: libc::clockid_t, time: &mut libc::timespec) {
     time.tv_nsec = nanos.rem_euclid(SECOND_NS);
 }
 
-/// The clock of processes that were started with a file in [`STEPS`].
+/// Controls the wall clock of processes that were started with its file named in [`STEPS`].
 #[derive(Debug)]
 pub struct ClockOffset {
     ahead: &'static AtomicI64,

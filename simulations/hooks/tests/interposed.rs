@@ -1,4 +1,4 @@
-//! Shows that the standard library's entropy and clocks come from the hooks on a simulated thread, and only there.
+//! Tests that the standard library's entropy and clocks come from the hooks on simulated threads only.
 
 #![expect(clippy::disallowed_methods, reason = "the standard clocks and threads are what is tested")]
 

@@ -1,36 +1,36 @@
-//! Central's side: the committed ledger of one budget's window, as `central_core::ledger` keeps it.
+//! Model of central: the committed ledger of one budget window, as in `central_core::ledger`.
 
 use std::collections::BTreeMap;
 
 use super::EDGES;
 
-/// One life of an edge: the incarnation that central gave it.
+/// One incarnation of an edge, numbered by central.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct EdgeIncarnation {
     pub(crate) edge: usize,
     pub(crate) incarnation: u8,
 }
 
-/// Counters of one life.
+/// The ledger's counters for one incarnation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct HolderCounters {
     pub(crate) granted: u8,
     pub(crate) spent: u8,
     pub(crate) returned: u8,
-    /// The highest number of its rows.
+    /// The highest report sequence number received.
     pub(crate) sequence: u8,
-    /// Its last word was applied.
+    /// Whether the incarnation's final report was applied.
     pub(crate) closed: bool,
 }
 
 impl HolderCounters {
-    /// Credit charged to it: what it may spend, or did.
+    /// Credit charged to the incarnation: spent, or still spendable.
     pub(crate) const fn charged(self) -> u8 {
         self.granted - self.returned
     }
 }
 
-/// Which process speaks for an edge, and under which incarnation.
+/// The process that currently represents an edge, and its incarnation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct EdgeRegistration {
     boot: Option<u8>,
@@ -52,7 +52,7 @@ impl ModelLedger {
         self.holders.get(&life).copied().unwrap_or_default()
     }
 
-    /// The incarnation of this process; another than the one before begins a new one.
+    /// Returns the incarnation of process `boot`. A new process starts a new incarnation.
     pub(crate) fn register(&mut self, edge: usize, boot: u8) -> u8 {
         let registration = &mut self.registrations[edge];
         if registration.boot != Some(boot) {
@@ -77,7 +77,7 @@ impl ModelLedger {
         limit.saturating_sub(self.total_charged())
     }
 
-    /// Merges counters by maximum; those that no lawful edge sends are ignored.
+    /// Merges counters by maximum. Ignores values that a correct edge cannot send.
     pub(crate) fn merge(&mut self, life: EdgeIncarnation, (spent, returned, sequence): (u8, u8, u8)) {
         let Some(holder) = self.holders.get_mut(&life).filter(|holder| !holder.closed) else { return };
         holder.sequence = holder.sequence.max(sequence);
@@ -93,14 +93,14 @@ impl ModelLedger {
         }
     }
 
-    /// Ends a life that spent at most `said`: this is charged, the rest comes back.
+    /// Closes an incarnation that spent at most `reported`: charges that amount and reclaims the rest.
     pub(crate) fn close(&mut self, life: EdgeIncarnation, reported: u8) {
         let Some(holder) = self.holders.get_mut(&life).filter(|holder| !holder.closed) else { return };
         let spent = reported.max(holder.spent).min(holder.charged());
         *holder = HolderCounters { spent, returned: holder.granted - spent, closed: true, ..*holder };
     }
 
-    /// The broken rule that what was not reported in time was not spent.
+    /// Deliberately broken rule: treats credit that was not reported in time as unspent.
     pub(crate) fn reclaim(&mut self, life: EdgeIncarnation) {
         if let Some(holder) = self.holders.get_mut(&life) {
             holder.returned = holder.granted - holder.spent;

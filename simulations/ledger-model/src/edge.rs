@@ -1,8 +1,8 @@
-//! An edge's side: its accounts and its journal, as `edge_core::wallet` keeps them.
+//! Model of an edge: its accounts and its journal, as in `edge_core::wallet`.
 
 use std::collections::BTreeMap;
 
-/// What a journal record says of an account.
+/// An account's counters as stored in a journal record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct DurableCounters {
     granted: u8,
@@ -10,24 +10,24 @@ pub(crate) struct DurableCounters {
     ceiling: u8,
 }
 
-/// Counters of one life, and how far the disk knows them.
+/// The counters of one incarnation, in memory and on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct ModelAccount {
     pub(crate) granted: u8,
     pub(crate) returned: u8,
     pub(crate) spent: u8,
     pub(crate) held: u8,
-    /// The number of the row last sent, once the window is known: odd when it asks for nothing, even when it asks. (In the
-    /// product new counters take new numbers, too; here they are repeated until the ledger has them.)
+    /// Sequence number of the last report sent, once the window is known: even if it requests credit, odd otherwise.
+    /// (In the product, changed counters also take a new number; here they are repeated until the ledger has them.)
     pub(crate) sequence: u8,
-    /// The highest number that central heard.
+    /// The highest sequence number that central acknowledged.
     pub(crate) acknowledged: u8,
     durable: DurableCounters,
     pending_write: Option<DurableCounters>,
 }
 
 impl ModelAccount {
-    /// Everything below the ceiling counts as spent.
+    /// Restores an account after a crash. Everything below the ceiling counts as spent.
     fn recovered(level: DurableCounters) -> Self {
         let DurableCounters { granted, returned, ceiling } = level;
         Self { granted, returned, spent: ceiling, durable: level, ..Self::default() }
@@ -50,7 +50,7 @@ impl ModelAccount {
         self.durable.ceiling.min(pending_write).min(self.granted - self.returned)
     }
 
-    /// The next record to make durable, with room for `block` more; one is on its way at a time.
+    /// The next record to persist, with room for `block` more units. Only one write is in flight at a time.
     fn next_record(&self, block: u8) -> Option<DurableCounters> {
         let goal = if block > 0 { self.used() + block } else { 0 };
         let max_ceiling = self.granted - self.returned;
@@ -60,35 +60,35 @@ impl ModelAccount {
     }
 }
 
-/// A journal record; what is written is found again in this order.
+/// A journal record. Records are recovered in the order in which they were written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum ModelRecord {
-    /// Central gave this incarnation; earlier ones never spend again.
+    /// Central assigned this incarnation; earlier ones never spend again.
     Started(u8),
     Mark(u8, DurableCounters),
 }
 
-/// What is known of one life at its edge.
+/// An edge's state for one of its incarnations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct IncarnationState {
     pub(crate) account: ModelAccount,
-    /// It is durable that it never spends again.
+    /// Whether the journal durably records that the incarnation never spends again.
     pub(crate) ended: bool,
 }
 
-/// One edge: a process, the records on their way to its disk, and the disk.
+/// One edge: its process, its pending journal writes and its disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct ModelEdge {
-    /// Which process this is, counted.
+    /// Counts process starts.
     pub(crate) boot: u8,
     pub(crate) incarnations: BTreeMap<u8, IncarnationState>,
-    /// Under which calls take holds.
+    /// The incarnation under which calls take holds.
     pub(crate) current: Option<u8>,
-    /// The current one was taken up from the journal, without central.
+    /// Whether the current incarnation was resumed from the journal, without central.
     pub(crate) adopted: bool,
-    /// Central answered under the current one.
+    /// Whether central has responded in the current incarnation.
     pub(crate) open: bool,
-    /// Credit was asked for under the current one, and no answer came.
+    /// Whether a credit request of the current incarnation is still without a response.
     pub(crate) unanswered: bool,
     queue: Vec<ModelRecord>,
     journal: BTreeMap<u8, (DurableCounters, bool)>,
@@ -103,7 +103,7 @@ impl ModelEdge {
         self.current.and_then(|current| self.incarnations.get_mut(&current)).map(|state| &mut state.account)
     }
 
-    /// The incarnation in which it speaks to central.
+    /// The incarnation under which the edge reports to central.
     pub(crate) fn attached(&self) -> Option<u8> {
         self.current.filter(|_current| !self.adopted)
     }
@@ -116,8 +116,8 @@ impl ModelEdge {
         self.journal.contains_key(&incarnation)
     }
 
-    /// Lives of which a last word may be sent, and what it says. `early`: the broken rule that their end need not be
-    /// durable.
+    /// The incarnations that may send a final report, each with its spent amount. `early` enables the broken rule that
+    /// their end need not be durable.
     pub(crate) fn final_reports(&self, early: bool) -> impl Iterator<Item = (u8, u8)> {
         let ended = self.incarnations.iter().filter(move |(incarnation, state)| {
             (state.ended || (early && self.attached() > Some(**incarnation))) && state.account.held == 0
@@ -134,7 +134,7 @@ impl ModelEdge {
         self.queue.push(ModelRecord::Started(incarnation));
     }
 
-    /// Takes up the newest life of the journal while central is away.
+    /// Resumes the journal's newest incarnation while central is unavailable.
     pub(crate) fn adopt(&mut self) {
         let newest = self.journal.last_key_value().filter(|(_incarnation, (_level, ended))| !ended);
         if let (None, Some((incarnation, _))) = (self.current, newest) {
@@ -142,7 +142,7 @@ impl ModelEdge {
         }
     }
 
-    /// Makes a record, if one is due.
+    /// Queues a journal record if one is due.
     pub(crate) fn queue_record(&mut self, block: u8) {
         let Some(current) = self.current else { return };
         if let Some(account) = self.account_mut()
@@ -153,7 +153,7 @@ impl ModelEdge {
         }
     }
 
-    /// The first record on its way is durable.
+    /// Makes the oldest queued record durable.
     pub(crate) fn write(&mut self) {
         if self.queue.is_empty() {
             return;
@@ -182,7 +182,7 @@ impl ModelEdge {
         }
     }
 
-    /// The process ends at once and another starts. Of the records on their way the disk keeps the first `kept`.
+    /// Crashes and restarts the process. Only the first `kept` queued records reach the disk.
     pub(crate) fn crash(&mut self, kept: usize) {
         for record in std::mem::take(&mut self.queue).into_iter().take(kept) {
             self.persist(record);
@@ -194,7 +194,7 @@ impl ModelEdge {
         *self = Self { boot: self.boot + 1, incarnations, journal, ..Self::default() };
     }
 
-    /// A crash after which the disk is empty.
+    /// Crashes and restarts with an empty disk.
     pub(crate) fn lose_disk(&mut self) {
         *self = Self { boot: self.boot + 1, ..Self::default() };
     }

@@ -1,16 +1,16 @@
-//! What happens when all is well again: nobody wants credit, sessions stand, and what is sent arrives.
+//! Plays a state forward without faults: no edge needs credit, sessions stay up, and every message arrives.
 //!
-//! The rules by which an edge speaks here are those of the product, no more: it says what is new, repeats it until central
-//! heard it, and asks what became of an ask that was never answered.
+//! An edge follows only the product's reporting rules here: it reports changes, repeats them until central acknowledges
+//! them, and repeats a credit request that got no response.
 
 use super::EDGES;
 use super::central::EdgeIncarnation;
 use super::world::{ModelMessage, ModelState, ProtocolModel};
 
-/// Answer to an ask, then return, then nothing.
+/// One round for the response to a request, one for the return, and one that changes nothing.
 const ROUNDS: usize = 3;
 
-/// Whether all credit comes back that was not spent, and is not out with a life that no disk remembers.
+/// Whether all unspent credit is returned, except that of incarnations whose disk was lost.
 pub(crate) fn all_credit_returns(protocol: ProtocolModel, world: &ModelState) -> bool {
     let mut world = world.clone();
     world.sent.clear();
@@ -39,7 +39,7 @@ fn attach(world: &mut ModelState, at: usize) {
     }
 }
 
-/// One report and its answer.
+/// Exchanges one report and its response.
 fn exchange_report(protocol: ProtocolModel, world: &mut ModelState, at: usize) {
     let edge = &mut world.edges[at];
     if let Some(account) = edge.account_mut() {

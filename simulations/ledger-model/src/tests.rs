@@ -8,7 +8,7 @@ const SHARED: ProtocolModel =
 /// One unit, and two crashes, one of which may empty a disk.
 const CRASHING: ProtocolModel = ProtocolModel { limit: 1, crashes: 2, ..SHARED };
 
-/// Two units, no crash, and whole conversations: asks, rows that want nothing, and asks again.
+/// Two units, no crash, and longer exchanges: a credit request, a report without one, and another request.
 const LONG_EXCHANGES: ProtocolModel =
     ProtocolModel { crashes: 0, disk_losses: 0, messages: 3, reports: 3, ..SHARED };
 

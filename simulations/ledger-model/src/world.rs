@@ -1,4 +1,4 @@
-//! Everything that can happen: steps of edges and of central, messages in any order and number, crashes.
+//! The model's state and transitions: edge and central steps, reordered and duplicated messages, crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,45 +9,45 @@ use super::central::{EdgeIncarnation, ModelLedger};
 use super::edge::{ModelAccount, ModelEdge};
 use super::recovery;
 
-/// A rule of the protocol, left out.
+/// A protocol rule that is deliberately violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BrokenRule {
-    /// Credit that was not reported when a perfectly synchronised deadline passed comes back to the pool.
+    /// Credit that is unreported at a perfectly synchronised deadline returns to the pool.
     ReclaimAtExpiry,
-    /// A grant tells how much more, not how much in all.
+    /// A grant carries an increment instead of the cumulative total.
     GrantsSummed,
-    /// A return is told before it is durable.
+    /// A return is reported before it is durable.
     ReturnTooEarly,
     /// Holds are taken beyond the durable ceiling.
     CeilingIgnored,
     /// A grant is sent though its entry may never commit.
     GrantBeforeCommit,
-    /// The last word of a life is sent before its end is durable.
+    /// An incarnation's final report is sent before its end is durable.
     FinalReportTooEarly,
-    /// An edge that wants nothing any more does not ask what became of its ask.
+    /// An idle edge does not repeat a credit request that got no response.
     SilentWhenIdle,
-    /// Any answer counts as the answer to the last row.
+    /// Any response counts as the response to the last report.
     ResponsesUnnumbered,
-    /// A row that asks does so though a later one asked for nothing.
+    /// A credit request is granted although a later report requested nothing.
     LateRequestsCount,
-    /// Credit is asked for before it is durable that the life began.
+    /// Credit is requested before the incarnation's start is durable.
     IncarnationNotJournaled,
 }
 
-/// The protocol, whole or broken, and how much of it is visited.
+/// The protocol under test, optionally with a broken rule, and the bounds of the search.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProtocolModel {
     pub(crate) broken: Option<BrokenRule>,
     /// The budget, in units.
     pub(crate) limit: u8,
-    /// Crashes in all, those included that empty a disk.
+    /// Maximum number of crashes, including those that lose a disk.
     pub(crate) crashes: u8,
     pub(crate) disk_losses: u8,
-    /// Units granted to one life at most.
+    /// Maximum units granted to one incarnation.
     pub(crate) granted: u8,
-    /// Messages that can still change something, at most.
+    /// Maximum number of in-flight messages that can still have an effect.
     pub(crate) messages: usize,
-    /// Rows with a number of their own that one life sends, at most.
+    /// Maximum number of distinctly numbered reports per incarnation.
     pub(crate) reports: u8,
 }
 
@@ -58,12 +58,12 @@ pub(crate) enum ModelMessage {
     FinalReport { life: EdgeIncarnation, spent: u8 },
 }
 
-/// One step.
+/// One state transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ModelStep {
-    /// A process registers, and hears under which incarnation it may spend.
+    /// A process registers and receives its incarnation.
     Attach(usize),
-    /// A process takes up what its journal proves.
+    /// A process resumes the incarnation in its journal.
     Adopt(usize),
     Report {
         edge: usize,
@@ -90,12 +90,12 @@ pub(crate) enum ModelStep {
         life: EdgeIncarnation,
         spent: u8,
     },
-    /// An entry with this message commits; its grant is so much.
+    /// An entry with this message commits and grants `grant` units.
     Commit {
         message: ModelMessage,
         grant: u8,
     },
-    /// The answer is sent, and the entry lost.
+    /// The response is sent, but the entry is lost.
     RespondUncommitted {
         message: ModelMessage,
         grant: u8,
@@ -104,24 +104,24 @@ pub(crate) enum ModelStep {
     Expire(usize),
 }
 
-/// A state of everything.
+/// The global state of the model.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct ModelState {
     pub(crate) ledger: ModelLedger,
     pub(crate) edges: [ModelEdge; EDGES],
-    /// All that was ever sent and can still change something: what is never taken from here is lost, what is taken
-    /// twice is duplicated.
+    /// Every sent message that can still have an effect. A message that is never delivered models loss; one that is
+    /// delivered twice models duplication.
     pub(crate) sent: BTreeSet<ModelMessage>,
     crashes: u8,
     disk_losses: u8,
-    /// What calls really cost, by the life that paid: known to no node.
+    /// The true cost of calls, by paying incarnation. No node knows it.
     costs: BTreeMap<EdgeIncarnation, u8>,
-    /// Lives that no disk remembers.
+    /// Incarnations whose disk was lost.
     pub(crate) forgotten: BTreeSet<EdgeIncarnation>,
 }
 
 impl ModelState {
-    /// What a life spent, and may be spending.
+    /// An incarnation's true cost so far, plus its holds.
     fn cost(&self, life: EdgeIncarnation) -> u8 {
         let state = self.edges[life.edge].incarnations.get(&life.incarnation);
         self.costs.get(&life).copied().unwrap_or(0) + state.map_or(0, |state| state.account.held)
@@ -145,7 +145,7 @@ impl ModelState {
         }
     }
 
-    /// Calls in progress at a process that ends cost their full holds.
+    /// Restarts a process. Its calls in progress cost their full holds.
     fn end_process(&mut self, edge: usize, restart: impl FnOnce(&mut ModelEdge)) {
         self.crashes += 1;
         for (incarnation, state) in &self.edges[edge].incarnations {
@@ -164,7 +164,7 @@ impl ModelState {
         self.end_process(at, ModelEdge::lose_disk);
     }
 
-    /// Forgets messages that change nothing any more, whatever else happens.
+    /// Drops messages that can no longer have any effect.
     fn drop_obsolete_messages(&mut self, grants_add: bool, late_requests: bool) {
         let (ledger, edges) = (&self.ledger, &self.edges);
         self.sent.retain(|message| match *message {
@@ -199,7 +199,7 @@ impl ProtocolModel {
         account.ceiling().saturating_sub(account.used())
     }
 
-    /// The row that an edge sends now.
+    /// The report that the edge would send now, if one is due.
     pub(crate) fn next_report(
         self,
         ledger: &ModelLedger,
@@ -230,7 +230,7 @@ impl ProtocolModel {
         world.sent.extend(self.next_report(&world.ledger, &mut world.edges[at], (at, requests_credit)));
     }
 
-    /// Applies an entry; what it answers.
+    /// Applies an entry and returns central's response.
     pub(crate) fn commit(
         self,
         ledger: &mut ModelLedger,
@@ -257,7 +257,7 @@ impl ProtocolModel {
         }
     }
 
-    /// Central's word arrives.
+    /// Delivers central's response to its edge.
     pub(crate) fn deliver(self, edges: &mut [ModelEdge; EDGES], message: ModelMessage) {
         let ModelMessage::Grants { life, granted, acknowledged } = message else { return };
         let edge = &mut edges[life.edge];
@@ -293,7 +293,7 @@ impl ProtocolModel {
             steps.extend([0, 1].map(|block| ModelStep::QueueRecord { edge: at, block }));
             steps.extend((self.usable(account) > 0).then_some(ModelStep::Hold(at)));
             steps.extend((account.available() > 0).then_some(ModelStep::Return(at)));
-            // At its kindest: no call in progress, no grant on its way.
+            // Expire only in the most favourable case: no call in progress and no grant in flight.
             let granted = edge
                 .attached()
                 .map(|incarnation| world.ledger.holder(EdgeIncarnation { edge: at, incarnation }).granted);
@@ -416,8 +416,8 @@ impl Model for ProtocolModel {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(NO_OVERSPENDING, Self::spends_within_the_limit),
-            Property::always("no more is out than the limit", Self::grants_within_the_limit),
-            Property::always("what a life spends is charged to it", Self::charges_all),
+            Property::always("no more is granted than the limit", Self::grants_within_the_limit),
+            Property::always("an incarnation is charged for all it spends", Self::charges_all),
             Property::always(
                 "an edge stays within its grant and its ceiling",
                 Self::stays_within_grant_and_ceiling,
@@ -430,7 +430,7 @@ impl Model for ProtocolModel {
 }
 
 pub(crate) const NO_OVERSPENDING: &str = "no more is spent than the limit";
-pub(crate) const NOTHING_STRANDED: &str = "when all is well again, all credit comes back";
+pub(crate) const NOTHING_STRANDED: &str = "once faults stop, all unspent credit is returned";
 
 /// The properties.
 impl ProtocolModel {
@@ -448,8 +448,8 @@ impl ProtocolModel {
         })
     }
 
-    /// An edge knows of no more credit than was granted, uses none beyond its ceiling, and told of no return that its
-    /// disk may not know.
+    /// An edge knows of no more credit than was granted, uses none beyond its ceiling, and has reported no return that
+    /// is not durable.
     fn stays_within_grant_and_ceiling(&self, world: &ModelState) -> bool {
         world.edges.iter().enumerate().all(|(at, edge)| {
             edge.incarnations.iter().all(|(incarnation, state)| {

@@ -1,5 +1,6 @@
-//! Others' policies at one edge. They get reports as often and as late as Portolan, with every replica in them, and all
-//! eject a region after three failures in a row: sooner than the health checks they usually come with.
+//! Baseline load-balancing policies at one edge. They receive load reports as often and as late as Portolan does,
+//! covering every replica. All eject a region after three consecutive failures, which is sooner than their usual health
+//! checks would.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -22,10 +23,10 @@ const PENALTY: f64 = 5.0;
 /// Between single calls that try an ejected region.
 const EJECTED: Backoff = Backoff { first: Duration::from_secs(5), cap: Duration::from_secs(5) };
 
-/// A region, and the replica if the policy picks that too.
+/// A region, and the replica if the policy also chooses one.
 pub(crate) type Destination = (usize, Option<usize>);
 
-/// What a region tells.
+/// A region's load report.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RegionReport {
     pub(crate) load: PoolLoadReport,
@@ -34,6 +35,7 @@ pub(crate) struct RegionReport {
     pub(crate) all_queue: bool,
 }
 
+/// A baseline policy's state at one edge.
 #[derive(Debug)]
 pub(crate) struct BaselineBalancer<'a> {
     planet: &'a Planet<'a>,
@@ -44,6 +46,7 @@ pub(crate) struct BaselineBalancer<'a> {
     turn: usize,
 }
 
+/// A baseline's view of one region.
 #[derive(Debug, Default)]
 struct RegionView {
     members: Range<usize>,
@@ -52,6 +55,7 @@ struct RegionView {
     all_queue: bool,
 }
 
+/// A baseline's view of one replica.
 #[derive(Debug, Default)]
 struct ReplicaView {
     region: usize,

@@ -1,4 +1,5 @@
-//! What can go wrong, as answers to the world's questions. A region's edge and its callers outlive its servers.
+//! The faults that a run can inject, as queries for the event loop. A region's edge and clients keep running when its
+//! servers fail.
 
 use clap::ValueEnum;
 
@@ -15,45 +16,45 @@ pub(crate) const CENTRAL: usize = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum PlanetFault {
-    /// Nothing.
+    /// No fault.
     None,
-    /// A region answers nothing, and returns with cold caches.
+    /// A region stops responding, then returns with cold caches.
     BlackHole,
-    /// It resets every connection.
+    /// A region resets every connection.
     Reset,
-    /// It is a black hole for 20 s in every 40.
+    /// A region stops responding for 20 s out of every 40 s.
     Flapping,
-    /// A region takes five times as long.
+    /// A region becomes five times slower.
     Slow,
-    /// It does, and reports that it is idle.
+    /// A region becomes five times slower and reports that it is idle.
     Lying,
-    /// One of its replicas takes five times as long.
+    /// One replica becomes five times slower.
     SlowReplica,
     /// A region fails 1 % of calls.
     FewErrors,
-    /// It fails 20 %.
+    /// A region fails 20 % of calls.
     ManyErrors,
-    /// It fails all, at once.
+    /// A region fails every call immediately.
     FailFast,
-    /// It answers 429 to all.
+    /// A region responds to every call with 429.
     RateLimited,
-    /// Its own edge hears it and cannot reach it.
+    /// A region's own edge receives from it but cannot send to it.
     OneWay,
-    /// It and its edge are cut from all others and from central.
+    /// A region and its edge are partitioned from all other regions and from central.
     Minority,
-    /// Nobody reaches central, which returns with a new leader.
+    /// Central is unreachable, then returns with a new leader.
     CentralLost,
-    /// No load report arrives.
+    /// All load reports are lost.
     NoReports,
-    /// Three replicas in ten (five of fifteen) die unannounced, and calls take 200 ms longer to arrive.
+    /// 30 % of replicas (five of fifteen) die without notice, and calls take 200 ms longer to arrive.
     InstancesKilled,
     /// Demand triples in a region.
     FlashCrowd,
-    /// An operator drains a region and returns it. Only Portolan hears of it.
+    /// An operator drains a region and later restores it. Only Portolan is notified.
     Drain,
-    /// An operator latches a region at every edge and releases it. Only Portolan hears of it.
+    /// An operator latches (cordons) a region at every edge and later releases it. Only Portolan is notified.
     Latch,
-    /// Both regions of the residency group are black holes.
+    /// Both regions of the residency group stop responding.
     GroupLost,
 }
 

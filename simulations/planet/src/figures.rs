@@ -1,4 +1,5 @@
-//! What one run came to. A call that failed or was refused took for ever: it is over every objective and in every tail.
+//! Metrics of one run. A failed or rejected call counts as infinitely slow: it misses every objective and is in every
+//! latency tail.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

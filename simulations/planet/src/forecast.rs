@@ -1,4 +1,4 @@
-//! The forecast an hour ahead, in the second week of Alibaba's demand, beside two that need no learning.
+//! Compares the one-hour forecast with two naive forecasts, on the second week of Alibaba's demand trace.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

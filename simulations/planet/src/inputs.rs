@@ -1,4 +1,4 @@
-//! The public data that runs are made of: round trips between cloud regions, traces of calls, and rates of demand.
+//! Loads the public data sets: round-trip times between cloud regions, request traces and demand rates.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,7 +31,7 @@ pub(crate) struct DataSets {
     pub(crate) rates: BTreeMap<String, Vec<(u32, f64)>>,
 }
 
-/// One call of a trace, in the shape of Mooncake's.
+/// One call of a trace, in Mooncake's format.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct TraceEntry {
     /// In milliseconds.

@@ -1,5 +1,5 @@
-//! Plays a planet of regions under public workloads, with Portolan's scheduling code and with others' policies; see
-//! `docs/planet.md`. A seed decides a run whole, and gives every policy the same calls and the same faults.
+//! Simulates many regions under public workloads to compare Portolan's scheduling code with baseline policies; see
+//! `docs/planet.md`. The seed determines the whole run, and every policy gets the same calls and faults.
 
 #![expect(
     clippy::indexing_slicing,
@@ -36,22 +36,22 @@ use crate::setup::RunSetup;
 use crate::studies::{Study, StudyRunner};
 use crate::system::PlanetError;
 
-/// Compares ways to schedule calls across regions. Prints tables of means and their 95 % confidence intervals.
+/// Compare policies for scheduling calls across regions. Prints tables of means with 95 % confidence intervals.
 #[derive(Debug, Parser)]
 struct PlanetCli {
-    /// The folder of traces and round trips.
+    /// Directory with the traces and round-trip times.
     #[arg(long, global = true, default_value = "../shared/data")]
     data: PathBuf,
-    /// How many seeds to play.
+    /// Number of seeds to run.
     #[arg(long, global = true, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     seeds: u16,
-    /// The first of them. Those below 100 were used for tuning.
+    /// First seed. Seeds below 100 were used for tuning.
     #[arg(long, global = true, default_value_t = 101)]
     first_seed: u32,
-    /// Play these policies, not the usual ones.
+    /// Run these policies instead of the default set.
     #[arg(long, global = true, value_delimiter = ',')]
     policies: Vec<Policy>,
-    /// Write plots into this folder.
+    /// Write plots to this directory.
     #[arg(long, global = true)]
     plots: Option<PathBuf>,
     #[command(subcommand)]
@@ -60,17 +60,17 @@ struct PlanetCli {
 
 #[derive(Debug, Subcommand)]
 enum PlanetCommand {
-    /// Plays one set-up.
+    /// Run one configuration.
     Run(RunSetup),
-    /// Makes parts of the report.
+    /// Generate sections of the report.
     Study {
-        /// Which.
+        /// Studies to run.
         #[arg(required = true)]
         studies: Vec<Study>,
     },
-    /// Writes the placement problems as integer programs in the LP format, for an exact solver.
+    /// Write the placement problems as integer programs in LP format, for an exact solver.
     Export {
-        /// Into this folder.
+        /// Output directory.
         folder: PathBuf,
     },
 }

@@ -1,4 +1,5 @@
-//! Drawn placement problems, the solver's results on them, and the same problems as integer programs for an exact solver.
+//! Generates random placement problems, evaluates the solver on them, and exports them as integer programs for an exact
+//! solver.
 
 use std::path::Path;
 use std::time::Duration;

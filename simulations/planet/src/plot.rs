@@ -1,4 +1,5 @@
-//! A table as SVG: a line for each row over evenly spaced columns, with its confidence intervals, on a logarithmic scale.
+//! Plots a table as SVG: one line per row over evenly spaced columns, with confidence intervals, on a logarithmic
+//! scale.
 
 use crate::table::{Estimate, Table};
 

@@ -1,38 +1,39 @@
-//! The policies that are compared. One that picks a region leaves the replica to Portolan's second tier.
+//! The policies under comparison. When a policy chooses only a region, Portolan's second tier chooses the replica.
 
 use clap::ValueEnum;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Policy {
-    /// The own region, whatever happens.
+    /// Always the local region.
     Nearest,
     /// The nearest region that is not ejected.
     Priority,
-    /// Envoy's priority levels: a region takes 1.4 times its healthy share, and the rest spills.
+    /// Envoy's priority levels: a region takes 1.4 times its healthy share, and the rest spills over.
     Envoy,
-    /// All replicas in turn.
+    /// Round robin over all replicas.
     RoundRobin,
-    /// The replica with the fewest calls of this edge.
+    /// The replica with the fewest outstanding calls from this edge.
     LeastOutstanding,
-    /// The better of two replicas by peak EWMA of first bytes times calls, as in Finagle and Linkerd.
+    /// The better of two replicas by peak EWMA of time to first byte times outstanding calls, as in Finagle and
+    /// Linkerd.
     PeakEwma,
-    /// Of 16 drawn replicas, the quickest of those not above the 84th percentile of calls.
+    /// The fastest of 16 random replicas, excluding those above the 84th percentile of calls in flight.
     Prequal,
     /// Rendezvous hashing of the session over all replicas.
     Hash,
-    /// The nearest region with less than 80 % of its slots taken, as Google's balancer spills.
+    /// The nearest region with less than 80 % of its slots in use, as in Google's load balancer.
     Waterfall,
-    /// The same without Portolan's second tier: a region's replicas in turn.
+    /// Waterfall with round robin inside the region instead of Portolan's second tier.
     PlainWaterfall,
     /// The nearest region that has a replica without a queue (selective pushing).
     SelectivePush,
-    /// The region with the least round trip and queue, by reports and by own calls since (GORGO).
+    /// The region with the lowest round-trip time plus queueing, from load reports and this edge's later calls (GORGO).
     ArgMin,
     /// Portolan without hedging, which no other policy has.
     Unhedged,
     /// Portolan.
     Portolan,
-    /// The replica with the earliest first byte, by perfect knowledge of the present: greedy, not optimal.
+    /// The replica with the earliest first byte, given perfect knowledge of the current state. Greedy, not optimal.
     Oracle,
 }
 

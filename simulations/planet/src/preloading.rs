@@ -1,5 +1,6 @@
-//! Forecast and placement together: two days to learn, then one in which replicas are placed every hour. Demand is a
-//! fluid that follows the sun of one continent, with noise; what matters is whether replicas are there before it.
+//! Evaluates forecasting and placement together: two days of training, then one day with hourly placement. Demand is a
+//! continuous flow with one continent's daily cycle plus noise. The study measures whether replicas are ready before
+//! demand arrives.
 
 use std::f64::consts::TAU;
 

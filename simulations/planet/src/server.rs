@@ -1,5 +1,6 @@
-//! A model server: one prefill at a time, in order and only with a free slot; decoding that slows as the batch grows; a
-//! cache of prefixes. The figures fit Splitwise's measurements of Llama 2 70B on eight H100s within about a quarter.
+//! Performance model of an inference server: one prefill at a time, in order and only with a free slot; decoding that
+//! slows as the batch grows; and a prefix cache. The parameters match Splitwise's measurements of Llama 2 70B on eight
+//! H100s within about 25 %.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -31,6 +32,7 @@ pub(crate) fn decode(call: &TraceEntry, batch: usize) -> Duration {
     Duration::from_micros(u64::from(SPEED.decode_us) + CROWDING_US * batch as u64) * call.output_length
 }
 
+/// A call queued or running on a server.
 #[derive(Debug)]
 pub(crate) struct InferenceJob<'a> {
     /// `None`: the region's own probe.
@@ -106,7 +108,7 @@ impl<'a> InferenceServer<'a> {
     }
 }
 
-/// Blocks; the least recently used goes first.
+/// LRU cache of prefix blocks.
 #[derive(Debug, Default)]
 pub(crate) struct PrefixCache {
     used: BTreeMap<u32, u64>,

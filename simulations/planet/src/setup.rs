@@ -1,4 +1,4 @@
-//! What one run is made of, and the planet that follows from it.
+//! The parameters of one run, and the regions derived from them.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -27,13 +27,13 @@ pub(crate) const GROUP: SiteSet = SiteSet(0b11);
 
 #[derive(Clone, Debug, Parser)]
 pub(crate) struct RunSetup {
-    /// How many regions.
+    /// Number of regions.
     #[arg(long, default_value_t = 6, value_parser = value_parser!(u8).range(6..=i64::from(MOST_REGIONS)))]
     pub(crate) regions: u8,
     /// Mean demand, in percent of capacity.
     #[arg(long, default_value_t = 65, value_parser = value_parser!(u8).range(1..=150))]
     pub(crate) load: u8,
-    /// What is asked, and when.
+    /// Workload that determines request sizes and arrival times.
     #[arg(long, default_value = "conversation")]
     pub(crate) workload: Workload,
     /// Squared coefficient of variation of the gaps between calls; 1 is Poisson.
@@ -42,31 +42,31 @@ pub(crate) struct RunSetup {
     /// Milliseconds between load reports.
     #[arg(long, default_value_t = 250, value_parser = value_parser!(u16).range(10..))]
     pub(crate) report_ms: u16,
-    /// Percent of the calls made in the United States that must stay there.
+    /// Percentage of calls from the United States that must be served there.
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u8).range(..=100))]
     pub(crate) bound: u8,
-    /// Percent of calls that are batch work.
+    /// Percentage of calls with batch priority.
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u8).range(..=100))]
     pub(crate) batch: u8,
-    /// The last region is a provider: it has no callers, charges, and sends Portolan no reports.
+    /// Make the last region a provider: it has no clients, charges for calls, and sends Portolan no load reports.
     #[arg(long)]
     pub(crate) provider: bool,
-    /// Central's solver has no time, so that every plan is the greedy fallback.
+    /// Give central's solver no time, so that every plan is the greedy fallback.
     #[arg(long)]
     pub(crate) greedy: bool,
-    /// What goes wrong.
+    /// Fault to inject.
     #[arg(long, default_value = "none")]
     pub(crate) fault: PlanetFault,
-    /// The second of the day at which it does.
+    /// Start of the fault, in seconds since the start of the day.
     #[arg(long, default_value_t = 1_200)]
     pub(crate) fault_at: u32,
-    /// For how many seconds.
+    /// Duration of the fault, in seconds.
     #[arg(long, default_value_t = 600)]
     pub(crate) fault_for: u32,
-    /// The second of the day at which the run begins.
+    /// Start of the run, in seconds since the start of the day.
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u32).range(..i64::from(DAY)))]
     pub(crate) from: u32,
-    /// For how many seconds calls are made.
+    /// Duration of the load, in seconds.
     #[arg(long, default_value_t = DAY, value_parser = value_parser!(u32).range(1..=i64::from(DAY)))]
     pub(crate) seconds: u32,
 }

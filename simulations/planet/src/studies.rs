@@ -1,4 +1,4 @@
-//! The parts of the report: which set-ups are played under which policies, and what is shown of them.
+//! The sections of the report: the configurations and policies that each runs, and the metrics that it shows.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -70,26 +70,27 @@ const CONTROL: [Column; 8] = [
 pub(crate) enum Study {
     /// Every policy over a day at 65 and 80 % load.
     Latency,
-    /// The highest load at which 99 % of first bytes take 0.8 s at most.
+    /// The highest load at which the p99 time to first byte is at most 0.8 s.
     Capacity,
-    /// Load reports every 250 ms to every 15 s.
+    /// Load report intervals from 250 ms to 15 s.
     Staleness,
-    /// The loss of a region, and a slow one, over time.
+    /// Timelines of a lost region and of a slow region.
     Failover,
     /// Every fault.
     Faults,
     /// Other traces, other burstiness, and up to 60 regions.
     Workloads,
-    /// Hits of prefix caches.
+    /// Prefix cache hit rates.
     Affinity,
     /// The placement solver against known optima.
     Placement,
-    /// The forecast against simple ones.
+    /// The forecast compared with naive forecasts.
     Forecast,
-    /// Placing replicas every hour by the forecast, and by present demand.
+    /// Hourly replica placement by forecast demand and by current demand.
     Preloading,
 }
 
+/// Runs studies with the given data, seeds and policies.
 #[derive(Debug)]
 pub(crate) struct StudyRunner {
     pub(crate) inputs: DataSets,

@@ -1,4 +1,4 @@
-//! The only doors of this program: files, and the clock that bounds a search. No run of the planet sees either.
+//! All of this program's I/O: files, and the clock that limits a search. Simulation runs use neither.
 
 #![expect(clippy::disallowed_methods, reason = "this program stands outside of every node")]
 
@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+/// Reading input or writing output failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PlanetError {
     #[error("cannot read {0}: {1}; --data names the folder that docs/planet.md describes")]

@@ -1,4 +1,4 @@
-//! Tables in Markdown, of means over seeds and their 95 % confidence intervals.
+//! Markdown tables of means over seeds, with 95 % confidence intervals.
 
 use std::fmt;
 

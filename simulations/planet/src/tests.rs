@@ -1,4 +1,4 @@
-//! Short runs on a made-up planet, so that they need no data.
+//! Short runs on synthetic inputs, which need no data sets.
 
 use std::time::Duration;
 

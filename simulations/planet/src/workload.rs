@@ -1,4 +1,4 @@
-//! The calls of a run, all drawn before it begins, so that no policy can change them.
+//! Generates all calls of a run in advance, so that no policy can influence them.
 
 use std::f64::consts::TAU;
 use std::time::Duration;
@@ -17,15 +17,15 @@ pub(crate) const SWING: f64 = 0.45;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Workload {
-    /// Lengths drawn from Azure's conversations; demand follows the sun.
+    /// Lengths sampled from Azure's conversation trace; demand follows the local time of day.
     Conversation,
-    /// The same with Azure's code completions: long inputs, short outputs.
+    /// Like `conversation`, with Azure's code completion trace: long inputs, short outputs.
     Code,
-    /// Azure's conversations in their own order and with their own gaps, scaled to the demand.
+    /// Azure's conversation trace in its original order and spacing, scaled to the demand.
     Replay,
     /// Demand follows a day of Alibaba's clients, spread over regions and shifted by time zone.
     Clients,
-    /// Mooncake's conversations, with their prefixes, at their own times, whatever the load.
+    /// Mooncake's conversations with their prefixes and original timing, regardless of --load.
     Sessions,
 }
 

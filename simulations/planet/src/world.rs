@@ -1,6 +1,7 @@
-//! One run: a heap of events by time and sequence, and the edges, regions and central that handle them.
+//! The event loop of one run: a heap of events ordered by time and sequence number, handled by edges, regions and
+//! central.
 //!
-//! Whatever passes between two of them takes half their round trip.
+//! A message between two of them takes half their round-trip time.
 
 mod central;
 mod edge;
@@ -67,7 +68,7 @@ enum PlanetEvent {
     Demand(usize, Stamp, Box<EdgeReport>),
 }
 
-/// What an edge learns of a flight.
+/// The result of an attempt, as its edge receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AttemptReply {
     FirstByte,
@@ -77,6 +78,7 @@ enum AttemptReply {
     Unreachable,
 }
 
+/// All state of one run.
 struct PlanetWorld<'a> {
     planet: &'a Planet<'a>,
     requests: &'a [WorkloadRequest<'a>],
@@ -190,7 +192,7 @@ impl PlanetWorld<'_> {
     }
 }
 
-/// Events lie in slots, so that the heap moves only their keys.
+/// Pending events. They are stored in slots so that the heap moves only their keys.
 #[derive(Default)]
 struct EventQueue {
     heap: BinaryHeap<Reverse<(Mono, u64, usize)>>,

@@ -1,5 +1,5 @@
-//! A caller, as an application is: asks the nearest edge that answers, one connection a call, streams or not, may hang
-//! up at any moment, may ask again.
+//! A client that behaves like an application. It uses the nearest reachable edge with one connection per call, sends
+//! streaming and non-streaming requests, and may disconnect at any moment or retry.
 
 mod exchange;
 mod repeats;
@@ -20,7 +20,7 @@ use repeats::IdempotentRequest;
 /// Before a call is asked again.
 const BEFORE_RETRY: Duration = Duration::from_millis(250);
 
-/// What callers have in common.
+/// Settings shared by all clients.
 #[derive(Clone, Debug)]
 pub struct CallerSetup {
     /// What they do.
@@ -43,7 +43,7 @@ pub struct CallerSetup {
     pub tenant: Option<Arc<PopulationTenant>>,
 }
 
-/// A caller on a host that it may share with others.
+/// A client. Several may share a host.
 #[derive(Clone, Debug)]
 pub struct CallerActor {
     host: Host,
@@ -54,7 +54,7 @@ pub struct CallerActor {
     repeated: Option<IdempotentRequest>,
 }
 
-/// When a caller hangs up.
+/// The point in a call at which the client disconnects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DisconnectPoint {
     Never,

@@ -1,5 +1,5 @@
-//! Operators who change the same few objects at the same time, each through any central node, some of them only if
-//! nobody else changed anything since they looked; and who look at them in every way that the admin API has.
+//! Operators that concurrently change the same few objects through any central node, some conditionally on the epoch
+//! they last read. They read the objects back in every way the admin API offers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::scenario::DurationRange;
 /// A node that takes longer shows nothing.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Operators who share objects. Cheap to clone; all clones are the same.
+/// Operators that write the same objects. Clones share state.
 #[derive(Clone, Debug)]
 pub struct ConcurrentOperators {
     operator: SimOperator,

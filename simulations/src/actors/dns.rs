@@ -1,5 +1,5 @@
-//! The stand-in for name servers and load balancers: it asks each edge's port once a second whether anybody is there,
-//! and names edges to callers, the nearest that answers first.
+//! Stands in for name servers and load balancers. It probes each edge's port once per second and lists edges for
+//! clients, the nearest reachable one first.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ const EVERY: Duration = Duration::from_secs(1);
 /// An edge that takes longer to accept is not there.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What callers ask for an edge. Cheap to clone; all clones are the same.
+/// Chooses edges for clients. Clones share state.
 #[derive(Clone, Debug)]
 pub struct EdgeResolver {
     edges: Arc<Vec<NodeLocation>>,

@@ -1,6 +1,5 @@
-//! Operators who change what calls use while they use it, each one object: a key, which at times may ask for one model
-//! alone or make one call a second, and a provider, which moves between the servers that have its models and between two
-//! credentials.
+//! Operators that change objects while calls use them, one object each. A key is at times restricted to one model or
+//! one call per second. A provider moves between the servers that have its models and between two credentials.
 
 use base::Mono;
 use runtime::StopToken;
@@ -17,7 +16,7 @@ use crate::scenario::{DurationRange, Topology};
 /// The key that is restricted, of the free tenant.
 pub const BOUND: &str = "sk-of-an-apprentice-0123456789abcdef0123456789abcdef";
 
-/// Operators who change what calls use. Cheap to clone.
+/// Changes keys and providers that are in use. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct LiveChangeOperator {
     operator: SimOperator,

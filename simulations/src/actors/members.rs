@@ -1,5 +1,5 @@
-//! Who is a member of central, as operators know it, and how they change that: another leads, or another takes the place
-//! of one whose machine is lost for good.
+//! Operators' view of central's membership, and their changes to it: transferring leadership and replacing a
+//! permanently lost member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::schedule::successor;
 /// Before a member is added again that could not be.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Central nodes whom operators ask. Cheap to clone; all clones are the same.
+/// The central nodes that operators contact. Clones share state.
 #[derive(Clone, Debug)]
 pub struct CentralMembers {
     first: Arc<Vec<NodeLocation>>,

@@ -1,5 +1,5 @@
-//! A model server with moods: slow, refusing, breaking off, hanging, silent or wrong about usage. Each request draws
-//! its own; what it was asked and what it sent goes to the history.
+//! A model server that misbehaves at random: it can be slow, reject, reset, hang, or omit or misreport usage. The
+//! behaviour is chosen per request. Requests and responses are recorded in the history.
 
 mod account;
 mod entry;
@@ -37,7 +37,7 @@ const COLD: u64 = 20;
 /// Longer than any run.
 const FOR_EVER: Duration = Duration::from_secs(3_600);
 
-/// A model server. Cheap to clone; all clones are the same.
+/// A simulated model server. Clones share state.
 #[derive(Clone, Debug)]
 pub struct ModelServer(Arc<ModelServerInner>);
 
@@ -54,14 +54,14 @@ struct ModelServerInner {
     cold: Lock<u64>,
 }
 
-/// The server breaks a connection off.
+/// The body error with which the server aborts a connection.
 #[derive(Clone, Copy, Debug, Error)]
 #[error("the model server broke off")]
 struct ConnectionResetError;
 
 type Body = UnsyncBoxBody<Bytes, ConnectionResetError>;
 
-/// What one request will get.
+/// The behaviour chosen for one request.
 #[derive(Clone, Copy, Debug)]
 struct ResponsePlan {
     first_token: Duration,

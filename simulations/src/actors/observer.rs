@@ -1,5 +1,5 @@
-//! Looks at the mesh through central's admin API, as dashboards do: who leads, which configuration each edge has, and
-//! the books. It asks one central node after another.
+//! Polls central's admin API, as a dashboard would, for the leader, each edge's configuration and the ledger. It
+//! queries the central nodes in turn.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::operator::SimOperator;
 /// A node that takes longer says nothing this time.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Looks at the mesh.
+/// Records the mesh's status in the history.
 #[derive(Clone, Debug)]
 pub struct MeshObserver {
     /// Whose eyes.

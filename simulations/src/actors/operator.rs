@@ -1,5 +1,5 @@
-//! An operator who changes the configuration through any central node, reads it back through any, and remembers what
-//! was acknowledged.
+//! An operator that writes and reads the configuration through any central node and records which writes were
+//! acknowledged.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::scenario::DurationRange;
 /// Before a revocation is tried again.
 const REVOKED_AGAIN: Duration = Duration::from_millis(500);
 
-/// Changes and reads the configuration.
+/// Writes and reads the configuration.
 #[derive(Clone, Debug)]
 pub struct ConfigOperator {
     /// Whose hands.

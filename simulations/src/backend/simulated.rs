@@ -1,4 +1,4 @@
-//! The simulated ground: machines of a [`World`].
+//! The simulated backend: the machines of a [`World`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use super::Backend;
 use crate::deployment::Deployment;
 use crate::engine::{DiskFaults, Link, LogLine, Machine, PowerLoss, World};
 
-/// Machines of a world, some of them with the nodes of a mesh.
+/// The machines of a world, some of which run mesh nodes.
 #[derive(Debug)]
 pub struct SimulatedBackend {
     world: World,

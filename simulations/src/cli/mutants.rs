@@ -1,4 +1,4 @@
-//! `mutants`: plants each fault and looks for the seed that finds it.
+//! The `mutants` command: enables each mutant and searches for a seed that detects it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,19 +18,19 @@ use crate::threads::at_once;
 /// Longest text of a violation in the table, in characters.
 const SHOWN: usize = 110;
 
-/// Plants each mutant and demands that a seed finds it.
+/// Enable each mutant and require that a seed detects it.
 #[derive(Debug, Args)]
 pub(super) struct MutantsArgs {
-    /// Only these, by name.
+    /// Test only the mutants with these names.
     #[arg(long)]
     only: Vec<String>,
-    /// How many seeds each may take.
+    /// Maximum number of seeds per mutant.
     #[arg(long, default_value_t = 200)]
     seeds: u64,
-    /// Where the scenarios are.
+    /// Directory of scenario files.
     #[arg(long, default_value = "simulations/scenarios")]
     scenarios: PathBuf,
-    /// How many runs at once.
+    /// Number of parallel runs.
     #[arg(long, default_value_t = 2)]
     threads: usize,
 }

@@ -1,4 +1,4 @@
-//! What is said of runs: a line for each that failed with the command that plays it again, and the sum of all.
+//! Prints results: a line for each failed run with the command that replays it, and a summary of all runs.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ const SHOWN: usize = 600;
 /// After so many runs the report is written, lest a sweep that is killed be lost.
 const SAVED_EVERY: u64 = 500;
 
-/// Speaks, and sums up.
+/// Prints each run's result and accumulates the report.
 #[derive(Debug)]
 pub(super) struct ResultPrinter {
     out: ReportArgs,

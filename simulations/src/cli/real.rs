@@ -1,4 +1,4 @@
-//! `real`.
+//! The `real` command: runs a scenario with real processes.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -17,27 +17,27 @@ use crate::schedule::Schedule;
 /// The exit code of a run on a machine that was too busy for it: it says nothing.
 const VOID: u8 = 3;
 
-/// Plays one scenario with real processes, in network namespaces when it is root.
+/// Run one scenario with real processes, in network namespaces when run as root.
 #[derive(Debug, Args)]
 pub(super) struct RealArgs {
-    /// The scenario's file.
+    /// Scenario file.
     file: PathBuf,
-    /// The seed, the first of several.
+    /// First seed.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// How many seeds, one after another.
+    /// Number of consecutive seeds to run.
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// The product's binary.
+    /// Path of the `portolan` binary.
     #[arg(long, default_value = "target/release/portolan")]
     portolan: PathBuf,
     /// The binary to upgrade to, for scenarios with upgrades; `--portolan` is then the older release.
     #[arg(long)]
     next: Option<PathBuf>,
-    /// Put machines on the loopback device even when it is root; fewer faults.
+    /// Use the loopback device instead of namespaces, even as root. Supports fewer faults.
     #[arg(long)]
     loopback: bool,
-    /// Print what every caller saw.
+    /// Print the outcome of every call.
     #[arg(long)]
     calls: bool,
     #[command(flatten)]

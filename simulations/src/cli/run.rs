@@ -1,4 +1,4 @@
-//! `run` and `replay`.
+//! The `run` and `replay` commands.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -15,54 +15,54 @@ use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 use crate::shrink::CAPTURED;
 
-/// Plays one scenario with many seeds.
+/// Run one scenario with many seeds.
 #[derive(Debug, Args)]
 pub(super) struct RunArgs {
-    /// The scenario's file.
+    /// Scenario file.
     file: PathBuf,
-    /// How many seeds.
+    /// Number of seeds to run.
     #[arg(long, default_value_t = 10)]
     seeds: u64,
-    /// The first seed.
+    /// First seed.
     #[arg(long, default_value_t = 0)]
     from: u64,
     #[command(flatten)]
     workers: WorkerArgs,
-    /// A table of measured round trips between cloud regions.
+    /// CSV file of measured round-trip times between cloud regions.
     #[arg(long)]
     rtt: Option<PathBuf>,
     #[command(flatten)]
     out: ReportArgs,
 }
 
-/// Plays one seed twice.
+/// Run one seed twice.
 #[derive(Debug, Args)]
 pub(super) struct ReplayArgs {
     #[command(flatten)]
     which: RunSelector,
-    /// Log lines to print, as `RUST_LOG` has it.
+    /// Print log lines that match this filter, in `RUST_LOG` syntax.
     #[arg(long)]
     log: Option<String>,
-    /// Print what every caller saw.
+    /// Print the outcome of every call.
     #[arg(long)]
     calls: bool,
-    /// Write the packets of the run to this file, as pcapng, at most 64 MiB of them.
+    /// Write the run's packets to this pcapng file, up to 64 MiB.
     #[arg(long)]
     capture: Option<PathBuf>,
 }
 
-/// One run.
+/// Selects one run.
 #[derive(Debug, Args)]
 pub(super) struct RunSelector {
-    /// The scenario's file.
+    /// Scenario file.
     pub(super) file: PathBuf,
-    /// The seed.
+    /// Seed to run.
     #[arg(long, required_unless_present = "schedule")]
     seed: Option<u64>,
-    /// A schedule that a failure left, instead of a seed.
+    /// Schedule file saved by a failed run, to use instead of a seed.
     #[arg(long, conflicts_with = "seed")]
     schedule: Option<PathBuf>,
-    /// A table of measured round trips between cloud regions.
+    /// CSV file of measured round-trip times between cloud regions.
     #[arg(long)]
     rtt: Option<PathBuf>,
 }

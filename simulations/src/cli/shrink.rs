@@ -1,4 +1,4 @@
-//! `shrink`.
+//! The `shrink` command: minimizes a failing schedule.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -12,18 +12,18 @@ use crate::files;
 use crate::play::{PlayOptions, RunOutcome, play};
 use crate::shrink::shrink_by_playing;
 
-/// Makes a schedule that violates something small.
+/// Minimize a schedule that violates an invariant.
 #[derive(Debug, Args)]
 pub(super) struct ShrinkArgs {
     #[command(flatten)]
     which: RunSelector,
-    /// The invariant that must stay violated; the first that is, when absent.
+    /// Invariant that must remain violated. Default: the first one violated.
     #[arg(long)]
     invariant: Option<String>,
-    /// How many runs it may take.
+    /// Maximum number of runs.
     #[arg(long, default_value_t = 200)]
     runs: usize,
-    /// Directory for the small schedule, and the log and the packets of its run.
+    /// Directory for the minimized schedule and for the log and packets of its run.
     #[arg(long, default_value = "target/simulations")]
     out: PathBuf,
 }

@@ -1,4 +1,4 @@
-//! `sweep`, and the threads that play.
+//! The `sweep` command and its worker threads.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,34 +19,35 @@ use crate::threads::at_once;
 /// Runs of each scenario after which all that must happen sometimes must have happened.
 const ENOUGH: u64 = 10;
 
-/// Plays all scenarios with fresh seeds for a time.
+/// Run all scenarios with new seeds for a given time.
 #[derive(Debug, Args)]
 pub(super) struct SweepArgs {
-    /// How long.
+    /// Duration of the sweep, in minutes.
     #[arg(long, default_value_t = 5)]
     minutes: u64,
-    /// Ends earlier, after so many runs.
+    /// Stop early after this many runs.
     #[arg(long)]
     runs: Option<usize>,
-    /// Only the scenarios whose names begin so; they need not hit every mark.
+    /// Run only scenarios whose names start with this prefix. Unreached coverage marks do not fail the sweep.
     #[arg(long, value_name = "PREFIX")]
     only: Option<String>,
-    /// Leaves out the scenarios marked `heavy`, which take long in an unoptimised build; the rest need not hit every mark.
+    /// Skip scenarios marked `heavy`, which are slow in an unoptimised build. Unreached coverage marks do not fail the
+    /// sweep.
     #[arg(long)]
     light: bool,
-    /// Where the scenarios are.
+    /// Directory of scenario files.
     #[arg(long, default_value = "simulations/scenarios")]
     scenarios: PathBuf,
-    /// A table of measured round trips between cloud regions, for scenarios that name theirs.
+    /// CSV file of measured round-trip times between cloud regions, for scenarios that name cloud regions.
     #[arg(long)]
     rtt: Option<PathBuf>,
-    /// The first seed; drawn and printed when absent.
+    /// First seed. Default: a random seed, which is printed.
     #[arg(long)]
     from: Option<u64>,
-    /// Seeds 0, 1, … that every scenario plays before fresh ones.
+    /// Number of fixed seeds (0, 1, …) that every scenario runs before the new ones.
     #[arg(long, default_value_t = 0)]
     fixed: u64,
-    /// Goes on after the last seed of the report in `--out`, of the same commit, and adds to it.
+    /// Continue after the last seed of the report in `--out` and add to that report. It must be from the same commit.
     #[arg(long, conflicts_with = "from")]
     resume: bool,
     #[command(flatten)]
@@ -55,7 +56,7 @@ pub(super) struct SweepArgs {
     out: ReportArgs,
 }
 
-/// One run to play.
+/// A scenario and seed to run.
 #[derive(Debug)]
 pub(super) struct SweepJob {
     pub(super) file: PathBuf,
@@ -63,13 +64,13 @@ pub(super) struct SweepJob {
     pub(super) seed: u64,
 }
 
-/// Threads that play runs.
+/// Options of the worker threads.
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct WorkerArgs {
-    /// How many runs at once.
+    /// Number of parallel runs.
     #[arg(long, default_value_t = 2)]
     threads: usize,
-    /// Plays seeds that so many divides twice, and demands that both runs are equal; 0: none.
+    /// Run each seed divisible by N twice and require identical runs. 0 disables the check.
     #[arg(long, value_name = "N", default_value_t = 100)]
     again_every: u64,
 }

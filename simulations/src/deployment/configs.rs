@@ -1,5 +1,5 @@
-//! The configuration files of nodes, as operators write them. All paths begin with a root: empty on a simulated machine,
-//! a node's own directory on a real one.
+//! Generates node configuration files. All paths start with a root: empty on a simulated machine, the node's own
+//! directory on a real one.
 
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,7 +14,7 @@ pub(crate) const DATA: &str = "/data";
 /// What central seals secrets with.
 pub(crate) const SEAL_KEYS: &str = "/data/seal.keys";
 
-/// A central node as all of them list it.
+/// A central node's entry in the member list.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberConfig {
     pub(crate) id: u64,

@@ -1,8 +1,8 @@
-//! The packets of a run as a file that Wireshark reads: pcapng with raw IPv4, times since 1970 as the machines' clocks
-//! began with, and the machines' names.
+//! Writes a run's packets as a pcapng file for Wireshark: raw IPv4, Unix timestamps based on the machines' initial
+//! clocks, and machine names.
 //!
-//! Datagrams are as they were sent, QUIC within UDP; those that links lose are there, too. Streams are a model of TCP:
-//! their frames are written as segments with the numbers that a kernel would give, without acknowledgements of data.
+//! Datagrams (QUIC in UDP) appear as sent, including those that links drop. Streams are a model of TCP: their frames
+//! are written as segments with realistic sequence numbers, without data acknowledgements.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -34,7 +34,7 @@ pub(super) const RST: u8 = 4;
 pub(super) const PSH: u8 = 8;
 pub(super) const ACK: u8 = 16;
 
-/// Packets as they were sent, up to a bound; later ones are counted and left out.
+/// Sent packets, up to a size limit. Later packets are only counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PacketCapture {
     /// Bytes that fit.

@@ -1,4 +1,4 @@
-//! Clocks: the world's, and each host's view of it.
+//! The world's clock and each host's view of it.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -15,7 +15,7 @@ thread_local! {
     static TURN: Cell<Option<Mono>> = const { Cell::new(None) };
 }
 
-/// While it lives the world's clock is not read anew.
+/// Reuses one reading of the world's clock until dropped.
 pub(super) struct FrozenClockGuard(Option<Mono>);
 
 impl FrozenClockGuard {
@@ -30,7 +30,7 @@ impl Drop for FrozenClockGuard {
     }
 }
 
-/// The time of the whole world. Copies agree.
+/// Global simulated time. All copies show the same time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WorldClock {
     start: Instant,
@@ -65,14 +65,14 @@ impl HostClock for WorldClock {
     }
 }
 
-/// One machine's clocks, which outlive its processes. Timers run on the world's.
+/// One machine's clocks, which outlive its processes. Timers use the world's clock.
 #[derive(Debug)]
 pub(super) struct MachineClock {
     world: WorldClock,
     skew: Lock<ClockDeviation>,
 }
 
-/// How a machine's clocks differ from the world's.
+/// Offset and drift of a machine's clocks from the world's.
 #[derive(Clone, Copy, Debug, Default)]
 struct ClockDeviation {
     /// Milliseconds by which the wall clock was set ahead.

@@ -1,7 +1,7 @@
-//! Disks: what a process wrote, and what of it survives when the power goes.
+//! Simulated disks, which model the writes that survive a power loss.
 //!
-//! A file has live contents (what the kernel shows) and durable contents (what the platter holds), in pages that the
-//! two share until one changes. Names are kept apart from contents: a name is durable once its directory is synced.
+//! A file has live contents (the page cache) and durable contents (on the medium), stored in copy-on-write pages. Names
+//! are tracked separately from contents: a name is durable once its directory is synced.
 
 mod contents;
 mod names;
@@ -23,7 +23,7 @@ pub(super) use process::ProcessDisk;
 /// `EIO`, what a device that fails gives.
 const IO_ERROR: i32 = 5;
 
-/// How a disk misbehaves.
+/// Latency, capacity and failure settings of a disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskFaults {
     /// At least this long takes a sync.
@@ -42,7 +42,7 @@ pub struct DiskFaults {
     pub fails_writes: bool,
 }
 
-/// What of the bytes and names that were not synced is lost when the power goes.
+/// The effect of a power loss on unsynced data and names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PowerLoss {
     /// All of it.

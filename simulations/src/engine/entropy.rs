@@ -1,9 +1,9 @@
-//! A process's own entropy, apart from what libraries draw through the C library.
+//! A process's own entropy, separate from the entropy that libraries read through the C library.
 
 use runtime::{Entropy, Lock};
 use simulation_hooks::Random;
 
-/// One stream, drawn in the order of the process's own calls.
+/// One random stream, consumed in the order of the process's calls.
 #[derive(Debug)]
 pub(super) struct ProcessEntropy(pub(super) Lock<Random>);
 

@@ -1,10 +1,10 @@
-//! What escaped the hosts during a run: entropy, tasks and panics. None may.
+//! Detects entropy reads, tasks and panics that escaped the simulated hosts. Any of them fails the run.
 
 use std::fmt;
 
 use runtime::Lock;
 
-/// What escaped.
+/// Entropy reads, tasks and panics that escaped the hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leaks {
     /// Entropy drawn while no host was running.
@@ -36,7 +36,7 @@ impl fmt::Display for Leaks {
     }
 }
 
-/// Collects leaks while a run goes on.
+/// Collects leaks during a run.
 #[derive(Debug, Default)]
 pub(super) struct LeakCollector(Lock<Leaks>);
 

@@ -1,4 +1,4 @@
-//! What machines logged: kept for the scenario that asks what was said, and printed for the person who asks why.
+//! Captures the machines' logs for scenario checks, and prints them on request for debugging.
 
 use std::cell::RefCell;
 use std::fmt::{self, Write as _};
@@ -21,7 +21,7 @@ thread_local! {
     static LINES: RefCell<Vec<LogLine>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A line that a machine's process logged, at `info` or above; the Raft library's own are left out.
+/// A line that a process logged at `info` or above. Lines of the Raft library are excluded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLine {
     /// Since the run started.

@@ -1,5 +1,5 @@
-//! Machines and the processes that run on them. A process has a generation: when it ends, the generation passes
-//! first and its tasks are aborted then, so that nothing it does while it is torn down reaches the world.
+//! Simulated machines and their processes. Each process has a generation number. When a process ends, the generation
+//! advances before its tasks are aborted, so nothing that it does during teardown affects the world.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +24,7 @@ use super::leaks::LeakCollector;
 use super::network::{HostStatus, SimNetwork};
 use super::process_task::{self, ProcessTask};
 
-/// What all machines of a world share.
+/// State shared by all machines of a world.
 #[derive(Debug)]
 pub(super) struct WorldShared {
     pub(super) seed: u64,
@@ -37,7 +37,7 @@ pub(super) struct WorldShared {
 #[derive(Clone, Debug)]
 pub struct Machine(Arc<MachineInner>);
 
-/// What a machine is made of.
+/// The state behind a [`Machine`] handle.
 pub(super) struct MachineInner {
     pub(super) name: String,
     pub(super) clock: Arc<MachineClock>,
@@ -63,7 +63,7 @@ struct MachineState {
     stream: Random,
 }
 
-/// A processor that takes longer for everything.
+/// A slowed-down processor.
 #[derive(Clone, Copy, Debug)]
 struct SlowCpu {
     /// What one turn of a task takes.

@@ -1,7 +1,7 @@
-//! The in-memory network: machines by address, directed links between them, and what is on its way.
+//! The in-memory network: machines by address, directed links between them, and packets in flight.
 //!
-//! Everything under way is an event in one heap, ordered by due time and sequence; the pump delivers what is due.
-//! Timers count whole milliseconds, so an arrival is rounded up to the next one.
+//! Everything in flight is an event in one heap, ordered by due time and sequence number; a pump task delivers due
+//! events. Timers have millisecond resolution, so arrival times are rounded up to the next millisecond.
 
 mod datagram;
 mod link;
@@ -33,7 +33,7 @@ use tcp::{ListenQueue, StreamSide, TcpConnection, TcpFrame};
 /// The first port that port 0 takes, as most systems have it.
 const FIRST_FREE_PORT: u16 = 32_768;
 
-/// What runs at an address.
+/// Whether the machine at an address is up, has no process, or is powered off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HostStatus {
     /// The process of this generation.
@@ -72,7 +72,7 @@ struct NetworkState {
     capture: Option<PacketCapture>,
 }
 
-/// Something under way.
+/// A pending delivery or retransmission.
 #[derive(Debug)]
 enum NetworkEvent {
     Datagram { from: SocketAddr, to: SocketAddr, bytes: Bytes },

@@ -1,5 +1,5 @@
-//! The gate around every task of a host: it lets the task run only while its process lives and is not paused, and
-//! puts the machine's entropy and clocks in place while it runs or is dropped.
+//! Wraps every task of a host. A task runs only while its process is alive and not paused, and the machine's entropy
+//! and clocks are installed while the task is polled or dropped.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -78,7 +78,7 @@ impl Drop for ProcessTask {
     }
 }
 
-/// While it lives, the thread runs as the machine.
+/// Gives the current thread the machine's entropy and clocks until dropped.
 struct MachineScope<'a> {
     machine: &'a MachineInner,
     task: &'static str,

@@ -1,4 +1,4 @@
-//! One run of a scenario: a fresh thread, a paused runtime, a world, and the report at the end.
+//! Executes one run of a scenario on a fresh thread with a paused runtime and a new world, and returns its report.
 
 use std::any::Any;
 use std::collections::hash_map::RandomState;
@@ -25,7 +25,7 @@ use super::world::World;
 /// Stack of a scenario's thread: everything runs on it, unoptimized futures included.
 const STACK: usize = 64 << 20;
 
-/// How to run a scenario.
+/// Seed, time limit, logging and packet capture of a run.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
     /// Decides everything that is drawn.
@@ -46,7 +46,7 @@ impl EngineOptions {
     }
 }
 
-/// What a run gave.
+/// The result of a completed run.
 #[derive(Debug)]
 pub struct EngineReport<T> {
     /// What the scenario returned.
@@ -61,7 +61,7 @@ pub struct EngineReport<T> {
     pub captured: Option<CaptureFile>,
 }
 
-/// Packets of a run.
+/// The captured packets of a run.
 #[derive(Clone, Debug)]
 pub struct CaptureFile {
     /// As a pcapng file.
@@ -70,7 +70,7 @@ pub struct CaptureFile {
     pub left_out: u64,
 }
 
-/// Why a run does not count.
+/// A run timed out, leaked or was not deterministic.
 #[derive(Debug, Error)]
 pub enum EngineError {
     /// The scenario was not over in time.

@@ -1,4 +1,4 @@
-//! The history of a run: a hash over every packet sent, its time, ends and bytes.
+//! The packet trace of a run: a hash over the time, endpoints and bytes of every packet sent.
 
 use std::fmt;
 use std::net::SocketAddr;

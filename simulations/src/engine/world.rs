@@ -1,4 +1,4 @@
-//! A world: its machines, the links between them, and time.
+//! A simulated world: machines, the links between them, and time.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! Where faults strike: all machines by name, region and kind, their links as drawn, and the faults that stand.
+//! Injects and heals faults. Tracks all machines by name, region and kind, their baseline links, and the active faults.
 //!
-//! Faults may overlap. A link or a disk is always what its drawn state and all standing faults make of it; a process
-//! starts again when the last fault that keeps it down has healed.
+//! Faults may overlap. The state of a link or disk is always derived from its baseline and all active faults. A process
+//! restarts when the last fault that keeps it down has healed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const OVERTAKEN_BY: Duration = Duration::from_millis(50);
 /// What a link that a fault slows lets wait.
 const QUEUE: Duration = Duration::from_millis(500);
 
-/// What a machine is.
+/// The role of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MachineKind {
     /// A central node.
@@ -35,7 +35,7 @@ pub enum MachineKind {
     Outside,
 }
 
-/// A machine and where it stands.
+/// A machine's region and role.
 #[derive(Clone, Debug)]
 pub struct MachineInfo {
     /// Its region; empty outside of all.
@@ -44,7 +44,7 @@ pub struct MachineInfo {
     pub kind: MachineKind,
 }
 
-/// Where faults strike. Cheap to clone; all clones are the same.
+/// Injects faults into machines and links. Clones share state.
 #[derive(Clone, Debug)]
 pub struct FaultInjector(Arc<InjectorInner>);
 
@@ -66,7 +66,7 @@ struct InjectorState {
     absent: BTreeSet<String>,
 }
 
-/// The machines that a directed link joins.
+/// Source and destination machine of a directed link.
 type LinkEnds = (String, String);
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Whom a fault strikes: a machine by name, or by what it is when the fault strikes.
+//! Selects the machines that a fault affects, by name or by their role at the time of injection.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::scenario::Scenario;
 
-/// Whom a fault strikes. Written as in the comments.
+/// The machines that a fault affects. Each variant's comment gives its syntax in scenario files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum FaultTarget {

@@ -1,4 +1,4 @@
-//! How callers fared while machines were lost: how soon those of a lost region were answered elsewhere, who waited for a
+//! Client metrics during machine outages: how soon clients of a lost region were served elsewhere, which waited for a
 //! lost edge instead, and how many calls were served meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,11 +1,11 @@
-//! What a steward does to objects that calls use: a key that is restricted and set free again, and a provider that moves
-//! between addresses and credentials.
+//! Records changes to objects in use: a key that is restricted and unrestricted, and a provider that changes address
+//! and credential.
 
 use base::Mono;
 
 use super::WriteOutcome;
 
-/// What such an object is to be like.
+/// The desired settings of a key or provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ObjectSettings {
     /// The key.
@@ -24,7 +24,7 @@ pub enum ObjectSettings {
     },
 }
 
-/// A change of one of them, by an operator who makes them one after another.
+/// One change to a key or provider. Changes to an object are made sequentially.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Adjustment {
     /// What it is to be like.

@@ -1,8 +1,8 @@
-//! What is known of calls and of providers' keys beyond the calls themselves.
+//! Records additional details of calls, and the use of providers' API keys.
 
 use base::Mono;
 
-/// What a call asked for beside an answer, and what came of it.
+/// Optional parameters of a call, and their results.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallDetails {
     /// The tenant that made it, if that is of a population.
@@ -25,7 +25,7 @@ pub struct CallDetails {
     pub answer_of: Option<u64>,
 }
 
-/// A request that a provider was asked with a key of several.
+/// A request to a provider that has several API keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyedRequest {
     /// The provider.
@@ -40,7 +40,7 @@ pub struct KeyedRequest {
     pub pass: KeyDecision,
 }
 
-/// What a provider makes of a key.
+/// Whether a provider accepted a key, or why it did not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyDecision {
     /// It serves.

@@ -1,5 +1,5 @@
-//! What operators do to a few objects of the configuration that they share: each is a register, whose value is a number
-//! that the object carries anyway.
+//! Records operations on the configuration objects that operators share. Each object is treated as a register whose
+//! value is one of its numeric fields.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub enum SharedObject {
     Route,
 }
 
-/// A change of one of them.
+/// A write to a shared object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegisterWrite {
     /// Which.
@@ -44,7 +44,7 @@ pub struct RegisterWrite {
     pub outcome: WriteOutcome,
 }
 
-/// A look at them through the admin API.
+/// A read of shared objects through the admin API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegisterRead {
     /// What was asked for.

@@ -1,5 +1,5 @@
-//! What central acknowledged is never lost, and no read is older than what was acknowledged before it began
-//! (simulation.md §6.4 R2; issue 3 §4). A write without an answer may be in force or not; a refused one never is.
+//! A write that central acknowledged is never lost, and a read sees every write acknowledged before it began. A write
+//! without a response may or may not take effect; a rejected write never does.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
-//! What an operator changes of objects that calls use holds soon after it was acknowledged, and only while it stands: a
-//! key that may ask for one model gets answers of no other, one that may make one call a second gets no three in less, no
-//! key is refused so once it is free, and central asks a provider where it is, with the credential it has
-//! (docs/configuration.md).
+//! A change to an object in use takes effect soon after it is acknowledged, and only until it is replaced. A key
+//! restricted to one model gets responses from no other. A key limited to one call per second never gets three within a
+//! second. An unrestricted key is not rejected for either reason. Central calls a provider at its current address with
+//! its current credential.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use super::{Violation, violation};
 use crate::evidence::Evidence;
 use crate::history::{Adjustment, CallOutcome, ObjectSettings, ObservedCall, ServedRequest, WriteOutcome};
 
-/// Where nobody was struck, a change is pushed within a second (design.md §1), and the node that acts on it was decided
-/// on before the request is noted.
+/// Without faults, a change is pushed within a second. The node that acts on it is chosen before the request is
+/// recorded.
 const PUSHED: Duration = Duration::from_secs(3);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {

@@ -1,6 +1,5 @@
-//! An auditor at the provider: all that it worked on, whether or not a caller got the answer, was taken from each of its strict
-//! budgets (design.md §4: "an auditor at the provider sees Σ charges + Σ overhead"). That no more is taken than the limit is
-//! judged by `budget`.
+//! All work that a provider did is charged to each of its strict budgets, whether or not a client got the response: the
+//! provider's total equals charges plus overhead. The `budget` invariant checks the limit.
 
 use super::levels::rows;
 use super::{Violation, violation};

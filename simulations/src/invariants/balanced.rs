@@ -1,5 +1,5 @@
-//! The books balance whenever they are seen: granted less returned is settled, charged, on its way or outstanding; and at
-//! the end nothing is on its way any more (design.md §4; simulation.md §6.4 L4).
+//! The ledger balances at every observation: granted minus returned credit is settled, charged, in transit or
+//! outstanding. At the end of the run nothing is in transit.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;

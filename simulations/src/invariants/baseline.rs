@@ -1,6 +1,6 @@
-//! After load and faults, tasks and byte streams are back where they were, but for connections that stay open for reuse
-//! (simulation.md §6.4 P1, L5): some to peers, and from each node to each model server as many as it once had requests
-//! there at the same time, which it keeps for a while. A leak of one per call or per reconnect is far above the slack.
+//! After load and faults, task and stream counts return to their baseline, except for pooled connections: some to
+//! peers, and from each node to each model server up to its peak number of concurrent requests there. A leak of one per
+//! call or per reconnect far exceeds this allowance.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Each strict call is billed exactly once: what central settled is what the edges' records say, and covers what the
-//! model servers told of answered calls (design.md §4 "billed exactly once"). The calls of a life of an edge that ended
-//! are covered by its crash charge.
+//! Each call under a strict budget is billed exactly once: central's settled total equals the edges' records and covers
+//! the usage that model servers reported for answered calls. Calls of an edge incarnation that ended are covered by its
+//! crash charge.
 
 use central::api::{LedgerResponse, LedgerRow};
 

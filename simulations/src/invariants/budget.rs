@@ -1,5 +1,5 @@
-//! A strict budget is never above its limit, at any moment, whatever fails (design.md §4: settled + held +
-//! granted-unspent + orphaned ≤ limit; overruns are counted apart). An auditor at the model servers agrees.
+//! A strict budget never exceeds its limit under any fault: settled + held + granted but unspent + orphaned ≤ limit.
+//! Overruns are counted separately. The usage seen at the model servers must agree.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;

@@ -1,5 +1,5 @@
-//! A model server's work ends soon after its caller left: hanging up cancels the call at every hop (design.md §6
-//! "resetting a call's stream cancels it"). Where faults stood in the way, hops may learn late.
+//! A model server stops working soon after the client disconnects, because the disconnect cancels the call at every
+//! hop. Faults on the path may delay the cancellation.
 
 use std::time::Duration;
 

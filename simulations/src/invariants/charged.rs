@@ -1,5 +1,4 @@
-//! A caller who leaves in the middle of an answer pays for it: the record of a call that a model server answered in part
-//! has a cost (design.md §4: "unknown outcome settles at the hold"; case: charge dropped when the caller leaves).
+//! A client that disconnects during a response is still charged: the record of a partly answered call has a cost.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;

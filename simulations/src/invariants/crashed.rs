@@ -1,5 +1,6 @@
-//! A process crash with the disk intact charges a tenant only for its calls that were in flight, each within the bound of an
-//! estimate (docs/budgets.md). After a power loss or a disk fault the journal's ceiling is charged, which is not judged here.
+//! After a process crash with an intact disk, a tenant is charged only for its calls in flight, each within the bound
+//! of an estimate (docs/budgets.md). After a power loss or disk fault the journal's ceiling is charged, which is not
+//! checked here.
 
 use std::time::Duration;
 

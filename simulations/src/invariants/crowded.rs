@@ -1,7 +1,7 @@
-//! A full queue refuses at once, and only when it is full: as many calls of the tenant wait as may, or of all together. Who
-//! left waits no longer (LIM-3).
+//! A queue rejects a call immediately when it is full, and only then. It is full when the tenant's limit or the total
+//! limit of queued calls is reached. Calls of disconnected clients do not count.
 //!
-//! What waits is less than what callers have sent and is not over.
+//! The number of calls sent and not yet finished is an upper bound on the queue's length.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! What central acknowledged is in force at each edge soon after, while the edge and a majority of central nodes are well:
-//! an edge whose central node is cut off finds another (design.md §5 "central's leader"; simulation.md §6.4 L3, A1).
+//! Each edge applies an acknowledged configuration promptly, as long as the edge and a majority of central nodes are
+//! healthy. An edge whose central node is partitioned connects to another.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use crate::evidence::Evidence;
 use crate::faults::MachineKind;
 use crate::history::WriteOutcome;
 
-/// A link's silence is noticed after at most 4 s (3 s, and a keep-alive), another node is found within 1 s (design.md §1),
-/// an election takes at most 2 s (issue 3), and 1 s is left for the change itself.
+/// A silent link is detected within 4 s (3 s plus a keep-alive), another node is found within 1 s, an election takes at
+/// most 2 s, and 1 s is left for the change itself.
 pub(super) const WITHIN: Duration = Duration::from_secs(8);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {

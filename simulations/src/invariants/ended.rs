@@ -1,5 +1,4 @@
-//! No node ends by itself, unless its disk failed: then it must, and says so (design.md §5 "the node says what it cannot
-//! do").
+//! No node exits on its own unless its disk failed. In that case it must exit and report the cause.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
@@ -34,7 +33,7 @@ mod tests {
     #[test]
     fn an_edge_that_drains_unasked_is_found() {
         let mut evidence = evidence();
-        let (machine, text) = ("edge-eu".into(), "the edge drains: it takes nothing new".into());
+        let (machine, text) = ("edge-eu".into(), "the edge drains: it refuses new requests".into());
         evidence.log.push(LogLine { at: at(9), machine, level: tracing::Level::INFO, text });
         assert_eq!(judge(&evidence).len(), 1);
         evidence.history.struck.push(struck("drain", "edge-eu", 9));

@@ -1,7 +1,7 @@
-//! The configuration in force at an edge never goes back (simulation.md §6.4 C1), also not across its restarts and when
-//! it moves to another central node, and central's own never does as one life of a node tells it. A central node that
-//! starts again tells what it knows to be committed, which is less than before until a leader says more: the status
-//! is for times without a leader, too. Reads of the configuration are checked by `acknowledged`, across all restarts.
+//! An edge's configuration epoch never decreases, even across restarts or a move to another central node. The epoch
+//! that a central node reports never decreases within one incarnation. After a restart the node reports only what it
+//! knows to be committed, which may be less until a leader contacts it, because status must also work without a leader.
+//! The `acknowledged` invariant checks configuration reads across restarts.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! What the scenario expects: callers of sustained regions notice nothing, those of a lost region are served again in
-//! time (issue 3 "must reach"; simulation.md §6.4 SLO). One call in a run may go wrong where a share below one is asked
-//! for; a sweep counts all runs together.
+//! The scenario's expectations hold: clients in sustained regions are unaffected, and clients in a lost region are
+//! served again in time. If the required success rate is below one, each run may have one failed call; a sweep checks
+//! the rate over all runs.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;

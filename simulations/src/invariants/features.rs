@@ -1,6 +1,5 @@
-//! Once a budget has passed a threshold, as the answer tells, calls get what the threshold leaves them: no more output than
-//! its cap, and no feature that it turns off, which the record names (docs/configuration.md "Budgets"). What no threshold
-//! turned off reaches the model server.
+//! Once a response shows that a budget has crossed a threshold, calls obey it: output stays within its cap, and the
+//! features it disables are removed and named in the record. All other features reach the model server.
 
 use super::{Violation, violation};
 use crate::evidence::{EdgeRecord, Evidence};

@@ -1,4 +1,4 @@
-//! The healed mesh serves: a fresh call at every edge, a fresh write and a read of it (simulation.md §6.4 L3, L5).
+//! After all faults heal, a new call at every edge, a new write and a read of that write all succeed.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;

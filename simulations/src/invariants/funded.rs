@@ -1,7 +1,7 @@
-//! No funded request is refused: while central has a leader or is electing one, a request whose budgets have room waits for
-//! its credit (design.md §4). Tenants of a population are refused for no other reason either while nothing fails.
+//! A request with enough budget is not rejected: while central has a leader or is electing one, the request waits for
+//! credit. Without faults, tenants of a population are not rejected for any other reason either.
 //!
-//! A budget has room if at most half of it is spent when the run ends.
+//! A budget counts as sufficient if at most half of it is spent when the run ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

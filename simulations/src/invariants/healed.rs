@@ -1,5 +1,5 @@
-//! When all faults are over, the mesh is whole again within the scenario's time: one leader that all central nodes know,
-//! every edge attached with the last configuration (simulation.md §6.4 L1, L2).
+//! After the last fault heals, the mesh converges within the scenario's time limit: all central nodes agree on one
+//! leader, and every edge is attached and has the latest configuration.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;

@@ -1,5 +1,5 @@
-//! When no call is in progress any more, edges keep standing credit at most, and all of it comes back once the budget runs
-//! low: a hold that stays behind keeps credit from everybody else (design.md §4). Edges that no heal reaches keep theirs.
+//! When no call is in progress, edges hold at most their standing credit, and return all of it once the budget runs
+//! low. A leaked hold would keep credit from all other edges. Edges whose fault never heals keep theirs.
 
 use central::api::LedgerRow;
 

@@ -1,8 +1,8 @@
-//! One call and one charge for an idempotency key, at whichever edges it is repeated and whatever fails (NB-11;
-//! docs/idempotency.md). At most one of a key's records has a cost; all that its callers read is the answer to one call of that
-//! key; no model server is asked for a repeat; and calls that failed do not use their key up.
+//! An idempotency key causes one call and one charge, at any edges and under any faults (docs/idempotency.md). At most
+//! one of the key's records has a cost, all its clients read the response to the same call, no repeat reaches a model
+//! server, and a failed call does not consume the key.
 //!
-//! A key may reach model servers more than once: a call that failed frees it.
+//! A key may therefore reach model servers more than once, because a failed call releases it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Each budget of a population's tenant settled exactly what the records of that tenant's calls say. Where an edge died or is
-//! cut off for ever, records or receipts may be missing, and nothing is judged.
+//! Each budget of a population's tenant settles exactly the total of that tenant's records. The check is skipped if an
+//! edge died or is permanently partitioned, because records or receipts may be missing.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
-//! A caller that left while it waited has left the queue: no model server is asked for it any more, and it costs nothing
-//! (LIM-3; issue 4 §8).
+//! A queued call is removed when its client disconnects: it reaches no model server and costs nothing.
 //!
-//! Such a call has no name that its caller knows, but each tenant has at most as many records that cost something as it
-//! has calls for which a server was asked.
+//! The client never learns such a call's id, so the check compares counts: a tenant has at most as many records with a
+//! cost as calls that reached a server.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,10 +1,9 @@
-//! The budget law at every level, from what callers and model servers saw: no calls within a budget's span were answered for
-//! more than its limit (design.md §4; docs/budgets.md). And all budgets of a call pay, or none: what each settled is what
-//! the records of its calls say, so that nothing stays charged of a call that another level refused, and no unit is
-//! forgotten.
+//! Budgets hold at every level, as seen by clients and model servers: the calls answered within a budget's window cost
+//! no more than its limit (docs/budgets.md). A call is charged to all of its budgets or to none: each budget's settled
+//! total equals its calls' records, so no charge remains for a call that another level rejected, and no unit is missed.
 //!
-//! A span that moves lets pass what is spent within it: calls that began and ended inside. It counts a hundredth shorter
-//! here, since clocks may run fast.
+//! For a sliding window, only calls that began and ended inside it count. The window is shortened by 1 % because clocks
+//! may run fast.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

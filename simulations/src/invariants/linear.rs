@@ -1,7 +1,7 @@
-//! Central's admin API is linearizable where docs/admin-api.md promises that reads of configuration and money miss
-//! nothing that was acknowledged (issue 3 §4): what operators saw of each object that they share has an order; a refused
-//! change (400 to 422, 503) never shows; epochs never go back from one operation to a later one, whoever asks where; one
-//! epoch is one content; and a change made for an epoch makes the next one.
+//! Central's admin API is linearizable where docs/admin-api.md promises that reads of configuration and money see every
+//! acknowledged write. The operations on each shared object have a valid order; a rejected change (400 to 422, 503) is
+//! never visible; epochs never decrease from one operation to a later one, for any client and node; each epoch has one
+//! content; and a change conditional on an epoch creates the next epoch.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +47,7 @@ fn in_order(history: &History, object: SharedObject) -> Option<Violation> {
     Some(violation("linear", at, format!("{object:?}: {what}")))
 }
 
-/// An operation that showed an epoch.
+/// An operation that returned an epoch.
 #[derive(Clone, Copy, Debug)]
 struct EpochObservation {
     started: Mono,

@@ -1,7 +1,9 @@
-//! Every charge is the model server's own count at the model's price, or is marked `estimated` and within its bound
-//! (docs/budgets.md). Usage that a server reports settles the call on every path, once its caller has read the finish reason.
+//! Every charge is either the model server's reported usage at the model's price, or is marked `estimated` and within
+//! its bound (docs/budgets.md). Reported usage settles the call on every path once the client has read the finish
+//! reason.
 //!
-//! The bound is stated here from the documentation, not taken from the product, so that a change of the product's shows.
+//! The bound is restated here from the documentation, not imported from the product, so that a change in the product is
+//! detected.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

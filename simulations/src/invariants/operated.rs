@@ -1,6 +1,5 @@
-//! A member of central that was lost for good is replaced once a majority can decide that (docs/commands.md "Changing
-//! central's members"): by the time that the healed mesh has served on, its successor has its vote. So is the level of
-//! messages raised that every central node knows.
+//! A permanently lost member of central is replaced once a majority is available: its successor is a voter by the end
+//! of the run's serving phase. Likewise, the format level is raised once every central node supports it.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;

@@ -1,5 +1,5 @@
-//! Each call ends exactly once, and never hangs: complete, with an error, or with a broken connection. A stream is never
-//! silently short, and nobody gets bytes of another call (simulation.md §6.4 Q1).
+//! Each call ends exactly once and never hangs: it completes, returns an error, or loses its connection. A stream is
+//! never silently truncated, and no client receives bytes of another call.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;

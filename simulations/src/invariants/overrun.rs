@@ -1,5 +1,5 @@
-//! No call costs more than was held for it: model servers here never tell more than the bound that a hold rests on, so
-//! that an overrun is credit that nobody had (design.md §4: "a hold is an upper bound"; "overruns are counted apart").
+//! No call costs more than its hold. A hold is an upper bound, and simulated model servers never report usage above
+//! that bound, so any overrun spends credit that was never granted.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;

@@ -1,8 +1,8 @@
-//! No more calls are in progress at the same time than a limit lets be: of a tenant, an application, a key or a model at one
-//! edge, and at a model server of what an edge of its region gives it (LIM-1).
+//! Concurrency limits hold: per tenant, application, key and model at one edge, and per model server for the calls that
+//! an edge of its region sends it.
 //!
-//! A call is in progress for certain from when the only server that was asked for it was, until it had made the whole
-//! answer that the caller got, or until the caller left.
+//! A call is certainly in progress from its arrival at the only server that received it, until that server has produced
+//! the whole response that the client got, or the client disconnects.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::history::{CallOutcome, ServedEnd};
 use crate::scenario::LimitsSpec;
 use crate::waits::{CallWait, waits};
 
-/// When calls were in progress.
+/// The intervals during which calls were in progress.
 type CallIntervals = Vec<(Mono, Mono)>;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {

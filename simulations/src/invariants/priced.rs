@@ -1,5 +1,5 @@
-//! A call costs what the model costs that answered it, by the usage that its server told, whichever model was asked for or
-//! tried before (design.md §4: "the caller pays the attempt that answered").
+//! A call is charged at the price of the model that answered it, for the usage that its server reported, regardless of
+//! the model requested or tried earlier.
 
 use super::{Violation, violation};
 use crate::evidence::{EdgeRecord, Evidence};

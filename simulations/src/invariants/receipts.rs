@@ -1,5 +1,5 @@
-//! Exactly one record per call at the edge that took it, which agrees with what the caller saw (design.md §4, issue 3
-//! §4). An edge that died may have lost the records it had not written.
+//! Each call has exactly one record at the edge that accepted it, and the record agrees with the client's observation.
+//! An edge that died may have lost unwritten records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

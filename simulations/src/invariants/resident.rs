@@ -1,4 +1,5 @@
-//! No server outside a tenant's regions sees anything of its calls, no node outside passes one on, and no edge outside takes one (SEC-2).
+//! Data residency holds: outside a tenant's regions, no edge accepts its calls, no node forwards them, and no server
+//! sees any part of them.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;

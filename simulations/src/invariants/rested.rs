@@ -1,8 +1,8 @@
-//! A key that its provider refused is left alone by the node that was told: one whose credential was refused (401) for 10 s
-//! at least, one that was limited (429) for as long as `Retry-After` said (docs/configuration.md "Several keys").
+//! A node stops using a key that the provider rejected: for at least 10 s after a 401, and for the duration of
+//! `Retry-After` after a 429.
 //!
-//! Calls that were made with the key before the refusal came may come after it, for as long as a connection and a way may
-//! take. What strikes the node or the provider may keep words longer on their way, or lets the node forget.
+//! Calls sent before the rejection arrived may still reach the provider, within the time needed for connecting and
+//! transit. A fault at the node or provider may delay messages further or erase the node's state.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Evidence of a tiny run in which nothing is wrong, for tests to spoil.
+//! Evidence of a small, correct run, which tests modify to cause violations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

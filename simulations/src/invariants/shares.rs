@@ -1,8 +1,9 @@
-//! While interactive calls of two tenants wait in one line all the time, they get places in proportion to their weights, to
-//! within four calls of each (issue 4 §8, "weighted fair between tenants").
+//! Weighted fair queueing holds: while two tenants continuously have interactive calls in one queue, they get slots in
+//! proportion to their weights, within four calls each.
 //!
-//! Up to the first fault at an edge or a model server, and from when the last was over. The queue itself keeps to one call of each; at both ends of the time that is looked at, what got a place and was not
-//! seen at a server yet may be off by some.
+//! The check covers the time before the first fault at an edge or model server and after the last one. The queue itself
+//! is accurate to one call per tenant. The extra tolerance covers calls that have a slot but have not reached a server
+//! at either end of the interval.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +21,7 @@ const ASKS: Duration = Duration::from_millis(50);
 /// Calls of each tenant that its share may be off by.
 const OFF: u64 = 4;
 
-/// When a tenant's calls waited, and when they got places.
+/// The times at which a tenant's calls waited and got slots.
 #[derive(Debug, Default)]
 struct TenantWaits {
     weight: u64,

@@ -1,5 +1,5 @@
-//! An edge serves nobody from a configuration that central has not proved for longer than tenants allow, also not after it
-//! was started again: keys that were revoked meanwhile open nothing for ever (design.md §5 "maximum staleness").
+//! An edge never serves from a configuration that central has not confirmed within the tenant's maximum staleness, even
+//! after a restart. A revoked key therefore cannot keep working indefinitely.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! A tenant far from its limit keeps standing credit at the edges that served it: its calls there are not refused for lack of
-//! credit, even while central is down or out of reach (design.md §4). Only populations are judged, which call too rarely to
-//! use that credit up.
+//! A tenant far from its limit keeps standing credit at the edges that served it, so its calls there are not rejected
+//! for lack of credit even while central is unavailable. Only populations are checked, because they call too rarely to
+//! exhaust that credit.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! What a scenario expects of regions: that their loss is noticed in time, that calls go where they should, and that none fails or
-//! waits long for its first byte (PLC-6).
+//! The scenario's steering expectations hold: a lost region is detected in time, calls go to the expected regions, and
+//! no call fails or waits long for its first byte.
 
 use std::time::Duration;
 

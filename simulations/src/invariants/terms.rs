@@ -1,5 +1,5 @@
-//! A central node's term never goes back, also not across its restarts: its vote was durable before it was given
-//! (simulation.md §6.4 R1 "monotone term/vote"; Raft §5.2).
+//! A central node's Raft term never decreases, even across restarts, because a vote is made durable before it is sent
+//! (Raft §5.2).
 
 use std::collections::BTreeMap;
 

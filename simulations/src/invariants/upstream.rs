@@ -1,9 +1,9 @@
-//! Once a caller has a byte of an answer, no other model server is asked for it, and no call is answered whole twice
-//! (design.md §5 "before its first byte"; simulation.md §6.4 Q1).
+//! Once a client has received a byte of the response, the call is not sent to another model server, and no call is
+//! answered completely twice.
 //!
-//! An edge that gives an attempt up asks elsewhere, and a node to which no word of that could come may still serve the
-//! attempt that it has: one behind a link that was cut, whose work queues up, or that stood still for less time than its
-//! peers wait. It learns of it with the first packet that comes through, or when it has heard nothing for as long as a link lives.
+//! An edge that abandons an attempt retries elsewhere, and a node that could not receive the cancellation may still
+//! serve the old attempt. This happens behind a cut link, with a backlog of work, or after a pause shorter than the
+//! peers' timeout. The node finds out with the first packet that arrives, or when the link's idle timeout expires.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Who waits is served or refused within 20 s: no call is let in later, and a stream that is refused for what is in progress
-//! had its whole time; a call that is no stream is told of a limit at once (LIM-2, LIM-3).
+//! A queued call is served or rejected within 20 s. No call is admitted later, a streaming call rejected by a
+//! concurrency limit has waited the full time, and a non-streaming call over a limit is rejected immediately.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Batch work yields: while an interactive call waits in a line, no batch call gets a place there, unless it has waited for
-//! 10 s and has aged (LIM-4).
+//! Batch calls yield to interactive ones: while an interactive call is queued, no batch call in that queue gets a slot
+//! unless it has aged by waiting 10 s.
 //!
-//! Judged where all who wait can use the same place: tenants without limits of their own before one model's limits, or
-//! before one model's servers.
+//! The check applies where all queued calls can use the same slot: tenants without their own limits, waiting for one
+//! model's limits or servers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Two processes with one identity: the older must end when the newer has registered (design.md §1).
+//! Runs two processes with one identity. The older must exit once the newer has registered.
 
 use std::time::Duration;
 

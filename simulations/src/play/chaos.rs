@@ -1,4 +1,4 @@
-//! The part of a run in which faults strike and heal, and operators do what the schedule says.
+//! The chaos phase of a run: injects and heals faults and performs operator actions according to the schedule.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::faults::Fault;
 use crate::history::InjectedFault;
 use crate::schedule::{FaultEnd, Schedule, ScheduledFault};
 
-/// What happens to a fault, and when.
+/// A scheduled change to a fault's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum FaultAction {
     Heal,

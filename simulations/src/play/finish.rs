@@ -1,4 +1,4 @@
-//! After the faults: waits until the mesh is whole, tries it, and gathers what is on disks and in logs.
+//! The final phase of a run: waits for the mesh to converge, probes it, and collects evidence from disks and logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Reads the books after the last call. Idle edges keep standing credit, which looks the same as a leaked hold, so the operator
-//! lowers every limit to make central recall it: whatever stays out then is a leak.
+//! Reads the ledger after the last call. The standing credit of idle edges looks the same as a leaked hold, so the
+//! operator lowers every limit to make central recall it. Any credit still outstanding is a leak.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Sets the stage: machines, links as drawn, the mesh, model servers, the first configuration, and a first answer at
+//! Sets up a run: machines, links, the mesh, model servers, the initial configuration, and a first successful call at
 //! every edge.
 
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub(super) const RECORDS: &str = "/records";
 const SERVES_WITHIN: Duration = Duration::from_secs(20);
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// A mesh that serves, and those around it.
+/// A serving mesh and its actors.
 #[derive(Debug)]
 pub(crate) struct RunEnvironment {
     pub(super) field: FaultInjector,

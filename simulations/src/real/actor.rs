@@ -1,5 +1,5 @@
-//! An actor's process: a thread in its host's namespace with a runtime of its own, which dies with it as a killed
-//! process does. The actor's code is the simulator's.
+//! Runs an actor as a thread in its host's namespace. The thread has its own runtime, so stopping it resembles killing
+//! a process. The actor's code is the same as in the simulator.
 
 #![expect(
     clippy::disallowed_methods,
@@ -19,10 +19,10 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
-/// Where hosts are, by name.
+/// Host addresses by name.
 pub(super) type HostDirectory = Arc<BTreeMap<String, Ipv4Addr>>;
 
-/// A process of an actor. Dropping it kills it.
+/// The thread and runtime of an actor, killed on drop.
 #[derive(Debug)]
 pub(super) struct ActorProcess {
     handle: Handle,
@@ -71,7 +71,7 @@ impl ActorProcess {
     }
 }
 
-/// Tasks on a runtime.
+/// Spawns tasks on a runtime.
 #[derive(Debug)]
 struct RuntimeTasks(Handle);
 
@@ -85,7 +85,7 @@ impl TaskSpawner for RuntimeTasks {
     }
 }
 
-/// The system's network, in which hosts are found by a directory and a machine may have a seat.
+/// The system's network, with names resolved through a directory and an optional local address to bind.
 #[derive(Debug)]
 struct DirectoryNet {
     directory: HostDirectory,

@@ -1,4 +1,4 @@
-//! The real ground: a namespace for every machine, processes in them, and the link emulator between them.
+//! The real backend: a namespace per machine, processes inside them, and the link emulator between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -22,7 +22,7 @@ use crate::backend::Backend;
 use crate::engine::{DiskFaults, Link, LogLine};
 use crate::files;
 
-/// A node and how it starts.
+/// The command, directory and log file of a node.
 #[derive(Clone, Debug)]
 pub(super) struct NodeCommand {
     /// `central` or `edge`.
@@ -33,7 +33,7 @@ pub(super) struct NodeCommand {
     pub(super) log: PathBuf,
 }
 
-/// The binaries that nodes start from.
+/// The binaries that nodes run.
 #[derive(Debug)]
 pub(super) struct NodeBinaries {
     /// The product's.
@@ -42,7 +42,7 @@ pub(super) struct NodeBinaries {
     pub(super) next: Option<PathBuf>,
 }
 
-/// Real machines. What runs on them ends with [`RealBackend::end`].
+/// Machines that run real processes. [`RealBackend::end`] stops everything on them.
 #[derive(Debug)]
 pub(super) struct RealBackend {
     seed: u64,

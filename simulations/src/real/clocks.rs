@@ -1,4 +1,4 @@
-//! Nodes' wall clocks, which step while the machine's own goes on: nodes are started with a library that tells them so.
+//! Steps the wall clocks of real nodes through a preloaded library, without changing the machine's clock.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -74,7 +74,7 @@ impl NodeClocks {
     }
 }
 
-/// Takes steps out of the times of a node's lines, which come in the order in which they were written.
+/// Removes clock steps from the timestamps of a node's log lines, which must be given in the order they were written.
 #[derive(Debug)]
 pub(super) struct LogTimeCorrector<'a> {
     began: WallMs,

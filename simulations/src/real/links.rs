@@ -1,4 +1,4 @@
-//! The links between real hosts: the very model of the simulated network decides packets' fates.
+//! Links between real hosts, which use the same link model as the simulated network.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::engine::{self, Link, LinkState};
 /// Headers of IPv4 and UDP, which the model's largest datagram leaves out.
 const HEADERS: usize = 28;
 
-/// All links, by the hosts' places in the emulator's list.
+/// All links, by the hosts' indices in the emulator's list.
 #[derive(Debug)]
 pub(super) struct RealLinks {
     hosts: usize,

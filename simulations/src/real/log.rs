@@ -1,4 +1,4 @@
-//! Lines of a node's log in JSON, as the evidence keeps lines.
+//! Parses a node's JSON log into log lines for the evidence.
 
 use std::fmt::Write as _;
 

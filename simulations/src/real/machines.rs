@@ -1,4 +1,4 @@
-//! What real machines are made of: namespaces, or addresses of the loopback device for those who are not root.
+//! Creates real machines as network namespaces or, without root, as loopback addresses.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -14,7 +14,7 @@ pub(super) const PREFIX: &str = "portolan-real";
 /// Where hosts' addresses start.
 const FIRST_ADDRESS: u32 = Ipv4Addr::new(10, 99, 0, 1).to_bits();
 
-/// What machines are made of.
+/// Whether machines are network namespaces or loopback addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NetworkMode {
     /// A network namespace each; needs root.
@@ -23,7 +23,7 @@ pub enum NetworkMode {
     Loopback,
 }
 
-/// All machines, in the order of their names.
+/// All machines, sorted by name.
 #[derive(Debug)]
 pub(super) enum RealMachines {
     Namespaces(Vec<Namespace>),

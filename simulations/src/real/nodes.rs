@@ -1,4 +1,4 @@
-//! What nodes find on their disks before they start: a certificate, and a configuration file.
+//! Writes each node's certificate and configuration file before it starts.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,7 +19,7 @@ use crate::files;
 /// Longer than any run, and than nodes warn of.
 const VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// An authority, and where everything goes.
+/// The CA and the directories used to provision nodes.
 #[derive(Debug)]
 pub(super) struct NodeProvisioner<'a> {
     host: &'a Host,

@@ -1,4 +1,4 @@
-//! The page: nothing on it comes from elsewhere.
+//! Renders the report as a self-contained HTML page.
 
 use std::fmt::Write as _;
 

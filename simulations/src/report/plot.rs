@@ -1,4 +1,4 @@
-//! Plots as inline SVG: the timeline of one run, and how times are distributed.
+//! Inline SVG plots: the timeline of one run, and distributions of durations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

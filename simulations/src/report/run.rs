@@ -1,4 +1,4 @@
-//! A run as reports count it, of either kind.
+//! The report's view of a simulated or real run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::invariants::Violation;
 use crate::marks::Mark;
 use crate::{play, real};
 
-/// A run as reports count it.
+/// One run's contribution to a report.
 #[derive(Debug)]
 pub struct ReportedRun<'a> {
     /// Its seed.
@@ -32,7 +32,7 @@ pub struct ReportedRun<'a> {
     pub real: Option<RealRunDetails>,
 }
 
-/// What only runs with real processes have.
+/// Details that only runs with real processes have.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RealRunDetails {
@@ -44,7 +44,7 @@ pub struct RealRunDetails {
     pub links: BTreeMap<u64, LinkStats>,
 }
 
-/// What a link emulator did. Packets were so late, in microseconds, beside what their links were to take.
+/// Statistics of the link emulator. Lateness is in microseconds beyond the configured link delay.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LinkStats {

@@ -1,4 +1,4 @@
-//! One run as it is drawn: calls by region and how they ended, faults, and who led.
+//! The data for one run's timeline plot: calls by region and outcome, faults, and leaders.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use super::{ReportedRun, outcome_name};
 use crate::figures::is_served;
 use crate::history::CallOutcome;
 
-/// One run as it is drawn. Times are milliseconds since the run began.
+/// The plot data of one run. Times are milliseconds since the run began.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Timeline {
     /// Its seed.

@@ -1,4 +1,4 @@
-//! Tenants of their own with a weight, limits and callers, who wait for one another.
+//! Crowds: tenants with their own weight, limits and clients, which compete in queues.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CountRange, DisconnectRates, DurationRange, LoadSpec, Probability};
 
-/// A tenant, with one application and one key, and its callers.
+/// A tenant with one application, one key and its clients.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Crowd {
@@ -46,7 +46,7 @@ pub struct Crowd {
     pub hang_up: DisconnectRates,
 }
 
-/// Limits as configurations have them; absent: unlimited.
+/// Limits, as in the product's configuration. An absent limit means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsSpec {

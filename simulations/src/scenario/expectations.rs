@@ -1,10 +1,10 @@
-//! What a scenario expects of steering. Times count from the first fault.
+//! A scenario's steering expectations. Times are relative to the first fault.
 
 use serde::Deserialize;
 
 use super::{DurationRange, Probability};
 
-/// A line of a log.
+/// A line that must appear in a log.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExpectedLogLine {
@@ -16,7 +16,7 @@ pub struct ExpectedLogLine {
     pub within: Option<DurationRange>,
 }
 
-/// How many of a region's calls a region answers.
+/// The expected share of one region's calls that a given region serves.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExpectedShare {

@@ -1,4 +1,4 @@
-//! Faults as scenario files write them, and how a seed makes dated faults of them.
+//! Fault definitions in scenario files, and their expansion into scheduled faults for a seed.
 
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ enum FaultKind {
     Replace,
 }
 
-/// Faults drawn beside those of the file.
+/// Settings for random faults in addition to those that the file lists.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Swarm {
@@ -115,7 +115,7 @@ const fn usual_calm() -> DurationRange {
     DurationRange::ms(1_000, 1_000)
 }
 
-/// A class of drawn faults.
+/// A class of random faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultClass {

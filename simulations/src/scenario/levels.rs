@@ -1,12 +1,12 @@
-//! Budgets beside the strict tenant's own: of other levels, windows and units, strict or soft; and the keys and limits of a
-//! provider's account, which are budgets too.
+//! Budgets in addition to the strict tenant's own, with other levels, windows and units, strict or soft. Also defines
+//! the keys and limits of a provider's account, which are budgets too.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use serde::Deserialize;
 
-/// A budget of some level.
+/// A budget at any level.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BudgetSpec {
@@ -32,8 +32,8 @@ pub struct BudgetSpec {
     pub threshold: Vec<ThresholdSpec>,
 }
 
-/// Which calls a budget pays for. All but the last two are the strict tenant's, whose calls all say the same scenario, and
-/// the caller's name as the user's.
+/// Selects the calls that a budget covers. All but the last two variants belong to the strict tenant, whose calls all
+/// name the same scenario and give the client's name as the user.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BudgetOwner {
@@ -55,7 +55,7 @@ pub enum BudgetOwner {
     Overhead(String),
 }
 
-/// In what a budget counts.
+/// The unit of a budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BudgetUnit {
@@ -67,7 +67,7 @@ pub enum BudgetUnit {
     Requests,
 }
 
-/// A threshold.
+/// A budget threshold and its effect.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ThresholdSpec {

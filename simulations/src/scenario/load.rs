@@ -1,4 +1,4 @@
-//! What callers and operators do.
+//! The load that clients and operators generate.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::{CountRange, DurationRange, Probability};
 
-/// What callers and operators do.
+/// The behaviour of clients and operators.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LoadSpec {
@@ -51,7 +51,7 @@ pub struct LoadSpec {
     pub rival_every: DurationRange,
 }
 
-/// The shares of callers who hang up, by when.
+/// The fractions of clients that disconnect at each point of a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct DisconnectRates {

@@ -1,4 +1,4 @@
-//! Many tenants of one kind, each with its own key and budgets, that call without `max_tokens`.
+//! Populations: many similar tenants, each with its own key and budgets, that call without `max_tokens`.
 
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -1,11 +1,11 @@
-//! Values of scenario files that each seed draws: times ("5s..8s"), counts ("3..10") and chances (0.02).
+//! Scenario values that are sampled per seed: durations ("5s..8s"), counts ("3..10") and probabilities (0.02).
 
 use std::time::Duration;
 
 use serde::Deserialize;
 use simulation_hooks::Random;
 
-/// A time between two ends, in steps of a microsecond.
+/// A range of durations with microsecond resolution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct DurationRange {
@@ -15,7 +15,7 @@ pub struct DurationRange {
     pub most: Duration,
 }
 
-/// A whole number between two ends, both included.
+/// An inclusive range of integers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "NumberOrText")]
 pub struct CountRange {
@@ -25,7 +25,7 @@ pub struct CountRange {
     pub most: u64,
 }
 
-/// A chance, written as a share of one, kept in a million.
+/// A probability, written as a fraction of one and stored in parts per million.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "f64")]
 pub struct Probability(pub u32);

@@ -1,12 +1,12 @@
-//! Measured round trips between cloud regions: a table of pairs, such as Skyplane's (`src,…,dst,…,avg_rtt_ms` with a
-//! head line), that replaces the links between the regions for which the scenario names a cloud's.
+//! Reads measured round-trip times between cloud regions from a table such as Skyplane's (`src,…,dst,…,avg_rtt_ms`,
+//! with a header line). They replace the links between regions that the scenario maps to cloud regions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{DurationRange, LinkSpec, Probability, Scenario};
 
-/// Round trips by pair of cloud regions, in microseconds.
+/// Round-trip times by pair of cloud regions, in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoundTrips(BTreeMap<(String, String), u64>);
 

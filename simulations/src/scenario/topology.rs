@@ -1,4 +1,4 @@
-//! What stands where: central nodes, edges, model servers, links, and what calls cost.
+//! A scenario's topology: central nodes, edges, model servers, links and prices.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::{AccountKey, BudgetSpec, CountRange, DurationRange, LimitsSpec, Probability};
 use crate::deployment::NodeLocation;
 
-/// What stands where.
+/// The nodes and model servers of a scenario, and their regions.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Topology {
@@ -86,7 +86,7 @@ impl Default for ModelSpec {
     }
 }
 
-/// How often a budget begins anew.
+/// The period after which a budget resets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BudgetWindow {
@@ -146,7 +146,7 @@ pub struct ServerSpec {
     pub does: ServerBehaviour,
 }
 
-/// What a model server does; each request draws its own. Chances are of one.
+/// A model server's behaviour, sampled per request. Probabilities are fractions of one.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServerBehaviour {

@@ -1,5 +1,5 @@
-//! Central's members agree through everything that may happen to them: what was acknowledged is never lost, every state
-//! is the same, and the group goes on as soon as a majority can.
+//! Tests central's consensus under faults: acknowledged writes are never lost, all members reach the same state, and
+//! the group makes progress as soon as a majority is available.
 
 #![cfg(test)]
 
@@ -356,7 +356,7 @@ const fn other_than(at: usize) -> usize {
     if at == 0 { 1 } else { 0 }
 }
 
-/// Members of a group, each on a machine of its own.
+/// Members of a Raft group, each on its own machine.
 struct RaftGroup {
     world: World,
     authority: SimCa,

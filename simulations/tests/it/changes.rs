@@ -1,5 +1,5 @@
-//! A change whose answer is lost with the leader, and which another operator overwrites before it is looked after: it
-//! never comes back, and it is not called refused.
+//! Tests a change whose response is lost with the leader and that another operator overwrites before it is resolved.
+//! The change must neither reappear nor be reported as rejected.
 
 #![cfg(test)]
 
@@ -15,7 +15,7 @@ use simulations::http::ExchangeError;
 const CENTRALS: [&str; 3] = ["central-eu", "central-us", "central-ap"];
 const MS: Duration = Duration::from_millis(1);
 
-/// What came of a change, once it is known.
+/// The result of a change, once known.
 type ChangeResult = Arc<Lock<Option<Result<ChangeResponse, ExchangeError>>>>;
 
 #[test]

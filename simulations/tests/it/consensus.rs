@@ -1,5 +1,5 @@
-//! Central's agreement on the simulated world: what was acknowledged survives kills, power losses of all nodes at
-//! once, partitions and full disks, and every run repeats byte for byte.
+//! Tests central's consensus in simulation: acknowledged writes survive kills, simultaneous power loss on all nodes,
+//! partitions and full disks, and every run repeats byte for byte.
 
 #![cfg(test)]
 
@@ -176,7 +176,7 @@ fn options(seed: u64) -> EngineOptions {
     EngineOptions { log: std::env::var("SIMULATION_LOG").ok(), ..EngineOptions::seed(seed) }
 }
 
-/// What writers saw.
+/// The writers' observations.
 #[derive(Clone, Debug, Default)]
 struct WriteHistory {
     next: u64,

@@ -1,4 +1,5 @@
-//! The disk model: what survives a killed process, a power loss, a lying, failing or full disk.
+//! Tests the disk model: the data that survives a killed process, a power loss, and a disk that ignores syncs, fails or
+//! is full.
 
 #![cfg(test)]
 

@@ -1,5 +1,5 @@
-//! Edges in distress, in a whole simulated mesh: central away at the start, their central node lost or replaced, their
-//! name taken, their disk full, one of two paths cut. Callers are served as far as the design says, and the books balance.
+//! Tests edges under faults in a simulated mesh: central unavailable at startup, their central node lost or replaced, a
+//! duplicate name, a full disk, and one of two paths cut. Clients are served where possible, and the ledger balances.
 
 #![cfg(test)]
 
@@ -231,7 +231,7 @@ async fn full(world: World, crashes: bool) {
     let refused = mesh.strict("edge-eu").await;
     assert_eq!((refused.status, refused.code().as_str()), (503, "storage_unavailable"), "{refused:?}");
     mesh.serves_free(SECOND).await;
-    assert!(mesh.said("edge-eu", "no room on disk"), "{:?}", world.log());
+    assert!(mesh.said("edge-eu", "disk full"), "{:?}", world.log());
 
     if crashes {
         // What was acknowledged and could not be written is charged to the life that ended.
@@ -418,7 +418,8 @@ impl EdgeFixture {
     fn away(&self, began: Mono) -> Duration {
         let (mut away, mut since) = (Duration::ZERO, None);
         for line in self.world.log().iter().filter(|line| line.at >= began && line.machine == "edge-eu") {
-            if line.text.starts_with("the session with central ended") || line.text.starts_with("leaving for")
+            if line.text.starts_with("the session with central ended")
+                || line.text.starts_with("switching to")
             {
                 since = since.or(Some(line.at));
             } else if line.text.starts_with("attached to central") {

@@ -1,5 +1,5 @@
-//! The engine under real quinn, rustls and hyper: runs repeat byte for byte, faults do what they say, and what goes
-//! past a host fails the run.
+//! Tests the engine with real quinn, rustls and hyper: runs repeat byte for byte, faults have their documented effect,
+//! and bypassing a host fails the run.
 
 #![cfg(test)]
 

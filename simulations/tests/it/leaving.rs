@@ -1,5 +1,5 @@
-//! Callers who leave, and callers who do not read, seen by the upstream: of the same region, of a peer region, and
-//! behind central. It is let go within a second, and can send no more than a bound.
+//! Tests clients that disconnect or stop reading, as seen by an upstream in the same region, in a peer region and
+//! behind central. The upstream is released within a second and can send only a bounded amount of data.
 
 #![cfg(test)]
 
@@ -70,7 +70,7 @@ async fn stalling(world: World) {
     }
 }
 
-/// A mesh, and an upstream of ours that stands in its first region, in its second and behind central.
+/// A mesh with a test upstream in its first region, in its second region and behind central.
 struct DisconnectFixture {
     world: World,
     deployment: Deployment,
@@ -78,7 +78,7 @@ struct DisconnectFixture {
     callers: Lock<u32>,
 }
 
-/// What the upstream saw.
+/// The upstream's observations.
 #[derive(Clone, Copy, Debug, Default)]
 struct UpstreamObservations {
     asked: usize,

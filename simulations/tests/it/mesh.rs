@@ -1,4 +1,4 @@
-//! The mesh's links over the simulated network: they repeat byte for byte and come back after faults.
+//! Tests mesh links over the simulated network: they repeat byte for byte and reconnect after faults.
 
 #![cfg(test)]
 

@@ -1,6 +1,6 @@
-//! How long credit may be where nobody needs it: what docs/budgets.md states, in a whole simulated mesh. Credit that lies
-//! idle at one edge comes to a call at another before that is refused; an edge without calls keeps only standing credit; what an edge
-//! that vanished keeps charged is bounded, and comes back with it, or ends with the window.
+//! Tests the bounds on stranded credit in docs/budgets.md, in a simulated mesh. Idle credit at one edge reaches a call
+//! at another before that call is rejected. An idle edge keeps only standing credit. The credit held by a vanished edge
+//! is bounded, and is released when the edge returns or the window ends.
 
 #![cfg(test)]
 

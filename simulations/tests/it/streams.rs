@@ -1,5 +1,5 @@
-//! Byte streams of the simulated network behave as kernels' do: they push back, end in order, and reset what nobody
-//! reads.
+//! Tests that simulated byte streams behave like TCP: they apply backpressure, close in order, and reset when data has
+//! no reader.
 
 #![cfg(test)]
 

@@ -1,5 +1,5 @@
-//! A central node whose usage store is lost, as it is whenever a simulated process dies, gets it back: what the log still
-//! has, and behind a snapshot what other nodes' stores have.
+//! Tests that a central node rebuilds a lost usage store (a simulated process always loses it when it dies): from the
+//! Raft log, and from other nodes' stores for entries before a snapshot.
 
 #![cfg(test)]
 
@@ -40,7 +40,7 @@ async fn lost(world: World) {
         completed(&world, &mesh, name).await;
         let said =
             |text: &str| world.log().iter().any(|line| line.machine == name && line.text.contains(text));
-        assert!(said("are fetched from other nodes"), "{name} had nothing to fetch");
+        assert!(said("backfilling the usage store from other nodes"), "{name} had nothing to fetch");
         assert!(said("the usage store is complete"), "{name}");
     }
     world.sleep(5 * SECOND).await;

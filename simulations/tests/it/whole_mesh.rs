@@ -1,5 +1,5 @@
-//! Three central nodes and two edges, as they ship, in the simulated world: calls are served by all paths, also after
-//! the leader is lost, the books balance, and the whole history repeats byte for byte.
+//! Tests three central nodes and two edges with production code in simulation: calls are served on all paths, even
+//! after the leader is lost, the ledger balances, and the history repeats byte for byte.
 
 #![cfg(test)]
 
@@ -149,7 +149,7 @@ async fn serve_all_paths(caller: &SimClient) {
     }
 }
 
-/// Callers at both edges, at a steady pace, that ask for both regions' models.
+/// Clients at both edges that call both regions' models at a constant rate.
 struct SteadyClients {
     machine: Machine,
     calls: Arc<Lock<(usize, Vec<String>)>>,

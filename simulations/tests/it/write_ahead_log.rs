@@ -1,5 +1,5 @@
-//! The write-ahead log on the disk model: what was acknowledged survives power losses at any instant, torn pages and
-//! kills included.
+//! Tests the write-ahead log on the disk model: acknowledged records survive kills and power loss at any instant,
+//! including torn pages.
 
 #![cfg(test)]
 
@@ -107,7 +107,7 @@ fn payload(value: u64, random: &mut Random) -> Bytes {
     payload.into()
 }
 
-/// What was appended, numbered from 1 without gaps, and what the log promised of it.
+/// The appended records, numbered from 1 without gaps, and the log's acknowledgements.
 #[derive(Debug, Default)]
 struct AppendHistory {
     appended: u64,

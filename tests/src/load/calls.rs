@@ -1,7 +1,7 @@
 //! Many short calls, in a closed loop (each connection calls again at once) or at a fixed rate.
 //!
-//! At a fixed rate a call's latency counts from the instant at which its turn came, also while it waited for a free
-//! connection, so that a stalled gateway cannot hide its stall by slowing the load (coordinated omission).
+//! At a fixed rate, latency is measured from a call's scheduled start and includes waiting for a free connection, so a
+//! stalled gateway cannot hide the stall by slowing the load (coordinated omission).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::report::{SummaryLine, histogram, micros, quantiles, record, say};
 use super::target::{CallerArgs, LoadTarget, RequestSpec};
 use crate::client::ClientError;
 
-/// Options of a load of calls.
+/// Options of the `calls` load.
 #[derive(Args, Debug)]
 pub(super) struct CallsOptions {
     /// The gateway.
@@ -51,7 +51,7 @@ pub(super) struct CallsOptions {
     pids: Vec<u32>,
 }
 
-/// Gives out turns.
+/// Schedules the start of each call.
 enum CallPacer {
     /// At once, until so many were given or the time is over.
     Free { given: AtomicU64, calls: u64, until: Instant },
@@ -59,7 +59,7 @@ enum CallPacer {
     Paced(Mutex<mpsc::UnboundedReceiver<Instant>>),
 }
 
-/// What the calls of one connection came to.
+/// Latencies and failures of one connection's calls.
 struct ConnectionTally {
     latency: Histogram<u64>,
     failures: BTreeMap<String, u64>,

@@ -1,4 +1,4 @@
-//! One caller's connection: it sends prepared bytes and reads replies whole or event by event.
+//! One client connection: sends prepared bytes and reads responses in full or event by event.
 
 use std::io;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) struct LoadConnection {
     body: BytesMut,
 }
 
-/// A reply whose body is still to be read.
+/// A response whose body has not been read yet.
 pub(super) struct PendingResponse {
     pub(super) status: u16,
     close: bool,

@@ -1,7 +1,7 @@
-//! A mock upstream that costs far less than any gateway: prepared replies, written as they are.
+//! A mock upstream that writes prepared responses, so that it costs far less CPU than any gateway.
 //!
-//! Each chunk of a stream carries the wall time at which it was sent (`@` and nanoseconds), so that a load can tell how
-//! long the gateway kept it.
+//! Each stream chunk carries its send time (`@` followed by wall-clock nanoseconds), so that a load can measure the
+//! delay that the gateway adds.
 
 use std::io;
 use std::net::SocketAddr;
@@ -38,7 +38,7 @@ pub(super) struct MockOptions {
     gap: u32,
 }
 
-/// Replies prepared once.
+/// Responses prepared at startup.
 struct MockResponses {
     whole: Vec<u8>,
     models: Vec<u8>,

@@ -1,4 +1,4 @@
-//! What the kernel says processes have used.
+//! Reads the resource usage of processes from the kernel.
 
 use std::fs;
 use std::time::Duration;

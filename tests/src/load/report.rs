@@ -1,4 +1,4 @@
-//! What loads print: lines for people, and one last line of `name=value` pairs for scripts.
+//! Prints load results: human-readable lines, then a final line of `name=value` pairs for scripts.
 
 use std::fmt::{Display, Write as _};
 use std::io::Write as _;
@@ -43,7 +43,7 @@ pub(super) fn micros(of: &Histogram<u64>, quantile: f64) -> f64 {
     of.value_at_quantile(quantile) as f64 / 1_000.0
 }
 
-/// The last line.
+/// The final line of `name=value` pairs.
 #[derive(Debug)]
 pub(super) struct SummaryLine(String);
 

@@ -1,7 +1,7 @@
-//! A steady load for tests that kill nodes: it tells each failed call as it happens, and sums up at the end.
+//! A steady load for tests that kill nodes. It reports each failed call immediately and prints a summary at the end.
 //!
-//! It behaves as callers behind a load balancer do: a call that gets no connection goes to the next edge, and is counted
-//! as moved, not as failed. Once an edge has taken the connection, the call's fate is that edge's.
+//! It behaves like clients behind a load balancer: a call that cannot connect goes to the next edge and counts as
+//! moved, not failed. Once an edge has accepted the connection, the call is not retried elsewhere.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -65,7 +65,7 @@ struct EdgeTarget {
     stream: Vec<u8>,
 }
 
-/// Why a call failed.
+/// The reason a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum FailureKind {
     /// No edge took the connection.
@@ -80,14 +80,14 @@ enum FailureKind {
     Stream(String),
 }
 
-/// A failure and when it struck.
+/// A failure, and whether it came after the first byte.
 #[derive(Clone, Debug)]
 struct CallFailure {
     kind: FailureKind,
     after_first_byte: bool,
 }
 
-/// One call's end.
+/// The result of one call.
 struct CallResult {
     number: u64,
     is_stream: bool,

@@ -1,7 +1,7 @@
-//! Many parallel streams: what a chunk costs, what an open stream costs, and how long chunks are kept.
+//! Many parallel streams: measures the cost per chunk, the cost per open stream, and the delay of chunks.
 //!
-//! Measured while all streams are open: from the instant at which the last one opened to the end of the first. Chunks
-//! of the mock upstream say when they were sent; with another upstream only the gaps are known.
+//! Measurement runs while all streams are open, from the opening of the last to the end of the first. Chunks from the
+//! mock upstream carry their send time; with another upstream only the gaps between chunks are known.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use super::report::{SummaryLine, histogram, micros, quantiles, record, say};
 use super::target::{CallerArgs, LoadTarget, RequestSpec};
 use crate::client::ClientError;
 
-/// Options of a load of streams.
+/// Options of the `streams` load.
 #[derive(Args, Debug)]
 pub(super) struct StreamsOptions {
     /// The gateway.
@@ -45,7 +45,7 @@ pub(super) struct StreamsOptions {
     pids: Vec<u32>,
 }
 
-/// Shared by all streams.
+/// Counters shared by all streams.
 struct StreamCounters {
     opened: AtomicU64,
     ended: AtomicU64,
@@ -59,7 +59,7 @@ struct ChunkTiming {
     delay: Histogram<u64>,
 }
 
-/// What was measured while all streams were open.
+/// Measurements taken while all streams were open.
 struct MeasuredWindow {
     chunks: u64,
     wall: Duration,

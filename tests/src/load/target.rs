@@ -1,4 +1,4 @@
-//! Where a load goes, and what it sends.
+//! The target of a load and the requests sent to it.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -34,7 +34,7 @@ pub(super) struct LoadTarget {
     authority: String,
 }
 
-/// What a call asks for.
+/// Parameters of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestSpec {
     /// Stream the reply.

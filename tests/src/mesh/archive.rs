@@ -1,4 +1,4 @@
-//! Frozen data directories in place of a mesh's own.
+//! Replaces a mesh's data directories with archived ones.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! Central nodes that are added to a mesh while it runs: a certificate by `portolan pki`, a configuration that names no
-//! members, and a process.
+//! Adds central nodes to a running mesh: issues a certificate with `portolan pki`, writes a configuration without
+//! members, and starts the process.
 
 use std::fs::write;
 use std::net::{SocketAddr, TcpListener, UdpSocket};

@@ -1,7 +1,7 @@
-//! Changes of configuration are in force at every connected edge within a second of the command that made them: a new
-//! key, a route that leads to another model, a model on another server, a revoked key.
+//! Tests that configuration changes take effect at every connected edge within a second: a new key, a route to another
+//! model, a model on another server, and a revoked key.
 //!
-//! With `--nocapture` it says how long each took.
+//! With `--nocapture` it prints how long each took.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
@@ -63,7 +63,7 @@ async fn seen(callers: &[RouteClient; 3], what: &str, sign: &'static str, apply:
     assert!(after < PROMISED, "{what} took {after:?}");
 }
 
-/// One who calls a route at an edge.
+/// A client that calls one route at one edge.
 #[derive(Clone)]
 struct RouteClient {
     client: TestClient,

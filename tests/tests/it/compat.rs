@@ -1,4 +1,4 @@
-//! Today's nodes open the data directories that a release wrote (`tests/compat`).
+//! Tests that current nodes open the data directories written by a release (`tests/compat`).
 
 use std::path::{Path, PathBuf};
 

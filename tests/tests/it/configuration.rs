@@ -1,5 +1,5 @@
-//! Holds the configuration reference to the code: its examples are read by the readers of the product, and every field
-//! that those readers ask for stands on the page.
+//! Checks the configuration reference against the code: the product parses its examples, and it documents every field
+//! that the parsers read.
 
 #![expect(clippy::disallowed_methods, reason = "these tests read the project's own files")]
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]

@@ -1,4 +1,4 @@
-//! An edge that is killed with requests in flight: what they are charged, where that shows, and its refund.
+//! Tests an edge that is killed with requests in flight: the crash charge, its visibility and its refund.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]

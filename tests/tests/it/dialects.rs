@@ -1,5 +1,5 @@
-//! Callers of OpenAI's API are served by models that speak Anthropic's (through central) and Gemini's (through another region):
-//! answers, tools and streams in their own API, and receipts that are right to the nano-dollar.
+//! Tests OpenAI clients with Anthropic models (through central) and Gemini models (through another region): responses,
+//! tools and streams arrive in the client's API, and receipts are exact to the nano-dollar.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]

@@ -1,4 +1,5 @@
-//! Providers and authenticated replicas that edges call themselves, and the relay of a central node without a majority.
+//! Tests providers and authenticated replicas that edges call directly, and relaying through a central node that has no
+//! quorum.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::disallowed_methods, reason = "the tests look at the nodes' files")]

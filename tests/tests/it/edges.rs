@@ -1,4 +1,4 @@
-//! Edges as processes: one that starts while all of central is away, and two that run with one certificate.
+//! Tests edge processes: one that starts while all of central is unavailable, and two that share a certificate.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]

@@ -1,5 +1,5 @@
-//! Processes are killed with SIGKILL under calls: a model server, a follower, the leader, all of central, an edge. Calls
-//! without a first byte go elsewhere, and the ledger balances before, between and after.
+//! Kills processes with SIGKILL under load: a model server, a follower, the leader, all of central, and an edge. Calls
+//! that have no first byte yet fail over, and the ledger balances throughout.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]

@@ -1,5 +1,5 @@
-//! An upstream that misbehaves in every way we know, behind a real mesh: what callers are told is the same whether it
-//! stands in their edge's region, in a peer region, or behind central.
+//! Tests every known upstream fault behind a real mesh. Clients get the same result whether the upstream is in their
+//! edge's region, in a peer region or behind central.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
@@ -14,7 +14,7 @@ use tests::faulty::{FaultyUpstream, UpstreamFault};
 use tests::mesh::Mesh;
 use tests::until::until;
 
-/// How a call ends.
+/// The expected outcome of a call.
 #[derive(Clone, Copy, Debug)]
 enum ExpectedOutcome {
     /// With the whole answer.

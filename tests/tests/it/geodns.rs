@@ -1,4 +1,5 @@
-//! An edge as a name server among real processes: answers follow load, death, return and drain, also without central.
+//! Tests an edge as a name server with real processes: DNS answers follow load, failure, recovery and draining, even
+//! without central.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 

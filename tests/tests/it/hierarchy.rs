@@ -1,4 +1,4 @@
-//! Several budgets of one call: its key's, its scenario's and its model's; and one whose span moves with time.
+//! Tests calls under several budgets (key, scenario and model), and a budget with a sliding window.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
@@ -131,7 +131,7 @@ async fn each_user_of_an_application_has_the_whole_limit() {
     until("what she was credited", async || (asking.of(Some("ann")).await == 200).then_some(())).await;
     assert_eq!([asking.of(Some("ann")).await, asking.of(Some("bob")).await], [402, 402]);
     let whole = ["budgets", "correct", "users-each", "--credit", "1", "--reason", "an outage"];
-    assert!(mesh.operate(&whole).unwrap_err().contains("one user's at a time"));
+    assert!(mesh.operate(&whole).unwrap_err().contains("name the user whose account to correct"));
     let decided = mesh.operate(&["ledger", "decisions", "--json"]).unwrap();
     assert!(decided.contains("an outage") && !decided.contains("ann"), "{decided}");
     assert_eq!([asking.of(None).await, asking.of(None).await, asking.of(None).await], [200, 200, 402]);
@@ -306,7 +306,7 @@ async fn a_threshold_turns_features_off_and_refuses_what_cannot_do_without() {
 
     let demands = json!({"tools": [{"type": "function"}], "tool_choice": "required"});
     let image = json!({"messages": [{"role": "user", "content": [{"type": "image_url", "image_url": {"url": "data:"}}]}]});
-    for (more, words) in [(demands, "calls that demand a tool"), (image, "calls with images")] {
+    for (more, words) in [(demands, "requests that require a tool"), (image, "requests with images")] {
         let refused = call(more).await;
         assert_eq!((refused.status.as_u16(), refused.code()), (402, "budget_exceeded".to_owned()));
         assert!(said(&refused).contains(words), "{}", said(&refused));

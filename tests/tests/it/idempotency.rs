@@ -1,5 +1,5 @@
-//! One idempotency key at three edges: one call upstream, one receipt, the same answer everywhere; and what tenants get
-//! while central is away.
+//! Tests one idempotency key at three edges: one upstream call, one receipt and the same response everywhere. Also
+//! tests the behaviour while central is unavailable.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]

@@ -1,5 +1,5 @@
-//! A provider with several keys, of which one is revoked and one is over its rate: no caller notices, calls follow the weights
-//! of the keys that serve, and usage tells by which key each was made.
+//! Tests a provider with several keys, one revoked and one rate limited: clients are unaffected, calls follow the
+//! weights of the working keys, and usage shows the key of each call.
 
 use serde_json::{Value, json};
 use tests::client::get;

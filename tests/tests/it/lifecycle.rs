@@ -1,5 +1,5 @@
-//! Nodes are told to stop (SIGTERM) while they stream: what is in progress ends whole, what is new is served elsewhere
-//! before its first byte, and the process ends well.
+//! Tests graceful shutdown (SIGTERM) during streaming: calls in progress complete, new calls fail over before their
+//! first byte, and the process exits successfully.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
@@ -130,7 +130,7 @@ async fn an_edge_whose_logs_nobody_reads_serves_stops_and_fails() {
     assert_eq!(until("it fails", async || mesh.ended("edge-ap")).await.0, 3);
 }
 
-/// A mesh with models whose streams end when the test says so.
+/// A mesh with models whose streams end under the test's control.
 struct ShutdownFixture {
     mesh: Mesh,
     key: String,

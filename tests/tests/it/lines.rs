@@ -1,4 +1,5 @@
-//! Calls of two tenants, from two edges, wait for one model server: its places go to the tenants in turn.
+//! Tests fair queueing: calls of two tenants from two edges wait for one model server, and the tenants get its slots in
+//! turn.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 

@@ -1,5 +1,5 @@
-//! An edge that dies and is given up by an operator: what it held is written off, others spend the rest, and when it comes
-//! back all the same nothing is charged twice. Then a correction, made once.
+//! Tests an edge that dies and is written off by an operator: other edges spend the remaining budget, and nothing is
+//! charged twice if the edge returns. Also tests that a correction is applied once.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]

@@ -1,5 +1,5 @@
-//! Central grows to five members, loses one for good and has it replaced, and shrinks: all from the command line, with
-//! real processes, while writes go on.
+//! Tests membership changes from the command line with real processes, under writes: central grows to five members,
+//! replaces a permanently lost one, and shrinks.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
@@ -56,7 +56,7 @@ async fn members_are_added_replaced_and_removed_while_writes_go_on() {
 
     let back = add_arguments("5", "central-five", "ap", &five);
     let refused = mesh.operate(&back).unwrap_err();
-    assert!(refused.contains("who left for ever"), "{refused}");
+    assert!(refused.contains("which was removed"), "{refused}");
     let refused = mesh.operate(&["members", "remove", "9"]).unwrap_err();
     assert!(refused.contains("there is no member 9"), "{refused}");
 }

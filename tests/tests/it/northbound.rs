@@ -1,5 +1,5 @@
-//! Callers of Anthropic's and of Gemini's API, answered by models whose servers speak OpenAI's: of the edge's own region, of
-//! a peer region, and of a provider. Each call leaves exactly one receipt with what it used.
+//! Tests Anthropic and Gemini clients with OpenAI-compatible upstreams in the edge's region, in a peer region and at a
+//! provider. Each call produces exactly one receipt with its usage.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
@@ -75,7 +75,7 @@ struct NorthboundClient {
     key: String,
 }
 
-/// A call's id, and the tokens of its answer.
+/// A call's id and its output tokens.
 type CallUsage = (String, u64);
 
 impl NorthboundClient {

@@ -1,5 +1,5 @@
-//! What operators do with `portolan`: plan, apply, get, roll back, look at status and usage, revoke keys; what is
-//! printed where, and the codes that scripts go by.
+//! Tests the operator commands of `portolan` (plan, apply, get, rollback, status, usage and key revocation), their
+//! output and their exit codes.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::panic, reason = "a helper's failure is the test's failure")]
@@ -71,9 +71,9 @@ fn a_plan_changes_nothing_and_an_apply_makes_an_epoch(mesh: &Mesh) {
     assert_eq!(epoch(mesh), before, "a plan changes nothing");
 
     let applied = mesh.operate(&["apply", "-f", &path, "--note", "hello acme"]).unwrap();
-    assert!(applied.contains(&format!("epoch {} is in force", before + 1)), "{applied}");
+    assert!(applied.contains(&format!("epoch {} is now active", before + 1)), "{applied}");
     let again = mesh.operate(&["apply", "-f", &path]).unwrap();
-    assert_eq!(again, format!("Nothing to change; epoch {} stands.\n", before + 1));
+    assert_eq!(again, format!("Nothing to change; the configuration stays at epoch {}.\n", before + 1));
     let stale = mesh.run(&["apply", "-f", &file(mesh, "x.yaml", "tenants: [{name: x}]"), "--base", "1"]);
     assert_eq!(stale.status.code(), Some(5), "{}", said(&stale));
     assert!(said(&stale).contains("planned on epoch 1"), "{}", said(&stale));
@@ -120,7 +120,7 @@ fn a_rollback_is_a_new_epoch_with_the_content_of_an_old_one(mesh: &Mesh) {
     mesh.operate(&["apply", "-f", &path, "--note", "for a moment"]).unwrap();
     assert_ne!(in_force(mesh, &[]), content);
     let back = mesh.operate(&["rollback", &before.to_string()]).unwrap();
-    assert!(back.contains(&format!("epoch {} is in force", before + 2)), "{back}");
+    assert!(back.contains(&format!("epoch {} is now active", before + 2)), "{back}");
     assert_eq!(in_force(mesh, &[]), content);
 
     let epochs: Value = serde_json::from_str(&mesh.operate(&["epochs", "--json"]).unwrap()).unwrap();
@@ -204,7 +204,7 @@ async fn the_status_tells_what_tokenizers_edges_lack(mesh: &Mesh) {
         assert!(missing["mend"].as_str().unwrap().contains(path.to_str().unwrap()), "{missing}");
     }
     let status = mesh.operate(&["status"]).unwrap();
-    assert!(status.contains("tokenizers that edges lack") && status.contains("absent"), "{status}");
+    assert!(status.contains("missing tokenizers") && status.contains("absent"), "{status}");
 
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::write(&path, "{}").unwrap();
@@ -214,7 +214,7 @@ async fn the_status_tells_what_tokenizers_edges_lack(mesh: &Mesh) {
     }
     apply("o200k_base", 63);
     until("nothing is missing", async || {
-        (!mesh.operate(&["status"]).ok()?.contains("tokenizers that edges lack")).then_some(())
+        (!mesh.operate(&["status"]).ok()?.contains("missing tokenizers")).then_some(())
     })
     .await;
 }

@@ -1,5 +1,5 @@
-//! A provider works on attempts whose answers never arrive. Its budgets pay for each of them and are not overspent by
-//! retries; callers pay only for the attempt that answered.
+//! Tests attempts that a provider processes but whose responses never arrive. The provider's budgets pay for each and
+//! are not overspent by retries; clients pay only for the attempt that answered.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]

@@ -1,4 +1,4 @@
-//! Regions among real processes: orders, residency, signals, and placement by each driver.
+//! Tests regions with real processes: operator orders, residency, signals, and placement with each driver.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a helper's failure is the test's failure")]
 

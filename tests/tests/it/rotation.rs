@@ -1,5 +1,5 @@
-//! A mesh changes its authority and every certificate while it serves: no process restarts, no call fails, and in the
-//! end whoever shows only the old authority's certificate is refused.
+//! Tests rotating the CA and every certificate under load: no process restarts, no call fails, and afterwards
+//! certificates from the old CA are rejected.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::disallowed_methods, reason = "operators stand outside every node, on the operating system")]

@@ -1,5 +1,5 @@
-//! A caller asks an edge and is answered from the edge's own region, from a peer region, or by central with the
-//! provider's credential; and every kind of bad input is refused with its code.
+//! Tests that an edge serves calls from its own region, from a peer region, and through central with the provider's
+//! credential, and that each kind of bad input is rejected with its error code.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::panic, reason = "a helper's failure is the test's failure")]

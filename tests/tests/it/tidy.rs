@@ -1,5 +1,5 @@
-//! Holds the sources to the rules that no lint knows: what pure packages may name, how long a file may be, that each
-//! file says what it decides, and that the documentation lists what the code offers.
+//! Checks source rules that no lint covers: the names that pure packages may use, file length, module headers, and that
+//! the documentation lists everything the code offers.
 
 #![expect(clippy::disallowed_methods, reason = "these tests read the project's own files")]
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
@@ -49,7 +49,7 @@ const DOORS: [&str; 40] = [
     "shared/wire/tests/it/golden.rs",
     "simulations/hooks/src/steps.rs",
     "simulations/hooks/tests/interposed.rs",
-    "simulations/planet/src/outside.rs",
+    "simulations/planet/src/system.rs",
     "simulations/src/engine/clock.rs",
     "simulations/src/engine/disk/process.rs",
     "simulations/src/engine/machine.rs",

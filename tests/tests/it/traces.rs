@@ -1,5 +1,5 @@
-//! A caller's trace goes through the mesh to the model server, by each path; every span comes once, from the node that did
-//! the work, below the span that asked for it.
+//! Tests that a client's trace propagates to the model server on every path. Each span is exported once, by the node
+//! that did the work, under the correct parent.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::panic, reason = "a helper's failure is the test's failure")]
@@ -87,7 +87,7 @@ struct TraceFixture {
     host: Host,
 }
 
-/// A span as a collector got it, and the node that it came from.
+/// A span received by the collector, and the node that sent it.
 #[derive(Clone, Debug)]
 struct CollectedSpan {
     node: String,

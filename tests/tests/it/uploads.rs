@@ -1,4 +1,4 @@
-//! Real processes: what an upload of 100 MB costs them in memory, and what a batch survives.
+//! Tests with real processes: memory use during a 100 MB upload, and the failures that a batch survives.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 

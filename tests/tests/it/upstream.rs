@@ -1,4 +1,5 @@
-//! `portolan up --upstream URL`: a real server as a provider behind central, and the errors that say what is wrong with it.
+//! Tests `portolan up --upstream URL`: a real server as a provider behind central, and the errors for a misconfigured
+//! one.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(
@@ -49,11 +50,11 @@ async fn a_server_that_cannot_be_used_is_named_before_anything_starts() {
     let (blank, key) = (blank.to_str().unwrap(), key.to_str().unwrap());
     // Nobody listens at port 1 of this machine.
     for (arguments, code, expected) in [
-        (vec!["http://127.0.0.1:1"], 1, "cannot ask http://127.0.0.1:1 for its models"),
-        (vec![&*server.url], 1, "it answered 401"),
-        (vec![&*server.url, "--upstream-key-file", blank], 3, "holds no key"),
-        (vec![&*own.url, "--upstream-key-file", key], 3, "a name of the demo's own"),
-        (vec![&*empty.url()], 1, "it lists none"),
+        (vec!["http://127.0.0.1:1"], 1, "cannot list the models of http://127.0.0.1:1"),
+        (vec![&*server.url], 1, "the server returned 401"),
+        (vec![&*server.url, "--upstream-key-file", blank], 3, "does not contain a valid key"),
+        (vec![&*own.url, "--upstream-key-file", key], 3, "the demo reserves that name"),
+        (vec![&*empty.url()], 1, "the server lists no models"),
     ] {
         let output = Command::new(BINARY).args(["up", "--port", "0", "--upstream"]).args(&arguments).output();
         let output = output.unwrap();
@@ -71,7 +72,7 @@ async fn served(mesh: &Mesh, model: &str) {
     assert_eq!(answer.status, 200, "{answer:?}");
 }
 
-/// A demo model server that demands a key, as a process of its own.
+/// A demo model server process that requires an API key.
 struct KeyedDemoServer {
     process: Child,
     url: String,

@@ -1,5 +1,5 @@
-//! Usage told by any central node equals the ledger, to the nano-dollar, though one was killed with receipts on their
-//! way and another lost its store.
+//! Tests that the usage reported by every central node equals the ledger to the nano-dollar, after one node was killed
+//! with receipts in transit and another lost its store.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::panic, reason = "a helper's failure is the test's failure")]

@@ -1,4 +1,4 @@
-//! Whether a whole configuration is consistent. Every fault is reported, not only the first.
+//! Consistency checks of a whole configuration. All problems are reported, not only the first.
 //!
 //! A check that looks up one object from a tenant, app, key or budget needs that reference in `references` too.
 
@@ -16,26 +16,26 @@ use wire::catalog::{
 use super::{compatibility, url};
 use crate::CredentialId;
 
-/// Largest weight of a tenant: shares finer than a thousandth make no difference in lines of some hundreds.
+/// Maximum tenant weight. Shares finer than a thousandth make no difference in queues of a few hundred calls.
 const MAX_TENANT_WEIGHT: u32 = 1_000;
 
-/// Longest call that may be configured: a day.
+/// Maximum configurable timeout: one day.
 const MAX_TIMEOUT_MS: u32 = 86_400_000;
 
-/// Longest horizon of a budget: an hour. More would strand most of a budget at edges.
+/// Maximum budget horizon: one hour. A longer one would strand most of a budget at edges.
 const MAX_HORIZON_MS: u32 = 3_600_000;
 
-/// Longest time for which an answer may be kept against an outage: a week.
+/// Maximum time for which a response is cached to be served during an outage: one week.
 const MAX_STALE_S: u32 = 604_800;
 
-/// A fault of the configuration.
+/// An inconsistency in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CatalogProblem {
-    /// The object at fault.
+    /// The invalid object.
     pub object: ObjectId,
-    /// Its field, as files spell it, with the position in a list when it is one.
+    /// The field as it is spelled in YAML, with the index if it is in a list.
     pub field: String,
-    /// What is wrong and how to mend it.
+    /// The error and a hint on how to fix it.
     pub message: String,
 }
 
@@ -45,7 +45,7 @@ impl fmt::Display for CatalogProblem {
     }
 }
 
-/// Every fault of `catalog`, in the order of its objects.
+/// Returns all problems of `catalog`, in the order of its objects.
 #[must_use]
 pub fn check(catalog: &Catalog) -> Vec<CatalogProblem> {
     let mut checker = Checker { catalog, problems: Vec::new() };
@@ -58,7 +58,8 @@ pub fn check(catalog: &Catalog) -> Vec<CatalogProblem> {
     checker.problems
 }
 
-/// Providers' keys and authenticated replicas that have no credential, of which `sealed` knows. A key without one would be refused.
+/// Reports provider keys and authenticated replicas that have no credential according to `sealed`. The upstream would
+/// reject their requests.
 pub fn missing_credentials(catalog: &Catalog, sealed: impl Fn(&CredentialId) -> bool) -> Vec<CatalogProblem> {
     let keys = catalog.providers.values().flat_map(|provider| {
         provider.keys.iter().enumerate().map(move |(at, key)| (&provider.name, at, &key.name))
@@ -68,7 +69,7 @@ pub fn missing_credentials(catalog: &Catalog, sealed: impl Fn(&CredentialId) -> 
         (!sealed(&of)).then(|| CatalogProblem {
             object: ObjectId::Provider(provider.clone()),
             field: format!("keys[{at}].credential"),
-            message: format!("key {key} has no credential yet; give it one (again, where `auth` or the origin of `base_url` changes)"),
+            message: format!("key {key} has no credential yet; set one (it must be set again when `auth` or the origin of `base_url` changes)"),
         })
     };
     let replicas = catalog
@@ -153,7 +154,7 @@ impl Checker<'_> {
             }
         }
         if key.models.as_ref().is_some_and(Vec::is_empty) {
-            self.add(&id, "models", "an empty list lets the key use nothing; leave it out to allow all");
+            self.add(&id, "models", "an empty list allows no model; leave it out to allow all");
         }
     }
 
@@ -175,7 +176,7 @@ impl Checker<'_> {
         let mut seen = BTreeSet::new();
         for (at, key) in provider.keys.iter().enumerate() {
             if !seen.insert(&key.name) {
-                let message = format!("another key is called {} already; give each its own name", key.name);
+                let message = format!("another key is already named {}; key names must be unique", key.name);
                 self.add(&id, format!("keys[{at}].name"), message);
             }
             let limits = [
@@ -184,20 +185,20 @@ impl Checker<'_> {
                 ("tokens_per_min", key.tokens_per_min),
             ];
             for (field, _zero) in limits.into_iter().filter(|(_field, limit)| *limit == Some(0)) {
-                let message = "0 would let the key serve nothing; leave it out for no limit";
+                let message = "0 would block every call with this key; leave it out for no limit";
                 self.add(&id, format!("keys[{at}].{field}"), message);
             }
             if key.weight == 0 {
                 self.add(
                     &id,
                     format!("keys[{at}].weight"),
-                    "must be at least 1; leave a key out that shall not serve",
+                    "must be at least 1; remove the key to stop using it",
                 );
             }
         }
     }
 
-    /// No two things that callers may ask for share a name.
+    /// Checks that models, groups, routes and aliases have distinct names.
     fn unique_names(&mut self) {
         let catalog = self.catalog;
         let models =
@@ -217,7 +218,9 @@ impl Checker<'_> {
         let mut seen: BTreeMap<&ModelName, ObjectId> = BTreeMap::new();
         for (name, id, field) in models.chain(groups).chain(routes).chain(aliases) {
             if let Some(first) = seen.get(name) {
-                let message = format!("{name:?} already names {first}; callers could not tell them apart");
+                let message = format!(
+                    "{name:?} already names {first}; models, groups, routes and aliases need distinct names"
+                );
                 self.add(&id, field, message);
             } else {
                 seen.insert(name, id);
@@ -246,7 +249,7 @@ impl Checker<'_> {
                 Some(found) if found.dialect != model.dialect => {
                     let (theirs, ours) = (found.dialect.as_str(), model.dialect.as_str());
                     let message = format!(
-                        "provider {provider} speaks {theirs}, and the model's `dialect` is {ours}; give both the same"
+                        "provider {provider} uses dialect {theirs}, but the model's `dialect` is {ours}; they must match"
                     );
                     self.add(&id, "provider", message);
                 }
@@ -254,11 +257,7 @@ impl Checker<'_> {
             }
         }
         if model.operations.is_empty() {
-            self.add(
-                &id,
-                "operations",
-                "an empty list serves nothing; name `chat`, `embeddings` or another operation",
-            );
+            self.add(&id, "operations", "must not be empty; list `chat`, `embeddings` or another operation");
         }
         let zero = [("context", model.context), ("output_cap", model.output_cap)];
         for (field, _zero) in zero.into_iter().filter(|(_field, value)| value.is_some_and(|v| v.0 == 0)) {
@@ -325,7 +324,7 @@ impl Checker<'_> {
         for (at, name) in group.models.iter().enumerate() {
             let field = format!("models[{at}]");
             if !self.catalog.models.contains_key(name) {
-                self.add(&id, field, format!("no model {name:?}; a group holds models only"));
+                self.add(&id, field, format!("no model {name:?}; a group can only contain models"));
             } else if group.models.iter().take(at).any(|earlier| earlier == name) {
                 self.add(&id, field, format!("{name:?} is in the group already"));
             }
@@ -340,7 +339,8 @@ impl Checker<'_> {
         for (at, target) in route.targets.iter().enumerate() {
             let name = &target.model;
             if !self.catalog.models.contains_key(name) && !self.catalog.groups.contains_key(name) {
-                let message = format!("no model or group {name:?}; a route leads to models and groups only");
+                let message =
+                    format!("no model or group {name:?}; a route's targets must be models or groups");
                 self.add(&id, format!("targets[{at}].model"), message);
             }
             if route.strategy == RouteStrategy::Weighted && target.weight == 0 {
@@ -357,21 +357,27 @@ impl Checker<'_> {
             target.model == *name || self.catalog.groups.get(&target.model).is_some_and(has_it)
         };
         if !self.catalog.models.contains_key(name) {
-            self.add(&id, "last_resort", format!("no model {name:?}; a last resort is one model"));
+            self.add(
+                &id,
+                "last_resort",
+                format!("no model {name:?}; `last_resort` must name a single model"),
+            );
         } else if route.targets.iter().any(resolves_to_it) {
-            let message =
-                format!("{name:?} is among the targets, which have all failed by then; name another model");
+            let message = format!(
+                "{name:?} is among the targets, and the fallback is only used after all of them fail; name another model"
+            );
             self.add(&id, "last_resort", message);
         }
     }
 
-    /// An edge forgets users between their calls, and with them what central said is spent.
+    /// Per-user budgets must be strict and without thresholds: an edge evicts a user between calls, and with the user
+    /// central's figure of the amount spent.
     fn per_user_budget(&mut self, id: &ObjectId, budget: &Budget) {
         if budget.mode != BudgetMode::Strict {
-            self.add(id, "mode", "each user's account is strict".to_owned());
+            self.add(id, "mode", "a per-user budget must be strict".to_owned());
         }
         if !budget.thresholds.is_empty() {
-            self.add(id, "thresholds", "each user's account has no thresholds".to_owned());
+            self.add(id, "thresholds", "a per-user budget cannot have thresholds".to_owned());
         }
     }
 
@@ -404,7 +410,7 @@ impl Checker<'_> {
             }
         };
         if !exists {
-            self.add(&id, field, format!("{message}; a budget pays for calls of something that exists"));
+            self.add(&id, field, format!("{message}; a budget's scope must name an existing object"));
         }
         if budget.is_per_user() {
             self.per_user_budget(&id, budget);

@@ -1,12 +1,12 @@
-//! Whether a model's operations, dialect, mapping, schema and transports fit one another.
+//! Checks that a model's operations, dialect, mapping, schema and transports are compatible.
 
 use wire::catalog::mapping::{MappedFraming, PayloadEncoding};
 use wire::catalog::{Auth, Dialect, Mapping, Model, Operation, Provider, RequestOverrides, Transport};
 
-/// A field, and what is wrong with it.
+/// A field and its error message.
 type FieldProblem = (String, String);
 
-/// Whether it is broken, its field, and the words.
+/// Whether the rule is violated, the field, and the error message.
 type Rule = (bool, &'static str, &'static str);
 
 pub(super) fn problems(model: &Model, provider: Option<&Provider>) -> Vec<FieldProblem> {
@@ -55,7 +55,7 @@ fn model_rules(model: &Model) -> [Rule; 4] {
                 && model.operations.contains(&Operation::Chat)
                 && model.output_cap.is_none(),
             "output_cap",
-            "is required with `dialect: anthropic`, whose API demands a cap of each call; give the most tokens that the model answers with",
+            "is required with `dialect: anthropic`, whose API needs an output limit in every request; set it to the model's maximum output tokens",
         ),
         (
             transcribes
@@ -65,12 +65,12 @@ fn model_rules(model: &Model) -> [Rule; 4] {
                         || (audio.least_kbps.is_none() && audio.most_tokens.is_none())
                 }),
             "audio",
-            "needs `tokens_per_s` where recordings are priced by token; for a price by the second, give 1. Compressed ones need `least_kbps` or `most_tokens` too",
+            "needs `tokens_per_s` when audio is priced per token; use 1 for a price per second. Compressed audio also needs `least_kbps` or `most_tokens`",
         ),
         (
             infers && by_token,
             "price",
-            "counts tokens, which tensors do not have; give `input: 0`, and `call` or `second`",
+            "counts tokens, but tensor requests have none; set `input: 0` and a `call` or `second` rate",
         ),
         (
             if infers {
@@ -79,7 +79,7 @@ fn model_rules(model: &Model) -> [Rule; 4] {
                 !schema.inputs.is_empty() || !schema.outputs.is_empty()
             },
             "schema",
-            "has `inputs` and `outputs` for `infer`, and `request`, `response` and `wav` for other operations; leave the rest out",
+            "takes `inputs` and `outputs` for `infer`, and `request`, `response` and `wav` for other operations; leave the rest out",
         ),
     ]
 }
@@ -94,19 +94,19 @@ fn mapping_rules(model: &Model, provider: Option<&Provider>) -> [Rule; 6] {
         (
             has_mapping && requests.any(RequestOverrides::changes_body),
             "request",
-            "changes the body, here or at its provider, which could undo the cap; write the body in `mapping.call` alone",
+            "changes the body, here or at its provider, which could override the output cap; define the body only in `mapping.call`",
         ),
         (is_mapped && !has_mapping, "mapping", "is required with `dialect: mapped`; describe the API"),
-        (has_mapping && !is_mapped, "mapping", "is read with `dialect: mapped` only; add that"),
+        (has_mapping && !is_mapped, "mapping", "only applies with `dialect: mapped`; set that dialect"),
         (
             has_mapping && model.operations.len() > 1,
             "operations",
-            "a mapping describes one operation; give each a model of its own",
+            "a mapping describes one operation; define a separate model for each",
         ),
         (
             streams && model.operations.iter().any(|one| one.takes_audio() || *one == Operation::Embeddings),
             "mapping.stream",
-            "is read for `chat` and `speech` only; leave it out",
+            "only applies to `chat` and `speech`; leave it out",
         ),
         (
             raw_socket.is_some_and(|of| of.auth != Auth::Dialect || !of.keys.is_empty()),
@@ -142,7 +142,7 @@ fn upstream_problems(
         };
         problems.push((
             field,
-            "is required with `dialect: mapped`; say where calls go, such as /generate".to_owned(),
+            "is required with `dialect: mapped`; set the request path, such as /generate".to_owned(),
         ));
     }
     problems

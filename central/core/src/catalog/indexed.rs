@@ -15,22 +15,23 @@ use super::{CatalogProblem, check, references};
 /// Bytes that the decoder counts for the tag of an `Object`.
 const TAG_BYTES: usize = 4;
 
-/// A configuration, its faults and its indexes. Cheap to clone.
+/// A configuration with its problems and indexes. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexedCatalog {
     catalog: Arc<Catalog>,
     problems: Arc<Vec<CatalogProblem>>,
-    /// How many keys have each secret.
+    /// Number of keys with each secret.
     secrets: Multiset<KeyHash>,
-    /// How many revoked keys have each secret.
+    /// Number of revoked keys with each secret.
     revoked: Multiset<KeyHash>,
-    /// How many references apps, keys and budgets have to each object.
+    /// Number of references to each object from apps, keys and budgets.
     references: Multiset<ObjectId>,
     size: usize,
 }
 
 impl IndexedCatalog {
-    /// Indexes and checks `next`. The cost follows the difference from this configuration, unless one of them has faults.
+    /// Indexes and checks `next`. The cost is proportional to its difference from this configuration, unless one of the
+    /// two has problems.
     #[must_use]
     pub fn successor(&self, next: Catalog) -> Self {
         let mut indexed = Self { catalog: Arc::new(next), ..self.clone() };
@@ -70,7 +71,7 @@ impl IndexedCatalog {
         self.revoked.count(hash) > 0
     }
 
-    /// Whether the change from the consistent `old` certainly added no fault. When in doubt, the full check decides.
+    /// Whether the change from the consistent `old` certainly added no problem. If not, the full check decides.
     fn stays_consistent(&self, old: &Catalog) -> bool {
         let mut keys = old.keys.diff(&self.catalog.keys).filter_map(|difference| difference.new);
         keys.all(|key| self.secrets.count(&key.hash) == 1)
@@ -138,7 +139,7 @@ impl<T: Ord + Clone> Multiset<T> {
     }
 }
 
-/// The names that `old` has and `new` has lost, in the form of references. Budgets have no referrers.
+/// The names that are in `old` but not in `new`, in the form that references use. Nothing refers to budgets.
 fn removed_names<'a>(old: &'a Catalog, new: &'a Catalog) -> impl Iterator<Item = ObjectId> {
     let callable = removed(&old.models, &new.models)
         .chain(removed(&old.groups, &new.groups))

@@ -8,7 +8,8 @@ use crate::CatalogChange;
 
 const MIB: usize = 1024 * 1024;
 
-/// Most objects of a configuration: twice the 222,000 of 100,000 keys with a budget each, their tenants and models.
+/// Maximum number of objects: about twice the 222,000 needed for 100,000 keys with a budget each, their tenants and
+/// models.
 pub const MAX_OBJECTS: usize = 500_000;
 
 /// Largest configuration in bytes, as [`codec::decoded_size`] counts them. A key with a budget takes about 200.

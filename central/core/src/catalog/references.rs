@@ -1,4 +1,4 @@
-//! The objects that an object refers to by name.
+//! References by name from one configured object to another.
 //!
 //! Models, groups, routes and aliases share one namespace. A reference to any of them is an [`ObjectId::Model`].
 

@@ -1,42 +1,42 @@
-//! Roots of upstreams' APIs: a scheme, a host, perhaps a port and a path; nothing secret in them.
+//! Validation of upstream base URLs: a scheme, a host, an optional port and path, and no secrets.
 
 use wire::catalog::Transport;
 
-/// Why a text is not the root of an upstream's API.
+/// The reason why a string is not a valid upstream URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UrlError {
     /// Neither http nor https.
     #[error("must begin with http:// or https://")]
     Scheme,
-    /// None of a transport.
+    /// The scheme is not that of a supported transport.
     #[error(
         "must begin with http:// or https://, or for other transports with grpc, grpcs, ws, wss, tcp or zmq"
     )]
     Transport,
-    /// A transport without paths and usual ports.
+    /// A missing port, or a path, with a transport that has no default port and no paths.
     #[error("must have a port and no path with this scheme, as in tcp://host:9000")]
     PortOrPath,
-    /// No host, or one that no name or address can have.
+    /// The host is missing or malformed.
     #[error("has no well-formed host; write http://host:port or https://host/path")]
     Host,
     /// A port outside 1 to 65535.
     #[error("has a port that is not a number from 1 to 65535")]
     Port,
     /// A user or password.
-    #[error("may not hold a user or password, which logs would show; give credentials to a provider")]
+    #[error("may not contain a user or password, which logs would show; set `credential` instead")]
     Credentials,
     /// A query or fragment.
-    #[error("may not have a query or a fragment; the operation's path is put behind it")]
+    #[error("may not have a query or a fragment; the operation's path is appended to it")]
     Query,
-    /// White space or another character that a URL cannot hold.
-    #[error("holds a character that a URL cannot have")]
+    /// White space or another character that is invalid in a URL.
+    #[error("contains a character that is not allowed in a URL")]
     Character,
-    /// The version belongs to the operation's path.
+    /// A trailing `/v1`, which belongs to the operation's path.
     #[error("ends with /v1, which the gateway adds itself; leave it out")]
     Version,
 }
 
-/// Checks `text`.
+/// Validates a base URL.
 ///
 /// # Errors
 /// The first [`UrlError`] found.
@@ -65,7 +65,7 @@ pub(super) fn check(text: &str) -> Result<(), UrlError> {
     check_authority(authority)
 }
 
-/// Checks a URL that is called as it stands.
+/// Validates a complete endpoint URL, to which no path is appended.
 ///
 /// # Errors
 /// The first [`UrlError`] found.
@@ -73,7 +73,7 @@ pub(crate) fn check_endpoint(text: &str) -> Result<(), UrlError> {
     Transport::from_url(text)
         .filter(|(transport, _tls)| *transport == Transport::Http)
         .ok_or(UrlError::Scheme)?;
-    // It may have a query and end in a version, which only a root may not.
+    // Unlike a base URL, an endpoint may have a query and end in a version.
     check(&format!("{}/-", text.replace('?', "/")))
 }
 

@@ -16,11 +16,11 @@ enum Step {
     Snapshot,
 }
 
-/// The same rules on plain lists.
+/// Reference model: the same rules on plain lists.
 #[derive(Default)]
 struct Model {
     now: u64,
-    /// With when it was granted, and how it ended.
+    /// Each claim with the time it was granted and its outcome.
     taken: Vec<(KeyClaim, u64, Option<Outcome>)>,
     released: Vec<(RequestId, u64)>,
 }

@@ -1,6 +1,6 @@
-//! One budget's window: its holders and its sums.
+//! One account of a budget in one window: its leases and totals.
 //!
-//! The sums are kept beside the holders, by double entry, so that a check of one against the other finds a mistake.
+//! Totals are stored in addition to the leases (double entry), so that comparing the two detects accounting errors.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use wire::catalog::Budget;
 use super::rolling::{RollingBucket, RollingLimit};
 use crate::LogMs;
 
-/// Who holds credit: one life of an edge.
+/// Identifies a lease holder: one incarnation of an edge.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct HolderId {
     pub(super) edge: Name,
@@ -24,49 +24,49 @@ impl HolderId {
     }
 }
 
-/// Counters of one holder; `spent + returned ≤ granted`, each only rises.
+/// The counters of one holder's lease. `spent + returned ≤ granted`, and none of the three ever decreases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lease {
     pub(super) granted: Amount,
     pub(super) spent: Amount,
     pub(super) returned: Amount,
-    /// Charges of applied receipts; at most `spent`.
+    /// Sum of the charges of applied receipts; at most `spent`.
     pub(super) receipts: Amount,
-    /// Credit it would like to have unspent.
+    /// The holder's target for its unspent credit.
     pub(super) demand: Amount,
-    /// What its waiting call lacks.
+    /// Credit that the holder's waiting call lacks.
     pub(super) shortfall: Amount,
-    /// What a waiting call of it last lacked, though it may have got it since.
+    /// The last non-zero `shortfall`, even if it has been granted since.
     pub(super) last_shortfall: Amount,
-    /// The ledger's time when it last asked.
+    /// The ledger's time at the holder's last request.
     pub(super) last_seen: WallMs,
-    /// What it was last told to keep.
+    /// The last recall: the holder should return unspent credit above this amount.
     pub(super) keep: Option<Amount>,
-    /// The highest number of its rows.
+    /// The highest sequence number of the holder's report rows.
     pub(super) sequence: u64,
-    /// An operator said that it never spends again; what it has counts as spent.
+    /// An operator declared the holder lost, so its unspent credit counts as spent.
     pub(super) lost: bool,
-    /// What came back by an operator's word; part of `returned`.
+    /// Credit refunded by an operator; included in `returned`.
     pub(super) refunded: Amount,
-    /// What receipts told of beyond the credit that was left after that; an overrun.
+    /// Receipt charges beyond the credit that remained after a refund; counted as overrun.
     debt: Amount,
-    /// Its edge forgot it: it goes once its receipts are here.
+    /// The edge has evicted the account. The lease is removed once all its receipts are applied.
     pub(super) evicted: bool,
 }
 
 impl Lease {
-    /// Whether all that it got is spent or given back, and every receipt is here.
+    /// Whether all granted credit is spent or returned, and all receipts are applied.
     const fn is_settled(&self) -> bool {
         self.unspent().0 == 0 && self.spent.0 == self.receipts.0
     }
 
-    /// Credit that it neither settled nor returned, as far as it said.
+    /// Credit that is neither spent nor returned, according to the holder's reports.
     pub(super) const fn unspent(&self) -> Amount {
         self.granted.saturating_sub(self.returned).saturating_sub(self.spent)
     }
 }
 
-/// Sums over all holders that ever were.
+/// Sums over all leases of an account, including removed ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AccountTotals {
     pub(super) granted: u128,
@@ -75,14 +75,14 @@ pub(super) struct AccountTotals {
     pub(super) crash: u128,
     /// Costs beyond holds.
     pub(super) overrun: u128,
-    /// Credit that was never settled when the window was sealed; counts as spent.
+    /// Credit that was unsettled when the window was sealed; counts as spent.
     pub(super) unsettled: u128,
-    /// What operators charged beside all this, less what they credited.
+    /// Operators' manual charges minus their credits.
     pub(super) corrected: i128,
 }
 
 impl AccountTotals {
-    /// As far as is known, with what lost holders may have spent, and corrections.
+    /// Known spending, including the write-offs of lost holders and corrections.
     fn spent(&self, holders: &BTreeMap<HolderId, Lease>) -> u128 {
         let lost = holders.values().filter(|holder| holder.lost);
         let written_off: u128 = lost.map(|holder| u128::from(holder.unspent().0)).sum();
@@ -95,13 +95,13 @@ impl AccountTotals {
     }
 }
 
-/// One budget's window.
+/// One account of a budget in one window.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LedgerAccount {
     pub(super) totals: AccountTotals,
     pub(super) holders: BTreeMap<HolderId, Lease>,
     sealed: bool,
-    /// What came free so far, where it does so as time passes.
+    /// The token bucket of a rolling budget.
     bucket: Option<RollingBucket>,
 }
 
@@ -110,12 +110,12 @@ impl LedgerAccount {
         self.sealed
     }
 
-    /// Whether every holder settled all.
+    /// Whether every lease is fully settled.
     pub(super) fn is_settled(&self) -> bool {
         self.holders.values().all(Lease::is_settled)
     }
 
-    /// A holder's edge knows nothing of it any more: its sums stay, and it goes as soon as it can.
+    /// Records that the edge has evicted this account. The totals stay, and the lease is removed once it is settled.
     pub(super) fn mark_evicted(&mut self, holder_id: &HolderId, number: u64) {
         let Some(holder) = self.holders.get_mut(holder_id).filter(|holder| number > holder.sequence) else {
             return;
@@ -129,20 +129,20 @@ impl LedgerAccount {
         if self.holders.get(holder_id).is_some_and(|holder| holder.evicted && holder.is_settled()) {
             self.holders.remove(holder_id);
             if self.holders.is_empty() {
-                // An emptied map keeps its memory.
+                // An emptied map does not free its memory.
                 self.holders = BTreeMap::new();
             }
         }
     }
 
-    /// What may have been granted in all.
+    /// The total that may be granted: the budget's limit, or everything minted so far for a rolling budget.
     pub(super) fn limit(&self, budget: &Budget) -> u128 {
         self.bucket.map_or_else(|| budget.limit.0.into(), |minted| minted.total)
     }
 
-    /// Lets more come free, as much as `clock` tells.
+    /// Refills a rolling budget up to `clock`.
     pub(super) fn refill(&mut self, limit: Amount, seconds: u32, clock: LogMs) {
-        // What a lost holder has may yet be spent, at a time that nobody here learns.
+        // A lost holder's credit may still be spent at an unknown time, so it does not count as spent here.
         let spent = self.totals.settled(&self.holders);
         self.bucket = Some(RollingBucket::next(self.bucket, RollingLimit { limit, seconds }, spent, clock));
     }
@@ -152,7 +152,7 @@ impl LedgerAccount {
         saturating_amount(limit.saturating_sub(self.committed()))
     }
 
-    /// By how much grants exceed `limit`.
+    /// The amount by which committed credit exceeds `limit`.
     pub(super) fn excess(&self, limit: u128) -> Amount {
         saturating_amount(self.committed().saturating_sub(limit))
     }
@@ -162,16 +162,16 @@ impl LedgerAccount {
         out.saturating_add(self.totals.overrun).saturating_add_signed(self.totals.corrected)
     }
 
-    /// Spent as far as is known: settled at edges, crash charges, overruns, what was never settled or is written off, and
+    /// Known spending: amounts settled at edges, crash charges, overruns, unsettled and written-off credit, and
     /// corrections.
     pub(super) fn spent(&self) -> Amount {
         saturating_amount(self.totals.spent(&self.holders))
     }
 
-    /// Grants more to a holder, and returns it if it is known. The caller keeps within [`Self::pool`].
+    /// Adds to a holder's grant, and returns its lease if it has one. The caller must stay within [`Self::pool`].
     pub(super) fn grant(&mut self, holder_id: &HolderId, more: Amount) -> Option<&mut Lease> {
         let holder = self.holders.get_mut(holder_id)?;
-        // A counter that would overflow grants nothing more; the next incarnation starts anew.
+        // A counter that would overflow grants nothing more. The next incarnation starts from zero.
         if let Some(granted) = holder.granted.checked_add(more) {
             holder.granted = granted;
             self.totals.granted += u128::from(more.0);
@@ -179,8 +179,8 @@ impl LedgerAccount {
         Some(holder)
     }
 
-    /// Merges what a holder says it spent and gave back, and returns it if it is known. Counters that no lawful edge sends
-    /// are ignored.
+    /// Merges a holder's reported counters by maximum, and returns its lease if it has one. Counters that exceed the
+    /// grant, which no correct edge sends, are ignored.
     pub(super) fn merge(
         &mut self,
         holder_id: &HolderId,
@@ -199,7 +199,7 @@ impl LedgerAccount {
         Some(holder)
     }
 
-    /// Applies one receipt's charge. What its credit does not cover counts as an overrun.
+    /// Applies one charge of a receipt. The part that the lease does not cover counts as an overrun.
     pub(super) fn charge(&mut self, holder_id: &HolderId, amount: Amount, overrun: Amount) {
         let covered = match self.holders.get_mut(holder_id) {
             Some(holder) => {
@@ -224,8 +224,8 @@ impl LedgerAccount {
         self.totals.overrun += u128::from(amount.0 - covered.0) + u128::from(overrun.0);
     }
 
-    /// Ends a holder that spent at most `said`: the rest is returned, what its receipts do not cover is charged.
-    /// Returns that crash charge, and what is owed of credit that was refunded and spent all the same.
+    /// Ends a lease whose holder spent at most `reported`. Spending without receipts is charged, and the remaining
+    /// credit is returned. Returns that crash charge, and the debt for credit that was refunded but spent anyway.
     pub(super) fn close(&mut self, holder_id: &HolderId, reported: Amount) -> (Amount, Amount) {
         let Some(holder) = self.holders.remove(holder_id) else { return (Amount::ZERO, Amount::ZERO) };
         let outstanding = holder.granted.saturating_sub(holder.returned);
@@ -241,7 +241,7 @@ impl LedgerAccount {
         (crash, owed)
     }
 
-    /// Ends the window's settlements: what no receipt covers counts as spent.
+    /// Stops settlement for the window. Credit that no receipt covers counts as spent.
     pub(super) fn seal(&mut self) {
         for holder in std::mem::take(&mut self.holders).into_values() {
             let open = holder.granted.saturating_sub(holder.returned).saturating_sub(holder.receipts);

@@ -8,17 +8,15 @@ use wire::ledger::Receipt;
 
 use super::{DecisionEntry, DecisionError, Ledger};
 
-/// The latest crashes are kept: at most this many, with at most this many unrefunded accounts together. The very latest
-/// is kept whatever its size.
+/// Limits on retained crashes: their number, and their unrefunded accounts in total. The latest crash is retained
+/// whatever its size.
 const MAX_CRASHES: usize = 1_000;
 const MAX_CRASH_ACCOUNTS: usize = 300_000;
 
 /// One incarnation of an edge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncarnationId {
-    /// The edge.
     pub edge: Name,
-    /// Its incarnation.
     pub incarnation: Incarnation,
 }
 
@@ -27,13 +25,13 @@ pub struct IncarnationId {
 pub struct CrashRecord {
     /// The incarnation that crashed.
     pub of: IncarnationId,
-    /// When its first crash receipt was applied.
+    /// Time at which its first crash receipt was applied.
     pub at: WallMs,
     /// The number of crash receipts.
     pub receipts: u64,
     /// The sum of their `cost`.
     pub cost: NanoUsd,
-    /// When it was last refunded.
+    /// Time of the last refund.
     pub refunded: Option<WallMs>,
     /// Charges that were not refunded, each in its budget's unit.
     charges: BTreeMap<(BudgetId, WindowId), Amount>,
@@ -48,12 +46,12 @@ impl CrashRecord {
 }
 
 impl Ledger {
-    /// The crashes that are kept, the latest last.
+    /// The retained crashes, oldest first.
     pub fn crashes(&self) -> impl DoubleEndedIterator<Item = &CrashRecord> {
         self.crashes.0.iter()
     }
 
-    /// Adds a crash receipt whose charges are already booked to its incarnation's crash.
+    /// Adds a crash receipt to its incarnation's record. Its charges are already booked.
     pub(crate) fn record_crash(&mut self, at: WallMs, of: &IncarnationId, receipt: &Receipt) {
         let crashes = &mut self.crashes.0;
         if !crashes.iter().rev().any(|crash| crash.of == *of) {
@@ -69,7 +67,7 @@ impl Ledger {
         }
     }
 
-    /// Forgets the oldest crashes beyond the limits.
+    /// Evicts the oldest crashes beyond the limits.
     pub(crate) fn trim_crashes(&mut self) {
         let crashes: &mut VecDeque<CrashRecord> = &mut self.crashes.0;
         let mut accounts: usize = crashes.iter().map(CrashRecord::accounts).sum();
@@ -89,8 +87,8 @@ impl Ledger {
         }
     }
 
-    /// Credits each account with what a crash charged it, at most what it has spent. A rolling budget, and a window that
-    /// is no longer kept, get nothing. A second refund finds no charge left.
+    /// Refunds each account's crash charge, up to the account's spending. Rolling budgets and windows that are no
+    /// longer retained get nothing. A second refund finds no charge left.
     pub(super) fn refund_crash(
         &mut self,
         at: WallMs,

@@ -1,12 +1,12 @@
-//! What operators decide about credit: an edge is lost, a budget's account is corrected.
+//! Operators' decisions about credit: declaring an edge lost, correcting an account, and refunding a crash.
 //!
-//! A decision is one entry of the log and is kept with who made it, when, why, and what it came to. Repeated under its
-//! number it changes nothing, so that it may be asked for until an answer comes.
+//! A decision is one log entry, recorded with its author, time, reason and result. Repeating it with the same ID
+//! changes nothing, so a client can retry until it gets a response.
 //!
-//! A life that is lost gets nothing more. What it may have spent and did not tell counts as spent; nothing of it is
-//! granted again, so that the law holds whether or not the edge still runs. A refund gives that credit back on the
-//! operator's word. If the edge comes back all the same, its receipts and its last word go against what was written off;
-//! beyond it, after a refund, they are a debt that comes before any new grant. Nothing is charged twice.
+//! A lost incarnation gets no more grants. Its unreported credit is written off as spent and is not granted again, so
+//! the ledger's invariants hold whether or not the edge still runs. With a refund, the operator returns that credit to
+//! the pool instead. If the edge comes back anyway, its receipts and final report are offset against the write-off.
+//! After a refund they become a debt that is charged before any new grant. Nothing is charged twice.
 
 use std::collections::BTreeMap;
 
@@ -17,87 +17,79 @@ use wire::catalog::{Budget, Window};
 use super::account::{HolderId, LedgerAccount};
 use super::{BudgetAccounts, IncarnationId, Ledger};
 
-/// Decisions that are remembered, the latest ones.
+/// Number of recent decisions that are retained.
 const MAX_DECISIONS: usize = 10_000;
 
-/// What an operator decides.
+/// An operator's decision about credit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
-    /// Of the operator's choice, for this decision alone.
+    /// A unique ID chosen by the operator, which makes retries idempotent.
     pub id: String,
-    /// Who, as the certificate names them.
+    /// The operator's name from the client certificate.
     pub by: String,
-    /// Why, in the operator's words.
     pub reason: String,
-    /// What.
     pub kind: DecisionKind,
 }
 
-/// Which account changes, and how.
+/// The change that a decision makes to the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DecisionKind {
-    /// An edge never spends again what it holds.
+    /// Declares that an edge will never spend the credit it holds.
     Lost {
-        /// Which edge.
         edge: Name,
-        /// Which life of it; `None`: all.
+        /// `None` means all incarnations.
         incarnation: Option<Incarnation>,
-        /// Whether what it did not tell as spent is granted again, instead of counting as spent.
+        /// Whether credit that was not reported as spent returns to the pool instead of being written off.
         refund: bool,
     },
-    /// More, or less, was spent than receipts say.
+    /// Corrects the amount spent, when it differs from the receipts.
     Correct {
-        /// Of which budget.
         budget: Name,
-        /// In which window; `None`: the open one.
+        /// `None` means the open window.
         window: Option<WindowId>,
-        /// By how much, in the budget's unit.
+        /// In the budget's unit.
         amount: Amount,
-        /// Less was spent.
+        /// Whether to subtract the amount instead of adding it.
         credit: bool,
     },
-    /// The same of one end user's account of a budget.
+    /// Like `Correct`, for one end user's account of a per-user budget.
     CorrectUser {
-        /// Of which budget.
         budget: Name,
-        /// Whose account.
         user: UserHash,
-        /// In which window; `None`: the open one.
+        /// `None` means the open window.
         window: Option<WindowId>,
-        /// By how much, in the budget's unit.
+        /// In the budget's unit.
         amount: Amount,
-        /// Less was spent.
+        /// Whether to subtract the amount instead of adding it.
         credit: bool,
     },
-    /// Every account gets back what the crash of this incarnation charged it.
+    /// Refunds this incarnation's crash charges to every account.
     RefundCrash(Only<2, IncarnationId>),
 }
 
-/// A decision, and what came of it.
+/// An applied decision and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecisionRecord {
-    /// The ledger's time then.
+    /// The ledger's time when it was applied.
     pub at: WallMs,
-    /// What was decided.
     pub decision: Decision,
     /// The accounts that it changed.
     pub rows: Vec<DecisionEntry>,
 }
 
-/// What a decision changed of one budget and window, the accounts of all its users together.
+/// The effect of a decision on one budget and window, summed over all users' accounts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecisionEntry {
-    /// Which budget, or whose account of it when one end user's was corrected.
+    /// The budget, or the end user's account if only that was corrected.
     pub budget: BudgetId,
-    /// Which window.
     pub window: WindowId,
-    /// Whose credit; `None` in a correction.
+    /// The incarnation whose credit changed; `None` for a correction.
     pub incarnation: Option<Incarnation>,
-    /// How much was written off, refunded, charged or credited, in the budget's unit.
+    /// The amount written off, refunded, charged or credited, in the budget's unit.
     pub amount: Amount,
 }
 
-/// Why a decision changes nothing.
+/// The reason why a decision cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum DecisionError {
     /// No such edge ever registered.
@@ -106,47 +98,44 @@ pub enum DecisionError {
     /// No such budget is configured.
     #[error("no budget {0}")]
     NoBudget(Name),
-    /// Nothing was ever granted of that window.
-    #[error("nothing was granted of that window, or it is no longer kept")]
+    /// Nothing was granted in that window, or it is no longer retained.
+    #[error("nothing was granted in that window, or it is no longer retained")]
     NoWindow,
-    /// A rolling budget needs no correction: what was spent comes free by itself.
-    #[error("a rolling budget is not corrected: what was spent comes free as time passes")]
+    /// A rolling budget needs no correction, because it refills by itself.
+    #[error("a rolling budget cannot be corrected: it refills over time")]
     Rolling,
-    /// Each end user has an account, and none was named.
-    #[error(
-        "each user has an account of that budget; it is not corrected as a whole, but one user's at a time"
-    )]
+    /// The budget is per user, and no user was named.
+    #[error("that budget has an account per user; name the user whose account to correct")]
     UserRequired,
-    /// The edge has no such life, or it has ended and all of it is settled.
-    #[error("{0} has no life {1} that is not settled")]
+    /// The edge has no such incarnation, or it has ended and is fully settled.
+    #[error("{0} has no unsettled incarnation {1}")]
     NoIncarnation(Name, Incarnation),
-    /// More would be credited than was spent.
+    /// The credit exceeds the amount spent.
     #[error("only {} is spent in that window, in the budget's unit; no more can be credited", .0.0)]
     CreditExceedsSpend(Amount),
-    /// An end user was named, and the budget has one account.
-    #[error("that budget has one account, and none of each user")]
+    /// An end user was named, but the budget is not per user.
+    #[error("that budget has a single account, not one per user")]
     NotPerUser,
-    /// No more users can have an account.
-    #[error("as many users as it can have an account of that budget already")]
+    #[error("that budget has reached its maximum number of user accounts")]
     TooManyUsers,
 }
 
 impl Ledger {
-    /// The decisions that are remembered, the latest last.
+    /// The retained decisions, oldest first.
     pub fn decisions(&self) -> impl DoubleEndedIterator<Item = &DecisionRecord> {
         self.decisions.iter()
     }
 
-    /// A budget that is configured, or was.
+    /// Looks up a budget, even if it was removed.
     #[must_use]
     pub fn budget(&self, id: BudgetId) -> Option<&Budget> {
         self.books.get(&id.budget()).map(|book| &book.budget)
     }
 
-    /// Makes a decision, once.
+    /// Applies a decision. Repeating its ID returns the earlier result.
     ///
     /// # Errors
-    /// When it fits nothing; nothing is changed then.
+    /// A [`DecisionError`] if the decision cannot be applied. The ledger is then unchanged.
     pub fn decide(&mut self, at: WallMs, decision: &Decision) -> Result<DecisionRecord, DecisionError> {
         if let Some(known) = self.decisions.iter().find(|decided| decided.decision.id == decision.id) {
             return Ok(known.clone());
@@ -171,7 +160,7 @@ impl Ledger {
         Ok(decided)
     }
 
-    /// The process that speaks for an edge, when its life is lost: it must register anew.
+    /// Boot ID of the edge's process if its current incarnation is lost. That process must register again.
     #[must_use]
     pub fn lost_process(&self, edge: &Name) -> Option<u64> {
         self.edges.get(edge).and_then(super::EdgeIncarnations::lost_process)
@@ -267,8 +256,8 @@ impl BudgetAccounts {
 }
 
 impl LedgerAccount {
-    /// A holder never spends again; what it did not tell as spent counts so from now on, or comes back. How much that is,
-    /// beyond what was decided before.
+    /// Marks a holder as lost, and writes off or refunds its unspent credit. Returns that amount, excluding what
+    /// earlier decisions covered.
     fn write_off(&mut self, holder_id: &HolderId, refund: bool) -> Amount {
         let Some(holder) = self.holders.get_mut(holder_id) else { return Amount::ZERO };
         let before = std::mem::replace(&mut holder.lost, true);

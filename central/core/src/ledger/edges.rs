@@ -1,4 +1,5 @@
-//! Incarnations of an edge: which is current, which still owe receipts or a last word, which processes were superseded.
+//! The incarnations of an edge: the current one, those that still owe receipts or a final report, and superseded
+//! processes.
 
 use std::collections::BTreeMap;
 
@@ -8,27 +9,28 @@ use wire::ledger::FinalReport;
 
 use super::RegisterOutcome;
 
-/// Superseded processes remembered, so that one which missed the message cannot take its identity back.
+/// Superseded processes are remembered, so that one that missed the message cannot take its identity back.
 const MAX_SUPERSEDED: usize = 32;
 
-/// One edge.
+/// The ledger's record of one edge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct EdgeIncarnations {
     boot: u64,
     current: Incarnation,
     superseded_boots: Vec<u64>,
-    /// Incarnations not closed. One that is not here was closed, or never was.
+    /// Incarnations that are not closed. Any other was closed or never existed.
     open: BTreeMap<Incarnation, OpenIncarnation>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct OpenIncarnation {
-    /// Receipts applied, which is the position of the next.
+    /// Number of applied receipts, which is also the position of the next.
     next: u64,
     final_report: Option<FinalReport>,
-    /// An operator said that it never spends again.
+    /// An operator declared the incarnation lost.
     lost: bool,
-    /// The highest number under which it forgot an end user: rows below it of a user who is not known say nothing.
+    /// The highest sequence number at which the edge evicted an end user. Earlier rows of unknown users are stale and
+    /// ignored.
     last_eviction: u64,
 }
 
@@ -79,7 +81,7 @@ impl EdgeIncarnations {
         }
     }
 
-    /// Marks lives that are not closed as lost: this one, or all. Returns which.
+    /// Marks one open incarnation as lost, or all of them. Returns those marked.
     pub(super) fn mark_lost(&mut self, only: Option<Incarnation>) -> Vec<Incarnation> {
         let chosen = self
             .open
@@ -93,7 +95,7 @@ impl EdgeIncarnations {
             .collect()
     }
 
-    /// The process whose life is lost, and which is not told yet of another.
+    /// Boot ID of the process whose incarnation is lost and which has no new one yet.
     pub(super) fn lost_process(&self) -> Option<u64> {
         self.open.get(&self.current).filter(|spool| spool.lost).map(|_spool| self.boot)
     }
@@ -102,16 +104,16 @@ impl EdgeIncarnations {
         self.open.contains_key(&incarnation)
     }
 
-    /// Whether this incarnation was once given and has ended.
+    /// Whether this incarnation was assigned and has been closed.
     pub(super) fn is_closed(&self, incarnation: Incarnation) -> bool {
         incarnation <= self.current && !self.is_open(incarnation)
     }
 
-    /// Takes `len` receipts from position `first`. Returns the next position expected and how many were known already.
+    /// Accepts `len` receipts from position `first`. Returns the next expected position and the number of duplicates.
     pub(super) fn advance(&mut self, incarnation: Incarnation, first: u64, len: usize) -> (u64, usize) {
         let end = first.saturating_add(len as u64);
         let Some(spool) = self.open.get_mut(&incarnation) else {
-            // Closed, so that all its receipts were applied.
+            // The incarnation is closed, so all its receipts were applied.
             return (end, len);
         };
         if first > spool.next {
@@ -131,7 +133,7 @@ impl EdgeIncarnations {
         }
     }
 
-    /// Removes and returns the last word of an incarnation whose receipts are all applied.
+    /// Removes and returns the final report of an incarnation whose receipts are all applied.
     pub(super) fn take_finished(&mut self, incarnation: Incarnation) -> Option<FinalReport> {
         let spool = self.open.get(&incarnation)?;
         let is_complete = spool.final_report.as_ref().is_some_and(|report| spool.next >= report.receipts);

@@ -1,4 +1,4 @@
-//! Who holds credit, as an operator looks at it: one row per budget, window and life of an edge.
+//! Listing of leases for operators: one row per account, window and edge incarnation.
 
 use base::{Amount, BudgetId, Incarnation, Name, Unit, WallMs, WindowId};
 
@@ -6,60 +6,56 @@ use super::account::LedgerAccount;
 use super::rows::ScanCursor;
 use super::{BudgetAccounts, Ledger};
 
-/// Credit of one budget's window at one life of an edge, in the budget's unit.
+/// The lease of one edge incarnation on one account and window, in the budget's unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseRow {
-    /// Which budget.
     pub budget: BudgetId,
-    /// Its name.
+    /// The budget's name.
     pub name: Name,
-    /// What it counts.
     pub unit: Unit,
-    /// The end user's hash; 0 of a budget that has one account.
+    /// The end user's hash; 0 unless the budget is per user.
     pub user: u64,
-    /// Which window.
     pub window: WindowId,
-    /// The edge.
     pub edge: Name,
-    /// Which life of it.
     pub incarnation: Incarnation,
-    /// Whether that life may still get credit; one that may not and holds some keeps it charged until the window ends.
+    /// Whether the incarnation may still get credit. The credit of an inactive one counts as used until the window
+    /// ends.
     pub is_active: bool,
-    /// Whether an operator said that it never spends again: what is unspent counts as spent.
+    /// Whether an operator declared the incarnation lost. Its unspent credit then counts as spent.
     pub lost: bool,
-    /// What came back by an operator's word; part of `returned`.
+    /// Credit refunded by an operator; included in `returned`.
     pub refunded: Amount,
-    /// Everything granted to it.
+    /// Total granted.
     pub granted: Amount,
-    /// What it said it spent.
+    /// Total reported as spent.
     pub spent: Amount,
-    /// What it gave back.
+    /// Total returned.
     pub returned: Amount,
-    /// Held by its calls, or available to them, as far as it said.
+    /// Credit held by its calls or available to them, according to its reports.
     pub unspent: Amount,
-    /// What it would like to have unspent.
+    /// The edge's target for its unspent credit.
     pub demand: Amount,
-    /// What its waiting call lacks.
+    /// Credit that its waiting call lacks.
     pub shortfall: Amount,
-    /// When it last asked, by the ledger's time; the first instant: never.
+    /// The ledger's time at its last request; zero if there was none.
     pub last_seen: WallMs,
 }
 
-/// A look at all credit that others may interrupt: each account is whole, and between two of them the ledger may change.
+/// A resumable scan of all leases. Each account is read atomically, but the ledger may change between accounts.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseScan {
     after: Option<ScanCursor>,
-    /// What was found so far, by budget, user and window.
+    /// The leases found so far, ordered by budget, user and window.
     pub rows: Vec<LeaseRow>,
 }
 
 impl Ledger {
-    /// All credit that is out, and who asks for some, by budget, user and window.
+    /// All leases, including holders that only request credit, ordered by budget, user and window.
     pub fn leases(&self) -> impl Iterator<Item = LeaseRow> {
         self.accounts_after(None).flat_map(|(cursor, book, account)| self.holders(cursor, book, account))
     }
 
-    /// Who holds credit of one account, in any window.
+    /// The leases of one account, in all windows.
     pub fn leases_of(&self, account: BudgetId) -> impl Iterator<Item = LeaseRow> {
         let (id, user) = (account.budget(), account.user());
         let book = self.books.get(&id).into_iter();
@@ -73,7 +69,7 @@ impl Ledger {
         accounts.flat_map(move |(slot, book, account)| self.holders((id, slot), book, account))
     }
 
-    /// Looks at `most` accounts more; whether that were the last.
+    /// Scans up to `max_accounts` more accounts. Returns whether the scan is complete.
     pub fn scan_leases(&self, listing: &mut LeaseScan, max_accounts: usize) -> bool {
         let (mut visited, mut after) = (0, listing.after);
         for (cursor, book, account) in self.accounts_after(listing.after).take(max_accounts) {

@@ -1,4 +1,5 @@
-//! Reports in, grants out: counters are merged, each budget that was asked is shared once, and every row is answered.
+//! Turns reports into grants: merges the counters, distributes the pool of each requested budget once, and responds to
+//! every row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,23 +12,23 @@ use super::share::{CreditClaim, share};
 use super::{AccountSlot, BudgetAccounts, EdgeIncarnations, Ledger};
 use crate::LogMs;
 
-/// An ask older than this gets nothing; edges repeat theirs four times a second while it stands.
+/// A credit request older than this gets nothing. Edges repeat a pending request four times a second.
 const STALE_MS: u64 = 2_000;
 
-/// Rows to answer, by holder.
+/// The rows to include in each holder's response.
 type PendingRows = BTreeMap<(Name, Incarnation), BTreeSet<(BudgetId, WindowId)>>;
 
-/// Sums over an account's holders. They are the same in every answer of one entry, and so are made once.
+/// Sums over an account's leases. They are the same in all responses of one entry, so they are computed once.
 #[derive(Clone, Copy, Debug)]
 struct AccountSums {
     spent: Amount,
-    /// The pool, and what live holders may give back.
+    /// The pool plus the credit that active holders could return.
     attainable: u128,
 }
 
 impl Ledger {
-    /// Merges edges' counters and grants what they ask for, all together, at the entry's time. The answers go to edges
-    /// that reported and to edges that must give credit back.
+    /// Merges the edges' counters and serves their requests together, at the entry's time. Returns responses for the
+    /// edges that reported, and for others whose grant or recall changed.
     pub fn report(
         &mut self,
         (at, clock): (WallMs, LogMs),
@@ -85,7 +86,7 @@ impl Ledger {
             if known || row.window != WindowId(0) || book.removed || is_page {
                 rows.insert((row.budget, row.window));
             }
-            // A row of a window that ended asks for the one that is open, unless that has a row of its own.
+            // A row of an ended window requests credit in the open window, unless that has its own row.
             let first = row.window == WindowId(0) && !known;
             let requests_credit = first || row.demand > Amount::ZERO || row.shortfall > Amount::ZERO;
             if let Some(open) = open
@@ -94,7 +95,7 @@ impl Ledger {
                 book.record_demand((user, open), &holder_id, row, now);
                 rows.insert((row.budget, open));
             } else if let Some(open) = open.filter(|open| book.has_lease((user, *open), &holder_id)) {
-                // The answer to an ask may have been lost that brought credit of the window after.
+                // An earlier response that granted credit in the next window may have been lost.
                 rows.insert((row.budget, open));
             }
             requested.insert(row.budget);
@@ -136,11 +137,11 @@ struct Reporter<'a> {
 }
 
 impl BudgetAccounts {
-    /// Merges a row's counters; whether its holder is known in its window.
+    /// Merges a row's counters. Returns whether the holder has a lease in the row's window.
     fn merge(&mut self, holder_id: &HolderId, row: &CreditReportRow) -> bool {
         let Some(account) = self.accounts.get_mut(&(row.budget.user(), row.window)) else { return false };
-        // Counters only rise, so that a row before one that was heard says nothing; and it may be of a time before its user was
-        // forgotten, whose counters began anew.
+        // Counters only grow, so an older row carries no news. It may also predate an eviction of its user, which reset
+        // the counters.
         if row.budget.user() != 0
             && account.holders.get(holder_id).is_some_and(|holder| row.sequence < holder.sequence)
         {
@@ -163,7 +164,7 @@ impl BudgetAccounts {
         }
     }
 
-    /// Notes what a holder wants, unless a later row said otherwise.
+    /// Records a holder's demand, unless a later row has already arrived.
     fn record_demand(&mut self, slot: AccountSlot, holder_id: &HolderId, row: &CreditReportRow, now: WallMs) {
         let account = self.accounts.entry(slot).or_default();
         let holder = account.holders.entry(holder_id.clone()).or_default();
@@ -177,7 +178,7 @@ impl BudgetAccounts {
         }
     }
 
-    /// Shares the open window's pool among all that asked lately.
+    /// Distributes the open window's pool among the holders with recent requests.
     fn distribute(
         &mut self,
         id: BudgetId,
@@ -219,8 +220,8 @@ impl BudgetAccounts {
             if award.grant >= holder.shortfall {
                 holder.shortfall = Amount::ZERO;
             }
-            // An idle holder sends no reports. It is told when it has too much of what remains, and a recall is repeated to it
-            // in case the message was lost. Neither changes the ledger.
+            // An idle holder sends no reports. It is notified when it holds too much of the remaining budget, and a
+            // recall is repeated in case the message was lost. Neither changes the ledger.
             let needs_reminder = !claim.fresh && (award.keep.is_some() || claim.unspent.0 > tolerated);
             if award.grant > Amount::ZERO || award.keep != holder.keep || needs_reminder {
                 holder.keep = award.keep;
@@ -256,7 +257,7 @@ impl BudgetAccounts {
             (false, false) => WindowState::Settled,
         };
         let limit = self.budget.limit;
-        // What it has itself cannot come to it.
+        // The holder's own credit cannot be granted to it again.
         let own = if live { holder.unspent() } else { Amount::ZERO };
         let remaining =
             if open { saturating_amount(sums.attainable.saturating_sub(own.0.into())) } else { Amount::ZERO };

@@ -1,29 +1,30 @@
-//! What comes free as time passes: the budget of a span that moves with time.
+//! Rolling budgets, implemented as a token bucket.
 //!
-//! A bucket of a fifth of the limit is filled with the other four fifths per span, and never holds more than it can take
-//! together with what edges have and did not spend:
+//! The bucket's capacity `b` is a fifth of the limit. It is refilled at rate `r` with the other four fifths per span.
+//! Credit that edges hold and have not spent counts against the capacity:
 //!
 //! ```text
 //! minted ≤ spent + b,   b + r · span ≤ limit
 //! ```
 //!
-//! For any span of time: spent at its end − spent at its start ≤ minted at its end − (minted at its start − b)
-//! ≤ b + r · span ≤ limit, whoever holds the credit meanwhile. Time is the log's clock, which never runs ahead.
+//! So for any span: spent at its end − spent at its start ≤ minted at its end − (minted at its start − b) ≤ b + r ·
+//! span ≤ limit, no matter which edges hold the credit meanwhile. Time is the log clock, which never runs ahead of real
+//! time.
 
 use base::Amount;
 use serde::{Deserialize, Serialize};
 
 use crate::LogMs;
 
-/// The bucket's share of the limit: one part in so many.
+/// The bucket's capacity is the limit divided by this.
 const BUCKET_DIVISOR: u64 = 5;
 
-/// What a budget allows.
+/// The limit of a rolling budget.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RollingLimit {
-    /// Most of any span.
+    /// Maximum spending in any span.
     pub(super) limit: Amount,
-    /// How long a span is.
+    /// Length of the span.
     pub(super) seconds: u32,
 }
 
@@ -38,18 +39,18 @@ impl RollingLimit {
     }
 }
 
-/// What came free so far.
+/// The total credit minted for a rolling budget so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RollingBucket {
     pub(super) total: u128,
-    /// The log's clock then.
+    /// The log clock at the last refill.
     at: LogMs,
-    /// What is left of a unit, in parts of a span.
+    /// The fraction of a unit carried over, in units times milliseconds of the span.
     remainder: u128,
 }
 
 impl RollingBucket {
-    /// What came free by `clock`, `spent` having been spent by then as far as is known.
+    /// Refills the bucket up to `clock`, given the known spending at that time.
     pub(super) fn next(before: Option<Self>, roll: RollingLimit, spent: u128, clock: LogMs) -> Self {
         let ceiling = spent + u128::from(roll.bucket());
         let Some(before) = before else {
@@ -59,7 +60,7 @@ impl RollingBucket {
         let parts = u128::from(roll.limit.0 - roll.bucket()) * elapsed_ms + before.remainder;
         let (more, remainder) = (parts / roll.span_ms(), parts % roll.span_ms());
         let total = before.total.saturating_add(more);
-        // A full bucket keeps no fraction; a smaller limit takes back nothing that came free.
+        // A full bucket carries no fraction over. Lowering the limit does not take back minted credit.
         let (total, remainder) =
             if total >= ceiling { (ceiling.max(before.total), 0) } else { (total, remainder) };
         Self { total, at: before.at.max(clock), remainder }
@@ -85,7 +86,7 @@ mod tests {
     }
 
     proptest! {
-        /// Spends all that is there, or part of it, at times of any distance: no span has more than the limit.
+        /// Spends all or part of the available credit at arbitrary intervals. No span may exceed the limit.
         #[test]
         fn no_span_spends_more_than_the_limit(
             limit in 1u64..5_000,

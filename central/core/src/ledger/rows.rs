@@ -1,4 +1,4 @@
-//! The ledger as an operator checks it: one row per budget and window, each of which must balance.
+//! The ledger's balance check for operators: one row per budget and window, each of which must balance.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,22 +10,19 @@ use super::account::{LedgerAccount, saturating_amount};
 use super::edges::EdgeIncarnations;
 use super::{AccountSlot, BudgetAccounts, Ledger};
 
-/// One budget's window, in the budget's unit.
+/// The balance of one budget and window, in the budget's unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerRow {
-    /// Which budget.
     pub budget: BudgetId,
-    /// Its name.
+    /// The budget's name.
     pub name: Name,
-    /// What it counts.
     pub unit: Unit,
-    /// Which window.
     pub window: WindowId,
-    /// Accounts that are summed here: one, or one per end user who was seen.
+    /// Number of accounts summed in this row: one, or one per known end user.
     pub accounts: u64,
-    /// Whether grants may still come of it.
+    /// Whether the window may still grant credit.
     pub open: bool,
-    /// What may be spent in the window.
+    /// The spending limit of the window.
     pub limit: Amount,
     /// ΣG: everything ever granted.
     pub granted: u128,
@@ -33,41 +30,42 @@ pub struct LedgerRow {
     pub returned: u128,
     /// Charges of applied receipts.
     pub receipts: Amount,
-    /// What ended incarnations may have spent beyond their receipts.
+    /// Amounts that ended incarnations may have spent beyond their receipts.
     pub crash: Amount,
-    /// Settled at edges, receipts on their way.
+    /// Settled at edges, with receipts still in flight.
     pub settling: Amount,
-    /// Held by calls in progress, or available, at edges that live.
+    /// Held by calls in progress, or available, at active incarnations.
     pub outstanding: Amount,
-    /// Neither settled nor returned by incarnations that ended without a last word, or left when the window was sealed.
+    /// Neither settled nor returned by incarnations that ended without a final report, or unsettled when the window was
+    /// sealed.
     pub orphaned: Amount,
-    /// What lost lives of edges may have spent, and no receipt or last word told of; counts as spent.
+    /// Credit of lost incarnations that no receipt or final report covers; counts as spent.
     pub written_off: Amount,
-    /// Costs beyond holds, and what refunded edges spent all the same; charged before any new grant.
+    /// Costs beyond holds, and spending of refunded credit; charged before any new grant.
     pub overrun: Amount,
-    /// What operators charged, less what they credited.
+    /// Operators' manual charges minus their credits.
     pub corrected: i128,
-    /// All that counts as spent.
+    /// The total that counts as spent.
     pub spent: Amount,
-    /// What may still be granted.
+    /// Credit that may still be granted.
     pub left: Amount,
     /// Whether ΣG − ΣR = receipts + crash + settling + outstanding + orphaned + written off, exactly.
     pub balanced: bool,
 }
 
-/// Where a look at all accounts goes on.
+/// The position at which a scan of all accounts resumes.
 pub(super) type ScanCursor = (BudgetId, AccountSlot);
 
-/// A look at all accounts that others may interrupt: each account is whole, and between two of them the ledger may change.
+/// A resumable scan of all balances. Each account is read atomically, but the ledger may change between accounts.
 #[derive(Clone, Debug, Default)]
 pub struct BalanceScan {
     after: Option<ScanCursor>,
-    /// By budget and window, the accounts of all users together.
+    /// Rows by budget and window, summed over all users' accounts.
     rows: BTreeMap<(BudgetId, WindowId), LedgerRow>,
 }
 
 impl BalanceScan {
-    /// Every budget's windows that are kept, oldest first.
+    /// The retained windows of every budget, oldest first.
     #[must_use]
     pub fn rows(self) -> Vec<LedgerRow> {
         self.rows.into_values().collect()
@@ -82,7 +80,7 @@ impl BalanceScan {
 }
 
 impl Ledger {
-    /// Every budget's windows that are kept, oldest first.
+    /// Computes the balance of every budget's retained windows, oldest first.
     #[must_use]
     pub fn check(&self) -> Vec<LedgerRow> {
         let mut check = BalanceScan::default();
@@ -90,7 +88,7 @@ impl Ledger {
         check.rows()
     }
 
-    /// Looks at `most` accounts more; whether that were the last.
+    /// Scans up to `max_accounts` more accounts. Returns whether the scan is complete.
     pub fn scan_balances(&self, check: &mut BalanceScan, max_accounts: usize) -> bool {
         let (mut visited, mut after) = (0, check.after);
         for (cursor, book, account) in self.accounts_after(check.after).take(max_accounts) {
@@ -103,7 +101,7 @@ impl Ledger {
         visited < max_accounts
     }
 
-    /// All accounts, or those after one.
+    /// All accounts, or those after the cursor.
     pub(super) fn accounts_after(
         &self,
         after: Option<ScanCursor>,
@@ -123,7 +121,7 @@ impl Ledger {
 }
 
 impl Ledger {
-    /// The open window of one account: a budget's own, or an end user's. `None`: nobody asked for credit in it yet.
+    /// The balance of one account's open window; `None` if no credit was requested in it yet.
     #[must_use]
     pub fn current_row(&self, account: BudgetId) -> Option<LedgerRow> {
         let book = self.books.get(&account.budget())?;

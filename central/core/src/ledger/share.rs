@@ -1,37 +1,37 @@
-//! How a pool is shared among those who ask: a pure function of the pool and the claims, in the budget's unit.
+//! Division of a pool of credit among lease holders: a pure function of the pool and the claims, in the budget's unit.
 //!
-//! Calls that wait come first, the one that lacks least before the others. The rest goes to targets: whole while all
-//! targets fit in half of the pool, else half of the pool by water filling, so that grants shrink as the pool does. When
-//! the pool holds less than two waiting calls per edge, nothing but waiting calls is granted. A call that cannot be
-//! granted makes everybody else give back what they do not use.
+//! Waiting calls are served first, smallest shortfall first. The rest goes towards the holders' targets: in full while
+//! all targets fit in half of the pool, otherwise half of the pool is divided by water filling, so that grants shrink
+//! with the pool. When the pool covers fewer than two waiting calls per edge, only waiting calls are served. If a
+//! waiting call cannot be served, unused credit is recalled from all other holders.
 
 use base::Amount;
 
-/// What one holder has and asks for.
+/// One holder's credit and demand.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct CreditClaim {
-    /// Credit it neither settled nor returned.
+    /// Credit that is neither spent nor returned.
     pub(super) unspent: Amount,
-    /// Credit it would like to have unspent.
+    /// The holder's target for its unspent credit.
     pub(super) demand: Amount,
-    /// What its waiting call lacks.
+    /// Credit that its waiting call lacks.
     pub(super) shortfall: Amount,
-    /// What a waiting call of it last lacked.
+    /// The last non-zero `shortfall`, as an estimate of the size of a call.
     pub(super) last_shortfall: Amount,
-    /// Whether it asked lately; a stale ask gets nothing, since nobody may be there to use it.
+    /// Whether the request is recent. A stale one gets nothing, since the edge may be gone.
     pub(super) fresh: bool,
 }
 
-/// What one holder gets.
+/// The result for one holder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct CreditAward {
-    /// More credit.
+    /// Additional credit.
     pub(super) grant: Amount,
-    /// Give back what exceeds this.
+    /// A recall: the holder should return unspent credit above this amount.
     pub(super) keep: Option<Amount>,
 }
 
-/// Shares `pool`. `excess` is what grants exceed the limit by, after it was lowered.
+/// Divides `pool` among the claims. `excess` is the amount by which grants exceed a lowered limit.
 pub(super) fn share(pool: Amount, excess: Amount, claims: &[CreditClaim]) -> Vec<CreditAward> {
     let mut awards = vec![CreditAward::default(); claims.len()];
     let mut remaining = pool;
@@ -45,7 +45,7 @@ pub(super) fn share(pool: Amount, excess: Amount, claims: &[CreditClaim]) -> Vec
     awards
 }
 
-/// Grants what waiting calls lack, the least first. Returns who got nothing, the one that lacks least first.
+/// Grants the shortfalls of waiting calls, smallest first. Returns the indexes of the unserved claims in that order.
 fn serve_waiting(remaining: &mut Amount, claims: &[CreditClaim], awards: &mut [CreditAward]) -> Vec<usize> {
     let mut waiting: Vec<(Amount, usize)> = claims
         .iter()
@@ -84,13 +84,13 @@ fn prefetch(remaining: Amount, claims: &[CreditClaim], awards: &mut [CreditAward
         .collect();
     let parts = water_fill(Amount(remaining.0 / 2), &requests);
     for ((award, claim), part) in awards.iter_mut().zip(claims).zip(parts) {
-        // Whole calls, as far as their size is known: a fraction of one would be of no use to anybody.
+        // Round down to whole calls where their size is known, since a fraction of a call is unusable.
         let fraction = part.0.checked_rem(claim.last_shortfall.0).unwrap_or(0);
         award.grant = award.grant.saturating_add(Amount(part.0 - fraction));
     }
 }
 
-/// Water filling: everyone gets the ask or the common level, whichever is less, and the levels sum to at most `water`.
+/// Water filling: each claim gets its request or the common level, whichever is less. The parts sum to at most `water`.
 fn water_fill(water: Amount, requests: &[Amount]) -> Vec<Amount> {
     let mut order: Vec<usize> = (0..requests.len()).collect();
     order.sort_by_key(|at| requests.get(*at).copied());
@@ -106,7 +106,8 @@ fn water_fill(water: Amount, requests: &[Amount]) -> Vec<Amount> {
     parts
 }
 
-/// Everyone but the one that lacks least keeps half of a fair share; nothing, when that is worth less than two calls.
+/// Recalls credit above half of a fair share, or all credit if that covers fewer than two calls. The unserved holder
+/// with the smallest shortfall is exempt, unless grants exceed the limit.
 fn recall(
     remaining: Amount,
     excess: Amount,

@@ -40,7 +40,7 @@ fn grants_never_exceed_the_limit_and_returned_credit_is_granted_again() {
     ask(&mut ledger, "a", NOON, CreditReportRow { shortfall: Amount(90), ..row(0, 0, 90) });
     let short = ask(&mut ledger, "b", NOON, CreditReportRow { shortfall: Amount(40), ..row(0, 0, 40) });
     assert_eq!((short.granted, short.exhausted), (Amount::ZERO, false));
-    // What the first gives back goes to the one that waits at once, without another ask.
+    // Credit returned by the first edge goes to the waiting edge at once, without another request.
     let grants = ledger.report(when(NOON + 10), &[(name("a"), report(FIRST, row(10, 80, 0)))]);
     let to_b = grants.iter().find(|(edge, _grants)| *edge == name("b")).unwrap();
     assert_eq!(to_b.1.rows[0].granted, Amount(40));
@@ -88,7 +88,7 @@ fn a_crashed_incarnation_is_charged_to_its_ceiling_and_gives_the_rest_back() {
     let row = balanced(&ledger);
     assert_eq!((row.receipts, row.crash, row.left), (Amount(30), Amount(20), Amount(50)));
 
-    // Whatever comes late of it changes nothing.
+    // Late messages of the closed incarnation change nothing.
     assert!(ledger.close(&name("a"), &final_report).unwrap().crash.is_empty());
     assert_eq!(ledger.receipts(&name("a"), &batch(2, &[(9, 0)])).new_receipts.len(), 0);
     ledger.report(when(NOON), &[(name("a"), report(FIRST, row_of(0, 80, 0)))]);
@@ -206,7 +206,7 @@ fn each_user_has_the_whole_limit_and_what_they_spent_is_remembered_without_a_hol
         (Amount(6), Amount::ZERO, Amount::ZERO)
     );
 
-    // Sent twice before the user was forgotten, and one of them late: the counters since then began anew.
+    // A duplicate row from before the user's eviction arrives late, after the counters were reset.
     let late = CreditReportRow { sequence: 22, ..row(2, 4, 0) };
     let answer = of_user(&mut ledger, 7, late).unwrap();
     assert_eq!(
@@ -341,7 +341,7 @@ fn row_of(spent: u64, returned: u64, want: u64) -> CreditReportRow {
     }
 }
 
-/// Noon, and the log's clock in step with it.
+/// A wall time, with the log clock in step.
 pub(super) fn when(ms: u64) -> (WallMs, LogMs) {
     (at(ms), LogMs(ms - NOON))
 }
@@ -390,7 +390,7 @@ pub(super) fn batch(first: u64, charges: &[(u64, u64)]) -> ReceiptBatch {
     ReceiptBatch { incarnation: FIRST, first, receipts: charges.iter().map(receipt).collect() }
 }
 
-/// The one row of a total, which must balance.
+/// The single row of a `total` budget, which must balance.
 pub(super) fn balanced(ledger: &Ledger) -> LedgerRow {
     let rows = ledger.check();
     assert!(rows.iter().all(|row| row.balanced), "{rows:?}");
@@ -398,8 +398,8 @@ pub(super) fn balanced(ledger: &Ledger) -> LedgerRow {
 }
 
 proptest! {
-    /// Two edges ask, spend what they have when they like, and tell it late or never; the auditor sees true time. No span
-    /// of the budget's length has more than its limit.
+    /// Two edges request credit, spend it at arbitrary times, and report late or never. Measured in true time, no span
+    /// of the budget's length may exceed its limit.
     #[test]
     fn no_span_of_a_rolling_budget_spends_more_than_its_limit(
         steps in prop::collection::vec((0u64..4_000, 0usize..2, 0u64..60, any::<bool>(), any::<bool>()), 1..120),

@@ -1,5 +1,5 @@
-//! A sealed credential is bound to the origin and the authentication scheme that it was given for. Without this rule,
-//! whoever may change a provider's address could read its credential.
+//! A sealed credential is bound to the origin and the authentication scheme that it was set for. Otherwise anyone who
+//! may change a provider's address could read its credential.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Provider};
 use crate::CredentialId;
 use crate::catalog::CatalogProblem;
 
-/// For each sealed credential, the newest form of its provider that had the key.
+/// For each sealed credential, the newest version of its provider that had the key.
 pub type CredentialBindings = BTreeMap<CredentialId, Provider>;
 
-/// Whether a credential that was given for `given` may be used by `now`.
+/// Whether a credential that was set for `given` may be used by `now`.
 pub(super) fn is_reusable(given: &Provider, now: &Provider) -> bool {
     given.auth == now.auth && origin(&given.base_url) == origin(&now.base_url)
 }
@@ -27,8 +27,8 @@ pub fn misdirected<'a>(
     })
 }
 
-/// Providers with a single unnamed key that need a credential and have no usable one. `sealed` tells whether a key has a
-/// credential at all, `usable` whether that credential may be used in `next`.
+/// Reports providers with a single unnamed key that need a credential and have no usable one. `sealed` returns whether
+/// a key has any credential, and `usable` whether that credential may be used in `next`.
 pub(super) fn missing_default_keys(
     current: &Catalog,
     next: &Catalog,

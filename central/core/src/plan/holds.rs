@@ -1,4 +1,5 @@
-//! Remarks on models whose worst-case hold is large beside a budget, so that calls without `max_tokens` queue or get a lower cap.
+//! Warnings about models whose worst-case hold is large relative to a budget, so that calls without `max_tokens` queue
+//! or get a lower cap.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use wire::catalog::{Budget, BudgetMode, BudgetScope, Catalog, Model, WhenShort, 
 
 use super::warnings::may_pay;
 
-/// A budget that holds fewer calls than this at once is remarked on.
+/// A budget that can hold fewer concurrent calls than this gets a warning.
 const MIN_CONCURRENT_CALLS: u64 = 10;
 
 /// Budgets of one unit that pay for the same models; `None` stands for all models.
@@ -21,7 +22,7 @@ pub(super) struct HoldWarnings {
 }
 
 impl HoldWarnings {
-    /// Names the model of which a budget holds the fewest calls at once, if those are few.
+    /// Warns about the model with the largest hold, if the budget fits too few of its calls at once.
     pub(super) fn of_budget(&mut self, budget: &Budget, next: &Catalog) -> Option<String> {
         let capacity = capacity(budget)?;
         let largest = self.largest.entry(class(budget)).or_insert_with(|| {
@@ -32,7 +33,7 @@ impl HoldWarnings {
         Some(format!("model {model}: {}", warning(capacity.checked_div(*hold)?, budget)?))
     }
 
-    /// Names the budget that holds the fewest calls of a model at once, if those are few.
+    /// Warns about the budget that fits the fewest calls of a model at once, if they are too few.
     pub(super) fn of_model(&mut self, model: &Model, next: &Catalog) -> Option<String> {
         let smallest = self.smallest.get_or_insert_with(|| smallest(next));
         let budgets = smallest.iter().filter(|budget| may_pay(budget, model, next));
@@ -68,7 +69,7 @@ fn class(budget: &Budget) -> BudgetClass {
     (budget.unit, models)
 }
 
-/// The most that calls can hold of a strict budget together: its limit, or the fifth of a rolling one that is free at once.
+/// The maximum total of holds on a strict budget: its limit, or the bucket (a fifth) of a rolling one.
 fn capacity(budget: &Budget) -> Option<u64> {
     let parts = if matches!(budget.window, Window::Rolling { .. }) { 5 } else { 1 };
     (budget.mode == BudgetMode::Strict && budget.limit.0 > 0).then_some(budget.limit.0 / parts)
@@ -89,7 +90,7 @@ fn hold(model: &Model, unit: Unit) -> Option<u64> {
     }
 }
 
-/// The consequence of holding only so many `calls` at once, and the remedy; `None` if they are enough.
+/// Describes the consequence of fitting only `calls` holds at once, with a hint; `None` if they are enough.
 fn warning(calls: u64, budget: &Budget) -> Option<String> {
     let what = match (calls, budget.credit.when_short == WhenShort::Queue) {
         (MIN_CONCURRENT_CALLS.., _) => return None,

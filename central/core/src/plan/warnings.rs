@@ -1,4 +1,4 @@
-//! What an operator should know of an object that is consistent and will yet not do what was likely meant.
+//! Warnings about objects that are valid but probably do not do what the operator intended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +8,10 @@ use wire::catalog::{Budget, BudgetScope, Catalog, CatalogObject, Model, Operatio
 
 use super::holds::HoldWarnings;
 
-/// Most names that one remark lists.
 const MAX_LISTED_NAMES: usize = 5;
 
-/// Remarks on budgets by unit and by the models that they pay for (`None`: all), so that many budgets share one pass over
-/// the models.
+/// Budget warnings by unit and by the models paid for (`None`: all), so that many budgets share one pass over the
+/// models.
 #[derive(Debug, Default)]
 pub(super) struct WarningCache {
     unbounded: BTreeMap<(Unit, Option<BudgetScope>), Option<String>>,
@@ -34,7 +33,7 @@ impl WarningCache {
     }
 }
 
-/// Remarks on an object that is new or changed, within the configuration that would be in force.
+/// The warnings for a new or changed object within the resulting configuration.
 pub(super) fn for_object(
     object: &CatalogObject,
     next: &Catalog,
@@ -78,14 +77,14 @@ pub(super) fn for_object(
     }
 }
 
-/// Files of one name may differ from edge to edge, and so may what they hold for the same call.
+/// Tokenizer files of the same name may differ between edges, which then take different holds for the same call.
 fn tokenizer_warning(model: &Model) -> Option<String> {
     let name = model.tokenizer.as_deref()?;
     match name.parse() {
         Ok(TokenizerRef::BuiltIn(_) | TokenizerRef::File { digest: Some(_), .. }) => None,
         Ok(TokenizerRef::File { digest: None, .. }) => Some(format!(
-            "tokenizer {name} is whatever {name}.json each edge has in its directory of tokenizers: add `@sha256:` and \
-             what `sha256sum` prints, and all count alike"
+            "tokenizer {name} is read from {name}.json in each edge's tokenizer directory, and those files may differ: add `@sha256:` and \
+             the output of `sha256sum` so that all edges count alike"
         )),
         Err(bad) => {
             Some(format!("tokenizer {name} {bad}; until then strict budgets hold a token for each byte"))
@@ -93,7 +92,7 @@ fn tokenizer_warning(model: &Model) -> Option<String> {
     }
 }
 
-/// Before its first version a price is unknown.
+/// A price is unknown before its first version.
 fn late_price_warning(model: &Model) -> Option<String> {
     let first = model.price.as_ref()?.versions.first()?;
     let late = first.from > WallMs::default();
@@ -102,7 +101,7 @@ fn late_price_warning(model: &Model) -> Option<String> {
     })
 }
 
-/// What a new form of a model does to bills that were written: a version's rates are what they are computed with.
+/// Warns if a price version changes or is removed, because existing receipts were computed with its rates.
 pub(super) fn repricing_warning(old: &Model, new: &Model) -> Option<String> {
     let (old, new) = (old.price.as_ref()?, new.price.as_ref()?);
     let listed = old.versions.len().max(new.versions.len()) > 1;
@@ -112,13 +111,13 @@ pub(super) fn repricing_warning(old: &Model, new: &Model) -> Option<String> {
     };
     let changed = old.versions.iter().find(|version| !is_retained(version)).filter(|_| listed);
     changed.map(|_version| {
-        "a version of the price changes or goes: bills written under it stay as they are, and cannot be recomputed; \
+        "a price version is changed or removed: existing receipts keep their cost and cannot be recomputed; \
          add a version with a later `from` instead"
             .to_owned()
     })
 }
 
-/// A model server is reached by the edges of its region alone. Without any edge yet, there is nothing to tell by.
+/// Only the edges of its own region can reach a model server. Nothing is reported before the first edge registers.
 fn unreachable_replicas<'a>(
     model: &'a Model,
     regions: &'a BTreeSet<RegionName>,
@@ -153,7 +152,7 @@ fn models_of(budget: &Budget, next: &Catalog) -> Option<String> {
     Some(format!("{}: {reason} (unbounded_cost)", list_names("model", same)))
 }
 
-/// Whether a budget pays for some calls that the model answers.
+/// Whether a budget pays for some calls that the model serves.
 pub(super) fn may_pay(budget: &Budget, model: &Model, next: &Catalog) -> bool {
     match &budget.scope {
         BudgetScope::Model(_tenant, name) => {
@@ -171,7 +170,7 @@ pub(super) fn may_pay(budget: &Budget, model: &Model, next: &Catalog) -> bool {
     }
 }
 
-/// Which calls of the model a budget of this unit refuses, whatever is left of it.
+/// Describes the calls of the model that a budget of this unit rejects regardless of its balance.
 fn refusal_reason(model: &Model, unit: Unit) -> Option<&'static str> {
     let chats = model.operations.contains(&Operation::Chat);
     let open = chats && model.output_cap.is_none() && model.context.is_none();

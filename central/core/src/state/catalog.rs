@@ -1,4 +1,4 @@
-//! Changes of configuration: each makes one epoch, whole or not at all.
+//! Configuration changes. Each is applied atomically as one epoch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use crate::catalog::{IndexedCatalog, missing_credentials};
 use crate::plan::credentials::CredentialBindings;
 use crate::{CatalogChange, CommandRejection, CommandReply, CredentialId, EpochRecord, StateEffect};
 
-/// The configuration that would follow, with its budgets numbered.
+/// The next configuration, with budget IDs assigned.
 struct CandidateCatalog {
     catalog: IndexedCatalog,
     budget_ids: BudgetIds,
 }
 
-/// Who asked for an epoch, and why.
+/// The author and reason of a change.
 struct ChangeAuthor {
     by: String,
     note: String,
@@ -54,7 +54,7 @@ impl ReplicatedState {
         self.publish(now, next, ChangeAuthor { by: change.by.clone(), note: change.note.clone() }, effects)
     }
 
-    /// A revoked key stays revoked: going back must not hand a leaked key its power again.
+    /// Restores an earlier epoch. Revoked keys stay revoked, so that a rollback cannot make a leaked key valid again.
     pub(super) fn roll_back(
         &mut self,
         now: ApplyTime,
@@ -121,7 +121,7 @@ impl ReplicatedState {
         )
     }
 
-    /// For each sealed credential, the newest form of its provider that had the key.
+    /// For each sealed credential, the newest version of its provider that had the key.
     #[must_use]
     pub fn credential_bindings(&self) -> CredentialBindings {
         let binding = |of: &CredentialId| {
@@ -185,7 +185,7 @@ impl ReplicatedState {
         let old = std::mem::replace(&mut self.catalog, next);
         self.sync_budgets(&old);
         self.catalog_stamp = now.stamp;
-        // Nodes of the first release keep every record and always renumber; all members must reach the same state.
+        // Nodes of the first release retain every record and always renumber; all members must reach the same state.
         let is_first_level = self.level() == FIRST_LEVEL;
         if !is_first_level {
             self.history.trim_to_size();
@@ -198,7 +198,7 @@ impl ReplicatedState {
         CommandReply::Changed(epoch)
     }
 
-    /// Tells the ledger which budgets are and which are no more.
+    /// Updates the ledger with the budgets that were added, changed or removed.
     fn sync_budgets(&mut self, old: &Catalog) {
         let changed = || old.budgets.diff(&self.catalog.budgets);
         let retained: BTreeSet<_> = changed().filter_map(|budget| Some(budget.new?.id)).collect();
@@ -212,7 +212,7 @@ impl ReplicatedState {
         }
     }
 
-    /// Drops credentials of keys that neither the configuration nor an epoch to go back to mentions.
+    /// Drops credentials that neither the configuration nor a retained epoch uses.
     fn drop_unused_credentials(&mut self, effects: &mut Vec<StateEffect>) {
         let before = self.credentials.len();
         let (catalog, history) = (&self.catalog, &self.history);
@@ -225,7 +225,7 @@ impl ReplicatedState {
     }
 }
 
-/// Whether the numbers of sites, pools and residency classes may differ between two configurations.
+/// Whether the IDs of sites, pools and residency classes may differ between two configurations.
 fn affects_regions(old: &Catalog, new: &Catalog) -> bool {
     let steering = |tenant: Option<&Tenant>| -> Arc<TenantSteering> {
         tenant.map(|tenant| Arc::clone(&tenant.steering)).unwrap_or_default()

@@ -1,7 +1,7 @@
-//! Crash receipts. An edge writes one for each request in flight when its process died. Where it cannot tell which were,
-//! as after a power loss, central writes one for each account that is charged up to its ceiling.
+//! Crash receipts. An edge writes one for each request that was in flight when its process died. If it cannot determine
+//! those requests, as after a power loss, central writes one for each account that is charged up to its ceiling.
 //!
-//! From level 2 on, crashes are kept for refunds and central's receipts have a `cost`.
+//! From level 2 on, crashes are retained for refunds and central's receipts have a `cost`.
 
 mod costs;
 
@@ -16,7 +16,8 @@ use crate::StateEffect;
 use crate::ledger::{ClosedIncarnation, IncarnationId};
 
 impl ReplicatedState {
-    /// An incarnation is closed for ever. Its crash receipts share one request identifier, made of the entry's time and index.
+    /// Writes the crash receipts of a closed incarnation. They share one request ID, made of the entry's time and
+    /// index.
     pub(super) fn on_incarnation_closed(
         &mut self,
         now: ApplyTime,
@@ -67,7 +68,7 @@ impl ReplicatedState {
         self.ledger.trim_crashes();
     }
 
-    /// Fills in as much as the charged budget's scope tells.
+    /// Attributes a crash receipt as precisely as the charged budget's scope allows.
     fn attributed(&self, blank: Receipt, charge: Charge) -> Receipt {
         let blank = Receipt { charges: vec![charge], ..blank };
         let Some(scope) = self.ledger.scope(charge.budget) else { return blank };

@@ -1,4 +1,4 @@
-//! Edges that come and go, what they report and bill, and the members of central.
+//! Commands about nodes: registration, reports, receipts and departure of edges, and central's membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::ledger::{Decision, DecisionKind, RegisterOutcome};
 use crate::{CommandRejection, CommandReply, Registration, StateEffect};
 
 impl ReplicatedState {
-    /// The newest process of an identity wins; the one before hears that it must stop.
+    /// The newest process of an edge wins. The previous one is notified that it must stop.
     pub(super) fn register(
         &mut self,
         now: ApplyTime,
@@ -117,7 +117,8 @@ impl ReplicatedState {
         CommandReply::Done
     }
 
-    /// A lost edge is no longer listed, and a process of it that is attached all the same registers anew.
+    /// Applies an operator's decision. A lost edge is unlisted, and its process must register again if it is still
+    /// attached.
     pub(super) fn decide(
         &mut self,
         now: ApplyTime,

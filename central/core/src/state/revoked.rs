@@ -1,5 +1,5 @@
-//! Revocation is for good: a secret that was revoked once opens nothing again, whatever files or epochs say later. While
-//! its key is configured, the key itself tells; once the key has gone, its hash is remembered here.
+//! Revocation is permanent: no later file or rollback makes a revoked secret valid again. While the key is configured,
+//! its `revoked` flag records this. After the key is removed, its hash is remembered here.
 
 use base::{KeyHash, SharedMap};
 use wire::catalog::Catalog;
@@ -8,10 +8,10 @@ use super::ReplicatedState;
 use crate::catalog::IndexedCatalog;
 use crate::yaml::RevokedSecrets;
 
-/// Most hashes of gone keys remembered: 2 MiB of state. Beyond, revoked keys must stay configured.
+/// Maximum number of hashes of removed keys: 2 MiB of state. Beyond that, revoked keys must stay configured.
 const MAX_REMEMBERED: usize = 65_536;
 
-/// A set of hashes, with the bytes of a `BTreeSet`.
+/// A set of hashes, encoded like a `BTreeSet`.
 pub(super) type RevokedHashes = SharedMap<KeyHash, ()>;
 
 /// The hashes of every secret that was ever revoked. Cheap to clone.
@@ -44,13 +44,15 @@ impl ReplicatedState {
             .collect()
     }
 
-    /// Why `next` may not follow, as far as revocation goes.
+    /// The revocation rules that `next` would violate.
     pub(super) fn revocation_errors(&self, next: &Catalog) -> Vec<String> {
-        let fault = |key| format!("key {key}: its secret was revoked, which is for good; give it another");
+        let fault = |key| {
+            format!("key {key}: its secret was revoked, and revocation is permanent; give it another secret")
+        };
         let mut faults: Vec<_> = self.reactivated_keys(next).into_iter().map(fault).collect();
         if self.remembered(next).len() > MAX_REMEMBERED {
             faults.push(format!(
-                "revoked keys may not go: {MAX_REMEMBERED} secrets of gone keys are remembered already; keep the key, revoked"
+                "cannot remove a revoked key: the limit of {MAX_REMEMBERED} remembered secrets is reached; keep the key with `revoked: true`"
             ));
         }
         faults

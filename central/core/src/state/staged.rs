@@ -11,8 +11,8 @@ use wire::catalog::Change;
 use super::{ApplyTime, ReplicatedState};
 use crate::{CommandRejection, CommandReply, StagedChange, StateEffect};
 
-/// Most uploads collected at once. One more evicts the oldest, whose commit is then refused as a conflict. Every new epoch
-/// drops all uploads.
+/// Maximum number of concurrent uploads. One more evicts the oldest, whose commit is then rejected as a conflict. Every
+/// new epoch drops all uploads.
 const MAX_UPLOADS: usize = 2;
 
 /// The parts of one change that have arrived, by index.

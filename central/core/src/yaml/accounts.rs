@@ -1,5 +1,6 @@
-//! Limits of a provider's account. Each is a budget that all edges lease of (docs/decisions/0013-account-limits.md): the files say a
-//! rate of a provider, and the configuration has a strict budget for it, under a name that no file may give to another.
+//! Rate limits of a provider account. Each is a budget that all edges lease from
+//! (docs/decisions/0013-account-limits.md): a rate in a provider's `limits` becomes a strict budget with a reserved
+//! name.
 
 use base::{Amount, BudgetId, Name, Unit};
 use serde_json::{Map, Value, json};
@@ -7,16 +8,16 @@ use settings::{FieldReader, whole};
 use wire::calendar::BudgetTimeZone;
 use wire::catalog::{Budget, BudgetMode, BudgetScope, Catalog, CatalogObject, ObjectId, Provider, Window};
 
-/// The rates of an account, by the field that says them.
+/// The account's rate fields and their units.
 const RATES: [(&str, Unit); 2] = [("requests_per_min", Unit::Requests), ("tokens_per_min", Unit::Tokens)];
 
-/// No span of a minute spends more, wherever it begins.
+/// The limit holds for any span of 60 seconds.
 const WINDOW: Window = Window::Rolling { seconds: 60 };
 
-/// A rate comes free again by itself: little is gained from holding more of it.
+/// A rate limit refills by itself, so edges gain little from leasing further ahead.
 const HORIZON_MS: u32 = 5_000;
 
-/// Reads `limits` of a provider: its budgets.
+/// Parses a provider's `limits` into budgets.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>, provider: Option<&Name>) -> Option<Vec<Budget>> {
     let rates = fields.mapping("limits", |limits| {
         let rates: Vec<_> =
@@ -31,18 +32,19 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, provider: Option<&Name>) ->
     if budgets.is_none() {
         fields.invalid(
             "limits",
-            "a provider whose name has more than 46 characters has no limits of its own".to_owned(),
+            "a provider whose name has more than 46 characters cannot have `limits`; shorten the name"
+                .to_owned(),
         );
     }
     budgets
 }
 
-/// The budgets that a provider of this name has for its limits.
+/// The IDs of the budgets that implement this provider's limits.
 pub(crate) fn budgets_of(provider: &Name) -> impl Iterator<Item = ObjectId> {
     RATES.into_iter().filter_map(|(field, _unit)| name(provider, field)).map(ObjectId::Budget)
 }
 
-/// Whether no file may give a budget this name.
+/// Whether the name is reserved for a provider's limit.
 pub(super) fn is_reserved(name: &Name) -> bool {
     let of_rate = |(field, _unit): (&str, Unit)| {
         name.as_str().strip_suffix(field).is_some_and(|provider| provider.ends_with('.'))
@@ -50,7 +52,7 @@ pub(super) fn is_reserved(name: &Name) -> bool {
     RATES.into_iter().any(of_rate)
 }
 
-/// Whether it is a limit of its provider, and no budget of its own.
+/// Whether the object is a budget that implements a provider's limit.
 pub(super) fn is_limit(object: &CatalogObject) -> bool {
     match object {
         CatalogObject::Budget(Budget { scope: BudgetScope::Provider(provider), name: given, .. }) => {
@@ -60,7 +62,7 @@ pub(super) fn is_limit(object: &CatalogObject) -> bool {
     }
 }
 
-/// A provider's limits in the form of the files.
+/// Exports a provider's `limits`.
 pub(super) fn to_json(catalog: &Catalog, provider: &Provider) -> Value {
     let rate = |(field, _unit): (&str, Unit)| {
         let budget = catalog.budgets.get(&name(&provider.name, field)?)?;
@@ -77,7 +79,7 @@ fn name(provider: &Name, field: &str) -> Option<Name> {
 fn budget(provider: &Name, unit: Unit, limit: Amount) -> Option<Budget> {
     let (field, _unit) = RATES.into_iter().find(|(_field, of)| *of == unit)?;
     Some(Budget {
-        // The number is given when the change is applied.
+        // The ID is assigned when the change is applied.
         id: BudgetId(0),
         name: name(provider, field)?,
         scope: BudgetScope::Provider(provider.clone()),

@@ -1,4 +1,4 @@
-//! `auth` of a provider, read and written.
+//! Parsing and export of a provider's `auth`.
 
 use base::template;
 use serde::Deserialize;
@@ -65,8 +65,10 @@ fn hmac(fields: &mut FieldReader<'_, '_>) -> Option<Hmac> {
         text_template(value, &[&PLACEHOLDERS[..], &["signature"]].concat())
     })?;
     if !headers.values().flat_map(|value| template::names(value)).any(|name| name == "signature") {
-        fields
-            .missing("headers", "none carries the signature; add one such as x-signature: \"{{signature}}\"");
+        fields.missing(
+            "headers",
+            "no header carries the signature; add one such as x-signature: \"{{signature}}\"",
+        );
     }
     Some(Hmac { sign: sign?, headers, encoding: encoding? })
 }
@@ -122,5 +124,5 @@ fn endpoint(value: &SettingValue) -> Result<String, String> {
 fn unreserved_name(name: &SettingValue, reserved: &[&str]) -> Result<String, String> {
     Some(text(name)?)
         .filter(|name| !reserved.contains(&name.as_str()))
-        .ok_or_else(|| "is written by the gateway; leave it out".to_owned())
+        .ok_or_else(|| "is set by the gateway; leave it out".to_owned())
 }

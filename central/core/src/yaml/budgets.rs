@@ -1,4 +1,4 @@
-//! Budgets. A limit is read in the budget's own unit: dollars with decimals, whole tokens, whole requests.
+//! Parsing of budgets. A limit is read in the budget's unit: decimal dollars, whole tokens or whole requests.
 
 use base::{Amount, BudgetId, ModelName, Name, Since, TenantName, Tokens, Unit};
 use settings::{FieldReader, SettingValue, decimal, flag, number, text, whole, word};
@@ -10,9 +10,9 @@ use wire::catalog::{
 
 use super::{ReadContext, accounts, zones};
 
-/// Horizon when a budget names none: a minute without central, at little stranding (`docs/decisions`).
+/// Covers a minute without central and strands little credit (`docs/decisions`).
 const DEFAULT_HORIZON_MS: u32 = 60_000;
-/// Longest span that moves with time: a year and a day.
+/// A year and a day.
 const MAX_ROLLING_WINDOW_S: u32 = 366 * 86_400;
 
 pub(super) fn budget(
@@ -37,16 +37,17 @@ pub(super) fn budget(
     };
     let mode = mode(fields, unit);
     let thresholds = fields.mappings("thresholds", threshold);
-    // The number is given when the change is applied.
+    // The ID is assigned when the change is applied.
     let id = BudgetId(0);
     let (name, scope, window, zone, horizon_ms) = (name?, scope?, window?, zone?, horizon_ms?);
     let (mode, thresholds, credit) = (mode?, thresholds?, Since(credit?));
     if zone != BudgetTimeZone::default() && !matches!(window, Window::Day | Window::Month) {
-        fields.invalid("time_zone", "only days and months begin at some place's midnight".to_owned());
+        fields.invalid("time_zone", "only applies to `day` and `month` windows".to_owned());
         return None;
     }
     if matches!(window, Window::Rolling { .. }) && !thresholds.is_empty() {
-        let message = "a rolling budget has no share that is spent; put them on a budget of a minute, hour, day or month";
+        let message =
+            "a rolling budget cannot have thresholds; put them on a budget of a minute, hour, day or month";
         fields.invalid("thresholds", message);
         return None;
     }
@@ -74,7 +75,7 @@ fn credit(fields: &mut FieldReader<'_, '_>) -> Option<CreditPolicy> {
 fn when_short(value: &SettingValue) -> Result<WhenShort, String> {
     let given = text(value)?;
     let known = WhenShort::ALL.into_iter().find(|policy| policy.as_str() == given);
-    known.ok_or_else(|| format!("{given:?} is not a policy; known are auto, queue and lower_cap"))
+    known.ok_or_else(|| format!("{given:?} is not a policy; expected auto, queue or lower_cap"))
 }
 
 fn standing_ms(value: &SettingValue) -> Result<u32, String> {
@@ -90,7 +91,7 @@ fn scope(fields: &mut FieldReader<'_, '_>) -> Option<BudgetScope> {
         (scope, false) => Some(scope),
         (BudgetScope::Provider(provider), true) => Some(BudgetScope::Overhead(provider)),
         (_other, true) => {
-            let message = "only providers bill failed attempts; say `provider` and no other scope";
+            let message = "only providers bill failed attempts; set `provider` and no other scope";
             fields.invalid("overhead", message.to_owned());
             None
         }
@@ -111,7 +112,7 @@ fn call_scope(fields: &mut FieldReader<'_, '_>) -> Option<BudgetScope> {
             _other => {
                 fields.missing(
                     "tenant",
-                    "each user of whom? say `tenant`, or `tenant` and `app`, and no other scope",
+                    "a per-user budget needs `tenant`, or `tenant` and `app`, and no other scope",
                 );
                 None
             }
@@ -127,7 +128,7 @@ fn call_scope(fields: &mut FieldReader<'_, '_>) -> Option<BudgetScope> {
         (tenant, None, None, None, Some(model), None) => Some(BudgetScope::Model(tenant, model)),
         (None, None, None, None, None, Some(provider)) => Some(BudgetScope::Provider(provider)),
         _other => {
-            let message = "say which calls it pays for: `tenant`; or `tenant` and `app`; or `tenant` and `scenario`; or `key` \
+            let message = "set the budget's scope: `tenant`; or `tenant` and `app`; or `tenant` and `scenario`; or `key` \
                         alone; or `model`, with or without `tenant`; or `provider` alone";
             fields.missing("tenant", message);
             None
@@ -139,7 +140,7 @@ fn unreserved(value: &SettingValue) -> Result<Name, String> {
     let name = word(value)?;
     if accounts::is_reserved(&name) {
         return Err(format!(
-            "{name:?} is kept for a limit of a provider; say it as `limits` there, or take another name"
+            "{name:?} is reserved for a provider's rate limit; set `limits` on the provider, or choose another name"
         ));
     }
     Ok(name)
@@ -148,11 +149,11 @@ fn unreserved(value: &SettingValue) -> Result<Name, String> {
 fn is_user(value: &SettingValue) -> Result<bool, String> {
     match text(value)?.as_str() {
         "user" => Ok(true),
-        other => Err(format!("{other:?} has no accounts of its own; known is user")),
+        other => Err(format!("{other:?} is not supported; expected user")),
     }
 }
 
-/// `strict`, or `soft` with what one edge may add while central is silent.
+/// Parses `strict`, or `soft` with the overdraft that one edge may use while central is unreachable.
 fn mode(fields: &mut FieldReader<'_, '_>, unit: Unit) -> Option<BudgetMode> {
     let soft = fields.or("mode", is_soft, false)?;
     let given = fields.optional("overdraft", number)?;
@@ -165,7 +166,7 @@ fn mode(fields: &mut FieldReader<'_, '_>, unit: Unit) -> Option<BudgetMode> {
         }
     };
     if given.is_some() && !soft {
-        fields.invalid("overdraft", "a strict budget is never overdrawn; say `mode: soft`, or leave it out");
+        fields.invalid("overdraft", "a strict budget is never overdrawn; set `mode: soft`, or leave it out");
         return None;
     }
     Some(if soft { BudgetMode::Soft { overdraft } } else { BudgetMode::Strict })
@@ -175,7 +176,7 @@ fn is_soft(value: &SettingValue) -> Result<bool, String> {
     match text(value)?.as_str() {
         "strict" => Ok(false),
         "soft" => Ok(true),
-        other => Err(format!("{other:?} is not a mode; known are strict and soft")),
+        other => Err(format!("{other:?} is not a mode; expected strict or soft")),
     }
 }
 
@@ -203,7 +204,7 @@ fn threshold(fields: &mut FieldReader<'_, '_>) -> Option<Threshold> {
         ThresholdAction::Downgrade { .. } if !is_cheaper => {
             fields.missing(
                 "cheapest",
-                "say how calls get cheaper: `cheapest: true`, `output_cap`, `features_off`, or several of them",
+                "`downgrade` needs `cheapest: true`, `output_cap`, `features_off`, or several of them",
             );
             return None;
         }
@@ -227,7 +228,9 @@ fn threshold(fields: &mut FieldReader<'_, '_>) -> Option<Threshold> {
 fn feature(value: &SettingValue) -> Result<CallFeature, String> {
     let given = text(value)?;
     CallFeature::ALL.into_iter().find(|feature| feature.as_str() == given).ok_or_else(|| {
-        format!("{given:?} is no feature that can be off; known are tools, n, reasoning, images and audio")
+        format!(
+            "{given:?} is not a feature that can be turned off; expected tools, n, reasoning, images or audio"
+        )
     })
 }
 
@@ -252,9 +255,7 @@ fn action_name(value: &SettingValue) -> Result<ActionName, String> {
         "warn" => Ok(ActionName::Warn),
         "downgrade" => Ok(ActionName::Downgrade),
         "refuse" => Ok(ActionName::Refuse),
-        other => {
-            Err(format!("{other:?} is nothing that a threshold does; known are warn, downgrade and refuse"))
-        }
+        other => Err(format!("{other:?} is not a threshold action; expected warn, downgrade or refuse")),
     }
 }
 
@@ -276,7 +277,7 @@ fn unit(value: &SettingValue) -> Result<Unit, String> {
         "output_tokens" => Ok(Unit::OutputTokens),
         "requests" => Ok(Unit::Requests),
         other => Err(format!(
-            "{other:?} is not a unit; known are usd, tokens, input_tokens, output_tokens and requests"
+            "{other:?} is not a unit; expected usd, tokens, input_tokens, output_tokens or requests"
         )),
     }
 }
@@ -290,14 +291,14 @@ fn window(value: &SettingValue) -> Result<Window, String> {
         "total" => Ok(Window::Total),
         other => rolling(other).ok_or_else(|| {
             format!(
-                "{other:?} is not a window; known are minute, hour, day, month, total, and spans that move with time: \
+                "{other:?} is not a window; expected minute, hour, day, month, total, or a rolling window such as \
                  `rolling 90s`, `rolling 5m`, `rolling 24h`, `rolling 30d`"
             )
         }),
     }
 }
 
-/// `rolling 5m`: a span of at most a year.
+/// Parses a rolling window of at most a year, such as `rolling 5m`.
 fn rolling(text: &str) -> Option<Window> {
     let span = text.strip_prefix("rolling")?.trim_start();
     let (digits, unit) = span.split_at_checked(span.len().checked_sub(1)?)?;
@@ -315,7 +316,6 @@ fn rolling(text: &str) -> Option<Window> {
 /// A time zone by its name in the time zone database, with its offsets.
 fn zone(value: &SettingValue) -> Result<BudgetTimeZone, String> {
     let name = text(value)?;
-    zones::zone(&name).ok_or_else(|| {
-        format!("{name:?} is no time zone; say a name of the time zone database, such as Europe/Berlin")
-    })
+    zones::zone(&name)
+        .ok_or_else(|| format!("{name:?} is not a time zone; use an IANA name, such as Europe/Berlin"))
 }

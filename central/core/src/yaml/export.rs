@@ -1,5 +1,5 @@
-//! Configured objects in the form that files have, so that what was read back can be applied again. Secrets do not
-//! come out: keys show their hash, providers and their keys no credential.
+//! Export of configured objects in the file format, so that the output can be applied again. Secrets are never
+//! exported: API keys show their hash, and providers show no credential.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! Groups of models, and what they are scored by.
+//! Parsing and export of model groups and their scoring.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) fn read(
     }))
 }
 
-/// The field `score` of a group or a tenant.
+/// Parses the `score` field of a group or a tenant.
 pub(super) fn score_weights(fields: &mut FieldReader<'_, '_>) -> Option<Option<ScoreWeights>> {
     let score_weights = fields.mapping("score", |terms| {
         let given = ScoreTerm::ALL.map(|term| Some((term, terms.or(term.as_str(), whole, 0)?)));
@@ -39,7 +39,7 @@ pub(super) fn score_weights(fields: &mut FieldReader<'_, '_>) -> Option<Option<S
     })?;
     if score_weights.as_ref().is_some_and(ScoreWeights::is_empty) {
         let terms = ScoreTerm::ALL.map(ScoreTerm::as_str).join(", ");
-        fields.invalid("score", format!("nothing counts; give a weight above 0 to one of {terms}"));
+        fields.invalid("score", format!("all weights are 0; give a weight above 0 to one of {terms}"));
     }
     Some(score_weights)
 }

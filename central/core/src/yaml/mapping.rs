@@ -1,4 +1,5 @@
-//! `mapping` of a model, read and written. One that could not bound an answer, or tell a whole stream from a cut one, is refused.
+//! Parsing and export of a model's `mapping`. A mapping is rejected if it cannot cap the output, or cannot distinguish
+//! a complete stream from a truncated one.
 
 use base::template;
 use serde_json::{Value as Json, json};
@@ -35,14 +36,15 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, operation: Operation) -> Op
     let error = fields.mapping("error", errors);
     let only_streams = stream.iter().flatten().find(|stream| stream.always);
     let Some(answer) = answer?.or_else(|| only_streams.map(|stream| stream.event.clone())) else {
-        fields.missing("answer", "is required; say where an answer has its text, as {text: /result/text}");
+        fields
+            .missing("answer", "is required; point to the text in the response, as in {text: /result/text}");
         return None;
     };
     let (stream, finish) = (stream?, finish?);
     if finish.is_empty() && stream.iter().map(|of| &of.event).chain([&answer]).any(|at| at.finish.is_some()) {
         fields.missing(
             "finish",
-            "is required where finish reasons are read; say what each means, as {eos: stop, limit: length}",
+            "is required when a finish reason is read; map each value, as in {eos: stop, limit: length}",
         );
     }
     Some(Mapping {
@@ -81,21 +83,21 @@ pub(super) fn to_json(of: &Mapping) -> Json {
 fn call(value: &SettingValue, operation: Operation) -> Result<String, String> {
     let known = placeholders(operation);
     let call = json_template(value, known)?;
-    // The names that are looked for when a call is written are those of the whole text.
+    // Rendering searches the whole text for placeholders, so check the whole text too.
     template::check(&call, known)?;
     if let Some(first) = known.first().filter(|_first| operation != Operation::Chat) {
         return if occurrences(&call, first) == 1 {
             Ok(call)
         } else {
-            Err(format!("must hold \"{{{{{first}}}}}\" once"))
+            Err(format!("must contain \"{{{{{first}}}}}\" once"))
         };
     }
     if occurrences(&call, "messages") + occurrences(&call, "prompt") != 1 || occurrences(&call, "system") > 1
     {
-        return Err("must hold the conversation once, as \"{{messages}}\" or \"{{prompt}}\"".to_owned());
+        return Err("must contain the conversation once, as \"{{messages}}\" or \"{{prompt}}\"".to_owned());
     }
     if occurrences(&call, "max_tokens") == 0 {
-        return Err("must hold \"{{max_tokens}}\": budgets rely on the cap reaching the model".to_owned());
+        return Err("must contain \"{{max_tokens}}\": budgets rely on the cap reaching the model".to_owned());
     }
     Ok(call)
 }
@@ -104,7 +106,7 @@ fn with_text(template: String) -> Result<String, String> {
     if occurrences(&template, "text") == 1 {
         Ok(template)
     } else {
-        Err("must hold \"{{text}}\" once".to_owned())
+        Err("must contain \"{{text}}\" once".to_owned())
     }
 }
 
@@ -116,7 +118,7 @@ fn role(value: &SettingValue) -> Result<String, String> {
     let known = |role: &String| matches!(role.as_str(), "system" | "user" | "assistant");
     Some(text(value)?)
         .filter(known)
-        .ok_or_else(|| "is not a role; known are system, user and assistant".to_owned())
+        .ok_or_else(|| "is not a role; expected system, user or assistant".to_owned())
 }
 
 fn pointers(fields: &mut FieldReader<'_, '_>, operation: Operation) -> Option<ResponsePointers> {
@@ -154,7 +156,7 @@ fn stream(fields: &mut FieldReader<'_, '_>) -> Option<StreamMapping> {
     if event.finish.is_none() && end_mark.is_none() && !ends_with_body {
         fields.missing(
             "finish",
-            "nothing tells a whole stream from a cut one; give `finish`, `end_mark` or `ends_with_body`",
+            "a truncated stream could not be detected; set `finish`, `end_mark` or `ends_with_body`",
         );
     }
     Some(StreamMapping {
@@ -173,7 +175,7 @@ fn errors(fields: &mut FieldReader<'_, '_>) -> Option<ErrorMapping> {
     let code = fields.optional("code", pointer);
     let status = fields.entries("status", text, status)?;
     if code == Some(None) && !status.is_empty() {
-        fields.missing("code", "is required with `status`; say where an error has its code");
+        fields.missing("code", "is required with `status`; point to the code in an error response");
     }
     Some(ErrorMapping { message: message?, code: code?, status })
 }

@@ -1,4 +1,4 @@
-//! Providers, models and routes.
+//! Parsing of providers, models and routes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ pub(super) fn provider(
     }))
 }
 
-/// A key, and its credential unless the one that is sealed stays.
+/// Parses a provider key and its credential. Without a credential, the sealed one is retained.
 fn provider_key(
     fields: &mut FieldReader<'_, '_>,
     auth: Option<&Auth>,
@@ -142,7 +142,7 @@ fn audio(fields: &mut FieldReader<'_, '_>) -> Option<AudioBounds> {
             .missing("tokens_per_s", "is required where there is no `most_tokens`; add one of them, or both"),
         (None, Some(_), _) => {
             fields
-                .missing("tokens_per_s", "is required with `least_kbps`, which tells how long sound may be");
+                .missing("tokens_per_s", "is required with `least_kbps`, which bounds the duration of audio");
         }
         (_, _, _) => {
             return Some(AudioBounds { tokens_per_s, least_kbps, most_tokens: most_tokens.map(Tokens) });
@@ -151,7 +151,7 @@ fn audio(fields: &mut FieldReader<'_, '_>) -> Option<AudioBounds> {
     None
 }
 
-/// A model's replicas. Their credentials go to `extra`.
+/// Parses a model's replicas, and adds their credentials to the [`ReadContext`].
 fn replicas(
     fields: &mut FieldReader<'_, '_>,
     model: Option<&ModelName>,
@@ -170,7 +170,8 @@ fn replicas(
     Some(replicas)
 }
 
-/// A replica and its credential. One that says nothing of a credential keeps what it has in `current`.
+/// Parses a replica and its credential. If the file sets neither `credential` nor `authenticated`, the setting in
+/// `current` is retained.
 fn replica(fields: &mut FieldReader<'_, '_>, current: &[Replica]) -> Option<(Replica, Option<String>)> {
     let name: Option<Name> = fields.required("name", serving::replica_name);
     let region = fields.required("region", word);
@@ -243,7 +244,8 @@ pub(super) fn route(
     }))
 }
 
-/// A list whose items are names, with what is `usual`, or mappings of `model` and `more`.
+/// Parses a list whose items are either names, paired with `default`, or mappings of `model` and the fields that `more`
+/// reads.
 pub(super) fn named_items<T: Copy>(
     fields: &mut FieldReader<'_, '_>,
     list: &'static str,
@@ -272,14 +274,14 @@ fn non_empty(value: &SettingValue) -> Result<String, String> {
     }
 }
 
-/// A tokenizer of the build, or a file of edges.
+/// Parses the name of a built-in tokenizer, or of a tokenizer file on the edges.
 fn tokenizer(value: &SettingValue) -> Result<String, String> {
     let name = text(value)?;
     name.parse::<TokenizerRef>().map_err(|bad| bad.to_string())?;
     Ok(name)
 }
 
-/// A secret that fits its scheme, where that could be read.
+/// Parses a secret, and checks it against the authentication scheme if that was parsed.
 fn credential(fields: &mut FieldReader<'_, '_>, auth: Option<&Auth>) -> Option<Option<String>> {
     let secret = fields.optional("credential", text)?;
     if let Some(Err(bad)) = auth.zip(secret.as_ref()).map(|(auth, secret)| signing::check(auth, secret)) {
@@ -293,7 +295,10 @@ fn dialect(value: &SettingValue) -> Result<Dialect, String> {
     let given = text(value)?;
     let known = Dialect::ALL.into_iter().find(|dialect| dialect.as_str() == given);
     known.ok_or_else(|| {
-        format!("{given:?} is not a dialect; known are {}", Dialect::ALL.map(Dialect::as_str).join(", "))
+        format!(
+            "{given:?} is not a dialect; expected one of {}",
+            Dialect::ALL.map(Dialect::as_str).join(", ")
+        )
     })
 }
 
@@ -302,7 +307,7 @@ pub(super) fn operation(value: &SettingValue) -> Result<Operation, String> {
     let known = Operation::ALL.into_iter().find(|operation| operation.as_str() == given);
     known.ok_or_else(|| {
         format!(
-            "{given:?} is not an operation; known are {}",
+            "{given:?} is not an operation; expected one of {}",
             Operation::ALL.map(Operation::as_str).join(", ")
         )
     })
@@ -312,6 +317,6 @@ fn strategy(value: &SettingValue) -> Result<RouteStrategy, String> {
     match text(value)?.as_str() {
         "ordered" => Ok(RouteStrategy::Ordered),
         "weighted" => Ok(RouteStrategy::Weighted),
-        other => Err(format!("{other:?} is not a strategy; known are ordered and weighted")),
+        other => Err(format!("{other:?} is not a strategy; expected ordered or weighted")),
     }
 }

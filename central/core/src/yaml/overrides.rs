@@ -1,4 +1,4 @@
-//! `request` of a provider or a model, read and written.
+//! Parsing and export of the `request` overrides of a provider or a model.
 
 use base::{Since, template};
 use serde_json::{Value as Json, json};
@@ -7,7 +7,7 @@ use wire::catalog::{GUARDED_FIELDS, Operation, RequestOverrides, UnpricedAction,
 
 use super::values::{header_name, header_value, json_template, template_json, text_template, token};
 
-/// Members by which calls are bounded and metered.
+/// Request fields that cost bounds and metering depend on.
 const PROTECTED_FIELDS: [&str; 8] = [
     "max_tokens",
     "max_completion_tokens",
@@ -76,16 +76,17 @@ fn unpriced(value: &SettingValue) -> Result<UnpricedAction, String> {
         "drop" => Ok(UnpricedAction::Drop),
         "refuse" => Ok(UnpricedAction::Refuse),
         "allow" => Ok(UnpricedAction::Allow),
-        other => Err(format!("{other:?} is not a policy; known are drop, refuse and allow")),
+        other => Err(format!("{other:?} is not a policy; expected drop, refuse or allow")),
     }
 }
 
 fn guarded_field(value: &SettingValue) -> Result<String, String> {
     match text(value)? {
         name if GUARDED_FIELDS.contains(&name.as_str()) => Ok(name),
-        other => {
-            Err(format!("{other:?} is never dropped as unpriced; known are {}", GUARDED_FIELDS.join(", ")))
-        }
+        other => Err(format!(
+            "{other:?} is never dropped as unpriced; expected one of {}",
+            GUARDED_FIELDS.join(", ")
+        )),
     }
 }
 
@@ -104,17 +105,17 @@ fn path(value: &SettingValue) -> Result<String, String> {
     if path.starts_with('/') && template::fill(&path, |_model| "").bytes().all(fits) {
         Ok(path)
     } else {
-        Err("must begin with / and hold only what a URL's path and query can, such as /v2/{{model}}/generate"
+        Err("must begin with / and contain only characters valid in a URL's path and query, such as /v2/{{model}}/generate"
             .to_owned())
     }
 }
 
 fn public_header(value: &SettingValue) -> Result<String, String> {
     match header_name(value)? {
-        name if SECRET_HEADERS.contains(&name.as_str()) => {
-            Err("carries a secret, and these headers are not sealed; give a provider `credential` and `auth`"
-                .to_owned())
-        }
+        name if SECRET_HEADERS.contains(&name.as_str()) => Err(
+            "carries a secret, and these headers are not encrypted; use a provider's `credential` and `auth`"
+                .to_owned(),
+        ),
         name => Ok(name),
     }
 }
@@ -122,7 +123,7 @@ fn public_header(value: &SettingValue) -> Result<String, String> {
 fn unprotected_field(value: &SettingValue) -> Result<String, String> {
     match text(value)? {
         name if PROTECTED_FIELDS.contains(&name.as_str()) => {
-            Err("is a member on which budgets rely; leave it out (`cap_field` renames the cap)".to_owned())
+            Err("is a field on which budgets rely; leave it out (`cap_field` renames the cap)".to_owned())
         }
         name => Ok(name),
     }

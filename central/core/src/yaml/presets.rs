@@ -1,5 +1,5 @@
-//! `preset: NAME` of a provider or a model stands for fields of [`PRESETS`]. It is expanded as the file is read, so that no later
-//! release changes what was applied.
+//! Expansion of `preset: NAME` in a provider or a model into fields from [`PRESETS`]. Presets are expanded when the
+//! file is read, so a later release cannot change an applied configuration.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -12,8 +12,8 @@ pub const PRESETS: &str = include_str!("presets.yaml");
 static PARSED_PRESETS: LazyLock<Vec<(FieldKey, SettingValue)>> =
     LazyLock::new(|| settings::yaml(PRESETS).map(|all| fields(&all).to_vec()).unwrap_or_default());
 
-/// An item of `list` with the fields of its preset, where it gives none of its own. Fields that a mesh at format `level`
-/// cannot store are left out, so that a file which names a preset applies at every level.
+/// Adds the preset's fields to an item of `list`, unless the item sets them. Fields that a mesh at format `level`
+/// cannot store are left out, so that a file with a preset applies at every level.
 pub(super) fn expand<'a>(
     list: &str,
     item: &SettingNode<'a>,
@@ -28,11 +28,11 @@ pub(super) fn expand<'a>(
     let preset = text(named).ok().and_then(|name| field(&PARSED_PRESETS, &name)).ok_or_else(|| {
         let known: Vec<_> = PARSED_PRESETS.iter().map(|(key, _preset)| key.name.as_str()).collect();
         let node = SettingNode { file: item.file, path: format!("{}.preset", item.path), value: named };
-        node.error(format!("no such preset; known are {}", known.join(", ")))
+        node.error(format!("no such preset; expected one of {}", known.join(", ")))
     })?;
     let mut own = fields(item.value).to_vec();
     own.retain(|(key, _value)| key.name != "preset");
-    // The fields of one scheme mean nothing to another.
+    // The fields of one authentication scheme do not apply to another.
     let scheme = |of: &SettingValue| text(field(fields(field(fields(of), "auth")?), "scheme")?).ok();
     let other_scheme = scheme(item.value).is_some_and(|own| Some(own) != scheme(preset));
     let mut preset = fields(preset).to_vec();
@@ -43,7 +43,7 @@ pub(super) fn expand<'a>(
     Ok(Cow::Owned(SettingValue { at: item.value.at, kind: ValueKind::Map(own) }))
 }
 
-/// Adds what `own` lacks, as if written `at` that place. A field that `own` gives as null is gone.
+/// Adds the preset's fields that `own` lacks, at position `at`. A field that `own` sets to null is removed.
 fn fill(own: &mut Vec<(FieldKey, SettingValue)>, preset: &[(FieldKey, SettingValue)], at: SourcePosition) {
     for (key, value) in preset {
         if field(own, &key.name).is_none() {

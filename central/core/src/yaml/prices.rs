@@ -1,8 +1,8 @@
-//! Prices of models: in dollars per million tokens, per image, per second and per call.
+//! Parsing and export of model prices, in dollars per million tokens, per image, per second and per call.
 //!
-//! `price` is one mapping, or a list of them, each in force from an instant on. A tier leaves out what costs as in calls
-//! below it. What a chat writes is never free by omission. A service tier is a multiple of the standard token rates, or has
-//! token rates of its own.
+//! `price` is one mapping, or a list of versions that each take effect at a given time. A long-input tier inherits the
+//! rates that it omits from the base rates. Models that generate text must set `output`, so that it is never free by
+//! omission. A service tier is a multiple of the standard token rates, or has its own token rates.
 
 use base::{
     LongInputTier, NanoUsd, Price, PriceVersion, Rates, ServicePrice, ServiceTier, Since, Tokens, WallMs,
@@ -15,14 +15,11 @@ use wire::catalog::DefaultPrices;
 /// The largest multiple of the standard rates, in thousandths. It catches a percentage written for a factor.
 const MAX_FACTOR_PER_MILLE: u64 = 20_000;
 
-/// Reads a model's `price`; inner `None` when it is absent, outer when it is at fault.
+/// Parses a model's `price`. The inner `None` means absent, the outer invalid.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>, generates_text: bool) -> Option<Option<Price>> {
     let versions = fields.one_or_more("price", |price| version(price, generates_text))?;
     if !versions.is_sorted_by(|one, next| one.from < next.from) {
-        fields.invalid(
-            "price",
-            "lists its versions in another order than they come into force; sort them by `from`, each at another instant",
-        );
+        fields.invalid("price", "has versions out of order; sort them by `from`, each with a different time");
         return None;
     }
     Some((!versions.is_empty()).then_some(Price { versions }))
@@ -42,7 +39,7 @@ fn version(fields: &mut FieldReader<'_, '_>, generates_text: bool) -> Option<Pri
     Some(PriceVersion { from: from?, service_tiers: Since(services?.unwrap_or_default()), ..standard })
 }
 
-/// Reads the entry of each service tier but the standard one; `None` if any is at fault.
+/// Parses the entry of each service tier except the standard one; `None` if any is invalid.
 fn each_service_tier<T>(read: impl FnMut(ServiceTier) -> Option<Option<T>>) -> Option<Vec<T>> {
     let others = ServiceTier::ALL.into_iter().filter(|tier| *tier != ServiceTier::Standard);
     let entries: Vec<_> = others.map(read).collect();
@@ -91,7 +88,7 @@ fn factor(value: &SettingValue) -> Result<u32, String> {
     })
 }
 
-/// Rates with their long-input tiers; those that are left out are as `inherited`.
+/// Parses rates and their long-input tiers. Omitted rates come from `inherited`.
 fn own_rates(
     fields: &mut FieldReader<'_, '_>,
     generates_text: bool,
@@ -107,7 +104,7 @@ fn own_rates(
     let below = rates.unwrap_or_default();
     let tiers = fields.mappings("tiers", |fields| tier(fields, &below))?;
     if !tiers.is_sorted_by(|one, next| one.above < next.above) {
-        fields.invalid("tiers", "must rise; sort them by `above`, each with another number");
+        fields.invalid("tiers", "must be ascending; sort them by `above`, each with a different value");
         return None;
     }
     Some((rates?, tiers))
@@ -121,7 +118,7 @@ fn tier(fields: &mut FieldReader<'_, '_>, below: &Rates) -> Option<LongInputTier
     Some(LongInputTier { above: Tokens(above?), rates: rates? })
 }
 
-/// Rates whose plain ones were read; others are as `below` where they are left out.
+/// Parses the rates other than `input` and `output`. Omitted rates come from `below`.
 fn rates(
     fields: &mut FieldReader<'_, '_>,
     input: Option<NanoUsd>,
@@ -160,16 +157,16 @@ fn rates(
     })
 }
 
-/// An instant with its offset, not before 1970.
+/// Parses a timestamp with a UTC offset, not before 1970.
 fn instant(value: &SettingValue) -> Result<WallMs, String> {
     let given = text(value)?;
     let read: Option<Timestamp> = given.parse().ok();
     let ms = read.and_then(|instant| u64::try_from(instant.as_millisecond()).ok());
     ms.map(WallMs::from_millis)
-        .ok_or_else(|| format!("{given:?} is not an instant such as 2026-01-31T00:00:00Z, with its offset"))
+        .ok_or_else(|| format!("{given:?} is not a timestamp such as 2026-01-31T00:00:00Z, with its offset"))
 }
 
-/// A price as files have it: one that was always in force, or a list.
+/// Exports a price: one mapping for a single version, otherwise a list.
 pub(super) fn to_json(price: &Price) -> Json {
     match price.versions.as_slice() {
         [only] => version_json(only),
@@ -190,7 +187,7 @@ fn version_json(version: &PriceVersion) -> Json {
     Json::Object(exported)
 }
 
-/// A provider's `default_prices` as files have them.
+/// Exports a provider's `default_prices`.
 pub(super) fn defaults_json(of: &DefaultPrices) -> Option<Json> {
     let entry = |(tier, per_mille): (&ServiceTier, &u32)| {
         (tier.as_str(), json!({"times": decimal::text(NanoUsd(u64::from(*per_mille) * 1_000_000))}))
@@ -214,7 +211,7 @@ fn tier_json(tier: &LongInputTier, below: &Rates) -> Json {
     Json::Object(exported)
 }
 
-/// A piece that is free is written only where it would otherwise inherit a rate.
+/// A per-unit rate of zero is written only where it would otherwise inherit a rate.
 fn rates_json(rates: &Rates, inherited: &Rates) -> Map<String, Json> {
     let piece = |rate: NanoUsd, inherited: NanoUsd| (rate.0 > 0 || inherited.0 > 0).then_some(rate);
     let given = [
@@ -236,7 +233,7 @@ fn rates_json(rates: &Rates, inherited: &Rates) -> Map<String, Json> {
     given.map(|(name, rate)| (name.to_owned(), json!(decimal::text(rate)))).collect()
 }
 
-/// In RFC 3339. Instants that have no such form come from no file.
+/// Formats as RFC 3339. Times that this cannot express never come from a file.
 fn instant_json(at: WallMs) -> Json {
     let ms = i64::try_from(at.as_millis()).ok();
     ms.and_then(|ms| Timestamp::from_millisecond(ms).ok())

@@ -1,4 +1,4 @@
-//! Tenants, apps and keys.
+//! Parsing of tenants, apps and API keys.
 
 use base::{KeyHash, Name, Priority, TenantName};
 use settings::{FieldReader, SettingValue, flag, text, whole, word};
@@ -7,10 +7,10 @@ use wire::idempotency::IdempotencyFallback;
 
 use super::ReadContext;
 
-/// Longest staleness when a tenant names none: a day.
+/// One day.
 const DEFAULT_MAX_STALE_S: u32 = 86_400;
 
-/// Shortest secret of a key, in characters: the hash is fast, so that the secret alone must resist guessing.
+/// The hash is fast, so the secret itself must be long enough to resist guessing.
 const MIN_SECRET_CHARS: usize = 20;
 
 pub(super) fn tenant(
@@ -38,7 +38,7 @@ pub(super) fn tenant(
 fn unreserved(value: &SettingValue) -> Result<TenantName, String> {
     match word(value)? {
         name if name == TenantName::mesh() => {
-            Err(format!("{name:?} stands on receipts that no tenant pays; take another name"))
+            Err(format!("{name:?} is reserved for receipts that no tenant pays; choose another name"))
         }
         name => Ok(name),
     }
@@ -75,8 +75,8 @@ pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_
     }))
 }
 
-/// Whether the key is revoked. A secret that was revoked once stays so: a file that leaves the word out keeps its key
-/// revoked, and one that would open the secret again is at fault.
+/// Whether the key is revoked. Revocation is permanent: a file that omits `revoked` leaves the key revoked, and a file
+/// that would make the secret valid again is rejected.
 fn revoked(
     fields: &mut FieldReader<'_, '_>,
     context: &ReadContext<'_>,
@@ -91,7 +91,7 @@ fn revoked(
     if given.or(unchanged) == Some(true) {
         return Some(true);
     }
-    const MESSAGE: &str = "this secret was revoked, and revocation is for good; give the key another secret";
+    const MESSAGE: &str = "this secret was revoked, and revocation is permanent; give the key another secret";
     match given {
         Some(_reopened) => fields.invalid("revoked", MESSAGE),
         None => fields.missing("revoked", MESSAGE),
@@ -99,7 +99,7 @@ fn revoked(
     None
 }
 
-/// The key's hash: of the secret given, as given, or as it is now.
+/// The key's hash: computed from `secret`, taken from `hash`, or else the current one.
 fn secret(
     fields: &mut FieldReader<'_, '_>,
     context: &ReadContext<'_>,
@@ -130,7 +130,7 @@ fn secret_text(value: &SettingValue) -> Result<String, String> {
     let secret = text(value)?;
     if secret.chars().count() < MIN_SECRET_CHARS || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(format!(
-            "must have at least {MIN_SECRET_CHARS} visible ASCII characters, drawn at random"
+            "must have at least {MIN_SECRET_CHARS} visible ASCII characters, randomly generated"
         ));
     }
     Ok(secret)
@@ -153,7 +153,7 @@ fn priority(value: &SettingValue) -> Result<Priority, String> {
     match text(value)?.as_str() {
         "interactive" => Ok(Priority::Interactive),
         "batch" => Ok(Priority::Batch),
-        other => Err(format!("{other:?} is not a priority; known are interactive and batch")),
+        other => Err(format!("{other:?} is not a priority; expected interactive or batch")),
     }
 }
 
@@ -161,7 +161,7 @@ fn fallback(value: &SettingValue) -> Result<IdempotencyFallback, String> {
     match text(value)?.as_str() {
         "refuse" => Ok(IdempotencyFallback::Refuse),
         "local" => Ok(IdempotencyFallback::Local),
-        other => Err(format!("{other:?} is not a fallback; known are refuse and local")),
+        other => Err(format!("{other:?} is not a fallback; expected refuse or local")),
     }
 }
 

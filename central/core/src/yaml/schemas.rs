@@ -1,4 +1,4 @@
-//! `schema` of a model, read and written.
+//! Parsing and export of a model's `schema`.
 
 use schema::SchemaValidator;
 use serde_json::{Value as Json, json};
@@ -20,7 +20,7 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<ModelSchema> {
     })
 }
 
-/// JSON Schemas are written as texts, in which a null keeps its meaning.
+/// JSON Schemas are exported as strings, so that nulls inside them are preserved.
 pub(super) fn to_json(of: &ModelSchema) -> Option<Json> {
     (*of != ModelSchema::default()).then(|| json!(of))
 }

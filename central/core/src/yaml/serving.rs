@@ -1,4 +1,4 @@
-//! What files say of regions: a tenant's residency, and how a model's servers are used and placed.
+//! Parsing and export of regional settings: a tenant's data residency, and how a model's servers are used and placed.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(super) fn steering(fields: &mut FieldReader<'_, '_>) -> Option<TenantSteerin
         if both.is_none() {
             rule.missing(
                 "from",
-                "a rule needs `from`, its countries, and `residency`, their regions ([] refuses them)",
+                "a rule needs `from` (countries) and `residency` (their allowed regions; [] refuses their calls)",
             );
         }
         both
@@ -58,7 +58,7 @@ fn country(value: &SettingValue) -> Result<String, String> {
             Ok(code)
         }
         other => Err(format!(
-            "{other:?} is no country; write two capital letters (ISO 3166-1), or {UNKNOWN_COUNTRY}"
+            "{other:?} is not a country code; write two capital letters (ISO 3166-1), or {UNKNOWN_COUNTRY}"
         )),
     }
 }
@@ -85,7 +85,7 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<ServingPolicy> {
     let (metrics_path, metrics_port) =
         (fields.optional("metrics_path", path), fields.optional("metrics_port", whole));
     if matches!((&speed, &placement), (Some(None), Some(Some(_)))) {
-        fields.missing("speed", "is required with `placement`: it tells how much a replica serves");
+        fields.missing("speed", "is required with `placement`: it defines the capacity of a replica");
     }
     if matches!((&metrics_path, metrics_port), (Some(None), Some(Some(_)))) {
         fields.missing("metrics_path", "is required with `metrics_port`");
@@ -132,7 +132,7 @@ fn resources(fields: &mut FieldReader<'_, '_>) -> Option<ResourceProfile> {
     let (load_s, critical) = (fields.or("load_s", positive, 60), fields.or("critical", flag, false));
     let (regions, version) = (regions(fields, "regions"), fields.or("version", word, "v1".parse().ok()?));
     if load_s.is_some_and(|seconds| seconds > 1_800) {
-        fields.invalid("load_s", "must be at most 1800: replicas are placed for an hour");
+        fields.invalid("load_s", "must be at most 1800: placement plans one hour ahead");
     }
     Some(ResourceProfile {
         weights_gb: weights_gb?,
@@ -149,7 +149,7 @@ fn balance(value: &SettingValue) -> Result<BalancePolicy, String> {
     let known = BalancePolicy::ALL.into_iter().find(|balance| balance.as_str() == given);
     known.ok_or_else(|| {
         format!(
-            "{given:?} is no way to balance; known are {}",
+            "{given:?} is not a load balancing policy; expected one of {}",
             BalancePolicy::ALL.map(BalancePolicy::as_str).join(", ")
         )
     })
@@ -159,7 +159,10 @@ fn alarm(value: &SettingValue) -> Result<LatchAlarm, String> {
     let given = text(value)?;
     let known = LatchAlarm::ALL.into_iter().find(|alarm| alarm.as_str() == given);
     known.ok_or_else(|| {
-        format!("{given:?} is no alarm; known are {}", LatchAlarm::ALL.map(LatchAlarm::as_str).join(", "))
+        format!(
+            "{given:?} is not an alarm; expected one of {}",
+            LatchAlarm::ALL.map(LatchAlarm::as_str).join(", ")
+        )
     })
 }
 
@@ -171,6 +174,8 @@ fn path(value: &SettingValue) -> Result<String, String> {
 pub(super) fn replica_name(value: &SettingValue) -> Result<Name, String> {
     let name = Some(word::<Name>(value)?).filter(|name| !name.as_str().starts_with(PLACED_PREFIX));
     name.ok_or_else(|| {
-        format!("only replicas that placement starts are called {PLACED_PREFIX}…; take another name")
+        format!(
+            "the prefix {PLACED_PREFIX} is reserved for replicas that placement starts; choose another name"
+        )
     })
 }

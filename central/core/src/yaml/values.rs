@@ -1,11 +1,11 @@
-//! Values that describe requests: JSON, templates, headers, and words of a closed set.
+//! Parsers for values that describe requests: JSON, templates, headers and enum names.
 
 use base::template;
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 use serde_json::Value as Json;
 use settings::{SettingValue, ValueKind, text};
 
-/// Headers that frame a request, which are the gateway's to write.
+/// Headers that frame a request. Only the gateway sets them.
 const FRAMING_HEADERS: [&str; 10] = [
     "host",
     "connection",
@@ -19,17 +19,17 @@ const FRAMING_HEADERS: [&str; 10] = [
     "upgrade",
 ];
 
-/// A value as JSON.
+/// Converts a YAML value to JSON.
 ///
 /// # Errors
-/// What is wrong and the mend, in words.
+/// A message with a hint, for a number that JSON cannot represent.
 pub fn json(value: &SettingValue) -> Result<Json, String> {
     match &value.kind {
         ValueKind::Null => Ok(Json::Null),
         ValueKind::Bool(flag) => Ok((*flag).into()),
-        ValueKind::Number(digits) => digits
-            .parse()
-            .map_err(|_bad| format!("{digits} is no number of JSON; write it as 12 or 0.5, or in quotes")),
+        ValueKind::Number(digits) => digits.parse().map_err(|_bad| {
+            format!("{digits} is not a valid JSON number; write it as 12 or 0.5, or in quotes")
+        }),
         ValueKind::Text(text) => Ok(text.as_str().into()),
         ValueKind::List(items) => items.iter().map(json).collect(),
         ValueKind::Map(fields) => {
@@ -38,7 +38,7 @@ pub fn json(value: &SettingValue) -> Result<Json, String> {
     }
 }
 
-/// The text of JSON whose strings have `known` placeholders only.
+/// Parses JSON whose strings contain only `known` placeholders, and returns it as text.
 pub(super) fn json_template(value: &SettingValue, known: &[&str]) -> Result<String, String> {
     let json = json(value)?;
     check_json(&json, known)?;
@@ -47,7 +47,7 @@ pub(super) fn json_template(value: &SettingValue, known: &[&str]) -> Result<Stri
 
 fn check_json(json: &Json, known: &[&str]) -> Result<(), String> {
     match json {
-        Json::Null => Err("holds a null, which is never sent; leave it out".to_owned()),
+        Json::Null => Err("contains a null, which is never sent; leave it out".to_owned()),
         Json::Bool(_) | Json::Number(_) => Ok(()),
         Json::String(text) => template::check(text, known),
         Json::Array(items) => items.iter().try_for_each(|item| check_json(item, known)),
@@ -57,12 +57,12 @@ fn check_json(json: &Json, known: &[&str]) -> Result<(), String> {
     }
 }
 
-/// What [`json_template`] made, as files have it.
+/// Converts the result of [`json_template`] back for export.
 pub(super) fn template_json(text: &str) -> Json {
     text.parse().unwrap_or_default()
 }
 
-/// A text with `known` placeholders only.
+/// Parses a string that contains only `known` placeholders.
 pub(super) fn text_template(value: &SettingValue, known: &[&str]) -> Result<String, String> {
     let text = text(value)?;
     template::check(&text, known).map(|()| text)
@@ -82,7 +82,7 @@ pub(super) fn token(value: &SettingValue) -> Result<String, String> {
     if fits { Ok(name) } else { Err("must be 1 to 128 letters, digits, `-`, `_` and `.`".to_owned()) }
 }
 
-/// In lower case.
+/// Parses a header name and converts it to lower case.
 pub(super) fn header_name(value: &SettingValue) -> Result<String, String> {
     let name = token(value)?.to_ascii_lowercase();
     if FRAMING_HEADERS.contains(&name.as_str()) {
@@ -95,5 +95,5 @@ pub(super) fn header_name(value: &SettingValue) -> Result<String, String> {
 pub(super) fn header_value(value: &SettingValue) -> Result<String, String> {
     let text = text(value)?;
     let fits = text.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
-    if fits { Ok(text) } else { Err("must be one line of ASCII, as a header can carry".to_owned()) }
+    if fits { Ok(text) } else { Err("must be one line of ASCII to be a valid header value".to_owned()) }
 }

@@ -8,10 +8,10 @@ tenants:
       streams: 99999999999 #! is too large
       tokens_per_min: lots #! must be a whole number
     priority: vip #! known are interactive and batch
-  - acme #! must be a mapping of fields, this is a text
+  - acme #! must be a mapping of fields, found a string
   - name: acme2
-    limits: [] #! must be a mapping of fields, this is a list
-apps: {tenant: acme} #! must be a list, this is a mapping
+    limits: [] #! must be a mapping of fields, found a list
+apps: {tenant: acme} #! must be a list, found a mapping
 keys:
   - name: short
     tenant: acme
@@ -86,7 +86,7 @@ routes:
     strategy: random #! known are ordered and weighted
     targets:
       - {weight: 1} #! model: is required
-      - [x] #! must be a text
+      - [x] #! must be a string
 budgets:
   - {name: b1, unit: usd, window: day, limit: 1} #! say which calls
   - {name: b2, tenant: acme, unit: euro, window: day, limit: 1} #! known are usd, tokens, input_tokens

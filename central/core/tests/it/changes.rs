@@ -32,7 +32,7 @@ routes: [{name: r, aliases: [alias], targets: [{model: m1}]}]
 budgets: [{name: b, key: k1, unit: tokens, window: day, limit: 1}]
 ";
 
-/// Other objects, and other forms of the same ones.
+/// Additional objects, and other versions of the same objects.
 const VARIANTS: [&str; 20] = [
     "tenants: [{name: t1, weight: 2000}]",
     "apps: [{tenant: t3, name: a}]",

@@ -1,4 +1,5 @@
-//! The credit settings of budgets in operators' files, and the plan's remarks on holds that are large beside a budget.
+//! The credit settings of budgets in configuration files, and the plan's warnings about holds that are large relative
+//! to a budget.
 
 use central_core::yaml;
 use wire::catalog::{Catalog, WhenShort};
@@ -34,7 +35,7 @@ fn credit_settings_are_exported_and_only_their_defaults_stay_at_level_1() {
 fn bad_credit_settings_are_refused_with_the_valid_values() {
     let text = format!("{MESH}{}", budget("limit: 5, when_short: wait, standing_ms: 3600001"));
     let told = faults(&Catalog::default(), &text).join("\n");
-    assert!(told.contains("auto, queue and lower_cap") && told.contains("and 3600000 (an hour)"), "{told}");
+    assert!(told.contains("auto, queue or lower_cap") && told.contains("and 3600000 (an hour)"), "{told}");
 }
 
 #[test]

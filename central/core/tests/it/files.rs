@@ -1,4 +1,4 @@
-//! Operators' files: what reads, what is refused and where, and that what is shown can be applied again.
+//! Configuration files: parsing, errors and their positions, and that an export can be applied again.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
 
@@ -37,7 +37,7 @@ pub(super) fn faults(current: &Catalog, text: &str) -> Vec<String> {
     faults.iter().map(ToString::to_string).collect()
 }
 
-/// What is known once the good file was applied.
+/// The planning context after the valid file was applied.
 fn sealed() -> PlanContext {
     let of = |key: &str| CredentialId::of_provider("vendor".parse().unwrap(), key.parse().unwrap());
     PlanContext { sealed: BTreeSet::from(["team-a", "team-b"].map(of)), ..PlanContext::default() }
@@ -77,7 +77,7 @@ fn a_key_keeps_the_credential_that_is_sealed_and_a_new_one_needs_its_own() {
     assert_eq!(
         faults(&Catalog::default(), text),
         [
-            "mesh.yaml:1:82: providers[0].keys[1].credential: key team-c has no credential yet; give it one (again, where `auth` or the origin of `base_url` changes)"
+            "mesh.yaml:1:82: providers[0].keys[1].credential: key team-c has no credential yet; set one (it must be set again when `auth` or the origin of `base_url` changes)"
         ]
     );
     let kept = resolved(&Catalog::default(), &text.replace("team-c", "team-b"), false);
@@ -95,7 +95,7 @@ fn a_key_keeps_the_credential_that_is_sealed_and_a_new_one_needs_its_own() {
     assert!(!yaml::export(&catalog).to_string().contains("sk-vendor"));
 }
 
-/// What a provider's account may have is counted over all edges, as a budget is.
+/// A provider's account limits are enforced across all edges, as budgets.
 #[test]
 fn a_providers_limits_are_budgets_that_come_and_go_with_them() {
     let catalog = applied(&Catalog::default(), GOOD);
@@ -110,7 +110,7 @@ fn a_providers_limits_are_budgets_that_come_and_go_with_them() {
     assert!(!shown["budgets"].to_string().contains("per_min"), "{shown}");
     let fewer = GOOD
         .replace("limits: {requests_per_min: 600, tokens_per_min: 90000}", "limits: {requests_per_min: 60}");
-    // Whether or not objects that no file mentions go.
+    // With and without pruning.
     for prune in [false, true] {
         let changes = resolved(&catalog, &fewer, prune).changes;
         let gone = Change::Remove(ObjectId::Budget("vendor.tokens_per_min".parse().unwrap()));
@@ -120,7 +120,7 @@ fn a_providers_limits_are_budgets_that_come_and_go_with_them() {
     assert_eq!(kept.changes.len(), 1);
     let taken = "budgets: [{name: x.tokens_per_min, provider: vendor, unit: tokens, window: day, limit: 1}]";
     let faults = faults(&catalog, taken);
-    assert!(faults.len() == 1 && faults[0].contains("kept for a limit of a provider"), "{faults:?}");
+    assert!(faults.len() == 1 && faults[0].contains("reserved for a provider's rate limit"), "{faults:?}");
     let long = format!(
         "providers: [{{name: {}, base_url: 'https://v.example', limits: {{requests_per_min: 1}}}}]",
         "v".repeat(47)
@@ -204,7 +204,7 @@ fn no_file_reopens_a_secret_that_was_revoked() {
     catalog.apply(Change::Put(CatalogObject::Key(key.clone())));
     let got = faults(&catalog, &shown);
     assert!(got.len() == 1 && got[0].contains("].revoked: this secret was revoked, and"), "{got:?}");
-    // Neither under another name, nor once its key has gone.
+    // Neither under another name, nor after its key was removed.
     let KeyHash(bytes) = key.hash;
     let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let again = format!("keys:\n  - {{name: k, tenant: acme, app: chat, hash: \"sha256:{digits}\"}}\n");
@@ -308,10 +308,10 @@ fn a_plan_tells_of_a_new_version_and_of_one_that_is_rewritten() {
     let rewritten = two.replace("input: 2", "input: 3");
     let plan = resolved(&catalog, &rewritten, false).plan.to_string();
     assert!(plan.contains("price[0].input: 2 -> 3"), "{plan}");
-    assert!(plan.contains("! a version of the price changes or goes"), "{plan}");
+    assert!(plan.contains("! a price version is changed or removed"), "{plan}");
     let named = |name: &str| {
         let text = format!("models: [{{name: n, provider: p, context: 1, tokenizer: {name}}}]{rest}");
-        resolved(&catalog, &text, false).plan.to_string().contains("all count alike")
+        resolved(&catalog, &text, false).plan.to_string().contains("all edges count alike")
     };
     let pinned = format!("llama-3@sha256:{}", "0a".repeat(32));
     assert_eq!((named("llama-3"), named(&pinned), named("o200k_base")), (true, false, false));
@@ -320,7 +320,7 @@ fn a_plan_tells_of_a_new_version_and_of_one_that_is_rewritten() {
     assert!(plan.contains("! no price before the first `from`"), "{plan}");
 }
 
-/// A price that uses every part of the form, drawn.
+/// A generated price that uses every field.
 fn a_price(amount: u64, number: u32, flag: bool) -> Price {
     let kind = |share: u64| flag.then_some(NanoUsd(amount / share));
     let rates = Rates {
@@ -428,7 +428,7 @@ fn b096_no_route_leads_to_a_route() {
     let text = "routes: [{name: a, targets: [b]}, {name: b, targets: [a]}, {name: c, targets: [c]}]";
     let faults = faults(&Catalog::default(), text);
     assert_eq!(
-        faults.iter().filter(|one| one.contains("leads to models and groups only")).count(),
+        faults.iter().filter(|one| one.contains("targets must be models or groups")).count(),
         3,
         "{faults:?}"
     );
@@ -485,8 +485,8 @@ fn a_bad_service_tier_or_policy_is_refused_at_its_place() {
         ("price: {input: 1, output: 1, service_tiers: {flex: {input: 1}}}", "flex.output: "),
         ("price: {input: 1, output: 1, service_tiers: {flex: {times: 2, input: 1}}}", "flex.input: "),
         ("price: {input: 1, output: 1, service_tiers: {gold: {times: 2}}}", "service_tiers.gold: "),
-        ("request: {unpriced: pass}", "known are drop, refuse and allow"),
-        ("request: {allow: [seed]}", "known are service_tier, speed"),
+        ("request: {unpriced: pass}", "expected drop, refuse or allow"),
+        ("request: {allow: [seed]}", "expected one of service_tier, speed"),
     ] {
         let text = format!(
             "models: [{{name: m, replicas: [{{name: a, region: eu, url: 'http://a:1'}}], {fields}}}]"
@@ -544,20 +544,20 @@ fn an_api_that_cannot_be_called_bounded_or_trusted_is_refused_at_its_place() {
     for (good, bad, told) in [
         ("portolan:example", "example", "10:17: providers[0].credential: must be CLIENT_ID:CLIENT_SECRET"),
         ("dialect: mapped", "preset: nobody", "4:13: providers[0].preset: no such preset"),
-        ("token_url: http://", "token_url: http://me:pw@", "auth.token_url: may not hold a user"),
-        ("{{max_tokens}}", "100", "mapping.call: must hold \"{{max_tokens}}\""),
-        ("{{temperature}}", "{{heat}}", "mapping.call: \"heat\" is no placeholder"),
+        ("token_url: http://", "token_url: http://me:pw@", "auth.token_url: may not contain a user"),
+        ("{{max_tokens}}", "100", "mapping.call: must contain \"{{max_tokens}}\""),
+        ("{{temperature}}", "{{heat}}", "mapping.call: \"heat\" is not a placeholder"),
         ("{{temperature}}", "{{temperature}", "mapping.call: opens a placeholder"),
-        ("finish: /why, ", "", "mapping.stream.finish: nothing tells a whole stream"),
+        ("finish: /why, ", "", "mapping.stream.finish: a truncated stream could not be detected"),
         ("/result/utterance", "result.utterance", "mapping.answer.text: must be a JSON Pointer"),
         ("LIMIT: length", "LIMIT: long", "mapping.finish.LIMIT: unknown value `long`"),
         ("credential:", "#", "providers[0].credential: is required"),
-        ("request: {", "request: {set: {knobs: 1}, ", "could undo the cap"),
+        ("request: {", "request: {set: {knobs: 1}, ", "could override the output cap"),
         ("chat_path", "stream_path", "request.chat_path: is required"),
         (
             "request: {",
             "request: {remove: [max_tokens], ",
-            "request.remove[0]: is a member on which budgets rely",
+            "request.remove[0]: is a field on which budgets rely",
         ),
         ("request: {", "request: {headers: {Authorization: x}, ", "headers.Authorization: carries a secret"),
     ] {
@@ -599,8 +599,8 @@ models: [{name: m, serving: {balance: headroom, hedge: false, latch_after_s: 120
     for (right, wrong, told) in [
         ("[eu, ch]", "[]", "allows no region"),
         ("[unknown]", "[DE]", "named twice"),
-        ("[unknown]", "[de]", "no country"),
-        ("region_down", "down", "no alarm"),
+        ("[unknown]", "[de]", "not a country code"),
+        ("region_down", "down", "not an alarm"),
         ("slots: 4", "slots: 0", "at least 1"),
         ("speed:", "pace:", "required with `placement`"),
         ("name: m,", "name: m, replicas: [{name: placed-1, region: eu, url: 'http://a'}],", "another name"),
@@ -620,7 +620,7 @@ routes: [{name: r, targets: [g], stale_if_error_s: 60, last_resort: b}]";
     assert_eq!(applied(&none, &yaml::export(&catalog).to_string()), catalog);
     for (right, wrong, told) in [
         ("resort: b", "resort: a", "among the targets"),
-        ("resort: b", "resort: g", "is one model"),
+        ("resort: b", "resort: g", "must name a single model"),
         ("_s: 60", "_s: 604801", "a week"),
     ] {
         assert!(faults(&none, &text.replace(right, wrong)).concat().contains(told), "{wrong}");
@@ -637,7 +637,7 @@ groups: [{name: g, models: [{model: a, quality: 90, weight: 3}, b], score: {qual
     let catalog = applied(&none, text);
     assert_eq!(applied(&none, &yaml::export(&catalog).to_string()), catalog);
     for (right, wrong, told) in [
-        ("cost: 5", "cost: 0", "nothing counts"),
+        ("cost: 5", "cost: 0", "all weights are 0"),
         ("cost: 5", "cost: 5, costs: 1", "costs"),
         ("quality: 90", "quality: 101", "0 to 100"),
         (", score: {quality: 2, latency: 1, queue: 0}", "", "required with `quality`"),

@@ -1,4 +1,4 @@
-//! The state's rules, seen through its one door.
+//! The rules of the state machine, tested through `apply`.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
 
@@ -156,7 +156,7 @@ fn revocation_outlives_its_key_and_every_epoch_before() {
     let reopened = |log: &mut Log| {
         let reply = log.change(vec![Change::Put(key(false))]).reply;
         let CommandReply::Refused(CommandRejection::Invalid(why)) = reply else { panic!("{reply:?}") };
-        assert!(why[0].contains("for good"), "{why:?}");
+        assert!(why[0].contains("revocation is permanent"), "{why:?}");
     };
     reopened(&mut log);
     log.change(vec![Change::Remove(ObjectId::Key("k".parse().unwrap()))]);
@@ -281,7 +281,7 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
     assert!(!log.state.credentials().contains_key(&of));
 }
 
-/// Two keys of one provider: each has its credential, and a key without one is not taken.
+/// Each key of a provider has its own credential, and a key without one is rejected.
 #[test]
 fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
     let mut log = Log::new();
@@ -320,7 +320,7 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
     assert_eq!(
         why,
         [
-            "provider p: keys[1].credential: key b has no credential yet; give it one (again, where `auth` or the origin of `base_url` changes)"
+            "provider p: keys[1].credential: key b has no credential yet; set one (it must be set again when `auth` or the origin of `base_url` changes)"
         ]
     );
     assert!(matches!(

@@ -1,4 +1,5 @@
-//! What one model costs with so many replicas in each region. A search asks the same again and again, so it is remembered.
+//! Computes one model's cost for given replica counts per region. Results are cached, because a search repeats its
+//! queries.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use super::{HORIZON, ModelProfile, PlacementCost, PlacementProblem, RegionResour
 use crate::flow;
 use crate::transport::TransportProblem;
 
-/// Answers remembered over all models: some tens of megabytes.
+/// Cache entries over all models: some tens of megabytes.
 const MAX_CACHE_ENTRIES: usize = 400_000;
 
 #[derive(Debug)]
@@ -49,7 +50,7 @@ impl<'a> ModelCosts<'a> {
         cost
     }
 
-    /// What is saved with one replica more (1) or less (−1) in a region.
+    /// The cost saved by adding (1) or removing (−1) one replica in a region.
     pub(super) fn gain(&mut self, row: &[u16], region: usize, by: i16) -> f64 {
         let mut changed = row.to_vec();
         changed[region] = changed[region].saturating_add_signed(by);
@@ -84,7 +85,7 @@ impl<'a> ModelCosts<'a> {
         effect
     }
 
-    /// A new replica's weights are fetched, and its work waits while it loads.
+    /// The cost of starting a replica: fetching its weights, and the work that waits while it loads.
     fn start_cost(&self, region: &RegionResources) -> f64 {
         let demand: f64 = self.model.demands.iter().map(|demand| f64::from(demand.rate)).sum();
         let missed = demand.min(self.model.peak.into()) * self.model.load_time.div_duration_f64(HORIZON);

@@ -1,7 +1,7 @@
-//! Whether replicas fit into a region's nodes, and into which. A replica never spans nodes.
+//! Bin-packs replicas into a region's nodes. A replica never spans nodes.
 //!
 //! Sizes are powers of two, so each divides the larger ones. First fit decreasing is then exact (Coffman, Garey and
-//! Johnson, "Bin packing with divisible item sizes", 1987), and whether it succeeds can be told by counting.
+//! Johnson, "Bin packing with divisible item sizes", 1987), and counting is enough to decide whether it succeeds.
 
 use std::cmp::Reverse;
 
@@ -20,18 +20,18 @@ pub fn pack(free: &[u8], sizes: &[u8]) -> Option<Vec<usize>> {
     Some(nodes)
 }
 
-/// A placement, and the room it leaves.
+/// A placement and its remaining GPU capacity.
 #[derive(Clone, Debug)]
 pub(super) struct GpuPacking {
     pub(super) counts: ReplicaCounts,
-    /// By model, then by region.
+    /// GPUs per replica, by model, then by region.
     sizes: Vec<Vec<Option<u8>>>,
     /// By region, for each power of two: GPUs left for replicas of that size or more.
     free_gpus: Vec<[i64; 8]>,
 }
 
 impl GpuPacking {
-    /// As much of `counts` as fits.
+    /// Packs as much of `counts` as fits.
     pub(super) fn new(problem: &PlacementProblem, counts: &ReplicaCounts) -> Self {
         let regions = || problem.regions.iter();
         let free_gpus = |nodes: &[u8]| {
@@ -54,7 +54,7 @@ impl GpuPacking {
         packing
     }
 
-    /// Every model with every region.
+    /// All (model, region) index pairs.
     pub(super) fn cells(&self) -> impl Iterator<Item = (usize, usize)> + use<> {
         let regions = self.free_gpus.len();
         (0..self.counts.len()).flat_map(move |model| (0..regions).map(move |region| (model, region)))
@@ -71,7 +71,7 @@ impl GpuPacking {
         self.counts[model][region] < u16::MAX && self.size(model, region).is_some_and(has_capacity)
     }
 
-    /// Adds a replica that fits (1), or removes one that is there (−1).
+    /// Adds a replica that fits (1), or removes an existing one (−1).
     pub(super) fn change(&mut self, model: usize, region: usize, by: i16) {
         let Some(size) = self.size(model, region) else { return };
         self.counts[model][region] = self.counts[model][region].saturating_add_signed(by);

@@ -1,7 +1,7 @@
-//! A placement as operators see it: what it gains, what moving costs, and in which order replicas start and stop.
+//! A placement as presented to operators: its gain, the cost of moving, and the order in which replicas start and stop.
 //!
-//! A replica stops only when nothing more can start, and then the one that is missed least. So its successor is ready
-//! before it goes, unless no region has room for that.
+//! A replica stops only when no more can start, and the one whose loss costs least stops first. Its successor is
+//! therefore ready before it stops, unless no region has the capacity for both.
 
 use std::collections::BTreeMap;
 
@@ -11,57 +11,54 @@ use super::cost::ModelCosts;
 use super::packing::GpuPacking;
 use super::{PlacementProblem, ReplicaCounts};
 
-/// Changes in one region at a time.
+/// Maximum concurrent changes in one region.
 const MAX_CONCURRENT_MOVES: usize = 2;
 
-/// A smaller gain is not worth moving for.
+/// The smallest relative gain that justifies a move.
 const MIN_GAIN: f64 = 0.03;
 
-/// A placement and the way to it.
+/// A target placement and the moves that reach it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PlacementProposal {
-    /// Replicas, where there are any.
+    /// Replica counts, omitting zeros.
     pub replicas: BTreeMap<(PoolId, Site), u16>,
-    /// Of what runs.
+    /// Cost of the running placement.
     pub before: PlacementCost,
-    /// Of this placement.
+    /// Cost of the proposed placement.
     pub after: PlacementCost,
-    /// Each wave begins when the one before is done.
+    /// Each wave starts when the previous one has finished.
     pub waves: Vec<Vec<ReplicaMove>>,
 }
 
-/// What a placement comes to.
+/// The cost and coverage of a placement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct PlacementCost {
-    /// All in all, in token-microseconds a second.
+    /// Total, in token-microseconds per second.
     pub cost: f64,
-    /// The part of that for starting replicas.
+    /// The part of `cost` that is due to starting replicas.
     pub move_cost: f64,
-    /// Tokens of work a second that no replica serves.
+    /// Work tokens per second that no replica serves.
     pub unserved: i64,
-    /// The same of critical models, each after its worst loss of a region.
+    /// Unserved work of critical models, each after its worst loss of a region.
     pub at_risk: i64,
     /// GPUs in use.
     pub gpus: u64,
 }
 
-/// One replica's start or stop.
+/// The start or stop of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaMove {
-    /// Which of them.
     pub change: ReplicaAction,
-    /// Of which model.
     pub pool: PoolId,
-    /// Where.
     pub site: Site,
 }
 
-/// What is done to a replica.
+/// Whether a replica starts or stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaAction {
-    /// Start, warm and verify one.
+    /// Start, warm up and verify a replica.
     Start,
-    /// Drain and stop the oldest.
+    /// Drain and stop the oldest replica.
     Stop,
 }
 
@@ -80,7 +77,7 @@ impl PlacementProposal {
         let mut waves: Vec<Vec<ReplicaMove>> = Vec::new();
         while let Some((change, cell)) = advance(&mut packing, costs, goal) {
             let (pool, site) = name(cell);
-            // It joins the earliest wave with room among the last ones of its kind.
+            // Join the earliest wave with spare capacity among the trailing waves of the same kind.
             let alike =
                 waves.iter_mut().rev().take_while(|wave| wave.iter().all(|other| other.change == change));
             match alike
@@ -94,7 +91,7 @@ impl PlacementProposal {
         Self { replicas: replicas.collect(), before, after, waves }
     }
 
-    /// Whether to carry it out unasked: it gains 3 %, or serves or secures more demand.
+    /// Whether to apply the proposal automatically: it gains 3 %, or serves or protects more demand.
     #[must_use]
     pub fn is_worthwhile(&self) -> bool {
         self.after.cost < (1.0 - MIN_GAIN) * self.before.cost

@@ -1,17 +1,18 @@
-//! Large-neighbourhood search: take some replicas away, fill up with noisy greed, and accept as in simulated annealing
-//! (Ropke and Pisinger, "An adaptive large neighborhood search heuristic", 2006). Every placement on the way fits.
+//! Large-neighbourhood search: remove some replicas, refill with a noisy greedy heuristic, and accept as in simulated
+//! annealing (Ropke and Pisinger, "An adaptive large neighborhood search heuristic", 2006). Every intermediate
+//! placement is feasible.
 
 use super::cost::ModelCosts;
 use super::packing::GpuPacking;
 use super::{MIN_REPLICA_AGE, PlacementProblem, PlacementProposal, ReplicaCounts};
 
-/// By how much greed misjudges a gain, either way.
+/// Maximum relative noise, in either direction, added to a gain in the greedy step.
 const NOISE: f64 = 0.3;
 
-/// The first temperature, as a share of a model's mean cost.
+/// The initial temperature, as a fraction of a model's mean cost.
 const INITIAL_TEMPERATURE: f64 = 0.05;
 
-/// A search under way.
+/// An incremental search for a cheaper placement.
 #[derive(Debug)]
 pub struct PlacementSearch<'a> {
     problem: &'a PlacementProblem,
@@ -23,7 +24,7 @@ pub struct PlacementSearch<'a> {
 }
 
 impl<'a> PlacementSearch<'a> {
-    /// Starts from what runs, with greedy additions.
+    /// Starts from the running placement plus greedy additions.
     #[must_use]
     pub fn new(problem: &'a PlacementProblem) -> Self {
         let running = GpuPacking::new(problem, &problem.running(|_| true));
@@ -39,8 +40,8 @@ impl<'a> PlacementSearch<'a> {
         search
     }
 
-    /// Tries one neighbour. `progress` is the share of the caller's time that is used, 0 to 1; two seconds are plenty
-    /// for a hundred pairs of model and region. `draw` gives random numbers.
+    /// Tries one neighbour. `progress` is the used fraction of the caller's time, 0 to 1; two seconds are plenty for a
+    /// hundred (model, region) pairs. `rng` returns random numbers.
     pub fn step(&mut self, progress: f64, rng: &mut impl FnMut() -> u64) {
         if self.problem.models.is_empty() || self.problem.regions.is_empty() {
             return;
@@ -56,7 +57,7 @@ impl<'a> PlacementSearch<'a> {
         }
     }
 
-    /// The best placement found, and the way there.
+    /// Returns the best placement found and the moves that reach it.
     #[must_use]
     pub fn finish(mut self) -> PlacementProposal {
         PlacementProposal::new(self.problem, &mut self.costs, &self.best.1.counts)
@@ -81,14 +82,14 @@ impl<'a> PlacementSearch<'a> {
                 }
             }
         }
-        // Greed fills gaps with small models and never makes room for a large one, so one is put in unasked.
+        // The greedy step fills gaps with small models and never makes room for a large one, so force a random one in.
         if kind % 2 == 1 && packing.fits(models[0], regions[0]) {
             packing.change(models[0], regions[0], 1);
         }
         packing
     }
 
-    /// Adds the replicas that gain most for each GPU, then drops those that gain nothing.
+    /// Adds the replicas with the highest gain per GPU, then removes those that gain nothing.
     fn repair(&mut self, mut packing: GpuPacking, rng: &mut impl FnMut() -> u64) -> (f64, GpuPacking) {
         let mut candidates: Vec<_> =
             (0..self.costs.len()).filter_map(|model| self.best_addition(&packing, model, rng)).collect();
@@ -111,7 +112,7 @@ impl<'a> PlacementSearch<'a> {
         (self.costs.iter_mut().zip(&packing.counts).map(|(costs, row)| costs.cost(row)).sum(), packing)
     }
 
-    /// A model's best next replica: its gain for each GPU, the model, the region.
+    /// A model's best next replica, as (gain per GPU, model, region).
     fn best_addition(
         &mut self,
         packing: &GpuPacking,

@@ -92,7 +92,7 @@ fn model(pool: u16, weights_gb: u32, rates: [u32; 2]) -> ModelProfile {
     }
 }
 
-/// Two regions whose GPUs have one GB.
+/// Two regions with 1 GB GPUs.
 fn problem(nodes: &[u8], models: Vec<ModelProfile>) -> PlacementProblem {
     let region = |index| RegionResources {
         site: site(index),

@@ -1,5 +1,5 @@
-//! Pipelined appends: requests go out as they come, answers come back in the same order, and neither waits for the
-//! other. Sending one, then waiting, would cost a round trip for each.
+//! Pipelined appends: requests are sent as they are produced and responses arrive in the same order, without waiting
+//! for each other. Stop-and-wait would cost a round trip per request.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::{RaftClient, RaftRpcError, remote_error, unreachable};
 use crate::consensus::protocol::{RaftRequest, RaftResponse};
 use crate::consensus::types::Types;
 
-/// Requests that may be unanswered.
+/// Maximum number of requests without a response.
 const MAX_IN_FLIGHT: usize = 64;
 
 type AppendReply = StreamAppendResult<Types>;
@@ -24,13 +24,13 @@ type AppendReply = StreamAppendResult<Types>;
 struct AppendSession<'s, S> {
     peer: &'s RaftClient,
     open_timeout: Duration,
-    /// Opened for the first request: openraft pauses after a failure while it makes the next request, so that a stream
-    /// which fails before it asks for one would be tried again without end.
+    /// Opened lazily for the first request. openraft backs off while it builds the request after a failure, so a stream
+    /// that failed before polling for a request would be retried in a tight loop.
     stream: Option<(FrameSender, FrameReceiver)>,
     input: S,
     input_ended: bool,
     in_flight: usize,
-    /// Since when the first unanswered request waits, or the last answer came.
+    /// When the oldest pending request was sent, or the last response arrived.
     waiting_since: Mono,
 }
 
@@ -39,7 +39,7 @@ enum AppendStep {
     Response(Result<RaftResponse<AppendReply>, MeshError>),
 }
 
-/// Answers to the requests of `input`. Ends after the last answer, or with the first error.
+/// Streams the responses to the requests of `input`. Ends after the last response or the first error.
 pub(super) fn stream<'s, S>(
     peer: &'s RaftClient,
     open_timeout: Duration,
@@ -62,7 +62,7 @@ where
         let mut session = session?;
         match session.next().await {
             Ok(Some(reply)) => {
-                // A refusal ends the session: what was sent behind it is void.
+                // A rejection ends the session and invalidates the requests sent after it.
                 let going_on = reply.is_ok().then_some(session);
                 Some((Ok(reply), going_on))
             }
@@ -99,7 +99,8 @@ where
         }
     }
 
-    /// What happens next. An answer is also looked for while none is due: that is how a dead stream shows.
+    /// Waits for the next request or response. The stream is read even when no response is due, to detect that it has
+    /// died.
     async fn step(&mut self) -> Result<AppendStep, RaftRpcError> {
         let deadline = self.deadline();
         let may_send = !self.input_ended && self.in_flight < MAX_IN_FLIGHT;
@@ -141,7 +142,8 @@ where
         self.peer.with_timeout(deadline, RPCTypes::AppendEntries, sending).await
     }
 
-    /// A follower syncs before it answers. A heartbeat waits for no disk, and openraft bounds it more tightly.
+    /// The timeout of an append, which includes the follower's fsync. A heartbeat needs no disk, and openraft gives it
+    /// a shorter timeout.
     const fn deadline(&self) -> Duration {
         self.peer.network.append_deadline
     }

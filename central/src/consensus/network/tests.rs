@@ -1,4 +1,4 @@
-//! Orders to lead against a member that is deaf to some of them.
+//! Tests leadership transfer to a member that misses some of the requests.
 
 use base::{NodeId, Role};
 use mesh::{ConnectionPurpose, MeshEndpoint, NodeCredentials, pki};
@@ -52,7 +52,8 @@ impl MemberPair {
         MeshRaftNetwork::new(self.host.clone(), NodeId(1), links, Arc::default(), Duration::from_secs(1))
     }
 
-    /// The second member never answers the first `lost` orders; how many it heard by the one that it takes, and that one.
+    /// Makes the second member ignore the first `lost` transfer requests. Yields how many it had received when it
+    /// accepted one, and that request.
     fn ignore_requests(&self, lost: usize) -> runtime::Task<(usize, String)> {
         let listening = self.listening.clone();
         self.host.spawn("member", async move {

@@ -1,13 +1,14 @@
-//! Spaces the snapshots of a large state. openraft asks for one after a fixed number of entries, which under load would
-//! rewrite tens of megabytes every few seconds, on the disk that the log syncs to.
+//! Limits how often a large state is snapshotted. openraft requests a snapshot after a fixed number of entries, which
+//! under load would rewrite tens of megabytes every few seconds, on the disk that the log syncs to.
 
-/// A snapshot up to this size, in bytes, is written whenever openraft asks.
+/// A snapshot up to this size, in bytes, is written whenever openraft requests one.
 const SMALL_SNAPSHOT_BYTES: usize = 4 * 1024 * 1024;
 
-/// A larger snapshot is replaced once the log since it has this fraction of its size. This also bounds the log in memory.
+/// A larger snapshot is replaced once the log since then reaches its size divided by this. This also bounds the log in
+/// memory.
 const LOG_FRACTION: usize = 4;
 
-/// Bytes that an entry takes beside its payload.
+/// Bytes per entry in addition to its payload.
 const ENTRY_OVERHEAD: usize = 256;
 
 /// The size of the last snapshot and of the log applied since, in bytes.
@@ -23,7 +24,7 @@ impl SnapshotPacing {
         self.log = self.log.saturating_add(bytes).saturating_add(ENTRY_OVERHEAD);
     }
 
-    /// Notes a snapshot of `bytes` that was written or read.
+    /// Records that a snapshot of `bytes` was written or read.
     pub(crate) const fn saved(&mut self, bytes: usize) {
         *self = Self { snapshot: bytes, log: 0 };
     }

@@ -1,4 +1,4 @@
-//! The Raft log as it is in memory, and what of the write-ahead log is still needed for it.
+//! The in-memory copy of the Raft log, which also tracks the write-ahead log records that are still needed.
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
@@ -9,7 +9,7 @@ use openraft::EntryPayload;
 use super::records::LogChange;
 use crate::consensus::types::{LogEntry, LogId, Vote};
 
-/// A Raft log. Entries are gapless from the first after the purged one.
+/// The Raft log in memory. Entries are contiguous from the one after the last purged.
 #[derive(Debug, Default)]
 pub(super) struct InMemoryLog {
     owner: Option<NodeId>,
@@ -17,12 +17,12 @@ pub(super) struct InMemoryLog {
     committed: Option<LogId>,
     purged: Option<LogId>,
     entries: BTreeMap<u64, LogEntry>,
-    /// Where the write-ahead log holds each entry that is durable.
+    /// The write-ahead log sequence number of each durable entry, by index.
     wal_seqs: BTreeMap<u64, u64>,
 }
 
 impl InMemoryLog {
-    /// Takes a change from the write-ahead log, whose number there is `seq`.
+    /// Replays the write-ahead log record with sequence number `seq`.
     pub(super) fn replay(&mut self, change: LogChange, seq: u64) {
         let index = match &change {
             LogChange::Entry(entry) => Some(entry.log_id.index),
@@ -45,8 +45,8 @@ impl InMemoryLog {
         }
     }
 
-    /// Records from before a purge may still be there when the log is replayed: what they append is given up already,
-    /// and the truncation that followed one may be gone.
+    /// Replay may see records from before a purge. Their entries are already purged, and a truncation that followed one
+    /// of them may be gone.
     fn append(&mut self, entry: LogEntry) {
         let index = entry.log_id.index;
         if self.purged.is_some_and(|purged| purged.index >= index) {
@@ -72,19 +72,19 @@ impl InMemoryLog {
         self.purged = Some(last);
     }
 
-    /// The entry at `index` is durable at `place`.
+    /// Records that the entry at `index` is durable at sequence number `seq`.
     pub(super) fn mark_durable(&mut self, index: u64, seq: u64) {
         if self.entries.contains_key(&index) {
             self.wal_seqs.insert(index, seq);
         }
     }
 
-    /// The place of the first entry that is durable.
+    /// The sequence number of the first durable entry.
     pub(super) fn first_wal_seq(&self) -> Option<u64> {
         self.wal_seqs.first_key_value().map(|(_, seq)| *seq)
     }
 
-    /// Entries in `range`, at most about `bytes` of them but at least one.
+    /// Entries in `range`: at most about `bytes` in total, but at least one.
     pub(super) fn read(&self, range: impl RangeBounds<u64>, bytes: usize) -> Vec<LogEntry> {
         let mut entries = Vec::new();
         let mut remaining = bytes;
@@ -107,7 +107,7 @@ impl InMemoryLog {
         self.vote
     }
 
-    /// What is known to be committed; no more than the log proves.
+    /// The commit index, if the log contains that entry.
     pub(super) fn committed(&self) -> Option<LogId> {
         let known = |last: &LogId| self.entries.get(&last.index).is_some_and(|entry| entry.log_id == *last);
         self.committed.filter(known)
@@ -130,7 +130,7 @@ fn size(entry: &LogEntry) -> usize {
     match &entry.payload {
         EntryPayload::Blank => 0,
         EntryPayload::Normal(proposal) => proposal.len(),
-        // A few nodes' names and addresses.
+        // An estimate for a few nodes' names and addresses.
         EntryPayload::Membership(_) => 1_024,
     }
 }

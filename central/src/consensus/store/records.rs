@@ -1,4 +1,4 @@
-//! What the write-ahead log's records say. A kind's meaning and encoding never change; a new form is a new kind.
+//! The record kinds of the write-ahead log. A kind's meaning and encoding never change; a new format gets a new kind.
 
 use base::NodeId;
 use bytes::Bytes;
@@ -16,18 +16,18 @@ const TRUNCATE: u8 = 4;
 const PURGE: u8 = 5;
 const COMMITTED: u8 = 6;
 
-/// One change of a Raft log.
+/// One change to the Raft log.
 #[derive(Clone, Debug)]
 pub(super) enum LogChange {
-    /// Whose log it is.
+    /// The member that owns the log.
     Owner(NodeId),
     /// The newest vote.
     Vote(Vote),
-    /// An entry behind the last.
+    /// An entry appended after the last.
     Entry(LogEntry),
-    /// Entries behind this one are gone.
+    /// Removes the entries after this one.
     Truncate(Option<LogId>),
-    /// Entries up to this one are gone.
+    /// Removes the entries up to this one.
     Purge(LogId),
     /// Entries up to this one are committed.
     Committed(Option<LogId>),

@@ -1,4 +1,4 @@
-//! Writes a Raft log's changes into the write-ahead log, in order, as many at a time as wait.
+//! Writes Raft log changes to the write-ahead log in order, batching those that are queued.
 
 use std::io;
 use std::sync::Arc;
@@ -16,33 +16,33 @@ use super::memory::InMemoryLog;
 use super::records::LogChange;
 use crate::consensus::types::{LogId, Types};
 
-/// How often a full disk is tried again.
+/// Delay between write attempts while the disk is full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Longest time that a commit index waits for another change to share its sync.
+/// Maximum time that a commit index waits for another change to share its sync.
 const LINGER: Duration = Duration::from_millis(200);
-/// Most changes written together.
+/// Maximum number of changes per batch.
 const MAX_BATCH: usize = 4_096;
-/// What a record costs beside its payload, generously.
+/// A generous estimate of a record's size beyond its payload, in bytes.
 const RECORD_OVERHEAD: usize = 64;
 
-/// Who waits for a change to be durable.
+/// The notification to send once a change is durable.
 pub(super) enum WriteCompletion {
-    /// Somebody who asked for it.
+    /// Notifies the caller that submitted the change.
     Change(oneshot::Sender<io::Result<()>>),
-    /// openraft, for the entries up to this one.
+    /// Notifies openraft for all entries up to this one.
     Append(IOFlushed<Types>),
-    /// Whoever waits for the next change.
+    /// Covered by the notification of the next change.
     WithNext,
-    /// Nobody: written with the next change, or alone after [`LINGER`].
+    /// No notification. Written with the next change, or alone after [`LINGER`].
     Delayed,
-    /// Nobody: written with whatever comes next.
+    /// No notification. Written with the next change, however late.
     Lazy,
 }
 
-/// A change to be written.
+/// A queued change.
 pub(super) struct QueuedWrite {
     record: (u8, Bytes),
-    /// The entry's index, when it is one.
+    /// The index, if the change is an entry.
     index: Option<u64>,
     purge: Option<LogId>,
     done: WriteCompletion,
@@ -81,7 +81,7 @@ impl LogWriter {
         Self { host, wal, memory, report }
     }
 
-    /// Works until the log is closed or fails; then its queue is closed, and every later change fails.
+    /// Runs until the log is closed or fails. The queue then closes, and every later change fails.
     pub(super) async fn run(self, mut queue: mpsc::UnboundedReceiver<QueuedWrite>) {
         let mut pending = Vec::new();
         while self.collect_batch(&mut queue, &mut pending).await {
@@ -93,7 +93,7 @@ impl LogWriter {
         }
     }
 
-    /// Collects changes until they are due to be written. False when the log is closed and none is due.
+    /// Collects changes until a write is due. Returns false if the log is closed and no write is due.
     async fn collect_batch(
         &self,
         queue: &mut mpsc::UnboundedReceiver<QueuedWrite>,
@@ -132,7 +132,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// How many of the changes fit in one append; a purge ends it.
+    /// The number of changes that fit in one append. A purge ends the batch.
     fn batch_len(&self, writes: &[QueuedWrite]) -> usize {
         let (mut count, mut bytes) = (0, 0);
         for write in writes {
@@ -158,7 +158,7 @@ impl LogWriter {
             }
         };
         if self.report.borrow().clone() != StorageState::Good {
-            tracing::info!("the disk under the Raft log has room again");
+            tracing::info!("the disk under the Raft log has free space again");
             self.report.send_replace(StorageState::Good);
         }
         self.mark_durable(writes, last);
@@ -170,13 +170,13 @@ impl LogWriter {
 
     async fn wait_for_space(&self) {
         if *self.report.borrow() != StorageState::Full {
-            tracing::error!("no space left for the Raft log; nothing is acknowledged until there is");
+            tracing::error!("no space left for the Raft log; nothing is acknowledged until space is freed");
             self.report.send_replace(StorageState::Full);
         }
         self.host.sleep(DISK_FULL_RETRY_DELAY).await;
     }
 
-    /// Remembers where entries are.
+    /// Records the sequence numbers of the written entries.
     fn mark_durable(&self, writes: &[QueuedWrite], last: u64) {
         let mut memory = self.memory.lock();
         let first = last + 1 - writes.len() as u64;
@@ -187,11 +187,11 @@ impl LogWriter {
         }
     }
 
-    /// Lets the write-ahead log forget what the purge made needless: `last` is its last record. Without room for that
-    /// it is done another time.
+    /// Discards the write-ahead log records that a purge made obsolete; `last` is the last record's sequence number. On
+    /// a full disk, this is left to a later purge.
     ///
-    /// What memory holds may be ahead of what is written: of it only the vote is said again, for an early vote does no
-    /// harm. An entry that is not written yet comes after `last`.
+    /// Memory may be ahead of the disk. Of that newer state only the vote is rewritten, because persisting a vote early
+    /// is harmless. An entry that is not written yet comes after `last`.
     async fn purge_wal(&self, purged: LogId, last: u64) -> Result<(), WalError> {
         let (owner, vote, first) = {
             let memory = self.memory.lock();
@@ -217,7 +217,7 @@ fn notify_all(writes: impl Iterator<Item = QueuedWrite>, result: &Result<(), Wal
     for write in writes {
         let result = result.clone().map_err(io::Error::other);
         match write.done {
-            // Who asked may be gone.
+            // The caller may have stopped waiting.
             WriteCompletion::Change(done) => drop(done.send(result)),
             WriteCompletion::Append(done) => done.io_completed(result),
             WriteCompletion::WithNext | WriteCompletion::Delayed | WriteCompletion::Lazy => {}

@@ -5,7 +5,7 @@ use wire::control::ToEdge;
 
 use super::ActiveSession;
 
-/// The planted fault: the edge hears what this node thinks that its report will come to.
+/// Injected bug for mutation tests: sends the edge the grants that this node predicts, before they are committed.
 pub(super) fn grant_early(session: &ActiveSession, report: &wire::ledger::CreditReport) {
     let command = Command::Reports(vec![(session.edge.clone(), report.clone())]);
     let at = session.sessions.shared.host.wall();

@@ -1,4 +1,4 @@
-//! What is said to the server, by its HTTP interface: queries as the body of a POST, rows as lines of JSON.
+//! A client of `ClickHouseConfig`'s HTTP interface. Queries are POST bodies, and rows are JSON lines.
 
 use std::time::Duration;
 
@@ -12,32 +12,32 @@ use usage_store::ExportBatch;
 use super::ClickHouseConfig;
 use super::row;
 
-/// How long the server may take for a batch.
+/// Timeout of one request, including the insert of a batch.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest answer that is read, in bytes.
+/// Maximum size of a response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
-/// How much is told of what the server said, in characters.
+/// Maximum length of a server message quoted in an error, in characters.
 const MAX_MESSAGE_CHARS: usize = 300;
-/// The table and the view of it that tells each receipt once.
+/// Creates the table and its deduplicating view.
 const TABLES: &str = include_str!("receipts.sql");
 /// Adds the columns that a table of the first release lacks.
 const UPGRADE: &str = include_str!("upgrade.sql");
 
-/// Why the server did not do what it was asked. Never tells the password.
+/// A request to the server failed. The message never contains the password.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClickHouseError {
     #[error(
-        "ClickHouse cannot be asked: {0}; where its certificate is of an authority of your own, `authorities` of \
-         [usage.clickhouse] names that one's file"
+        "cannot reach ClickHouse: {0}; if its certificate is from a private CA, set `authorities` in \
+         [usage.clickhouse] to that CA's file"
     )]
     Insecure(FetchError),
-    #[error("ClickHouse cannot be asked: {0}")]
+    #[error("cannot reach ClickHouse: {0}")]
     Unfetched(FetchError),
-    #[error("ClickHouse gave no answer within {} s", REQUEST_TIMEOUT.as_secs())]
+    #[error("ClickHouse did not respond within {} s", REQUEST_TIMEOUT.as_secs())]
     Timeout,
     #[error("ClickHouse refused with {status}: {message}")]
     Refused { status: StatusCode, message: String },
-    #[error("ClickHouse answered something else: {0:?}")]
+    #[error("unexpected response from ClickHouse: {0:?}")]
     UnexpectedResponse(String),
     #[error("the password file cannot be read: {0}")]
     Password(String),
@@ -57,12 +57,12 @@ impl From<FetchError> for ClickHouseError {
     }
 }
 
-/// Speaks to one server.
+/// A client of one server.
 pub(super) struct ClickHouseClient {
     host: Host,
     options: ClickHouseConfig,
     tls: Option<UpstreamTls>,
-    /// Whether the server knows tokens of inserts.
+    /// Whether the server supports insert deduplication tokens.
     supports_dedup_tokens: bool,
     /// Whether the table may lack columns, whose values inserts then skip.
     lacks_columns: bool,
@@ -73,7 +73,7 @@ impl ClickHouseClient {
         Self { host: host.clone(), options, tls, supports_dedup_tokens: false, lacks_columns: false }
     }
 
-    /// Creates or upgrades the table, and asks what the server knows. A refused upgrade does not stop receipts.
+    /// Creates or upgrades the table and detects the server's features. A rejected upgrade does not stop the export.
     pub(super) async fn prepare(&mut self) -> Result<(), ClickHouseError> {
         self.execute(TABLES).await?;
         self.lacks_columns = match self.upgrade().await {
@@ -107,7 +107,7 @@ impl ClickHouseClient {
         Ok(())
     }
 
-    /// How many of a batch's receipts the server has.
+    /// Counts the batch's receipts that the server already has.
     pub(super) async fn count(&self, era: Era, export: &ExportBatch) -> Result<u64, ClickHouseError> {
         let days = export.receipts.iter().map(|placed| row::day(placed.receipt.at));
         let (Some(first), Some(last)) = (days.clone().min(), days.max()) else { return Ok(0) };
@@ -182,11 +182,12 @@ impl ClickHouseClient {
 }
 
 fn header(text: &str) -> Result<HeaderValue, ClickHouseError> {
-    let wrong = |_text| ClickHouseError::Password("the user or password cannot stand in a header".to_owned());
+    let wrong =
+        |_text| ClickHouseError::Password("the user or password is not a valid header value".to_owned());
     HeaderValue::from_str(text).map_err(wrong)
 }
 
-/// What the server said, in a line.
+/// Builds an error from the server's response, on one line and with the password redacted.
 fn refused(response: &Response<Bytes>, password: Option<&str>) -> ClickHouseError {
     let text = String::from_utf8_lossy(response.body());
     let text = match password.filter(|password| !password.is_empty()) {

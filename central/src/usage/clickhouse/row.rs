@@ -1,4 +1,4 @@
-//! A receipt as a row of the table: a line of JSON whose names are the table's columns.
+//! Encodes a receipt as a table row: one JSON line whose keys are the column names.
 
 use base::{Era, ServiceTier, WallMs};
 use serde::Serialize;
@@ -52,7 +52,7 @@ struct ClickHouseRow<'a> {
     service_tier: &'a str,
 }
 
-/// What a budget paid, within `charges`.
+/// One element of the `charges` column.
 #[derive(Serialize)]
 struct ChargeColumn {
     budget: String,
@@ -62,7 +62,7 @@ struct ChargeColumn {
     overrun: u64,
 }
 
-/// Writes a line.
+/// Appends a receipt's JSON line to `out`.
 pub(super) fn write(
     out: &mut Vec<u8>,
     era: Era,
@@ -133,7 +133,7 @@ fn charge_column(charge: &Charge) -> ChargeColumn {
     }
 }
 
-/// The day, UTC, of an instant.
+/// Formats the UTC date of an instant.
 pub(super) fn day(at: WallMs) -> String {
     let seconds = i64::try_from(at.as_millis() / 1_000).unwrap_or_default();
     let date = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH).date();

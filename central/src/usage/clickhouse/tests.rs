@@ -1,4 +1,4 @@
-//! A server that loses answers, breaks off and dies, and leaders that do: each receipt is there once.
+//! Each receipt is exported exactly once despite lost responses, broken connections, and server and leader crashes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -24,18 +24,18 @@ use http::{HeaderMap, Request, Response, StatusCode};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// What becomes of an insert.
+/// The fault injected into an insert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
-    /// Nothing is taken, and the connection breaks off.
+    /// Nothing is stored, and the connection breaks.
     Dropped,
-    /// Nothing is taken, and the server says why; it says back what it was told.
+    /// Nothing is stored, and the server returns an error that echoes the request.
     Refused,
-    /// Half is taken, then the server fails.
+    /// Half is stored, then the server fails.
     Half,
-    /// All is taken, and the connection breaks off.
+    /// Everything is stored, and the connection breaks.
     AnswerLost,
-    /// All is taken, and no answer ever comes.
+    /// Everything is stored, and no response is sent.
     Silent,
 }
 
@@ -47,7 +47,7 @@ struct Table {
     headers: HeaderMap,
 }
 
-/// A server that knows what is asked of it here.
+/// A mock server that supports the queries of the exporter.
 #[derive(Clone, Default)]
 struct Server {
     table: Arc<Lock<Table>>,
@@ -129,7 +129,7 @@ impl Server {
         }
     }
 
-    /// Places behind one and up to another, as the query says.
+    /// Counts the rows in the query's range of `place`.
     fn count(&self, query: &str) -> usize {
         let number = |behind: &str| -> u64 {
             let digits = query.split(behind).nth(1).unwrap();
@@ -145,7 +145,7 @@ impl Server {
             .len()
     }
 
-    /// The rows once each, by place; copies must be equal.
+    /// The deduplicated rows by `place`. Duplicates must be equal.
     fn once(&self) -> BTreeMap<u64, Value> {
         let mut once = BTreeMap::new();
         for row in &self.table.lock().rows {
@@ -174,7 +174,7 @@ async fn options(one: &SingleNode, at: SocketAddr) -> ClickHouseConfig {
     }
 }
 
-/// Steps until nothing waits; gives what failures said.
+/// Steps until nothing is left to export, and returns the error messages.
 async fn all(shipper: &mut ClickHouseExporter) -> Vec<String> {
     let mut failures = Vec::new();
     loop {
@@ -212,7 +212,8 @@ async fn each_receipt_is_there_once_whatever_becomes_of_inserts() {
         once.values().map(|row| (row["edge"].to_string(), row["request"].to_string())).collect();
     assert_eq!(calls.len(), 250);
     let table = server.table.lock();
-    // Of half a batch the half came twice; of a lost answer nothing did: it was looked for first.
+    // A half-stored batch duplicates that half. A lost response duplicates nothing, because the batch is looked up
+    // first.
     assert_eq!((table.rows.len(), table.inserts), (250 + 2 * 25, 5 + 4));
     assert_eq!(
         (&table.headers["x-clickhouse-user"], told.borrow().exported),
@@ -253,7 +254,7 @@ async fn over_tls_a_server_of_the_named_authority_gets_receipts_and_no_other_hea
     }
 }
 
-/// The end of TLS of a server with this certificate.
+/// A TLS acceptor with this certificate.
 fn acceptor(issued: &pki::IssuedCertificate) -> TlsAcceptor {
     let chain = vec![CertificateDer::from_pem_slice(issued.certificate.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).unwrap();
@@ -282,7 +283,7 @@ async fn the_next_leader_goes_on_with_the_same_batch() {
             stepped = first.step() => assert!(stepped.is_err() && fault == Fault::Dropped),
         }
         drop(first);
-        // What comes meanwhile is no part of the batch under way.
+        // Receipts that arrive meanwhile are not part of the batch in flight.
         bill(consensus.clone(), format!("late-{n}").parse().unwrap(), 1, 10).await;
         let under_way = consensus.read(ReplicatedState::shipment);
         let (mut second, _told) = ClickHouseExporter::new(&one.host, &consensus, &usage, sink.clone());
@@ -292,7 +293,7 @@ async fn the_next_leader_goes_on_with_the_same_batch() {
         assert_eq!(all(&mut second).await, [""; 0]);
     }
     assert_eq!((server.once().len(), server.table.lock().rows.len()), (80, 80));
-    // One that still thinks that it leads does no harm.
+    // A deposed leader that has not noticed yet does no harm.
     let stale = Shipment { after: 0, upto: 1 << 40 };
     assert!(matches!(consensus.propose(Command::Ship(stale)).await, Ok(CommandReply::Refused(_))));
 }

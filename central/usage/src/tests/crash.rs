@@ -1,4 +1,4 @@
-//! Transactions that do not end: the file as it was at any moment is a store as it was before or after.
+//! Tests interrupted transactions: a copy of the files at any moment shows the store before or after the transaction.
 
 use super::*;
 

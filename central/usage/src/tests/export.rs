@@ -1,10 +1,10 @@
-//! Parcels for those who take receipts on.
+//! Tests export batches.
 
 use super::*;
 
 const SMALL: ExportLimits = ExportLimits { receipts: 7, bytes: 1 << 20 };
 
-/// All parcels from the beginning on.
+/// Reads all export batches from the beginning.
 fn parcels(store: &UsageStore, bounds: ExportLimits) -> Vec<ExportBatch> {
     let (mut found, mut after) = (Vec::new(), 0);
     loop {
@@ -77,7 +77,7 @@ fn what_nobody_took_is_kept_longer_but_not_for_ever() {
     };
     let unexported = Some(UnexportedReceipts { after, from: taken });
     let pruned = prune(&mut store, from, unexported);
-    // Up to the held place what was taken may go; behind it entries 30 to 59 are held, and so is all that follows them.
+    // Exported receipts may be pruned. Entries 30 to 59 are not exported, so they and all later ones are retained.
     assert!((20..=30).contains(&pruned), "{pruned}");
     let rest = store.view().export_batch(after, None, SMALL).unwrap();
     assert_eq!(rest.pruned_upto > after, pruned > entry(after).0);
@@ -88,7 +88,7 @@ fn what_nobody_took_is_kept_longer_but_not_for_ever() {
     );
     assert!(store.pruned().0 >= 58);
 
-    // All that is forgotten was taken: nothing looks as if it was lost, though entries without receipts follow.
+    // Everything pruned was exported, so nothing appears lost, although entries without receipts follow.
     let mut store = UsageStore::open(&StoreLocation::Memory).unwrap();
     let sparse: Vec<EntryReceipts> =
         batches(span(0, 90)).into_iter().filter(|one| one.revision.0 <= 50 || one.revision.0 > 70).collect();
@@ -98,7 +98,7 @@ fn what_nobody_took_is_kept_longer_but_not_for_ever() {
     assert_eq!(store.view().export_batch(taken, None, SMALL).unwrap().pruned_upto, taken);
 }
 
-/// The last place of an entry.
+/// The last position of an entry.
 fn entry_end(of: u64) -> u64 {
     ((of + 1) << 20) - 1
 }

@@ -1,4 +1,4 @@
-//! Random steps on two stores that help each other, against sets of receipts.
+//! Runs random operations on two stores that backfill each other, and compares them with sets of receipts.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,19 @@ const ENTRIES: u64 = 60;
 
 #[derive(Clone, Debug)]
 enum StoreOperation {
-    /// The log feeds a store the entries behind its place in the log.
+    /// The log feeds a store the next entries.
     Feed { store: usize, count: u64 },
-    /// The log's place moves on, as behind a snapshot: the store never sees what lies between.
+    /// The log position jumps, as after a snapshot install, so the store never sees the entries in between.
     Skip { store: usize, count: u64 },
-    /// The node restarts: the log feeds again from an earlier place.
+    /// The node restarts, and the log is replayed from an earlier position.
     Rewind { store: usize, count: u64 },
     /// The process dies and the file is opened again.
     Reopen { store: usize },
     /// The file is lost.
     Lose { store: usize },
-    /// A store asks the other for its first gap, page by page, at most so many.
+    /// A store backfills its first gap from the other, for at most this many pages.
     Fetch { store: usize, pages: usize },
-    /// Receipts taken before so many entries are forgotten.
+    /// Receipts from before this entry are pruned.
     Prune { store: usize, before: u64 },
 }
 
@@ -40,12 +40,12 @@ fn step() -> impl Strategy<Value = StoreOperation> {
     ]
 }
 
-/// A store, where the log stands with it, and what it must hold.
+/// A store, its log position, and its expected contents.
 struct ModelNode {
     path: std::path::PathBuf,
     store: UsageStore,
     log: u64,
-    /// Entries whose receipts count here, and whether they are still there one by one.
+    /// The entries whose receipts are counted, and whether the individual receipts are still retained.
     counted: BTreeMap<u64, bool>,
     head: u64,
 }
@@ -67,7 +67,7 @@ impl ModelNode {
         self.head = self.head.max(upto);
     }
 
-    /// Another process opens the file; the connection that dies with the first is dropped.
+    /// Reopens the file as a new process would, dropping the old connection.
     fn reopen(&mut self) {
         self.store = UsageStore::open(&StoreLocation::Memory).unwrap();
         self.store = UsageStore::open(&StoreLocation::File(self.path.clone())).unwrap();

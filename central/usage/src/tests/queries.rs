@@ -1,4 +1,4 @@
-//! Questions and listings.
+//! Tests queries for totals and receipts.
 
 use super::*;
 

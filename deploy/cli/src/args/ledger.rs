@@ -9,25 +9,25 @@ use super::{AdminArgs, ReportArgs};
 pub(crate) enum LedgerCommand {
     /// Check that every budget's grants, returns and receipts balance
     Check(ReportArgs),
-    /// List what operators decided about credit: who, when, why, how much
+    /// List manual write-offs, refunds and corrections, with operator, time, reason and amount
     Decisions(ReportArgs),
-    /// List the crashes of edges that were charged, and their cost
+    /// List edge crashes that were charged to budgets, and their cost
     Crashes(ReportArgs),
-    /// Refund one crash to all the budgets that it charged
+    /// Refund the charges of one crash to all affected budgets
     Refund(RefundCrashArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct RefundCrashArgs {
-    /// The edge that crashed
+    /// Name of the edge that crashed
     pub(crate) edge: Name,
-    /// The incarnation that crashed, as `portolan ledger crashes` shows
+    /// Incarnation (process run) that crashed: the `life` column of `portolan ledger crashes`
     #[arg(long)]
     pub(crate) life: u32,
-    /// Why; kept with the decision
+    /// Reason, stored with the decision
     #[arg(long)]
     pub(crate) reason: String,
-    /// A name for this decision, so that a retry prints the first result
+    /// Idempotency key: repeating the command with the same ID prints the first result
     #[arg(long)]
     pub(crate) id: Option<String>,
     #[command(flatten)]

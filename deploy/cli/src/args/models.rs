@@ -6,14 +6,14 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ModelsCommand {
-    /// Print what each `preset` stands for
+    /// Print the definition of each built-in `preset`
     Presets,
-    /// Hold mappings against recorded requests and answers; exit with 6 when a fixture fails
+    /// Test mappings against recorded requests and responses; exits with 6 if a fixture fails
     Test {
-        /// A file with models, as for `apply`; may be repeated
+        /// YAML file with models, as for `apply`; can be repeated
         #[arg(short, long = "file", value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
-        /// The file of fixtures
+        /// YAML file with the fixtures
         fixtures: PathBuf,
     },
 }

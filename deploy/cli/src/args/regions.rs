@@ -1,4 +1,4 @@
-//! The command line of regions and placement.
+//! Options of the region and placement commands.
 
 use std::path::PathBuf;
 
@@ -10,28 +10,28 @@ use super::ReportArgs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegionsCommand {
-    /// Show regions: health, round trips, load, and what each model has to spare should one be lost
+    /// Show each region's health, round-trip times and load, and each model's headroom if a region fails
     Regions(ReportArgs),
-    /// Move new calls away from a region over 30 seconds, until the order expires
+    /// Move new calls away from a region gradually, over 30 seconds; expires after --for
     Drain(EvacuateArgs),
-    /// Move new calls away from a region at once, until the order expires
+    /// Move new calls away from a region immediately; expires after --for
     Shift(EvacuateArgs),
-    /// Keep calls from a model in a region, or from one replica, until it is returned
+    /// Take a model in a region, or one replica, out of service (cordon) until `portolan return`
     Latch {
-        /// A region, or provider:NAME
+        /// Region name, or provider:NAME
         region: SiteName,
-        /// Which model
+        /// Model to take out of service
         #[arg(long)]
         model: ModelName,
-        /// Only this replica
+        /// Take only this replica out of service
         #[arg(long)]
         replica: Option<Name>,
         #[command(flatten)]
         report: ReportArgs,
     },
-    /// End a region's drain, shift, latches and flap guard; its calls come back over a minute
+    /// Clear a region's drain, shift, latches and flap guard; traffic ramps back up over a minute
     Return {
-        /// A region, or provider:NAME
+        /// Region name, or provider:NAME
         region: SiteName,
         /// Only release the latches of this model
         #[arg(long)]
@@ -39,19 +39,19 @@ pub(crate) enum RegionsCommand {
         #[command(flatten)]
         report: ReportArgs,
     },
-    /// Where replicas of models run
+    /// Manage the placement of model replicas on GPUs
     #[command(subcommand)]
     Placement(PlacementCommand),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct EvacuateArgs {
-    /// A region, or provider:NAME
+    /// Region name, or provider:NAME
     pub(crate) region: SiteName,
-    /// For how long, such as 90s, 30m or 2h; 72h at most
+    /// Duration, such as 90s, 30m or 2h; at most 72h
     #[arg(long = "for", value_name = "TIME", value_parser = seconds, default_value = "1h")]
     pub(crate) seconds: u64,
-    /// Even if some calls then have nowhere to go
+    /// Proceed even if some calls are left with no available target
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
@@ -60,22 +60,22 @@ pub(crate) struct EvacuateArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PlacementCommand {
-    /// Show each region's GPUs and replicas, and how far a rollout is
+    /// Show each region's GPUs and replicas, and the progress of a rollout
     Status(ReportArgs),
-    /// Show which replicas would start and stop, what that gains, and what it costs
+    /// Preview which replicas would start and stop, with the benefit and cost
     Plan(ReportArgs),
-    /// Carry a placement out, and wait for it
+    /// Roll out a placement plan and wait for it to finish
     Apply {
-        /// What `placement plan --json` wrote; without, a new one is made
+        /// Plan saved from `placement plan --json` [default: compute a new plan]
         #[arg(short, long)]
         file: Option<PathBuf>,
-        /// Do not wait
+        /// Return without waiting for the rollout to finish
         #[arg(long)]
         no_wait: bool,
         #[command(flatten)]
         report: ReportArgs,
     },
-    /// Let central place by itself, ahead of the demand that it has learned
+    /// Turn automatic placement on or off; when on, central places replicas ahead of forecast demand
     Auto {
         #[arg(value_parser = ["on", "off"], default_value = "on")]
         state: String,
@@ -89,5 +89,5 @@ fn seconds(text: &str) -> Result<u64, &'static str> {
     let read = units
         .into_iter()
         .find_map(|(unit, each)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(each));
-    read.ok_or("write a whole number and s, m, h or d")
+    read.ok_or("expected a whole number followed by s, m, h or d, such as 30m")
 }

@@ -1,4 +1,4 @@
-//! A provider's bill: which days or hours, which models, which keys, and what the provider counted.
+//! Parses a provider's bill: amounts per day or hour, model and key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,26 +8,23 @@ use time::format_description::well_known::Rfc3339;
 
 use super::sheet::{self, Cell};
 
-/// Lines that one bill may have.
 const MAX_LINES: usize = 1_000_000;
-/// Mistakes that are told of one bill.
+/// Maximum number of errors reported for one bill.
 const MAX_FAULTS: usize = 20;
-/// Decimals of a dollar that are kept: nano-dollars.
+/// Decimal places of a dollar amount that are kept (nano-dollars).
 const DECIMALS: usize = 9;
 const HOUR_S: i64 = 3_600;
 const DAY_S: i64 = 24 * HOUR_S;
 
-/// The parts of time that a bill has lines of, in UTC.
+/// The period that one line of a bill covers, in UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Granularity {
-    /// Hours.
     Hour,
-    /// Days.
     Day,
 }
 
 impl Granularity {
-    /// As the usage API calls it.
+    /// The dimension's name in the usage API.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Hour => "hour",
@@ -42,13 +39,13 @@ impl Granularity {
         }
     }
 
-    /// The number since 1970 of the one that begins at an instant (RFC 3339) or day.
+    /// Parses the start of a period (RFC 3339 timestamp or date) into its index since 1970.
     ///
     /// # Errors
-    /// What is wrong, and the mend.
+    /// A message if the text is invalid or not the start of a period.
     pub(crate) fn parse(self, text: &str) -> Result<i64, String> {
         const EXPECTED: &str =
-            "is no time; write a day such as 2026-01-31 or an hour such as 2026-01-31T13:00:00Z";
+            "is not a valid time; use a day such as 2026-01-31 or an hour such as 2026-01-31T13:00:00Z";
         let whole = if text.contains('T') { text.to_owned() } else { format!("{text}T00:00:00Z") };
         let at = OffsetDateTime::parse(&whole, &Rfc3339).map_err(|_bad| format!("{text:?} {EXPECTED}"))?;
         if at.nanosecond() != 0 || at.unix_timestamp().rem_euclid(self.seconds()) != 0 {
@@ -58,7 +55,7 @@ impl Granularity {
         Ok(at.unix_timestamp().div_euclid(self.seconds()))
     }
 
-    /// The start of one, as [`Self::read`] reads it.
+    /// Formats the start of a period in the form that [`Self::parse`] accepts.
     pub(crate) fn format(self, number: i64) -> String {
         let start = OffsetDateTime::from_unix_timestamp(number.saturating_mul(self.seconds())).ok();
         let text = start.and_then(|start| start.format(&Rfc3339).ok()).unwrap_or_else(|| number.to_string());
@@ -69,20 +66,18 @@ impl Granularity {
     }
 }
 
-/// What a bill counts.
+/// A quantity that a bill can list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Quantity {
-    /// Calls.
     Requests,
     /// Input tokens, cached ones included.
     Input,
     /// Input tokens that were not read from a cache.
     Uncached,
-    /// Input tokens that were.
+    /// Input tokens that were read from a cache.
     Cached,
-    /// Output tokens.
     Output,
-    /// Nano-dollars.
+    /// In nano-dollars.
     Cost,
 }
 
@@ -103,12 +98,12 @@ impl Quantity {
     }
 }
 
-/// A figure of a bill.
+/// A billed amount and its rounding error.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BilledAmount {
-    /// How much, in the figure's unit.
+    /// In the unit of the quantity.
     pub(crate) amount: u64,
-    /// How far the true amount may be from it: costs are written with few digits.
+    /// Maximum rounding error of `amount`: bills give costs with few decimals.
     pub(crate) rounding_error: u64,
 }
 
@@ -119,45 +114,41 @@ impl BilledAmount {
     }
 }
 
-/// What a line is about.
+/// Identifies a line of a bill.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LineKey {
-    /// The day or hour, counted from 1970.
+    /// Index of the day or hour since 1970.
     pub(crate) period: i64,
-    /// The model.
     pub(crate) model: String,
-    /// The provider's key, where the bill tells it.
+    /// The provider key, if the bill has a key column.
     pub(crate) key: Option<String>,
 }
 
-/// What a bill says of one subject.
+/// The billed amounts for one [`LineKey`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BilledLine {
-    /// The file's lines that say it.
+    /// Line numbers in the file.
     pub(crate) lines: Vec<u32>,
-    /// What it says; what it leaves empty is not here.
+    /// Empty cells are omitted.
     pub(crate) quantities: BTreeMap<Quantity, BilledAmount>,
 }
 
-/// A bill.
+/// A parsed bill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Bill {
-    /// What its lines are of.
     pub(crate) granularity: Granularity,
-    /// Whether it tells keys.
+    /// Whether the bill has a key column.
     pub(crate) has_keys: bool,
-    /// What it counts.
+    /// The quantities that the bill has columns for.
     pub(crate) quantities: Vec<Quantity>,
-    /// Its lines.
     pub(crate) lines: BTreeMap<LineKey, BilledLine>,
 }
 
-/// What the heading of the file calls our columns, and which of its columns are passed over.
+/// The operator's column renames and ignored columns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ColumnMapping {
-    /// Our names by the file's.
+    /// Maps a name in the file to the standard column name.
     pub(crate) renamed: BTreeMap<String, String>,
-    /// Passed over.
     pub(crate) ignored: BTreeSet<String>,
 }
 
@@ -170,10 +161,10 @@ enum Column {
 }
 
 impl Bill {
-    /// Reads a file's text; `file` stands in front of mistakes.
+    /// Parses a bill. `file` is the name used in error messages.
     ///
     /// # Errors
-    /// Every mistake, the first twenty of them.
+    /// The first twenty errors found.
     pub(crate) fn parse(file: &str, text: &str, columns: &ColumnMapping) -> Result<Self, Vec<SettingError>> {
         let mut state = ParseState { file, faults: Vec::new(), decimals: 0 };
         let rows = match sheet::rows(text) {
@@ -184,7 +175,7 @@ impl Bill {
             }
         };
         let Some((heading, rows)) = rows.split_first() else {
-            state.add((1, 1), "", "is empty; the first line names the columns");
+            state.add((1, 1), "", "the file is empty; the first line must name the columns");
             return Err(state.faults);
         };
         let Some(heading) = HeaderRow::read(heading, columns, &mut state) else { return Err(state.faults) };
@@ -197,10 +188,10 @@ impl Bill {
     }
 }
 
-/// What the first line says.
+/// The parsed header row.
 struct HeaderRow {
     granularity: Granularity,
-    /// `None`: passed over.
+    /// `None` marks an ignored column.
     columns: Vec<(String, Option<Column>)>,
 }
 
@@ -227,25 +218,25 @@ impl HeaderRow {
                 None => {
                     let quantities: Vec<_> = Quantity::ALL.iter().map(|quantity| quantity.as_str()).collect();
                     let what = format!(
-                        "no such column; there are day or hour, model, key, {}; say what it is with --column NAME={}, or --ignore {}",
+                        "unknown column; expected day or hour, model, key, {}; map it with --column NAME={}, or skip it with --ignore {}",
                         quantities.join(", "),
                         cell.text,
                         cell.text
                     );
                     state.add_at_cell(cell, &cell.text, what);
                 }
-                Some(column) if !seen.insert(column) => state.add_at_cell(cell, name, "stands here twice"),
+                Some(column) if !seen.insert(column) => state.add_at_cell(cell, name, "duplicate column"),
                 Some(_first) => {}
             }
             columns.push((name.clone(), column));
         }
-        for (column, what) in [(Column::Time, "day, or hour,"), (Column::Model, "model")] {
+        for (column, what) in [(Column::Time, "day or hour"), (Column::Model, "model")] {
             if !seen.contains(&column) {
-                state.add((1, 1), "", format!("a column {what} is required"));
+                state.add((1, 1), "", format!("missing required column: {what}"));
             }
         }
         if !seen.iter().any(|column| matches!(column, Column::Quantity(_))) {
-            state.add((1, 1), "", "no column counts anything: requests, tokens or cost");
+            state.add((1, 1), "", "no column to compare; add one for requests, tokens or cost");
         }
         granularity.filter(|_| state.faults.is_empty()).map(|granularity| Self { granularity, columns })
     }
@@ -265,14 +256,14 @@ impl HeaderRow {
         for row in rows {
             let Some(first) = row.first() else { continue };
             if row.len() != self.columns.len() {
-                let what = format!("has {} cells, but the heading has {}", row.len(), self.columns.len());
+                let what = format!("has {} cells, but the header has {}", row.len(), self.columns.len());
                 state.add_at_cell(first, "", what);
                 continue;
             }
             let Some((subject, billed)) = self.line(row, has_keys, state) else { continue };
             if let Some(earlier) = bill.lines.get(&subject).and_then(|billed| billed.lines.first()) {
                 let what = format!(
-                    "says the same time, model and key as line {earlier}; sum them up, or leave one out"
+                    "has the same time, model and key as line {earlier}; merge the lines or remove one"
                 );
                 state.add_at_cell(first, "", what);
                 continue;
@@ -328,15 +319,15 @@ impl HeaderRow {
     }
 }
 
-/// A count of calls or tokens.
+/// Parses a count of calls or tokens.
 fn parse_count(text: &str) -> Result<u64, String> {
     let amount = text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten();
-    amount.ok_or_else(|| format!("{text:?} is not a whole number; write digits only"))
+    amount.ok_or_else(|| format!("{text:?} is not a whole number; use digits only"))
 }
 
-/// An amount of dollars in nano-dollars, what is smaller rounded, and its decimals.
+/// Parses dollars into nano-dollars, rounding half up. Also returns the number of decimals given.
 fn parse_dollars(text: &str) -> Result<(u64, usize), String> {
-    let invalid = || format!("{text:?} is not an amount of dollars; write digits such as 12 or 0.15");
+    let invalid = || format!("{text:?} is not an amount of dollars; use a plain number such as 12 or 0.15");
     let digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     if !digits(whole) || !digits(fraction) {
@@ -352,18 +343,17 @@ fn parse_dollars(text: &str) -> Result<(u64, usize), String> {
     Ok((u64::try_from(total).map_err(largest)?, decimals))
 }
 
-/// How far a cost may be from the true one when a bill's costs have so many decimals: half of the last one's unit.
+/// Maximum rounding error of a cost written with `decimals` places: half a unit of the last place.
 fn slack(decimals: usize) -> u64 {
     let zeros = u32::try_from(DECIMALS.saturating_sub(decimals)).unwrap_or_default();
     10_u64.saturating_pow(zeros).div_ceil(2)
 }
 
-/// What is found in a file besides its lines.
+/// State collected while a bill is parsed.
 struct ParseState<'a> {
     file: &'a str,
-    /// Mistakes.
     faults: Vec<SettingError>,
-    /// Most decimals of a cost.
+    /// Highest number of decimals seen in a cost.
     decimals: usize,
 }
 

@@ -1,4 +1,4 @@
-//! The comparison: each line of a bill against what was counted, and what was counted against the bill.
+//! Compares a bill with recorded usage in both directions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -12,17 +12,17 @@ use super::bill::{Bill, BilledAmount, BilledLine, LineKey, Quantity};
 const PERCENT: u64 = 10_000;
 const WHOLE: u128 = 1_000_000;
 
-/// By how much a figure may differ from what was counted, in millionths of it.
+/// Allowed difference from the recorded amount, in millionths of that amount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tolerance(pub(crate) u64);
 
 impl FromStr for Tolerance {
     type Err = String;
 
-    /// Reads percent, such as `0.5`.
+    /// Parses a percentage, such as `0.5`.
     fn from_str(text: &str) -> Result<Self, String> {
         let invalid =
-            || "must be percent between 0 and 100 with at most four decimals, such as 0.5".to_owned();
+            || "must be a percentage between 0 and 100 with at most four decimals, such as 0.5".to_owned();
         let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
         let digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
         if !digits(whole) || !digits(fraction) || fraction.len() > 4 {
@@ -33,7 +33,7 @@ impl FromStr for Tolerance {
     }
 }
 
-/// What was counted of one subject.
+/// Usage recorded for one [`LineKey`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordedUsage(pub(crate) ReceiptTotal);
 
@@ -50,7 +50,6 @@ impl RecordedUsage {
         sum.cost = sum.cost.saturating_add(*cost);
     }
 
-    /// How much of a figure.
     pub(crate) const fn amount(&self, quantity: Quantity) -> u64 {
         match quantity {
             Quantity::Requests => self.0.calls,
@@ -63,24 +62,24 @@ impl RecordedUsage {
     }
 }
 
-/// What came of a line.
+/// The result of comparing one line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum MatchState {
-    /// Every figure that the bill tells agrees.
+    /// Every billed quantity matches.
     Agrees,
-    /// Some figure does not.
+    /// At least one quantity does not match.
     Differs,
-    /// There were calls, and the bill has none.
+    /// Calls were recorded but are missing from the bill.
     NotBilled,
-    /// The bill has calls, and there were none.
+    /// Calls were billed but none were recorded.
     NotOurs,
 }
 
 impl MatchState {
     pub(crate) const ALL: [Self; 4] = [Self::Agrees, Self::Differs, Self::NotBilled, Self::NotOurs];
 
-    /// For people.
+    /// The label used in table, CSV and JSON output.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Agrees => "agrees",
@@ -91,24 +90,22 @@ impl MatchState {
     }
 }
 
-/// A figure of a bill, and ours.
+/// A billed amount and the corresponding recorded amount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AmountComparison {
-    /// What the bill says.
     pub(crate) billed: u64,
-    /// What was counted.
     pub(crate) counted: u64,
-    /// Whether the two agree.
+    /// Whether they match, allowing for rounding and the tolerance.
     pub(crate) agrees: bool,
 }
 
 impl AmountComparison {
-    /// How much more the bill says.
+    /// Billed minus recorded.
     pub(crate) fn excess(&self) -> i128 {
         i128::from(self.billed) - i128::from(self.counted)
     }
 
-    /// The same in percent of what was counted, with two decimals, cut off; `None` where nothing was.
+    /// The excess in percent of the recorded amount, truncated to two decimals. `None` if nothing was recorded.
     pub(crate) fn percent(&self) -> Option<String> {
         let hundredths = (self.excess() * 10_000).checked_div(i128::from(self.counted))?;
         let sign = if self.excess() < 0 { '-' } else { '+' };
@@ -117,20 +114,20 @@ impl AmountComparison {
     }
 }
 
-/// One subject of a bill, or of what was counted.
+/// The comparison for one [`LineKey`] that was billed, recorded or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ComparedLine {
     pub(crate) subject: LineKey,
     pub(crate) state: MatchState,
-    /// The file's lines; none when it is not billed.
+    /// Line numbers in the file; empty if not billed.
     pub(crate) lines: Vec<u32>,
-    /// Of the figures that the bill tells.
+    /// One entry per quantity that the bill lists.
     pub(crate) quantities: BTreeMap<Quantity, AmountComparison>,
-    /// Calls of ours whose tokens are a bound because the provider reported none.
+    /// Recorded calls whose token counts are upper bounds, because the provider reported no usage.
     pub(crate) estimated: u64,
 }
 
-/// Compares a bill with what was counted of the same times.
+/// Compares a bill with the usage recorded for the same periods.
 pub(crate) fn reconcile(
     bill: &Bill,
     counted: &BTreeMap<LineKey, RecordedUsage>,
@@ -141,7 +138,7 @@ pub(crate) fn reconcile(
     subjects.into_iter().filter_map(line).collect()
 }
 
-/// `None`: nothing was counted that the bill would tell.
+/// Returns `None` if the key is not billed and all its recorded quantities that the bill lists are zero.
 fn line(
     bill: &Bill,
     subject: &LineKey,
@@ -171,7 +168,7 @@ fn line(
     Some(ComparedLine { subject: subject.clone(), state, lines, quantities, estimated: recorded.0.estimated })
 }
 
-/// Costs of ours are rounded up to a nano-dollar, each call's by itself.
+/// Compares one quantity. Each call's recorded cost is rounded up, so costs may differ by a nano-dollar per call.
 fn compare_amount(
     billed: BilledAmount,
     quantity: Quantity,

@@ -1,8 +1,8 @@
-//! Comma-separated values (RFC 4180), each with its place.
+//! CSV reader (RFC 4180) that records the position of each cell.
 
 use csv::{ReaderBuilder, Terminator};
 
-/// A cell and where it began.
+/// A cell and its starting position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cell {
     pub(super) text: String,
@@ -10,7 +10,7 @@ pub(super) struct Cell {
     pub(super) column: u32,
 }
 
-/// Why a sheet cannot be read, and where.
+/// A CSV syntax error and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Broken {
     pub(super) what: &'static str,
@@ -18,7 +18,7 @@ pub(super) struct Broken {
     pub(super) column: u32,
 }
 
-/// Reads rows of cells; rows without any text are passed over.
+/// Parses rows of cells, skipping blank rows.
 pub(super) fn rows(text: &str) -> Result<Vec<Vec<Cell>>, Broken> {
     let text = text.trim_start_matches('\u{feff}');
     // The `\r` of a CRLF stays in the last field and is trimmed with it, so each separator is one byte.

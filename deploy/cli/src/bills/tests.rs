@@ -1,4 +1,4 @@
-//! Bills written from what was counted, and then spoiled.
+//! Tests with bills generated from recorded usage and then altered.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ fn read(text: &str) -> Result<Bill, Vec<String>> {
         .map_err(|faults| faults.iter().map(ToString::to_string).collect())
 }
 
-/// Some days of some models and keys; every subject had calls.
+/// Usage for a few days, models and keys; every entry has calls.
 fn recorded_usage() -> impl Strategy<Value = UsageByKey> {
     let subject = (20_000i64..20_010, 0usize..3, 0usize..2);
     let total = (1u64..50, 0u64..1 << 40, 0u64..1 << 20, 0u64..1 << 40, 0u64..1 << 50);
@@ -38,7 +38,7 @@ fn recorded_usage() -> impl Strategy<Value = UsageByKey> {
     })
 }
 
-/// The bill that says what was counted.
+/// A bill that matches the recorded usage exactly.
 fn matching_bill(recorded_usage: &UsageByKey) -> String {
     let mut text =
         "output_tokens,day,key,model,requests,input_tokens,cached_tokens,uncached_input_tokens,cost\r\n"
@@ -102,7 +102,7 @@ proptest! {
         if what == 0 {
             prop_assert_eq!(lines[at].quantities[&Quantity::Output].excess(), i128::from(more));
         }
-        // What is billed and what was counted are in the lines whole, whatever came of them.
+        // Whatever their state, the lines add up to the full billed and recorded amounts.
         let sum = |of: fn(&AmountComparison) -> u64| -> u64 {
             lines.iter().map(|line| of(&line.quantities[&Quantity::Cost])).sum()
         };
@@ -139,20 +139,20 @@ proptest! {
 fn mistakes_are_told_all_at_once_with_place_and_mend() {
     let told = read("day,model,Cost,requests,requests\n").unwrap_err();
     assert!(
-        told[0].starts_with("bill.csv:1:11: Cost: no such column; there are day or hour, model"),
+        told[0].starts_with("bill.csv:1:11: Cost: unknown column; expected day or hour, model"),
         "{told:?}"
     );
-    assert!(told[0].ends_with("say what it is with --column NAME=Cost, or --ignore Cost"), "{told:?}");
-    assert!(told[1].starts_with("bill.csv:1:25: requests: stands here twice"), "{told:?}");
+    assert!(told[0].ends_with("map it with --column NAME=Cost, or skip it with --ignore Cost"), "{told:?}");
+    assert!(told[1].starts_with("bill.csv:1:25: requests: duplicate column"), "{told:?}");
     let text = "day,model,requests,cost\n2026-01-01,m,7,0.1\n2026-13-01,m,-7,$1\n2026-01-01,,1,1\n2026-01-01,m,1,1\n2026-01-02,m,1\n";
     let told = read(text).unwrap_err();
     for expected in [
-        "bill.csv:3:1: day: \"2026-13-01\" is no time; write a day such as 2026-01-31",
+        "bill.csv:3:1: day: \"2026-13-01\" is not a valid time; use a day such as 2026-01-31",
         "bill.csv:3:14: requests: \"-7\" is not a whole number",
         "bill.csv:3:17: cost: \"$1\" is not an amount of dollars",
         "bill.csv:4:12: model: is empty",
-        "bill.csv:5:1: says the same time, model and key as line 2; sum them up",
-        "bill.csv:6:1: has 3 cells, but the heading has 4",
+        "bill.csv:5:1: has the same time, model and key as line 2; merge the lines",
+        "bill.csv:6:1: has 3 cells, but the header has 4",
     ] {
         assert!(told.iter().any(|fault| fault.starts_with(expected)), "{expected}\n{told:#?}");
     }
@@ -161,8 +161,11 @@ fn mistakes_are_told_all_at_once_with_place_and_mend() {
         read("hour,model,cost\n2026-01-01T00:30:00Z,m,1\n").unwrap_err()[0]
             .contains("is not the start of an hour")
     );
-    assert_eq!(read("").unwrap_err(), ["bill.csv:1:1: is empty; the first line names the columns"]);
-    assert!(read("day,model\n").unwrap_err()[0].contains("no column counts anything"));
+    assert_eq!(
+        read("").unwrap_err(),
+        ["bill.csv:1:1: the file is empty; the first line must name the columns"]
+    );
+    assert!(read("day,model\n").unwrap_err()[0].contains("no column to compare"));
     assert!(
         read("day,model,cost\n2026-01-01,\"m,1\n").unwrap_err()[0]
             .starts_with("bill.csv:2:12: this quotation")

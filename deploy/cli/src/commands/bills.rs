@@ -1,4 +1,4 @@
-//! `portolan bills check`: a provider's bill against what central's receipts add up to.
+//! `portolan bills check`: compares a provider's bill with the totals of central's receipts.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +18,16 @@ use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, out};
 
-/// Largest file, in bytes.
 const MAX_BILL_BYTES: u64 = 64 * 1024 * 1024;
-/// Days, or hours, that one question to central covers; it answers a bounded number of groups.
+/// Days or hours covered by one usage query, because central limits the groups in a response.
 const PERIODS_PER_QUERY: i64 = 24;
 
-/// A bill and what was counted of the same times, the end not included.
+/// A bill compared with the usage recorded in `since..until`.
 struct BillComparison {
     bill: Bill,
     since: i64,
     until: i64,
-    /// Lines of the file before and behind these times.
+    /// Number of lines in the bill outside that range.
     outside: usize,
     lines: Vec<ComparedLine>,
 }
@@ -41,7 +40,7 @@ pub(super) async fn check(admin: &AdminClient, options: &BillsCheckArgs) -> CliR
     };
     let file = options.file.display().to_string();
     let bill = Bill::parse(&file, &text, &columns).map_err(|faults| {
-        CliError::new(ExitReason::Invalid, format!("this bill cannot be read:\n{}", list_faults(&faults)))
+        CliError::new(ExitReason::Invalid, format!("the bill is invalid:\n{}", list_faults(&faults)))
     })?;
     let names = names(admin, &options.provider, pairs(&options.model)?).await?;
     let compared = compare(admin, options, bill, &names).await?;
@@ -56,11 +55,11 @@ pub(super) async fn check(admin: &AdminClient, options: &BillsCheckArgs) -> CliR
     }
     let message = format!("{mismatches} of {} lines do not agree", compared.lines.len());
     Err(CliError::new(ExitReason::CheckFailed, message).hint(
-        "`portolan receipts --provider NAME --since TIME --until TIME` lists the calls, and with `--kind overhead` failed attempts, which its budgets have paid already; `portolan budgets correct` charges or credits a budget",
+        "`portolan receipts --provider NAME --since TIME --until TIME` lists the calls; add `--kind overhead` for failed attempts, which were already charged to budgets; `portolan budgets correct` charges or credits a budget",
     ))
 }
 
-/// `A=B` of options.
+/// Parses `A=B` option values.
 fn pairs(given: &[String]) -> Result<BTreeMap<String, String>, CliError> {
     let pair = |text: &String| {
         let split = text.split_once('=').map(|(one, other)| (one.to_owned(), other.to_owned()));
@@ -70,7 +69,7 @@ fn pairs(given: &[String]) -> Result<BTreeMap<String, String>, CliError> {
     given.iter().map(pair).collect()
 }
 
-/// How the catalog calls the provider's models.
+/// Fetches the catalog's names for the provider's models.
 async fn names(
     admin: &AdminClient,
     provider: &Name,
@@ -81,7 +80,7 @@ async fn names(
     let text = |object: &Value, field: &str| object.get(field).and_then(Value::as_str).map(str::to_owned);
     if !all("providers").iter().any(|one| text(one, "name").as_deref() == Some(provider.as_str())) {
         out::stderr_line(format!(
-            "no provider {provider} is configured now; models are looked for by the names that they had here"
+            "provider {provider} is not configured; matching models by their former catalog names"
         ));
     }
     let ours =
@@ -107,11 +106,11 @@ async fn compare(
     let last = bill.lines.last_key_value().map(|(subject, _billed)| subject.period.saturating_add(1));
     let (Some(since), Some(until)) = (since.or(first), until.or(last)) else {
         return Err(usage_error(
-            "the bill has no lines; say of which time with --since and --until".to_owned(),
+            "the bill has no lines; give the time range with --since and --until".to_owned(),
         ));
     };
     if until <= since {
-        return Err(usage_error("--until must lie behind --since".to_owned()));
+        return Err(usage_error("--until must be later than --since".to_owned()));
     }
     let before = bill.lines.len();
     let mut bill = bill;
@@ -123,7 +122,8 @@ async fn compare(
     Ok(BillComparison { bill, since, until, outside, lines })
 }
 
-/// What central counted of the provider's calls. Failed attempts are left out: of them only a bound is known.
+/// Fetches the recorded usage of the provider. Failed attempts are excluded, because only an upper bound is known for
+/// them.
 async fn counted(
     admin: &AdminClient,
     options: &BillsCheckArgs,
@@ -177,7 +177,7 @@ impl BillComparison {
         self.lines.iter().filter(|line| line.state == state).count()
     }
 
-    /// Each figure of all lines together.
+    /// Sums each quantity over all lines.
     fn totals(&self) -> BTreeMap<Quantity, AmountComparison> {
         let mut totals = BTreeMap::<Quantity, AmountComparison>::new();
         for (figure, one) in self.lines.iter().flat_map(|line| &line.quantities) {
@@ -242,7 +242,7 @@ impl BillComparison {
 
     fn show(&self) {
         if self.lines.is_empty() {
-            out::line("nothing is billed and nothing was counted");
+            out::line("no billed or recorded usage in this time range");
         } else {
             out::raw(&self.table(table_cells, |figure| vec![figure.as_str().to_owned()]).text(0));
         }
@@ -252,7 +252,10 @@ impl BillComparison {
         let states = MatchState::ALL.map(|state| format!("{} {}", self.count(state), state.as_str()));
         out::line(states.join(", "));
         if self.outside > 0 {
-            out::stderr_line(format!("{} lines of the bill lie outside the time asked for", self.outside));
+            out::stderr_line(format!(
+                "{} lines of the bill are outside the requested time range",
+                self.outside
+            ));
         }
     }
 }
@@ -288,7 +291,7 @@ fn table_cells(one: Option<&AmountComparison>, figure: Quantity) -> Vec<String> 
     vec![one.map(|one| format_amounts(one, figure)).unwrap_or_default()]
 }
 
-/// What is billed; where that is not what was counted, what was, and the difference.
+/// Formats the billed amount, followed by the recorded amount and the difference if they differ.
 fn format_amounts(one: &AmountComparison, figure: Quantity) -> String {
     let amount = |amount: u64| match figure {
         Quantity::Cost => format!("${}", decimal::text(base::NanoUsd(amount))),
@@ -300,5 +303,5 @@ fn format_amounts(one: &AmountComparison, figure: Quantity) -> String {
     let sign = if one.excess() < 0 { '-' } else { '+' };
     let difference = amount(one.billed.abs_diff(one.counted));
     let percent = one.percent().map(|percent| format!(", {percent} %")).unwrap_or_default();
-    format!("{} for {} ({sign}{difference}{percent})", amount(one.billed), amount(one.counted))
+    format!("{} billed, {} recorded ({sign}{difference}{percent})", amount(one.billed), amount(one.counted))
 }

@@ -1,4 +1,4 @@
-//! `portolan budgets`: what is left of each budget, and corrections.
+//! `portolan budgets`: balances and manual corrections.
 
 use base::{Amount, Name, Unit, WindowId};
 use central::api::{BudgetAccount, BudgetsResponse, CorrectionRequest, DecisionResponse};
@@ -75,30 +75,32 @@ pub(super) async fn correct(admin: &AdminClient, options: &CorrectArgs) -> CliRe
 }
 
 fn no_budget(name: &Name) -> CliError {
-    CliError::new(ExitReason::Refused, format!("no budget {name}")).hint("`portolan budgets` lists them")
+    CliError::new(ExitReason::Refused, format!("unknown budget {name}")).hint("`portolan budgets` lists them")
 }
 
 fn usage_error(message: impl std::fmt::Display) -> CliError {
     CliError::new(ExitReason::Usage, message)
 }
 
-/// An amount in the budget's unit; money in dollars.
+/// Parses an amount in the budget's unit. Money is given in dollars.
 fn parse_amount(unit: Unit, text: &str) -> Result<Amount, CliError> {
     match unit {
         Unit::NanoUsd => decimal::dollars(text).map(|money| Amount(money.0)).map_err(usage_error),
         Unit::Tokens | Unit::InputTokens | Unit::OutputTokens | Unit::Requests => {
-            text.parse().map(Amount).map_err(|_bad| usage_error(format!("{text:?} is no whole number")))
+            text.parse().map(Amount).map_err(|_bad| usage_error(format!("{text:?} is not a whole number")))
         }
     }
 }
 
-/// A window by its start: as JSON tells it, or as an instant.
+/// Parses a window's start: Unix milliseconds, as in JSON output, or an RFC 3339 timestamp.
 fn parse_window(text: &str) -> Result<WindowId, CliError> {
     let instant = || {
         let at = OffsetDateTime::parse(text, &Rfc3339).ok()?;
         u64::try_from(at.unix_timestamp()).ok()?.checked_mul(1_000)
     };
     text.parse().ok().or_else(instant).map(WindowId).ok_or_else(|| {
-        usage_error(format!("{text:?} is no window; write its start, such as 2026-01-31T00:00:00Z"))
+        usage_error(format!(
+            "{text:?} is not a valid window; give its start time, such as 2026-01-31T00:00:00Z"
+        ))
     })
 }

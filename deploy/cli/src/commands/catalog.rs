@@ -1,4 +1,4 @@
-//! The configuration: plan, apply, get, epochs, rollback, keys.
+//! Configuration commands: `plan`, `apply`, `get`, `epochs`, `rollback`, `keys` and `level`.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -24,11 +24,14 @@ pub(super) async fn plan(admin: &AdminClient, options: &args::FileArgs) -> CliRe
         return Ok(());
     }
     let faults: Vec<_> = planned.faults.iter().map(|fault| format!("\n  {fault}")).collect();
-    let failure = CliError::new(ExitReason::Invalid, format!("this cannot be applied:{}", faults.concat()));
+    let failure = CliError::new(
+        ExitReason::Invalid,
+        format!("the configuration cannot be applied:{}", faults.concat()),
+    );
     if text.is_empty() {
         return Err(failure);
     }
-    // What is wrong comes first; what would change without it may be long.
+    // Print the errors first, because the list of changes may be long.
     out::stderr_line(&failure);
     out::line(text);
     Err(failure.reported())
@@ -45,7 +48,7 @@ pub(super) async fn apply(
     Ok(())
 }
 
-/// Applies a text that is not an operator's file; a configuration that says so already is left alone.
+/// Applies generated configuration. Does nothing if it is already in effect.
 pub(crate) async fn apply_text(admin: &AdminClient, name: &str, text: &str) -> CliResult {
     let source = SourceFile { name: name.to_owned(), text: text.to_owned() };
     let request = ApplyRequest { files: vec![source], prune: false, note: "demo".to_owned(), base: None };
@@ -70,12 +73,12 @@ pub(super) async fn get(
     Ok(())
 }
 
-/// One kind of object, or one object, in the form of a file.
+/// Selects one kind of object, or one object, in the format of a configuration file.
 fn select(catalog: &Value, kind: &str, name: Option<&str>) -> Result<Value, CliError> {
     let kind = if kind.ends_with('s') { kind.to_owned() } else { format!("{kind}s") };
     let kinds = ["tenants", "apps", "keys", "providers", "models", "groups", "routes", "budgets"];
     if !kinds.contains(&kind.as_str()) {
-        let message = format!("there is no kind of object called {kind:?}; known are {}", kinds.join(", "));
+        let message = format!("unknown object kind {kind:?}; expected one of {}", kinds.join(", "));
         return Err(CliError::new(ExitReason::Invalid, message));
     }
     let all = catalog.get(&kind).and_then(Value::as_array).cloned().unwrap_or_default();
@@ -83,7 +86,7 @@ fn select(catalog: &Value, kind: &str, name: Option<&str>) -> Result<Value, CliE
     let found: Vec<_> =
         all.into_iter().filter(|object| object.get("name").and_then(Value::as_str) == Some(name)).collect();
     if found.is_empty() {
-        return Err(CliError::new(ExitReason::Refused, format!("none of the {kind} is called {name}")));
+        return Err(CliError::new(ExitReason::Refused, format!("{kind}: no object is named {name}")));
     }
     Ok(json!({ kind: found }))
 }
@@ -108,14 +111,14 @@ pub(super) async fn rollback(admin: &AdminClient, epoch: u64) -> CliResult {
     Ok(())
 }
 
-/// Revokes a key. Central makes the change anew when another comes in between.
+/// Revokes a key. Central retries if a concurrent change intervenes.
 pub(super) async fn revoke(admin: &AdminClient, name: &Name) -> CliResult {
     let changed: ChangeResponse = admin.post(&format!("/v1/keys/{name}/revoke"), &()).await?;
     print_change(&changed);
     Ok(())
 }
 
-/// Raises the level of messages and log entries.
+/// Raises the protocol and storage level.
 pub(super) async fn raise_level(admin: &AdminClient, to: u16) -> CliResult {
     let changed: ChangeResponse = admin.post("/v1/level", &LevelRequest { to }).await?;
     out::line(changed.text);
@@ -149,8 +152,8 @@ fn print_change(changed: &ChangeResponse) {
         out::line(text);
     }
     if changed.changed {
-        out::line(format_args!("epoch {} is in force", changed.epoch));
+        out::line(format_args!("epoch {} is now active", changed.epoch));
     } else if text.is_empty() {
-        out::line(format_args!("nothing to change; epoch {} stays in force", changed.epoch));
+        out::line(format_args!("nothing to change; epoch {} remains active", changed.epoch));
     }
 }

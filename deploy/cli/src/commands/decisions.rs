@@ -1,4 +1,4 @@
-//! `portolan leases lost` and `portolan ledger crashes`, `refund` and `decisions`: what operators decide about credit.
+//! Manual ledger decisions: `portolan leases lost`, and `portolan ledger crashes`, `refund` and `decisions`.
 
 use base::{Incarnation, Name, Unit};
 use central::api::{
@@ -40,7 +40,7 @@ pub(super) async fn crashes(admin: &AdminClient, as_json: bool) -> CliResult {
         ]);
     }
     if table.is_empty() {
-        out::line("no crash was charged");
+        out::line("no crashes have been charged");
     } else {
         out::raw(&table.text(0));
     }
@@ -59,7 +59,7 @@ pub(super) async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
     if as_json {
         return super::print_json(&decisions);
     }
-    let mut table = out::Table::new(&["when", "by", "what", "budget", "window", "amount", "why", "id"]);
+    let mut table = out::Table::new(&["when", "by", "action", "budget", "window", "amount", "reason", "id"]);
     for decided in &decisions.decisions {
         let what = action_label(decided);
         let start = [utc(decided.at.as_millis()), decided.by.clone(), what];
@@ -72,14 +72,14 @@ pub(super) async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
         }
     }
     if table.is_empty() {
-        out::line("nothing was decided yet");
+        out::line("no decisions have been recorded");
     } else {
         out::raw(&table.text(0));
     }
     Ok(())
 }
 
-/// Tells what a decision came to.
+/// Prints a decision and the accounts that it changed.
 pub(super) fn print_decision(decided: &DecisionResponse) {
     out::line(format_args!("{} (decision {})", action_label(decided), decided.id));
     if decided.rows.is_empty() {

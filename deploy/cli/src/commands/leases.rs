@@ -1,4 +1,4 @@
-//! `portolan leases`: which edge holds how much of which budget.
+//! `portolan leases`: the credit that each edge holds from each budget.
 
 use base::Amount;
 use central::api::{LeaseRow, LeasesResponse};
@@ -20,16 +20,7 @@ pub(super) async fn leases(admin: &AdminClient, options: &args::Leases) -> CliRe
         return super::print_json(&leases);
     }
     let heading = [
-        "budget",
-        "window",
-        "edge",
-        "life",
-        "granted",
-        "spent",
-        "returned",
-        "at the edge",
-        "wants",
-        "waiting",
+        "budget", "window", "edge", "life", "granted", "spent", "returned", "unspent", "demand", "waiting",
         "",
     ];
     let mut table = out::Table::new(&heading);
@@ -37,7 +28,7 @@ pub(super) async fn leases(admin: &AdminClient, options: &args::Leases) -> CliRe
         table.row(cells(row));
     }
     if table.is_empty() {
-        out::line("no edge holds credit, and none waits for some");
+        out::line("no edge holds credit, and none is waiting for credit");
     } else {
         out::raw(&table.text(0));
     }
@@ -48,7 +39,7 @@ fn cells(row: &LeaseRow) -> Vec<String> {
     let of = |value: Amount| amount(row.unit, value.0.into());
     vec![
         match &row.user {
-            Some(user) => format!("{} of user {user}", row.budget),
+            Some(user) => format!("{} (user {user})", row.budget),
             None => row.budget.to_string(),
         },
         window(row.window),
@@ -69,6 +60,6 @@ const fn lease_state(row: &LeaseRow) -> &'static str {
         (true, _, _) => "",
         (false, true, false) => "lost, written off",
         (false, true, true) => "lost, refunded",
-        (false, false, _) => "ended without a last word",
+        (false, false, _) => "ended without a final report",
     }
 }

@@ -1,4 +1,5 @@
-//! `portolan ledger check`: for each budget and window, what was granted and not returned against where it went.
+//! `portolan ledger check`: verifies, for each budget and window, that all credit granted and not returned is accounted
+//! for.
 
 use base::{Amount, Unit};
 use central::api::{LedgerResponse, LedgerRow};
@@ -22,7 +23,7 @@ pub(super) async fn check(admin: &AdminClient, as_json: bool) -> CliResult {
     }
     let message = "the ledger does not balance: granted − returned ≠ receipts + crash charges + settling + at edges + written off";
     Err(CliError::new(ExitReason::CheckFailed, message)
-        .hint("keep the logs of every central node and report it"))
+        .hint("save the logs of every central node and report this as a bug"))
 }
 
 fn show(ledger: &LedgerResponse) {
@@ -40,7 +41,7 @@ fn show(ledger: &LedgerResponse) {
         "written off",
         "overrun",
         "corrected",
-        "left",
+        "remaining",
         "",
     ];
     let mut table = out::Table::new(&heading);
@@ -65,7 +66,7 @@ fn show(ledger: &LedgerResponse) {
         ]);
     }
     if table.is_empty() {
-        return out::line("nothing was granted from any budget yet");
+        return out::line("no credit has been granted from any budget yet");
     }
     out::raw(&table.text(0));
 }

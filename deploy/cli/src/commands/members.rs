@@ -1,4 +1,4 @@
-//! `portolan members`: who votes, and changes of it.
+//! `portolan members`: lists and changes the membership of the central Raft cluster.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! `portolan placement`: what runs where, what should, and the way there.
+//! `portolan placement`: shows, plans and rolls out replica placements.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::files;
 use crate::out::{self, Table};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Looks in a row at which a rollout must be held up: a trouble may be of the rollout before.
+/// Consecutive polls with errors before a rollout counts as stalled. An error may be left over from the previous
+/// rollout.
 const STALLED_POLLS: usize = 10;
 
 pub(super) fn run(command: regions::PlacementCommand) -> CliResult {
@@ -46,7 +47,7 @@ pub(super) fn run(command: regions::PlacementCommand) -> CliResult {
                 }
                 Err(CliError::new(
                     ExitReason::Refused,
-                    format!("no room for {}; what runs of it stays", join_or_dash(&proposal.unplaced)),
+                    format!("no room for {}; running replicas are kept", join_or_dash(&proposal.unplaced)),
                 )
                 .hint("add GPUs, or widen `serving.placement.regions`"))
             })
@@ -79,7 +80,7 @@ async fn wait(admin: &AdminClient) -> Result<PlacementResponse, CliError> {
         stalled_polls = if troubles.is_empty() { 0 } else { stalled_polls + 1 };
         if stalled_polls == STALLED_POLLS {
             return Err(CliError::new(ExitReason::Refused, troubles.join("\n")).hint(
-                "the mesh keeps trying, and stops nothing meanwhile; see `portolan placement status`",
+                "the mesh keeps retrying and stops no replicas in the meantime; see `portolan placement status`",
             ));
         }
         Host::real().sleep(POLL_INTERVAL).await;
@@ -93,16 +94,21 @@ fn troubles(now: &PlacementResponse) -> Vec<String> {
         .flat_map(|(region, fleet)| fleet.problems.iter().map(move |why| format!("{region}: {why}")));
     let unreachable = now.lagging.iter().filter(|region| !now.fleets.contains_key(*region));
     reported
-        .chain(unreachable.map(|region| format!("{region}: the edge with its driver is not heard")))
+        .chain(
+            unreachable
+                .map(|region| format!("{region}: no report from the edge that runs the placement driver")),
+        )
         .collect()
 }
 
 fn show(ProposalResponse { rollout, before, after, worthwhile, unplaced }: &ProposalResponse) {
     if rollout.from.is_empty() {
-        out::line("no region can take replicas: give one edge of each a table [placement] in its edge.toml");
+        out::line(
+            "no region can host replicas: add a [placement] table to the edge.toml of one edge per region",
+        );
     }
     for model in unplaced {
-        out::line(format!("no room for {model} in a region where it may run"));
+        out::line(format!("no room for {model} in any of its allowed regions"));
     }
     if rollout.waves.is_empty() {
         return out::line("nothing to start or stop");
@@ -111,13 +117,13 @@ fn show(ProposalResponse { rollout, before, after, worthwhile, unplaced }: &Prop
     let mut table = Table::new(&[
         "",
         "GPUS",
-        "UNPROVIDED TOKENS/S",
+        "UNSERVED TOKENS/S",
         "CRITICAL, AT RISK",
-        "DELAY AND GPUS",
-        "OF IT FOR MOVING",
+        "COST (LATENCY + GPUS)",
+        "OF WHICH MIGRATION",
     ]);
     let percent = |cost: f64| format!("{:.1}%", 100.0 * cost / before.cost.max(1.0));
-    for (when, effect) in [("now", before), ("then", after)] {
+    for (when, effect) in [("before", before), ("after", after)] {
         table.row(vec![
             when.to_owned(),
             effect.gpus.to_string(),
@@ -129,7 +135,7 @@ fn show(ProposalResponse { rollout, before, after, worthwhile, unplaced }: &Prop
     }
     out::raw(&format!("\n{}", table.text(0)));
     if !worthwhile {
-        out::line("automatic placement would not move for so little");
+        out::line("the gain is too small for automatic placement to apply this plan");
     }
 }
 
@@ -147,7 +153,7 @@ fn status(now: &PlacementResponse, as_json: bool) -> CliResult {
         return print_json(now);
     }
     let (mut pools, mut replicas) = (
-        Table::new(&["REGION", "GPUS", "WANTED"]),
+        Table::new(&["REGION", "GPUS", "DESIRED"]),
         Table::new(&["REPLICA", "MODEL", "VERSION", "STAGE", "URL"]),
     );
     for (region, fleet) in &now.fleets {

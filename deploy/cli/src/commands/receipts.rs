@@ -1,4 +1,4 @@
-//! `portolan receipts`: the bills of single calls.
+//! `portolan receipts`: the billing records of individual calls.
 
 use base::Unit;
 use central::api::{ReceiptRow, ReceiptsResponse};
@@ -12,10 +12,10 @@ use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 use crate::out::utc;
 
-/// Receipts asked for at once.
+/// Receipts per request.
 const PAGE_SIZE: usize = 1_000;
 
-/// The values of a receipt that its line shows.
+/// The dimensions shown as columns.
 const COLUMNS: [Dimension; 10] = [
     Dimension::Kind,
     Dimension::Tenant,
@@ -39,9 +39,9 @@ pub(super) async fn show(admin: &AdminClient, options: &args::Receipts) -> CliRe
         out::stderr_line(missing_receipts_warning(found.missing_entries));
     }
     if found.receipts.is_empty() && options.request.is_some() {
-        let message = "central has no receipt of that request";
+        let message = "no receipt was found for that request";
         return Err(CliError::new(ExitReason::Refused, message).hint(
-            "a receipt arrives up to a second after its call ended; calls that were refused have none, and that of a replay is under its x-portolan-original-request",
+            "receipts arrive up to a second after a call ends; rejected calls have none; for an idempotent replay, use the ID in its x-portolan-original-request header",
         ));
     }
     match options.chosen.format() {
@@ -55,7 +55,7 @@ pub(super) async fn show(admin: &AdminClient, options: &args::Receipts) -> CliRe
     Ok(())
 }
 
-/// Asks page by page.
+/// Fetches all pages, up to `--limit`.
 async fn fetch(
     admin: &AdminClient,
     query: &QueryString,

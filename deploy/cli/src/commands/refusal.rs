@@ -1,4 +1,4 @@
-//! `portolan explain-refusal`: which edge refused a call and why, how its budgets stood there, and how they are now.
+//! `portolan explain-refusal`: shows which edge rejected a call and why, with budget balances then and now.
 
 use base::{Amount, RequestId, Unit};
 use central::api::{RefusalBudget, RefusalResponse};
@@ -29,13 +29,13 @@ pub(super) async fn explain(admin: &AdminClient, request: RequestId, as_json: bo
 fn lines(refusal: &RefusalResponse) -> Vec<String> {
     let RefusalResponse { edge, region, tenant, app, key, .. } = refusal;
     let asked = refusal.requested_model.as_ref().map(|asked| format!(" for {asked}")).unwrap_or_default();
-    let central = if refusal.attached { "" } else { ", which was out of touch with central" };
+    let central = if refusal.attached { "" } else { ", while disconnected from central," };
     let at = utc(refusal.at.as_millis());
     let mut lines = vec![
-        format!("{at}: {edge} ({region}){central}, refused a call{asked} of {tenant}/{app}, key {key}"),
+        format!("{at}: {edge} ({region}){central} rejected a call{asked} from {tenant}/{app}, key {key}"),
         format!("{}: {}", refusal.code.as_str(), refusal.message),
     ];
-    lines.extend(refusal.limit.as_ref().map(|limit| format!("limit: {limit}, of this edge alone")));
+    lines.extend(refusal.limit.as_ref().map(|limit| format!("limit: {limit} (enforced per edge)")));
     lines.extend(refusal.budget.as_ref().map(|budget| format!("budget: {budget}")));
     lines
 }
@@ -44,9 +44,9 @@ fn table(budgets: &[RefusalBudget]) -> out::Table {
     let heading = [
         "budget",
         "needed",
-        "free there",
-        "held there",
-        "spent, last heard",
+        "free at edge",
+        "held at edge",
+        "spent, as edge knew",
         "spent, now",
         "limit",
         "remaining",
@@ -55,7 +55,7 @@ fn table(budgets: &[RefusalBudget]) -> out::Table {
     for row in budgets {
         let of = |value: Amount| amount(row.unit.unwrap_or(Unit::Requests), value.0.into());
         let name = match &row.user {
-            Some(user) => format!("{} of user {user}", row.budget),
+            Some(user) => format!("{} (user {user})", row.budget),
             None => row.budget.to_string(),
         };
         let now = row.now.as_ref();
@@ -73,9 +73,9 @@ fn table(budgets: &[RefusalBudget]) -> out::Table {
     table
 }
 
-/// What one of its budgets says to the same call now.
+/// Explains why the budget would still reject the call, or notes that it was removed.
 fn shortfall_note(row: &RefusalBudget) -> Option<String> {
-    let Some(now) = &row.now else { return Some(format!("{} is not configured any more", row.budget)) };
+    let Some(now) = &row.now else { return Some(format!("{} is no longer configured", row.budget)) };
     let of = |value: Amount| amount(now.unit, value.0.into());
     let holders: Vec<String> = now
         .holders
@@ -83,16 +83,16 @@ fn shortfall_note(row: &RefusalBudget) -> Option<String> {
         .filter(|holder| holder.held > Amount::ZERO)
         .map(|holder| format!("{} {}", holder.edge, of(holder.held)))
         .collect();
-    // A soft budget refuses by its thresholds, as the message says, and never for what remains.
+    // A soft budget rejects by its thresholds, which the message explains, and never by its remaining amount.
     if now.soft || row.needed <= now.remaining {
         return None;
     }
     let until =
-        now.until.map(|end| format!("; it starts anew at {}", utc(end.as_millis()))).unwrap_or_default();
+        now.until.map(|end| format!("; the budget resets at {}", utc(end.as_millis()))).unwrap_or_default();
     let credit = if holders.is_empty() {
-        "no edge holds credit of it".to_owned()
+        "no edge holds any of its credit".to_owned()
     } else {
-        format!("edges hold credit of it: {}", holders.join(", "))
+        format!("credit is leased to {}", holders.join(", "))
     };
     Some(format!("{}: less remains than the call needed, and {credit}{until}", row.budget))
 }

@@ -70,11 +70,11 @@ pub(crate) fn plan(report: &ReportArgs) -> CliResult {
         }
         if table.is_empty() {
             out::line(
-                "nothing is planned yet: models with a `serving.speed` are, within ten seconds of their first calls (-f FILE shows what files would change)",
+                "no traffic plan yet: models with `serving.speed` are planned within ten seconds of their first call (use -f FILE to preview configuration changes)",
             );
         } else {
             out::line(format!(
-                "{}\nmade {} s ago; edges depart from it where load or health ask for that",
+                "{}\ncomputed {} s ago; edges deviate from the plan when load or health requires it",
                 table.text(0),
                 plan.age_s
             ));
@@ -94,7 +94,7 @@ fn return_to_service(site: &SiteName, request: &SiteReturnRequest, report: &Repo
     send_order(site, "return", request, report)?;
     if let Some(model) = request.model.as_ref().filter(|_| !report.json) {
         out::line(format!(
-            "released {model} at {site}; its calls come back gradually, and it is latched again if the cause lasts"
+            "released {model} at {site}; traffic returns gradually, and it is latched again if the cause persists"
         ));
     }
     Ok(())
@@ -116,10 +116,10 @@ fn show(regions: &RegionsResponse, tables: &[Table], as_json: bool) -> CliResult
         regions.sites.iter().flat_map(|(site, row)| row.outages.iter().map(move |outage| (site, outage)))
     {
         out::line(format!(
-            "out: replica {} of {} at {site}: {}",
+            "ejected: replica {} of {} at {site}: {}",
             outage.replica,
             outage.model,
-            outage.reason.as_deref().unwrap_or("has long failed")
+            outage.reason.as_deref().unwrap_or("has been failing for a long time")
         ));
     }
     for LatchRow { latch, cause, since } in &regions.latches {
@@ -134,7 +134,8 @@ fn show(regions: &RegionsResponse, tables: &[Table], as_json: bool) -> CliResult
 }
 
 fn sites_table(regions: &RegionsResponse) -> Table {
-    let mut table = Table::new(&["REGION", "STATE", "ORDER ENDS", "EDGES", "SILENT AT", "ROUND TRIPS"]);
+    let mut table =
+        Table::new(&["REGION", "STATE", "ORDER ENDS", "EDGES", "UNREACHABLE FROM", "ROUND TRIPS"]);
     for (site, row) in &regions.sites {
         let ends = row.order_ends_s.map(|s| format!("in {}:{:02}:{:02}", s / 3_600, s / 60 % 60, s % 60));
         let rtts = row.rtts_us.iter().map(|(to, us)| format!("{to} {} ms", us.div_ceil(1_000)));
@@ -152,7 +153,7 @@ fn sites_table(regions: &RegionsResponse) -> Table {
 
 fn load_table(regions: &RegionsResponse) -> Table {
     let mut table =
-        Table::new(&["MODEL", "REGION", "READY", "CALLS", "WAIT MS", "MEMORY %", "CAPACITY", "DOUBTED BY"]);
+        Table::new(&["MODEL", "REGION", "READY", "CALLS", "WAIT MS", "MEMORY %", "CAPACITY", "SUSPECTED BY"]);
     for (model, (region, row)) in
         regions.models.iter().flat_map(|(model, pool)| pool.regions.iter().map(move |one| (model, one)))
     {
@@ -190,7 +191,7 @@ fn headroom_table(regions: &RegionsResponse) -> Table {
     table
 }
 
-/// One cell; a dash for nothing.
+/// Joins items into one cell; a dash if there are none.
 pub(super) fn join_or_dash(items: impl IntoIterator<Item = impl Display>) -> String {
     items
         .into_iter()

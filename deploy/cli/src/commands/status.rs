@@ -17,20 +17,23 @@ pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool) -> CliRe
     }
     let leader = status.leader.as_ref().map_or("none", Name::as_str);
     out::line(format_args!(
-        "mesh {}: epoch {}, leader {leader}, term {}, level {} (as {} sees it)",
+        "mesh {}: epoch {}, leader {leader}, term {}, level {} (reported by {})",
         status.mesh, status.epoch, status.term, status.level, status.node
     ));
     let summary = if all { OmittedRows::default() } else { OmittedRows::shorten(&mut status) };
     section("central", &members_table(&status.members, status.leader.as_ref()));
     section("edges", &edges_table(&status.edges));
-    section("tokenizers that edges lack: bytes bound their models' calls", &tokenizers_table(&status.edges));
+    section(
+        "missing tokenizers (byte counts are used as upper bounds for their models)",
+        &tokenizers_table(&status.edges),
+    );
     if !summary.omits_links {
         section("links", &links_table(&status));
     }
     section("models", &models_table(&status.models));
     section("budgets", &budgets_table(&status.budgets));
     section("provider keys", &keys_table(&status.keys));
-    section("provider keys, for single models", &key_models_table(&status.keys));
+    section("provider keys, per model", &key_models_table(&status.keys));
     out::raw(&summary.text());
     Ok(())
 }
@@ -71,7 +74,7 @@ fn edges_table(edges: &[EdgeRow]) -> Table {
     for edge in edges {
         let state = match (edge.left, &edge.attached_to, edge.draining) {
             (true, _attached, _draining) => "left",
-            (false, None, _draining) => "away",
+            (false, None, _draining) => "unavailable",
             (false, Some(_central), true) => "draining",
             (false, Some(_central), false) => "serving",
         };
@@ -90,7 +93,7 @@ fn edges_table(edges: &[EdgeRow]) -> Table {
 }
 
 fn tokenizers_table(edges: &[EdgeRow]) -> Table {
-    let mut table = Table::new(&["tokenizer", "at", "what is wrong", "what to do"]);
+    let mut table = Table::new(&["tokenizer", "edge", "error", "hint"]);
     let missing = edges.iter().flat_map(|edge| edge.missing_tokenizers.iter().map(move |of| (edge, of)));
     for (edge, of) in missing {
         table.row(vec![of.name.clone(), edge.name.to_string(), of.why.clone(), of.mend.clone()]);
@@ -98,7 +101,7 @@ fn tokenizers_table(edges: &[EdgeRow]) -> Table {
     table
 }
 
-/// Round trips, one row per node that measured, one column per node measured.
+/// Round-trip times, with one row per measuring node and one column per peer.
 fn links_table(status: &StatusResponse) -> Table {
     let members = status.members.iter().map(|member| (&member.name, &member.links));
     let edges = status.edges.iter().map(|edge| (&edge.name, &edge.links));
@@ -135,9 +138,9 @@ fn models_table(models: &[ModelRow]) -> Table {
     table
 }
 
-/// Each central node knows of a key what its own calls met.
+/// One row per key and central node: each node knows a key's state only from its own calls.
 fn keys_table(keys: &[KeyRow]) -> Table {
-    let mut table = Table::new(&["provider", "key", "at", "weight", "calls", "state"]);
+    let mut table = Table::new(&["provider", "key", "node", "weight", "calls", "state"]);
     let mut rows: Vec<_> = keys.iter().collect();
     rows.sort_by_key(|row| (&row.provider, &row.key, &row.node));
     for row in rows {
@@ -153,9 +156,9 @@ fn keys_table(keys: &[KeyRow]) -> Table {
     table
 }
 
-/// Where something is known of a key for one model: that it may not have it, or what is left of its limits.
+/// Per-model state of provider keys: suspension for that model, and remaining rate limits.
 fn key_models_table(keys: &[KeyRow]) -> Table {
-    let heading = ["provider", "key", "at", "model", "requests left", "tokens left", "state"];
+    let heading = ["provider", "key", "node", "model", "requests left", "tokens left", "state"];
     let mut table = Table::new(&heading);
     let mut rows: Vec<_> = keys.iter().flat_map(|key| key.models.iter().map(move |of| (key, of))).collect();
     rows.sort_by_key(|(key, of)| (&key.provider, &key.key, &of.model, &key.node));
@@ -167,7 +170,7 @@ fn key_models_table(keys: &[KeyRow]) -> Table {
             of.model.to_string(),
             or_dash(of.requests_left),
             or_dash(of.tokens_left),
-            key_state(of.suspended_ms, of.spent_ms, "spent"),
+            key_state(of.suspended_ms, of.spent_ms, "rate limited"),
         ]);
     }
     table
@@ -176,7 +179,7 @@ fn key_models_table(keys: &[KeyRow]) -> Table {
 fn key_state(suspended_ms: Option<u64>, waits_ms: Option<u64>, label: &str) -> String {
     let seconds = |ms: u64| format!("{} s", ms.div_ceil(1_000));
     match (suspended_ms, waits_ms) {
-        (Some(0), _waits) => "suspended, probed by the next call".to_owned(),
+        (Some(0), _waits) => "suspended; the next call probes it".to_owned(),
         (Some(ms), _waits) => format!("suspended for {}", seconds(ms)),
         (None, Some(ms)) => format!("{label} for {}", seconds(ms)),
         (None, None) => "serving".to_owned(),
@@ -184,7 +187,7 @@ fn key_state(suspended_ms: Option<u64>, waits_ms: Option<u64>, label: &str) -> S
 }
 
 fn budgets_table(budgets: &[BudgetRow]) -> Table {
-    let heading = ["budget", "of", "per", "limit", "spent", "at edges", "left"];
+    let heading = ["budget", "scope", "window", "limit", "spent", "at edges", "remaining"];
     let mut table = Table::new(&heading);
     for budget in budgets {
         let of = |value: base::Amount| amount(budget.unit, value.0.into());
@@ -201,7 +204,7 @@ fn budgets_table(budgets: &[BudgetRow]) -> Table {
     table
 }
 
-/// An amount in its unit, exact.
+/// Formats an amount exactly, with its unit.
 pub(super) fn amount(unit: Unit, value: u128) -> String {
     match unit {
         Unit::NanoUsd => {
@@ -216,7 +219,7 @@ pub(super) fn amount(unit: Unit, value: u128) -> String {
     }
 }
 
-/// A window by its start.
+/// Formats a budget window by its start time.
 pub(super) fn window(window: WindowId) -> String {
     if window.0 == 0 { "total".to_owned() } else { format!("from {}", utc(window.0)) }
 }

@@ -1,4 +1,4 @@
-//! `portolan usage`: calls, tokens and cost, since the mesh began or as asked for.
+//! `portolan usage`: totals of calls, tokens and cost, optionally filtered and grouped.
 
 use base::Unit;
 use central::api::{UsageGroup, UsageReport, UsageRow};
@@ -11,9 +11,9 @@ use crate::failure::{CliError, CliResult};
 use crate::out;
 use crate::out::utc;
 
-/// In place of the model on rows of credit that was charged for a crash.
+/// Shown in the model column for credit that was charged because of a crash.
 const CRASH: &str = "(crash charges)";
-/// Rows asked for at once.
+/// Rows per request.
 const PAGE_SIZE: usize = 10_000;
 
 pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
@@ -32,7 +32,7 @@ pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
     if let Some(from) = report.kept_from {
         let from = utc(from.as_millis());
         out::stderr_line(format!(
-            "a user's totals come from receipts; those that came before {from} are forgotten"
+            "per-user totals are computed from receipts; receipts from before {from} are no longer retained"
         ));
     }
     match format {
@@ -43,7 +43,7 @@ pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
         }
         OutputFormat::Table => {
             if report.rows.is_empty() {
-                out::line("nothing was used");
+                out::line("no matching usage");
             } else {
                 out::raw(&table(&report, |cost| amount(Unit::NanoUsd, cost.into())).text(0));
             }
@@ -52,12 +52,12 @@ pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
     }
 }
 
-/// What to say where receipts are missing.
+/// The warning for results that are missing receipts.
 pub(super) fn missing_receipts_warning(entries: u64) -> String {
-    format!("the node that answered lacks the receipts of {entries} log entries; they are not in this")
+    format!("incomplete result: the queried node is missing the receipts of {entries} log entries")
 }
 
-/// Asks page by page.
+/// Fetches all pages, up to `limit` rows.
 pub(super) async fn fetch(
     admin: &AdminClient,
     query: &QueryString,
@@ -119,18 +119,20 @@ async fn show_all_time(admin: &AdminClient, format: OutputFormat) -> CliResult {
     }
     match format {
         OutputFormat::Csv => out::raw(&table.csv()),
-        OutputFormat::Table | OutputFormat::Json if table.is_empty() => out::line("nothing was used yet"),
+        OutputFormat::Table | OutputFormat::Json if table.is_empty() => {
+            out::line("no usage has been recorded yet")
+        }
         OutputFormat::Table | OutputFormat::Json => out::raw(&table.text(0)),
     }
     Ok(())
 }
 
-/// Parameters behind a path.
+/// A URL query string.
 #[derive(Clone, Debug, Default)]
 pub(super) struct QueryString(String);
 
 impl QueryString {
-    /// Those that choose calls.
+    /// Builds the query for the given filters.
     pub(super) fn from_filter(filter: &UsageFilterArgs) -> Self {
         let given = [
             ("since", &filter.since),

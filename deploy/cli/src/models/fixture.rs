@@ -1,4 +1,4 @@
-//! One fixture: a call, or what a server answered, and what must come of it.
+//! A mapping fixture: a request or an upstream response, and the expected result of converting it.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use settings::{FieldReader, text, whole, word};
 use upstream::{UpstreamFault, classify_fault, classify_status};
 use wire::catalog::{Catalog, Operation, RequestOverrides};
 
-/// What may be expected, and where it stands in what came of a fixture.
+/// The names allowed under `expect`, each with its JSON pointer into the result.
 const EXPECTATIONS: [(&str, &str); 12] = [
     ("sent", "/sent"),
     ("lost", "/lost"),
@@ -44,9 +44,9 @@ pub(super) struct MappingFixture {
 }
 
 enum FixtureInput {
-    /// A request in OpenAI's API; of a form, its fields.
+    /// An OpenAI request; for a multipart request, its fields.
     Request(Value),
-    /// A status and a body.
+    /// An upstream response: status and body.
     Response(u16, Value),
     Stream(String),
 }
@@ -57,13 +57,16 @@ impl MappingFixture {
         let given = given(fields);
         let expect = fields.entries("expect", result, json)?;
         if expect.is_empty() {
-            fields.missing("expect", "is required; say what must come of it, as {text: Hello}");
+            fields.missing("expect", "is required; give the expected result, such as {text: Hello}");
         }
         let model = catalog.models.get(&model?);
         let Some((model, adapter)) = model
             .and_then(|model| Some((model, ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref())?)))
         else {
-            fields.invalid("model", "the files have no such model with `dialect: mapped` and a `mapping`");
+            fields.invalid(
+                "model",
+                "the files define no model of this name with `dialect: mapped` and a `mapping`",
+            );
             return None;
         };
         let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
@@ -79,7 +82,7 @@ impl MappingFixture {
         })
     }
 
-    /// Where what came of it is not what was expected, in words.
+    /// Runs the fixture and describes each mismatch with its expectations.
     pub(super) fn differences(&self) -> Vec<String> {
         let actual = match &self.input {
             FixtureInput::Request(call) => self.convert_request(call.clone()),
@@ -87,7 +90,7 @@ impl MappingFixture {
             FixtureInput::Stream(stream) => self.convert_stream(stream),
         };
         if actual.get("error").is_some() && !self.expect.contains_key("error") {
-            return vec![format!("it fails: {actual}")];
+            return vec![format!("unexpected error: {actual}")];
         }
         let difference = |(name, pointer): (&str, &str)| {
             let (expected, got) = (self.expect.get(name)?, actual.pointer(pointer).unwrap_or(&Value::Null));
@@ -164,7 +167,7 @@ impl MappingFixture {
             None if UpstreamApi::Openai.has_stop_reason(&chunks) => {
                 completion_result(UpstreamApi::Openai.stream_to_response(&chunks))
             }
-            None => fault_result(UpstreamFault::Cut, "nothing says that the stream is whole"),
+            None => fault_result(UpstreamFault::Cut, "the stream ended without an end marker"),
         }
     }
 }
@@ -177,7 +180,10 @@ fn given(fields: &mut FieldReader<'_, '_>) -> Option<FixtureInput> {
         (None, Some(answer), None, status) => Some(FixtureInput::Response(status.unwrap_or(200), answer)),
         (None, None, Some(stream), None) => Some(FixtureInput::Stream(stream)),
         _none_or_several => {
-            fields.missing("call", "give one of `call`, `stream`, and `answer` with its `status`");
+            fields.missing(
+                "call",
+                "give exactly one of `call`, `stream` or `answer` (`status` goes only with `answer`)",
+            );
             None
         }
     }
@@ -187,7 +193,7 @@ fn result(name: &settings::SettingValue) -> Result<String, String> {
     let known = EXPECTATIONS.map(|(name, _pointer)| name);
     Some(text(name)?)
         .filter(|name| known.contains(&name.as_str()))
-        .ok_or_else(|| format!("no such field; known here are {}", known.join(", ")))
+        .ok_or_else(|| format!("unknown field; expected one of {}", known.join(", ")))
 }
 
 fn vectors(answer: &Value) -> Value {
@@ -200,11 +206,11 @@ fn completion_result(completion: Result<Bytes, BadResponseError>) -> Value {
         Ok(body) => parse_json(&body),
         Err(BadResponseError::Error(error)) => error_result(500, &error),
         Err(BadResponseError::Empty) => {
-            fault_result(UpstreamFault::Empty, "there is no text where `text` points")
+            fault_result(UpstreamFault::Empty, "no text was found at the mapping's `text` path")
         }
         Err(BadResponseError::Malformed) => fault_result(
             UpstreamFault::Malformed,
-            "it is no JSON in this framing, or has no text or finish reason where the mapping points",
+            "the response is not valid JSON in this framing, or has no text or finish reason at the mapped paths",
         ),
     }
 }

@@ -1,7 +1,7 @@
-//! The processes of the mesh: started from this executable, watched, stopped. None but these is ever signalled.
+//! Starts, watches and stops the mesh's child processes. No other process is ever signalled.
 //!
-//! Each is in a process group of its own, so that a Ctrl-C reaches `up` alone, which then stops them in order; and each
-//! holds the reading end of a pipe from here, so that it stops by itself when `up` is killed.
+//! Each child has its own process group, so Ctrl-C reaches only `up`, which then stops the children in order. Each
+//! child also reads from a pipe that `up` holds open, so it stops on its own if `up` is killed.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -18,12 +18,12 @@ use super::layout::{LocalMeshLayout, PROVIDER};
 use crate::failure::{CliError, CliResult};
 use crate::files;
 
-/// How long nodes may take to drain before they are killed.
+/// Time allowed for nodes to drain before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
-/// How much of a dead node's log is shown.
+/// Number of log lines shown for a node that died.
 const LOG_TAIL_LINES: usize = 6;
 
-/// The processes, in the order in which they start; they stop in the reverse order.
+/// The child processes in start order. They stop in reverse order.
 pub(super) struct ChildProcesses {
     executable: PathBuf,
     planned: Vec<ChildSpec>,
@@ -39,12 +39,12 @@ struct ChildSpec {
 struct RunningChild {
     name: String,
     process: Child,
-    /// Kept apart: waiting for a process closes the input it still has.
+    /// Stored separately, because `Child::wait` closes the child's standard input.
     input: Option<ChildStdin>,
     log: PathBuf,
 }
 
-/// A process that ended without being asked.
+/// A child process that exited unexpectedly.
 pub(super) struct ChildExit {
     name: String,
     status: String,
@@ -53,8 +53,9 @@ pub(super) struct ChildExit {
 
 impl ChildProcesses {
     pub(super) fn new(layout: &LocalMeshLayout, generated: &GeneratedFiles) -> Result<Self, CliError> {
-        let executable = std::env::current_exe()
-            .map_err(|error| CliError::local(format!("cannot tell where this executable is: {error}")))?;
+        let executable = std::env::current_exe().map_err(|error| {
+            CliError::local(format!("cannot determine the path of this executable: {error}"))
+        })?;
         let mut planned = Vec::new();
         for demo in &layout.demos {
             let mut arguments: Vec<OsString> = vec!["demo".into(), "--until-eof".into()];
@@ -76,7 +77,7 @@ impl ChildProcesses {
         Ok(Self { executable, planned, running: Vec::new() })
     }
 
-    /// What runs: this executable.
+    /// Path of this executable, which the children run.
     pub(super) fn executable(&self) -> &Path {
         &self.executable
     }
@@ -102,13 +103,13 @@ impl ChildProcesses {
         Ok(RunningChild { name: planned.name, process, input, log: planned.log })
     }
 
-    /// The process of a node.
+    /// The process ID of a node, or 0 if it is not running.
     pub(super) fn pid(&self, name: &str) -> u32 {
         let running = self.running.iter().find(|running| running.name == name);
         running.and_then(|running| running.process.id()).unwrap_or(0)
     }
 
-    /// Waits for the next process that ends. Cancel safe; pending for ever when none is left.
+    /// Waits for the next child to exit. Cancel safe; pends forever if no child is left.
     pub(super) async fn next_exit(&mut self) -> ChildExit {
         if self.running.is_empty() {
             return std::future::pending().await;
@@ -121,11 +122,11 @@ impl ChildProcesses {
         ChildExit { name: dead.name, status, log: dead.log }
     }
 
-    /// Asks every process to stop, edges first, and kills those that do not, or all once `now` is wanted.
+    /// Stops all children gracefully, edges first. Kills those that time out, or all of them once `force` fires.
     pub(super) async fn stop(&mut self, host: &Host, force: &StopToken) {
         self.running.iter().for_each(RunningChild::resume);
         while let Some(first) = self.running.last() {
-            // Edges drain while central still takes their receipts, and central stops before its demo provider.
+            // Edges drain while central still accepts their receipts, and central stops before its demo provider.
             let kind = kind_of(&first.name).to_owned();
             let from = self.running.iter().position(|running| kind_of(&running.name) == kind).unwrap_or(0);
             let mut stopping = self.running.split_off(from);
@@ -141,7 +142,7 @@ impl ChildProcesses {
             };
             if !stopped {
                 for running in &mut stopping {
-                    // One that ended meanwhile needs no killing.
+                    // Killing fails harmlessly if the process has already exited.
                     drop(running.process.kill().await);
                 }
             }
@@ -150,31 +151,30 @@ impl ChildProcesses {
 }
 
 impl RunningChild {
-    /// Lets it go on if its region was taken away: a frozen process cannot drain.
+    /// Sends SIGCONT in case the process was paused to simulate an outage: a paused process cannot drain.
     fn resume(&self) {
         if let Some(pid) = self.process.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
             let _ended_meanwhile = kill_process(pid, Signal::CONT);
         }
     }
 
-    /// Closes the pipe that the process watches: it drains and stops, as on SIGTERM.
+    /// Closes the child's standard input, which makes it drain and stop as on SIGTERM.
     fn request_stop(&mut self) {
         drop(self.input.take());
     }
 }
 
 impl ChildExit {
-    /// For the operator of a running mesh.
+    /// The message for a child that died while the mesh was running.
     pub(super) fn report(&self) -> String {
         format!("{} died: {}; its log is {}{}", self.name, self.status, self.log.display(), self.log_tail())
     }
 
-    /// For one whose mesh did not start.
+    /// The error for a child that died during startup.
     pub(super) fn failure(&self) -> CliError {
-        let message =
-            format!("{} died while the mesh started: {}{}", self.name, self.status, self.log_tail());
+        let message = format!("{} died during startup: {}{}", self.name, self.status, self.log_tail());
         CliError::local(message).hint(format!(
-            "see its log, {}; when its data is damaged, start a new mesh with another --data",
+            "see its log, {}; if its data is corrupt, start a new mesh with a different --data directory",
             self.log.display()
         ))
     }

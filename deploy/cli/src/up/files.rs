@@ -1,5 +1,5 @@
-//! What `up` writes before it starts anything: the authority and every node's credentials, configuration files, the demo
-//! tenant's key, and the demo catalog.
+//! Generates the files that `up` needs: the CA, node credentials, node configuration, the demo tenant's key and the
+//! demo catalog.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -18,26 +18,27 @@ use crate::pki;
 
 /// The mesh's name.
 const MESH: &str = "local";
-/// Renewed at every start.
+/// Validity of node certificates, which are reissued at every start.
 const VALIDITY: Duration = Duration::from_secs(30 * 86_400);
-/// The authorities outlive what they sign.
+/// The CAs outlive the certificates that they sign.
 const CA_VALIDITY: Duration = Duration::from_secs(3650 * 86_400);
 
-/// How a collector's address looks.
-const COLLECTOR_HINT: &str = "give the root of its OTLP/HTTP endpoint, such as http://127.0.0.1:4318";
+/// Hint for an invalid `--traces` URL.
+const COLLECTOR_HINT: &str =
+    "give the base URL of the collector's OTLP/HTTP endpoint, such as http://127.0.0.1:4318";
 
-/// What was written, as far as others need it.
+/// Generated paths and values that the rest of `up` uses.
 #[derive(Debug)]
 pub(super) struct GeneratedFiles {
-    /// The authority of the listeners' certificates.
+    /// Path of the listener CA certificate.
     pub(super) ca: PathBuf,
-    /// The operator's credentials.
+    /// Directory of the operator's credentials.
     pub(super) operator: PathBuf,
     /// The demo tenant's key.
     pub(super) key: String,
-    /// The key that the demo provider demands.
+    /// The key that the demo provider requires.
     pub(super) provider_key: String,
-    /// The demo catalog.
+    /// The demo catalog, as YAML.
     pub(super) catalog: String,
 }
 
@@ -54,7 +55,7 @@ pub(super) fn write(
     let edges = layout.edges.iter().map(|edge| layout.data(&edge.name));
     let others = ["credentials", "logs"].map(|dir| layout.path(dir));
     for dir in others.into_iter().chain(centrals).chain(edges) {
-        let hint = "remove what is in its place, or choose another directory with --data";
+        let hint = "remove the file that is in the way, or choose another directory with --data";
         files::make_private_dir(&dir).map_err(|failure| failure.hint(hint))?;
     }
     credentials(host, layout)?;
@@ -70,13 +71,14 @@ pub(super) fn write(
             &central_config(layout, central, traces),
             ReadAccess::All,
         )?;
-        // An earlier start may have had other distances.
+        // An earlier run may have used different link latencies.
         files::remove(&layout.data(&central.name).join(central::consensus::ROUND_TRIP_FILE))?;
     }
     for edge in &layout.edges {
         let config = edge_config(layout, edge, &tokenizers, traces);
-        ::edge::config::Config::parse("--traces", &config)
-            .map_err(|_error| CliError::local("--traces is no collector's address").hint(COLLECTOR_HINT))?;
+        ::edge::config::Config::parse("--traces", &config).map_err(|_error| {
+            CliError::local("--traces is not a valid collector URL").hint(COLLECTOR_HINT)
+        })?;
         let before = files::read(&layout.config(&edge.name)).unwrap_or_default();
         let added = before.split_once(USER_SECTION_MARKER).map_or("", |(_ours, added)| added);
         files::write(
@@ -173,10 +175,11 @@ fn central_config(layout: &LocalMeshLayout, central: &CentralLayout, traces: Opt
     text
 }
 
-/// Ends what is generated of an edge's file.
+/// Ends the generated part of an edge's configuration. Existing files are split at this exact text, so it must not
+/// change.
 const USER_SECTION_MARKER: &str = "# Each start writes all above anew. Tables below this line are kept.\n";
 
-/// As the demo servers answer.
+/// The speed of the demo model servers.
 const DEMO_SPEED: &str = "serving: {speed: {first_token_ms: 80, prefill_tokens_per_s: 100000, decode_tokens_per_s: 60, slots: 64, input_tokens: 20, output_tokens: 30}}, ";
 
 fn catalog(
@@ -199,7 +202,7 @@ fn catalog(
     if let Some(upstream) = upstream {
         text.push_str(&upstream.provider());
     }
-    // Where every region has a replica, there is something to schedule.
+    // Traffic is planned only if every region has a replica.
     let serving = if regional.len() == layout.edges.len() { DEMO_SPEED } else { "" };
     let replica = |DemoLayout { name, region, listen }: &DemoLayout| {
         format!("{{name: {name}, region: \"{region}\", url: \"http://{listen}\"}}")
@@ -220,7 +223,7 @@ fn catalog(
     text
 }
 
-/// A secret that stays the same for a kept directory.
+/// Loads or creates a secret, so that it is stable across runs with the same `--data`.
 fn secret(host: &Host, layout: &LocalMeshLayout, name: &str, prefix: &str) -> Result<String, CliError> {
     let path = layout.path(name);
     if files::exists(&path) {

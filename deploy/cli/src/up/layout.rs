@@ -1,7 +1,8 @@
-//! What `up` runs and where: nodes, their ports and their files.
+//! The nodes that `up` runs, with their ports and file paths.
 //!
-//! Ports count from a base; base 0 takes free ones. They are kept in the mesh's directory: a mesh stays where it was first
-//! started, as its log names its members by their addresses. Every port is tried before anything starts, so that a taken one is named.
+//! Ports are offsets from a base; base 0 picks free ports. They are saved in the mesh's directory and never change,
+//! because the Raft log identifies members by address. Every port is checked before anything starts, so that an error
+//! can name the one in use.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,49 +18,45 @@ use serde::{Deserialize, Serialize};
 use crate::failure::CliError;
 use crate::files::{self, ReadAccess};
 
-/// The regions when none are named. The last has no model server, which shows how a call goes to a peer.
+/// The last default region has no model server, which demonstrates forwarding to a peer.
 const DEFAULT_REGIONS: [&str; 3] = ["eu", "us", "ap"];
-/// Central nodes, each in a region of its own.
+/// Number of central nodes, each in a different region.
 const CENTRALS: usize = 3;
-/// With more, the ports of a mesh would not fit a hundred.
+/// With more regions, a mesh would need a range of more than 100 ports.
 pub(super) const MAX_REGIONS: usize = 8;
-/// What the demo model server behind central has for a region.
+/// The region name of the demo provider behind central.
 pub(super) const PROVIDER: &str = "provider";
-/// Where ports are counted from when nobody says.
 const DEFAULT_BASE_PORT: u16 = 7_400;
-/// Where free ports are looked for: below those that Linux gives to connections and to port 0. So many are taken together.
+/// The range searched for free ports, in blocks of `BLOCK`. It lies below Linux's ephemeral port range.
 const BLOCKS: Range<u16> = 20_000..32_000;
 const BLOCK: usize = 40;
-/// Where the chosen ports are kept.
+/// File in which the chosen ports are saved.
 const PORTS_FILE: &str = "ports.json";
 
-/// A central node.
 #[derive(Clone, Debug)]
 pub(super) struct CentralLayout {
     pub(super) number: u64,
     pub(super) name: String,
     pub(super) region: RegionName,
-    /// Where other nodes reach it.
+    /// The address that other nodes connect to.
     pub(super) mesh: SocketAddr,
-    /// What it binds for them.
+    /// The bound address; differs from `mesh` with `--wan`.
     pub(super) listen: SocketAddr,
     pub(super) admin: SocketAddr,
 }
 
-/// An edge.
 #[derive(Clone, Debug)]
 pub(super) struct EdgeLayout {
     pub(super) name: String,
     pub(super) region: RegionName,
-    /// Where other nodes reach it.
+    /// The address that other nodes connect to.
     pub(super) mesh: SocketAddr,
-    /// What it binds for them.
+    /// The bound address; differs from `mesh` with `--wan`.
     pub(super) listen: SocketAddr,
     pub(super) secure: SocketAddr,
     pub(super) plain: SocketAddr,
 }
 
-/// A demo model server.
 #[derive(Clone, Debug)]
 pub(super) struct DemoLayout {
     pub(super) name: String,
@@ -67,7 +64,7 @@ pub(super) struct DemoLayout {
     pub(super) listen: SocketAddr,
 }
 
-/// The whole mesh.
+/// Names, addresses and paths of all nodes in the mesh.
 #[derive(Clone, Debug)]
 pub(super) struct LocalMeshLayout {
     home: PathBuf,
@@ -78,10 +75,10 @@ pub(super) struct LocalMeshLayout {
     pub(super) demos: Vec<DemoLayout>,
 }
 
-/// Ports in the order of the regions; the last of `demo` is the provider's.
+/// Ports in region order. The last port in `demo` belongs to the provider.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Ports {
-    /// Those that were named, if any.
+    /// The regions given with `--regions`; empty for the defaults.
     #[serde(default)]
     regions: Vec<RegionName>,
     central: Vec<u16>,
@@ -93,7 +90,8 @@ struct Ports {
 }
 
 impl LocalMeshLayout {
-    /// Takes the regions and ports that the mesh has, or chooses ports: from `base`, or free ones. Makes sure that each is free.
+    /// Reuses the saved regions and ports, or chooses ports from `base` or a free block. Checks that every port is
+    /// free.
     pub(super) async fn choose(
         host: &Host,
         home: &Path,
@@ -113,7 +111,7 @@ impl LocalMeshLayout {
             }
             (base, _same) => (Ports::from_base(base.unwrap_or(DEFAULT_BASE_PORT), requested)?, None),
         };
-        // Where else it may be told to go; a mesh that is kept does not move.
+        // Suggest other ports only for a new mesh: a saved mesh cannot move.
         let base = saved.is_none().then(|| base.unwrap_or(DEFAULT_BASE_PORT));
         let layout = Self { _claim: claim, ..Self::new(home, &ports) };
         layout.check(host, base).await?;
@@ -160,13 +158,15 @@ impl LocalMeshLayout {
         }
     }
 
-    /// Leaves the nodes' mesh addresses to the link emulator: each listens at a loopback address of its own instead.
+    /// Leaves the mesh addresses to the link emulator, and gives each node its own loopback address to bind.
     pub(super) fn with_link_emulator(mut self, host: &Host) -> Result<Self, CliError> {
         let centrals = self.centrals.iter_mut().map(|node| (&node.name, &mut node.listen));
         let edges = self.edges.iter_mut().map(|node| (&node.name, &mut node.listen));
         for ((name, listen), nth) in centrals.chain(edges).zip(1..=u8::MAX) {
             listen.set_ip([127, 0, 2, nth].into());
-            let hint = format!("let this machine bind {listen}, or leave --wan out to run without delays");
+            let hint = format!(
+                "make sure that this machine can bind {listen}, or omit --wan to run without added latency"
+            );
             check_udp(host, *listen, name, None).map_err(|failure| failure.hint(hint))?;
         }
         Ok(self)
@@ -177,12 +177,12 @@ impl LocalMeshLayout {
         self.edges.iter().any(|edge| edge.listen != edge.mesh)
     }
 
-    /// The mesh's own directory.
+    /// The mesh's data directory.
     pub(super) fn home(&self) -> &Path {
         &self.home
     }
 
-    /// A file or directory in it.
+    /// A path inside the data directory.
     pub(super) fn path(&self, within: &str) -> PathBuf {
         self.home.join(within)
     }
@@ -203,7 +203,7 @@ impl LocalMeshLayout {
         self.home.join("logs").join(format!("{node}.log"))
     }
 
-    /// Tries every port.
+    /// Checks that every port can be bound.
     async fn check(&self, host: &Host, base: Option<u16>) -> Result<(), CliError> {
         for central in &self.centrals {
             check_udp(host, central.mesh, &format!("{} (mesh)", central.name), base)?;
@@ -227,11 +227,11 @@ impl Ports {
         Self::from_offsets(base, [1, 11, 21, 43, 80, 91], requested)
     }
 
-    /// A run of ports of each kind, at its offset from `base`.
+    /// Assigns consecutive ports of each kind, starting at that kind's offset from `base`.
     fn from_offsets(base: u16, offsets: [u16; 6], requested: &[RegionName]) -> Result<Self, CliError> {
         let at = |offset: u16| {
             base.checked_add(offset).ok_or_else(|| {
-                CliError::local(format!("ports from {base} on run past 65535"))
+                CliError::local(format!("the port range starting at {base} exceeds 65535"))
                     .hint("choose a lower --port, at most 65400")
             })
         };
@@ -252,18 +252,18 @@ impl Ports {
         })
     }
 
-    /// Why a mesh that is kept does not move.
+    /// The error for a `--port` that conflicts with the saved ports.
     fn conflict_error(&self, home: &Path, requested_base: u16) -> CliError {
         let home = home.display();
         let first = self.secure.first().copied().unwrap_or_default();
         let message = format!(
-            "the mesh in {home} has its ports already (HTTPS from {first}), and cannot move to those of --port {requested_base}"
+            "the mesh in {home} already has ports assigned (HTTPS from {first}) and cannot move to --port {requested_base}"
         );
-        CliError::local(message).hint("leave --port out, or keep another mesh with another --data")
+        CliError::local(message).hint("omit --port, or start a new mesh with a different --data directory")
     }
 
-    /// A block of ports that are free now. They lie unbound until their nodes start, and again while one restarts: so they are
-    /// none that the system hands out, and the block's first port is held, which keeps other meshes out of it.
+    /// Finds a block of free ports. The ports are unbound until their nodes start and during restarts, so the block
+    /// lies outside the ephemeral range, and its first port stays bound to keep other meshes out.
     async fn find_free(host: &Host, requested: &[RegionName]) -> Result<(Self, PortBlockGuard), CliError> {
         let firsts = BLOCKS.step_by(BLOCK);
         let start = usize::try_from(host.random_u64() % firsts.len() as u64).unwrap_or_default();
@@ -275,14 +275,14 @@ impl Ports {
             }
         }
         Err(CliError::local(format!("cannot find {BLOCK} free ports in {BLOCKS:?}"))
-            .hint("choose others with --port"))
+            .hint("choose a base port with --port"))
     }
 }
 
-/// The first port of a block; nothing is done with it but holding it.
+/// A listener on a block's first port, held only to reserve the block.
 type PortBlockGuard = Arc<dyn StreamListener>;
 
-/// The regions that are named now, or were when a mesh that is kept began.
+/// Validates the requested regions, or returns the saved ones if none were requested.
 fn regions<'a>(requested: &'a [RegionName], saved: Option<&'a Ports>) -> Result<&'a [RegionName], CliError> {
     if requested.is_empty() {
         return Ok(saved.map_or(requested, |saved| &saved.regions));
@@ -291,11 +291,11 @@ fn regions<'a>(requested: &'a [RegionName], saved: Option<&'a Ports>) -> Result<
     if usable.len() != requested.len() || !(CENTRALS..=MAX_REGIONS).contains(&requested.len()) {
         let message =
             format!("--regions takes {CENTRALS} to {MAX_REGIONS} different names, none of them `{PROVIDER}`");
-        return Err(CliError::local(message).hint("name them as in --regions eu,us,ap,sa"));
+        return Err(CliError::local(message).hint("for example: --regions eu,us,ap,sa"));
     }
     if saved.is_some_and(|saved| saved.regions != requested) {
-        return Err(CliError::local("the mesh kept with --data was not started with these --regions")
-            .hint("leave --regions out, or keep another mesh with another --data"));
+        return Err(CliError::local("the mesh in --data was created with different --regions")
+            .hint("omit --regions, or start a new mesh with a different --data directory"));
     }
     Ok(requested)
 }
@@ -315,16 +315,16 @@ async fn check_tcp(host: &Host, at: SocketAddr, owner: &str, base: Option<u16>) 
 fn bind_error(at: SocketAddr, kind: &str, owner: &str, base: Option<u16>, error: &io::Error) -> CliError {
     let port = at.port();
     let message = match error.kind() {
-        io::ErrorKind::AddrInUse => format!("{kind} port {port}, meant for {owner}, is taken"),
-        _other => format!("cannot use {kind} port {port}, meant for {owner}: {error}"),
+        io::ErrorKind::AddrInUse => format!("{kind} port {port} for {owner} is already in use"),
+        _other => format!("cannot use {kind} port {port} for {owner}: {error}"),
     };
-    let hint = "stop what listens there (`ss -lntup` tells)";
+    let hint = "stop the process that uses the port (find it with `ss -lntup`)";
     CliError::local(message).hint(match base {
         Some(base) => {
             let other = if base == 0 { DEFAULT_BASE_PORT } else { 0 };
             format!("{hint}, or choose other ports, such as --port {other}")
         }
-        None => format!("{hint}; a mesh that is kept with --data does not move to other ports"),
+        None => format!("{hint}; a mesh saved with --data cannot change its ports"),
     })
 }
 
@@ -357,7 +357,7 @@ mod tests {
         let squatter = host.listen(local(free.secure[1])).await.unwrap();
 
         let error = LocalMeshLayout::choose(&host, home.path(), None, &[]).await.unwrap_err().to_string();
-        let expected = format!("TCP port {}, meant for edge-us (HTTPS), is taken", free.secure[1]);
+        let expected = format!("TCP port {} for edge-us (HTTPS) is already in use", free.secure[1]);
         assert!(error.contains(&expected), "{error}");
 
         drop(squatter);
@@ -365,7 +365,7 @@ mod tests {
         assert_eq!(layout.edges[1].secure.port(), free.secure[1], "the ports are kept");
         let moved =
             LocalMeshLayout::choose(&host, home.path(), Some(20_000), &[]).await.unwrap_err().to_string();
-        assert!(moved.contains("cannot move to those of --port 20000"), "{moved}");
+        assert!(moved.contains("cannot move to --port 20000"), "{moved}");
         assert!(Ports::from_base(65_500, &[]).is_err());
     }
 
@@ -384,6 +384,6 @@ mod tests {
         let ports: BTreeSet<_> = edges.chain(first.demos.iter().map(|demo| demo.listen)).collect();
         assert_eq!(ports.len(), 8 * 4 + 1);
         assert_eq!(choose("").await.unwrap().regions, first.regions);
-        assert!(choose("a b c").await.unwrap_err().to_string().contains("leave --regions out"));
+        assert!(choose("a b c").await.unwrap_err().to_string().contains("omit --regions"));
     }
 }

@@ -1,4 +1,5 @@
-//! Waiting until the mesh serves: a leader, the demo catalog in force, every edge with it and linked to every other node.
+//! Waits until the mesh is ready: central has a leader, and every edge has the demo catalog and a link to every other
+//! node.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -18,11 +19,10 @@ use crate::commands::catalog;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 
-/// How long a mesh may take to serve; a few seconds are usual.
+/// Startup normally takes a few seconds.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Until it is said what is waited for, and between two such remarks.
+/// Interval between progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Largest response that is read from an edge, in bytes.
 const MAX_PAGE: usize = 16 * 1024 * 1024;
@@ -32,7 +32,7 @@ pub(super) async fn wait(host: &Host, layout: &LocalMeshLayout, generated: &Gene
     let nodes: Vec<String> = layout.centrals.iter().map(|central| central.admin.to_string()).collect();
     let admin = AdminClient::new(host, &nodes, &credentials)?;
     let ready = async {
-        with_progress(host, "a leader of central", apply(host, &admin, generated)).await?;
+        with_progress(host, "central to elect a leader", apply(host, &admin, generated)).await?;
         for edge in &layout.edges {
             let edges = layout.edges.iter().map(|other| &other.name).filter(|other| **other != edge.name);
             let others: Vec<_> = edges.chain(layout.centrals.iter().map(|central| &central.name)).collect();
@@ -46,12 +46,12 @@ pub(super) async fn wait(host: &Host, layout: &LocalMeshLayout, generated: &Gene
         Ok(())
     };
     host.timeout(READY_TIMEOUT, ready).await.unwrap_or_else(|_elapsed| {
-        let message = format!("the mesh did not serve within {} s", READY_TIMEOUT.as_secs());
+        let message = format!("the mesh did not become ready within {} s", READY_TIMEOUT.as_secs());
         Err(CliError::local(message).hint(format!("see the logs in {}", layout.path("logs").display())))
     })
 }
 
-/// Waits for `work`, and says so from time to time.
+/// Awaits `work` and prints periodic progress messages.
 async fn with_progress<T>(host: &Host, awaited: &str, work: impl Future<Output = T>) -> T {
     let started = host.now();
     let mut work = std::pin::pin!(work);
@@ -69,7 +69,7 @@ async fn with_progress<T>(host: &Host, awaited: &str, work: impl Future<Output =
     }
 }
 
-/// Applies the demo catalog, as soon as there is a leader.
+/// Applies the demo catalog as soon as central has a leader.
 async fn apply(host: &Host, admin: &AdminClient, generated: &GeneratedFiles) -> CliResult {
     loop {
         match catalog::apply_text(admin, "demo.yaml", &generated.catalog).await {
@@ -79,7 +79,8 @@ async fn apply(host: &Host, admin: &AdminClient, generated: &GeneratedFiles) -> 
     }
 }
 
-/// Whether an edge serves the demo tenant and reaches the `others`: by itself it is ready before it hears of edges that came later.
+/// Whether an edge serves the demo tenant and has links to all `others`. `/readyz` alone passes before the edge learns
+/// of edges that started later.
 async fn is_ready(host: &Host, at: SocketAddr, key: &str, others: &[&String]) -> bool {
     let probe = async {
         let origin: Origin = format!("http://{at}").parse().ok()?;

@@ -1,4 +1,4 @@
-//! What `up` says: the mesh's facts for programs (`mesh.json`), and what to run next for people.
+//! Output of `up`: `mesh.json` for programs, and a summary with example commands for people.
 
 use std::path::Path;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(super) fn mesh_info(
         })).collect::<Vec<_>>(),
     });
     let text = serde_json::to_string_pretty(&mesh_info).map_err(CliError::local)?;
-    // It holds the demo key.
+    // The file contains the demo key.
     files::write(&layout.path(files::MESH_INFO_FILE), &format!("{text}\n"), ReadAccess::Owner)
 }
 
@@ -71,18 +71,18 @@ pub(super) fn print_next_steps(
     upstream: Option<&DemoUpstream>,
     took: Duration,
 ) {
-    let mut table = out::Table::new(&["edge", "HTTPS (1.1, 2, 3)", "HTTP", "models in its region"]);
+    let mut table = out::Table::new(&["edge", "HTTPS (1.1, 2, 3)", "HTTP", "local models"]);
     for edge in &layout.edges {
         let own = layout.demos.iter().any(|demo| demo.region == edge.region.as_str());
         table.row(vec![
             edge.name.clone(),
             format!("https://{}", edge.secure),
             format!("http://{}", edge.plain),
-            if own { "demo-small, demo-embedding" } else { "none: goes to its peers" }.to_owned(),
+            if own { "demo-small, demo-embedding" } else { "none (forwards to other regions)" }.to_owned(),
         ]);
     }
     out::line(format_args!(
-        "A mesh of {} central nodes and {} regions serves, after {:.1} s.\n\n{}",
+        "A mesh of {} central nodes and {} regions is ready ({:.1} s).\n\n{}",
         layout.centrals.len(),
         layout.edges.len(),
         took.as_secs_f64(),
@@ -90,14 +90,14 @@ pub(super) fn print_next_steps(
     ));
     if layout.uses_link_emulator() {
         out::line(format_args!(
-            "Round trips are those between {}.\n",
+            "Emulating the latency between {}.\n",
             wan::describe_locations(&layout.regions)
         ));
     }
     let plain = layout.edges.iter().map(|edge| edge.plain).next_back();
     let (Some(far), Some(near)) = (plain, layout.edges.first()) else { return };
     let (ca, key) = (shell_quote(&generated.ca), &generated.key);
-    out::line("Ask it; x-portolan-debug says which node answered, and how:\n");
+    out::line("Send a request (the x-portolan-debug header shows which node served it, and how):\n");
     let body =
         "{\"model\": \"demo-small\", \"messages\": [{\"role\": \"user\", \"content\": \"Where are you?\"}]}";
     out::line(format_args!(
@@ -116,21 +116,21 @@ pub(super) fn print_next_steps(
     ));
     if let Some(upstream) = upstream {
         let names: Vec<_> = upstream.names().iter().map(ToString::to_string).collect();
-        out::line(format_args!("Models of --upstream, through central: {}\n", names.join(", ")));
+        out::line(format_args!("Models from --upstream, called through central: {}\n", names.join(", ")));
     }
     let (portolan, mesh) = (shell_quote(children.executable()), shell_quote(layout.home()));
     out::line(format_args!(
-        "Look at it:\n\n  {portolan} status --mesh {mesh}\n  {portolan} regions --mesh {mesh}\n  \
+        "Inspect the mesh:\n\n  {portolan} status --mesh {mesh}\n  {portolan} regions --mesh {mesh}\n  \
          {portolan} get --mesh {mesh}\n  {portolan} ledger check --mesh {mesh}\n"
     ));
-    out::line(format_args!("Watch a region fail:\n\n{}", outage_commands(layout, children).text(2)));
+    out::line(format_args!("Simulate a region outage:\n\n{}", outage_commands(layout, children).text(2)));
     let home = layout.home().display();
     out::line(format_args!("Logs and call records are in {home}. Ctrl-C stops the mesh."));
 }
 
-/// For each region, the commands that freeze all its processes and let them go on.
+/// For each region, the commands that pause and resume all its processes.
 fn outage_commands(layout: &LocalMeshLayout, children: &ChildProcesses) -> out::Table {
-    let mut table = out::Table::new(&["region", "take it away", "bring it back"]);
+    let mut table = out::Table::new(&["region", "pause", "resume"]);
     for region in &layout.regions {
         let centrals = layout.centrals.iter().map(|node| (node.region.as_str(), &node.name));
         let edges = layout.edges.iter().map(|node| (node.region.as_str(), &node.name));
@@ -142,7 +142,7 @@ fn outage_commands(layout: &LocalMeshLayout, children: &ChildProcesses) -> out::
     table
 }
 
-/// A path as a shell reads it.
+/// Quotes a path for a shell if necessary.
 fn shell_quote(path: &Path) -> String {
     let text = path.display().to_string();
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@%=".contains(c);

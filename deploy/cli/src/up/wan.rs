@@ -1,7 +1,7 @@
-//! Distance between the regions of one machine: every datagram of the mesh waits in the link emulator for half a round trip.
+//! Emulates latency between regions on one machine: the link emulator delays each mesh datagram by half a round trip.
 //!
-//! The emulator takes each node's mesh address, and the node listens behind it, so that no privilege is needed and nothing
-//! outlives `up`. Callers, operators and model servers are never delayed.
+//! The emulator binds each node's mesh address and the node listens behind it, so no privileges are needed and nothing
+//! outlives `up`. Traffic of clients, operators and model servers is never delayed.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use netem::{Emulator, LinkModel, NetemError, PacketFate, RelayedHost};
 use super::layout::{LocalMeshLayout, MAX_REGIONS};
 use crate::failure::CliError;
 
-/// The word that a region's name begins with, its city, and milliseconds from there to each place above it and back.
+/// Region name prefix, city, and round-trip times in milliseconds to each earlier entry.
 ///
 /// Mean pings between regions of AWS in April 2022, as the Skyplane project measured them
 /// (<https://github.com/skyplane-project/skyplane>, `profiles/latency.csv` at 945dca2).
@@ -26,20 +26,20 @@ const LOCATIONS: [(&str, &str, &[u64]); MAX_REGIONS] = [
     ("af", "Cape Town", &[164, 220, 370, 335, 156, 403, 141]),
 ];
 
-/// Milliseconds there and back between two regions of one place, such as `eu-west` and `eu-north`.
+/// Round-trip time in milliseconds between two regions with the same prefix, such as `eu-west` and `eu-north`.
 const SAME_LOCATION_RTT_MS: u64 = 20;
 
-/// Where each node is, in the emulator's order.
+/// The location of each node, in the emulator's order.
 pub(super) struct NodeLocations(Vec<RegionLocation>);
 
 #[derive(Clone)]
 struct RegionLocation {
     region: RegionName,
-    /// In [`LOCATIONS`].
+    /// Index into [`LOCATIONS`].
     location: usize,
 }
 
-/// Carries the mesh's datagrams until the result is dropped.
+/// Starts the emulator, which relays the mesh's datagrams until it is dropped.
 pub(super) fn start(layout: &LocalMeshLayout) -> Result<Emulator<NodeLocations>, CliError> {
     let centrals = layout.centrals.iter().map(|node| (&node.region, node.mesh, node.listen));
     let edges = layout.edges.iter().map(|node| (&node.region, node.mesh, node.listen));
@@ -51,7 +51,7 @@ pub(super) fn start(layout: &LocalMeshLayout) -> Result<Emulator<NodeLocations>,
     Emulator::between(&hosts, NodeLocations(sites)).map_err(|error| emulator_error(&error))
 }
 
-/// The longest round trip between two central nodes; `None` where nothing is delayed.
+/// The longest round trip between two central nodes; `None` if no latency is emulated.
 pub(super) fn max_central_rtt(layout: &LocalMeshLayout) -> Option<Duration> {
     let mut sites = sites(&layout.regions);
     sites.retain(|site| layout.centrals.iter().any(|node| node.region == site.region));
@@ -59,7 +59,7 @@ pub(super) fn max_central_rtt(layout: &LocalMeshLayout) -> Option<Duration> {
     trips.max().filter(|longest| layout.uses_link_emulator() && !longest.is_zero())
 }
 
-/// Says where each region is taken to be.
+/// Lists the city assigned to each region.
 pub(super) fn describe_locations(regions: &[RegionName]) -> String {
     let describe =
         |site: &RegionLocation| Some(format!("{} in {}", site.region, LOCATIONS.get(site.location)?.1));
@@ -91,7 +91,7 @@ impl RegionLocation {
     }
 }
 
-/// A name that tells no place gets the first that no other region has.
+/// Assigns locations by name prefix. A region with an unknown prefix gets the first unused location.
 fn sites(regions: &[RegionName]) -> Vec<RegionLocation> {
     let named = |region: &RegionName| {
         let first = region.as_str().split(|c: char| !c.is_ascii_alphabetic()).next()?;
@@ -108,8 +108,8 @@ fn sites(regions: &[RegionName]) -> Vec<RegionLocation> {
 
 fn emulator_error(error: &NetemError) -> CliError {
     let why = std::error::Error::source(error).map(|why| format!(": {why}")).unwrap_or_default();
-    CliError::local(format!("cannot delay the links between regions: {error}{why}"))
-        .hint("leave --wan out: the same mesh then runs without delays")
+    CliError::local(format!("cannot emulate latency between regions: {error}{why}"))
+        .hint("omit --wan to run the same mesh without added latency")
 }
 
 #[cfg(test)]

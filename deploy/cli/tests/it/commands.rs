@@ -1,6 +1,9 @@
-//! What commands say and how they end when something is wrong before any mesh runs.
+//! Error messages and exit codes of commands that fail before a mesh is running.
 
-#![expect(clippy::disallowed_methods, reason = "an operator's shell stands outside every node")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "these tests run the executable from outside any node's runtime"
+)]
 #![expect(clippy::unwrap_used, reason = "a failure here is the test's failure")]
 
 use std::net::{TcpListener, UdpSocket};
@@ -14,15 +17,15 @@ fn a_taken_port_is_named_before_anything_starts() {
     let (code, stderr) =
         portolan(&["up", "--port", &base.to_string(), "--data"], Some(&dir.path().join("mesh")));
     assert_eq!(code, Some(1), "{stderr}");
-    let expected = format!("TCP port {}, meant for edge-us (HTTPS), is taken", base + 44);
-    assert!(stderr.contains(&expected) && stderr.contains("to mend it:"), "{stderr}");
+    let expected = format!("TCP port {} for edge-us (HTTPS) is already in use", base + 44);
+    assert!(stderr.contains(&expected) && stderr.contains("hint:"), "{stderr}");
 
     let (base, _squatter) = base_with_taken(2, |at| UdpSocket::bind(at).ok());
     let (code, stderr) =
         portolan(&["up", "--port", &base.to_string(), "--data"], Some(&dir.path().join("mesh")));
     assert_eq!(code, Some(1), "{stderr}");
     assert!(
-        stderr.contains(&format!("UDP port {}, meant for central-us (mesh), is taken", base + 2)),
+        stderr.contains(&format!("UDP port {} for central-us (mesh) is already in use", base + 2)),
         "{stderr}"
     );
 }
@@ -34,7 +37,7 @@ fn a_directory_of_something_else_is_left_alone() {
     std::fs::write(&precious, "chapter one").unwrap();
     let (code, stderr) = portolan(&["up", "--port", "0", "--data"], Some(dir.path()));
     assert_eq!(code, Some(1), "{stderr}");
-    assert!(stderr.contains("holds files of something else") && stderr.contains("--data"), "{stderr}");
+    assert!(stderr.contains("is not a mesh directory") && stderr.contains("--data"), "{stderr}");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 
     let (code, stderr) = portolan(&["up", "--port", "0", "--data"], Some(&precious));
@@ -49,7 +52,7 @@ fn exit_codes_tell_scripts_what_went_wrong() {
     std::fs::write(&config, "data = 7\n").unwrap();
     let (code, stderr) = portolan(&["config", "check", "edge"], Some(&config));
     assert_eq!(code, Some(3), "{stderr}");
-    assert!(stderr.contains("edge.toml:1:8: data: must be a text"), "{stderr}");
+    assert!(stderr.contains("edge.toml:1:8: data: must be a string"), "{stderr}");
 
     let text = "data = \"d\"\ncentral = [\"c:1\"]\n[mesh]\nlisten = \"127.0.0.1:0\"\ncredentials = \"/absent\"\n\
                 [[ingress]]\nlisten = \"127.0.0.1:0\"\ntls = {certificate = \"/no.pem\", key = \"/no.key\"}\n";
@@ -82,7 +85,7 @@ fn exit_codes_tell_scripts_what_went_wrong() {
     assert_eq!(in_pki(&issue, &edge).0, Some(0));
     let (code, stderr) = portolan(&["status", "--admin", "127.0.0.1:1", "--credentials"], Some(&edge));
     assert_eq!(code, Some(5), "{stderr}");
-    assert!(stderr.contains("who is no operator"), "{stderr}");
+    assert!(stderr.contains("does not have the operator role"), "{stderr}");
 
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let (code, stderr) = portolan(&["status", "--admin", &nobody, "--credentials"], Some(&operator));
@@ -90,7 +93,7 @@ fn exit_codes_tell_scripts_what_went_wrong() {
     assert!(stderr.contains(&nobody), "{stderr}");
 }
 
-/// A base of ports whose port `offset` is taken, for as long as the socket given is kept.
+/// Finds a base port and occupies the port at `offset` for as long as the returned socket lives.
 fn base_with_taken<S>(offset: u16, take: impl Fn(String) -> Option<S>) -> (u16, S) {
     (20_000..60_000)
         .step_by(101)

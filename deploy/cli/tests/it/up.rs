@@ -1,7 +1,10 @@
-//! `portolan up` as its user sees it: it says what to run, reports what dies, refuses what it cannot use, and leaves no
-//! process behind, however it ends.
+//! End-to-end tests of `portolan up`: it prints example commands, reports dead children, rejects unusable input, and
+//! leaves no process behind however it exits.
 
-#![expect(clippy::disallowed_methods, reason = "an operator's shell stands outside every node")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "these tests run the executable from outside any node's runtime"
+)]
 #![expect(clippy::unwrap_used, reason = "a failure here is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 #![expect(clippy::panic, reason = "a failure here is the test's failure")]
@@ -24,7 +27,10 @@ fn a_mesh_starts_reports_a_death_and_leaves_nothing_behind() {
     }
     let second = portolan(&["up", "--port", "0", "--data"], &data);
     assert_eq!(second.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&second.stderr).contains("another `portolan up` runs in"), "{second:?}");
+    assert!(
+        String::from_utf8_lossy(&second.stderr).contains("another `portolan up` is running in"),
+        "{second:?}"
+    );
 
     let status = portolan(&["status", "--json", "--mesh"], &data);
     let status: Value = serde_json::from_slice(&status.stdout).unwrap();
@@ -43,7 +49,7 @@ fn a_mesh_starts_reports_a_death_and_leaves_nothing_behind() {
     assert!(data.join("logs/edge-eu.log").exists(), "--data keeps the mesh");
     let moved = portolan(&["up", "--port", "20000", "--data"], &data);
     let said = String::from_utf8_lossy(&moved.stderr);
-    assert!(moved.status.code() == Some(1) && said.contains("to mend it: leave --port out"), "{said}");
+    assert!(moved.status.code() == Some(1) && said.contains("hint: omit --port"), "{said}");
 }
 
 #[test]
@@ -68,8 +74,8 @@ fn processes_stop_by_themselves_when_up_is_killed_and_damaged_data_is_named() {
     let again = portolan(&["up", "--port", "0", "--data"], &data);
     let said = String::from_utf8_lossy(&again.stderr);
     assert_eq!(again.status.code(), Some(1), "{said}");
-    assert!(said.contains("central-us died while the mesh started"), "{said}");
-    assert!(said.contains("the log is corrupt") && said.contains("to mend it:"), "{said}");
+    assert!(said.contains("central-us died during startup"), "{said}");
+    assert!(said.contains("the log is corrupt") && said.contains("hint:"), "{said}");
 }
 
 #[test]
@@ -108,12 +114,12 @@ fn named_regions_are_far_apart_and_one_can_be_taken_away_and_brought_back() {
     for region in ["eu", "us", "ap", "sa"] {
         until(|| up.serves_itself(region).then_some(()));
     }
-    // A busy machine only adds to a round trip. QUIC takes off what it believes the peer waited.
+    // Load on the machine only increases a round trip, but QUIC subtracts the peer's estimated ACK delay.
     for (to, ms) in [("edge-eu", 203), ("edge-us", 116), ("edge-ap", 282)] {
         let measured = until(|| round_trip_us(&data, "edge-sa", to));
         assert!(measured >= ms * 900, "{measured} µs to {to}");
     }
-    // With heartbeats that no answer reaches in time, central loses leaders for nothing.
+    // If heartbeats time out before a response can arrive, central holds needless elections.
     let central = std::fs::read_to_string(data.join("central-us.toml")).unwrap();
     assert!(central.contains("\nround_trip_ms = 223\n"), "{central}");
 
@@ -135,7 +141,7 @@ fn named_regions_are_far_apart_and_one_can_be_taken_away_and_brought_back() {
     assert!(pids.iter().all(|pid| !runs(*pid)), "a process outlived the mesh");
 }
 
-/// A running `portolan up`. Dropping it kills it, and with it its processes.
+/// A running `portolan up`. Dropping it kills it and therefore its children.
 struct RunningMesh {
     process: Child,
     facts: Value,
@@ -155,7 +161,7 @@ impl RunningMesh {
         Self::started(process, || data.join("mesh.json"))
     }
 
-    /// Waits until it said what to run next.
+    /// Waits until `up` has printed its example commands.
     fn started(mut process: Child, facts: impl FnOnce() -> PathBuf) -> Self {
         let mut output = String::new();
         let mut out = BufReader::new(process.stdout.take().unwrap());
@@ -182,7 +188,7 @@ impl RunningMesh {
         u32::try_from(node["pid"].as_u64().unwrap()).unwrap()
     }
 
-    /// Whether a call at a region's edge is answered by that region's model server.
+    /// Whether a call to a region's edge is served by that region's model server.
     fn serves_itself(&self, region: &str) -> bool {
         let nodes = self.facts["nodes"].as_array().unwrap();
         let edge = nodes.iter().find(|node| node["name"] == format!("edge-{region}")).unwrap();
@@ -209,7 +215,7 @@ impl RunningMesh {
 
 impl Drop for RunningMesh {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         drop(self.process.kill());
         drop(self.process.wait());
     }
@@ -223,7 +229,7 @@ fn signal(pid: u32, name: &str) {
     assert!(Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).status().unwrap().success());
 }
 
-/// Whether a process runs; one that ended and waits to be read has no command line.
+/// Whether a process is running. A zombie has an empty command line.
 fn runs(pid: u32) -> bool {
     std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty())
 }
@@ -232,7 +238,7 @@ fn is_frozen(pid: u32) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(") T ")
 }
 
-/// What an edge measured, once `status` tells it.
+/// The round-trip time that an edge measured, once `status` reports it.
 fn round_trip_us(data: &Path, from: &str, to: &str) -> Option<u64> {
     let status: Value =
         serde_json::from_slice(&portolan(&["status", "--json", "--mesh"], data).stdout).ok()?;

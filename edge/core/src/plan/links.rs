@@ -1,4 +1,4 @@
-//! The other nodes of the mesh as this one reaches them, nearest first.
+//! This node's links to the other nodes of the mesh, nearest first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -8,33 +8,33 @@ use std::time::Duration;
 use base::{Name, RegionName, Role};
 use wire::control::NodeAddr;
 
-/// One other node.
+/// The link to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeLink {
-    /// Its name.
+    /// The node's name.
     pub node: Name,
-    /// Its role; never an operator's.
+    /// The node's role; never `Operator`.
     pub role: Role,
-    /// Its region.
+    /// The node's region.
     pub region: RegionName,
-    /// Where its mesh endpoint listens.
+    /// The address of the node's mesh endpoint.
     pub mesh: SocketAddr,
-    /// Round trip of the standing connection; `None` when there is none.
+    /// Round-trip time of the open connection; `None` if not connected.
     pub rtt: Option<Duration>,
-    /// The node that forwards to it, if this link is a detour.
+    /// The intermediate node, if this link is a detour.
     pub via: Option<NodeAddr>,
 }
 
-/// A way to one node through another.
+/// A route to one node through another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Detour {
     /// The destination.
     pub to: Name,
-    /// The middle node.
+    /// The intermediate node.
     pub via: Name,
 }
 
-/// Working detours and their round trips.
+/// Working detours and their round-trip times.
 pub type Detours = BTreeMap<Detour, Duration>;
 
 impl NodeLink {
@@ -44,19 +44,19 @@ impl NodeLink {
         self.via.as_ref().map_or(&self.node, |via| &via.name)
     }
 
-    /// Where the node is.
+    /// The node's address.
     #[must_use]
     pub fn address(&self) -> NodeAddr {
         NodeAddr { name: self.node.clone(), role: self.role, region: self.region.clone(), mesh: self.mesh }
     }
 }
 
-/// The order of links is policy: those that stand before those that do not, then the nearest, then by name.
+/// Orders links by preference: connected first, then nearest, then by name.
 fn rank(link: &NodeLink) -> (bool, Option<Duration>, &Name) {
     (link.rtt.is_none(), link.rtt, &link.node)
 }
 
-/// All links of a node at one instant.
+/// A snapshot of all links of a node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeLinks {
     edges: Vec<Arc<NodeLink>>,
@@ -68,8 +68,8 @@ pub struct NodeLinks {
 }
 
 impl NodeLinks {
-    /// The links of node `own` in region `home`, given where nodes are and which connections stand. Edges of the own
-    /// region are no targets: they would call the same replicas.
+    /// Builds the links of node `own` in region `home` from the node list and the open connections. Edges in `home` are
+    /// excluded, because they would call the same replicas.
     #[must_use]
     pub fn new(nodes: &[NodeAddr], own: &Name, home: &RegionName, connected: &[(Name, Duration)]) -> Self {
         let mut links: Vec<_> = nodes
@@ -130,7 +130,7 @@ impl NodeLinks {
         self.routes.iter().filter(move |link| link.role == role)
     }
 
-    /// Those of them that are `wanted`, in the same order.
+    /// The links that satisfy `wanted`, in the same order.
     #[must_use]
     pub fn only(&self, wanted: impl Fn(&NodeLink) -> bool) -> Self {
         let of = |links: &[Arc<NodeLink>]| links.iter().filter(|link| wanted(link)).cloned().collect();

@@ -1,4 +1,4 @@
-//! What each name that callers may ask for stands for, compiled once for each configuration.
+//! Resolves the model names that clients can request. Compiled once per configuration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,27 +7,27 @@ use std::time::Duration;
 use base::{ModelName, RegionName};
 use wire::catalog::{Catalog, GroupScoring, Model, Residency, ResourceProfile, Route, RouteStrategy};
 
-/// A model as this region sees it.
+/// A model and the places where it is served, as seen from this region.
 #[derive(Debug)]
 pub struct ModelCandidate {
-    /// Tells models of one configuration apart.
+    /// Identifies the model within one configuration.
     pub index: usize,
-    /// The model.
+    /// The model, with the pricing that it inherits from its provider.
     pub model: Model,
     /// Whether this region has a replica.
     pub local: bool,
-    /// Other regions that have one, in order of their names.
+    /// Other regions that have a replica, sorted by name.
     pub regions: Vec<RegionName>,
-    /// Whether a provider serves it through central.
+    /// Whether a provider serves the model.
     pub relayed: bool,
-    /// Where that provider processes calls, if that is known.
+    /// The region where the provider processes calls, if known.
     pub provider_region: Option<RegionName>,
-    /// Whether it is in a group that scores its models, so that its attempts are to be watched.
+    /// Whether the model is in a scored group, so that the outcomes of its attempts must be recorded.
     pub is_scored: bool,
 }
 
 impl ModelCandidate {
-    /// Whether it is served, or may be placed, within a residency that has this region.
+    /// Whether the model is served, or may be placed, within `residency`, which must include this region.
     #[must_use]
     pub fn is_within(&self, residency: &Residency) -> bool {
         let may_be_placed = |needs: &ResourceProfile| {
@@ -59,7 +59,7 @@ impl ModelCandidate {
     }
 }
 
-/// One of an offer's targets.
+/// One target of a route: a model or a group.
 #[derive(Clone, Debug)]
 struct ResolvedTarget {
     weight: u64,
@@ -67,7 +67,7 @@ struct ResolvedTarget {
     scoring: Option<Arc<GroupScoring>>,
 }
 
-/// What a name stands for.
+/// The targets and fallbacks that a model name resolves to.
 #[derive(Clone, Debug)]
 pub struct ResolvedRoute {
     name: ModelName,
@@ -78,30 +78,30 @@ pub struct ResolvedRoute {
 }
 
 impl ResolvedRoute {
-    /// The name it is listed under; an alias leads to the offer of its route.
+    /// The canonical name. An alias resolves to its route's name.
     #[must_use]
     pub const fn name(&self) -> &ModelName {
         &self.name
     }
 
-    /// The models of its targets.
+    /// The models of all targets.
     pub fn candidates(&self) -> impl Iterator<Item = &Arc<ModelCandidate>> {
         self.targets.iter().flat_map(|target| &target.candidates)
     }
 
-    /// For how long an answer may be given again when every target fails.
+    /// Maximum age of a cached response that may be served when every target fails.
     #[must_use]
     pub const fn stale_if_error(&self) -> Option<Duration> {
         self.stale_if_error
     }
 
-    /// What a call may go on to when every target has failed. It has no part in the call until then.
+    /// The fallback, used only after every target has failed.
     #[must_use]
     pub const fn last_resort(&self) -> Option<&Arc<Self>> {
         self.last_resort.as_ref()
     }
 
-    /// The same for one call, for which `rank` orders the models of each group that scores them; `None` without such a group.
+    /// A copy for one call in which `rank` orders the models of each scored group; `None` if there is no such group.
     pub fn ranked(&self, mut rank: impl FnMut(&GroupScoring, &mut Vec<Arc<ModelCandidate>>)) -> Option<Self> {
         let mut ranked = self.targets.iter().any(|target| target.scoring.is_some()).then(|| self.clone())?;
         for ResolvedTarget { candidates, scoring, .. } in &mut ranked.targets {
@@ -122,7 +122,7 @@ impl ResolvedRoute {
         }
     }
 
-    /// The models of its targets, best first, given a drawn number.
+    /// The models of all targets in the order to try them. `random` orders weighted targets.
     pub(super) fn in_order(&self, random: u64) -> impl Iterator<Item = &Arc<ModelCandidate>> {
         let mut order =
             TargetOrder { remaining: self.targets.iter().collect(), strategy: self.strategy, random };
@@ -130,7 +130,7 @@ impl ResolvedRoute {
     }
 }
 
-/// Takes targets one by one, without putting back.
+/// Picks targets one at a time, without replacement.
 struct TargetOrder<'a> {
     remaining: Vec<&'a ResolvedTarget>,
     strategy: RouteStrategy,
@@ -149,7 +149,7 @@ impl<'a> TargetOrder<'a> {
         Some(self.remaining.remove(at))
     }
 
-    /// An index below the length of what is left, by weight; by order where all weights are zero.
+    /// Picks an index into `remaining` by weight, or the first if all weights are zero.
     fn pick_weighted(&mut self) -> usize {
         let total: u64 = self.remaining.iter().map(|target| target.weight).sum();
         let mut point = self.random.checked_rem(total).unwrap_or(0);
@@ -167,7 +167,7 @@ impl<'a> TargetOrder<'a> {
     }
 }
 
-/// The next number of a drawn one (the finaliser of `splitmix64`), so that one draw orders all targets.
+/// Derives the next random number (`splitmix64`), so that one number orders all targets.
 const fn mix(random: u64) -> u64 {
     let a = random.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let b = (a ^ (a >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -175,14 +175,14 @@ const fn mix(random: u64) -> u64 {
     c ^ (c >> 31)
 }
 
-/// Every name that callers may ask for.
+/// All model names that clients can request.
 #[derive(Debug, Default)]
 pub struct RouteTable {
     by_name: BTreeMap<ModelName, Arc<ResolvedRoute>>,
 }
 
 impl RouteTable {
-    /// Compiles a consistent catalog for one region. A route's name hides a group's or a model's of the same name.
+    /// Compiles a validated catalog for one region. A route shadows a group or model of the same name.
     #[must_use]
     pub fn compile(catalog: &Catalog, home: &RegionName) -> Self {
         let models: BTreeMap<_, _> = (0..)
@@ -210,14 +210,14 @@ impl RouteTable {
         Self { by_name }
     }
 
-    /// What a name stands for.
+    /// Looks up an exact name.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
         self.by_name.get(name)
     }
 
-    /// The name under which `asked` is offered: itself, or, where it is not and ends in a date (`-20250101`, `-2025-01-01`), what
-    /// stands before that.
+    /// Returns `requested` itself, unless it is unknown and is a known name followed by a date (`-20250101`,
+    /// `-2025-01-01`); then returns that name.
     #[must_use]
     pub fn resolve<'a>(&self, requested: &'a str) -> &'a str {
         let undated = |pattern: &str| {
@@ -231,7 +231,7 @@ impl RouteTable {
         base.filter(|base| self.find(requested).is_none() && self.find(base).is_some()).unwrap_or(requested)
     }
 
-    /// Every name, in order.
+    /// All names, sorted.
     pub fn names(&self) -> impl Iterator<Item = &ModelName> {
         self.by_name.keys()
     }

@@ -1,4 +1,4 @@
-//! A plan's walk, from catalogs built by hand.
+//! Tests of failover order, with hand-built catalogs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -167,7 +167,7 @@ fn plan(name: &str) -> FailoverPlan {
     FailoverPlan::new(Arc::clone(offers().find(name).unwrap()), Operation::Chat, 0)
 }
 
-/// Every attempt of a plan, when each fails for the same reason.
+/// All attempts of a plan, if each one fails with the same cause.
 fn walk(mut plan: FailoverPlan, links: &NodeLinks, cause: FailureCause) -> Vec<String> {
     let mut walked = Vec::new();
     while let Some(attempt) = plan.next(links, |_| true) {

@@ -1,7 +1,7 @@
-//! Counters of one (incarnation, budget, window), and how far the disk knows them.
+//! The counters of one (incarnation, budget, window), and how much of them is durable.
 //!
-//! Credit on offer counts as if calls had taken it already: `spent + reserved ≤ ceiling`. Whatever lowers the ceiling empties
-//! the allowance first, so that the law holds whenever other threads take from it.
+//! Published credit counts as if calls had already taken it: `spent + reserved ≤ ceiling`. Anything that lowers the
+//! ceiling drains the allowance first, so the invariant holds no matter when other threads take from it.
 
 use std::sync::Arc;
 
@@ -10,36 +10,36 @@ use wire::ledger::CreditReportRow;
 
 use super::allowance::Allowance;
 
-/// Counters of one (incarnation, budget, window).
+/// The cumulative counters of one (incarnation, budget, window).
 #[derive(Debug, Default)]
 pub(super) struct LeaseAccount {
     granted: Amount,
-    /// Given back by decision; durable as far as `durable` says.
+    /// Includes returns that are decided but not yet durable.
     returned: Amount,
     spent: Amount,
-    /// What calls hold and what is left of the allowance, together.
+    /// Open holds plus the remaining allowance.
     reserved: Amount,
     pub(super) allowance: Arc<Allowance>,
-    /// All usable credit beyond this much is on offer; `None`: none is.
+    /// All usable credit above this amount is published; `None` if nothing is published.
     publish_above: Option<Amount>,
     durable: AccountCheckpoint,
-    /// The record on its way to the disk. One at a time.
+    /// The record being written. There is at most one at a time.
     pending: Option<AccountCheckpoint>,
-    /// Central asked to give back what exceeds this much unspent credit.
+    /// Set during a recall: central wants all unspent credit above this amount back.
     pub(super) recall_above: Option<Amount>,
-    /// Central knows that all of it is spent or returned. The counters stay: the window may open again.
+    /// Central knows that all credit is spent or returned. The counters are kept because the window may reopen.
     pub(super) settled: bool,
-    /// The row last sent, and when.
+    /// The last row sent, and when.
     pub(super) last_sent: Option<(CreditReportRow, Mono)>,
-    /// The number of the row last sent, and the highest that central has heard.
+    /// The number of the last row sent, and the highest that central has acknowledged.
     numbers: (u64, u64),
-    /// Returned as central has heard.
+    /// The returned amount that central has acknowledged.
     acked_returned: Amount,
-    /// A waiting call was told of, and central has not answered since.
+    /// A waiting call was reported and central has not replied yet.
     pub(super) awaiting_grant: bool,
 }
 
-/// What a journal record says of an account.
+/// The state of an account that one journal record stores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct AccountCheckpoint {
     pub(super) granted: Amount,
@@ -48,7 +48,7 @@ pub(super) struct AccountCheckpoint {
 }
 
 impl LeaseAccount {
-    /// An account as its last record proves it: everything below the ceiling counts as spent.
+    /// Restores an account from its last record. Everything below the ceiling counts as spent.
     pub(super) fn recovered(checkpoint: AccountCheckpoint) -> Self {
         Self {
             granted: checkpoint.granted,
@@ -59,7 +59,7 @@ impl LeaseAccount {
         }
     }
 
-    /// An account as central knows it, of which this process knows nothing or forgot what central has heard.
+    /// Starts from central's counters, for an account that this process does not know or has evicted.
     pub(super) fn from_central(spent: Amount, returned: Amount) -> Self {
         Self { granted: spent.saturating_add(returned), spent, returned, ..Self::default() }
     }
@@ -76,18 +76,18 @@ impl LeaseAccount {
         self.spent
     }
 
-    /// Given back by decision, durable or not.
+    /// Returned credit, whether or not that is durable.
     #[cfg(test)]
     pub(super) const fn returned(&self) -> Amount {
         self.returned
     }
 
-    /// Given back by decision, and not yet known to central.
+    /// Returned credit that central has not acknowledged yet.
     pub(super) const fn unacked_returns(&self) -> Amount {
         self.returned.saturating_sub(self.acked_returned)
     }
 
-    /// Gives a row its number: that of the row last sent when it says the same, else the one after the budget's `last`.
+    /// Numbers a row. An unchanged row keeps its number; a changed one gets the number after the budget's `last`.
     pub(super) fn number(&mut self, row: CreditReportRow, last: &mut u64) -> CreditReportRow {
         let (sent, _acked) = &mut self.numbers;
         let same = CreditReportRow { sequence: *sent, ..row };
@@ -98,14 +98,15 @@ impl LeaseAccount {
         CreditReportRow { sequence: *sent, ..row }
     }
 
-    /// Whether nothing would be lost with it: central knows what was spent, all else went back, and nothing is on its way.
+    /// Whether the account can be dropped: central knows its spend, all other credit is returned, and no write is
+    /// pending.
     pub(super) fn is_evictable(&self) -> bool {
         let is_settled =
             self.unspent() == Amount::ZERO && self.reserved == Amount::ZERO && self.pending.is_none();
         is_settled && self.is_reported()
     }
 
-    /// Whether central has acknowledged the current counters in a row that asks for nothing.
+    /// Whether central has acknowledged the current counters in a row that requests no credit.
     pub(super) fn is_reported(&self) -> bool {
         let is_current = self.last_sent.is_some_and(|(row, _at)| {
             let wants = row.demand > self.unspent() || row.shortfall > Amount::ZERO;
@@ -121,19 +122,19 @@ impl LeaseAccount {
         self.pending.is_none() && self.durable == checkpoint
     }
 
-    /// Central has heard this row, and knows of so much that was given back.
+    /// Records central's acknowledgement of a row number and a returned amount.
     pub(super) fn acknowledge(&mut self, number: u64, returned: Amount) {
         self.numbers.1 = self.numbers.1.max(number);
         self.acked_returned = self.acked_returned.max(returned);
     }
 
-    /// Whether central has heard the row last sent, so that no credit can be on its way that nobody here waits for.
+    /// Whether central has acknowledged the last row, so that no unexpected grant can be in flight.
     pub(super) fn is_acked(&self) -> bool {
         let (sent, acked) = self.numbers;
         acked >= sent
     }
 
-    /// Given back, durably.
+    /// Returned credit that is durable and may therefore be reported.
     pub(super) fn returned_durably(&self) -> Amount {
         if base::mutant!(ReturnTooEarly) {
             return self.returned;
@@ -145,7 +146,7 @@ impl LeaseAccount {
         self.spent.saturating_add(self.held())
     }
 
-    /// Credit neither settled nor given back; holds included.
+    /// Credit that is neither spent nor returned, including holds.
     pub(super) const fn unspent(&self) -> Amount {
         self.granted.saturating_sub(self.returned).saturating_sub(self.spent)
     }
@@ -155,18 +156,18 @@ impl LeaseAccount {
         self.unspent().saturating_sub(self.held())
     }
 
-    /// What may be spent or held whatever the disk keeps of the records on their way.
+    /// The limit on spent plus held credit that is safe whether or not the pending record reaches the disk.
     pub(super) fn ceiling(&self) -> Amount {
         let pending = self.pending.map_or(self.durable.ceiling, |checkpoint| checkpoint.ceiling);
         self.durable.ceiling.min(pending).min(self.granted.saturating_sub(self.returned))
     }
 
-    /// What a new hold may take at once.
+    /// Credit that a new hold can take immediately.
     pub(super) fn usable(&self) -> Amount {
         self.unreserved().saturating_add(self.allowance.left())
     }
 
-    /// The part of that which is not on offer, so that no other thread can take it.
+    /// Usable credit that is not published, so no other thread can take it.
     pub(super) fn unreserved(&self) -> Amount {
         if base::mutant!(CeilingIgnored) {
             return self.unspent().saturating_sub(self.reserved);
@@ -174,7 +175,7 @@ impl LeaseAccount {
         self.ceiling().saturating_sub(self.spent).saturating_sub(self.reserved)
     }
 
-    /// Offers what is unreserved beyond `kept`.
+    /// Publishes the unreserved credit above `kept` to the fast path.
     pub(super) fn publish(&mut self, kept: Amount) {
         let more = self.unreserved().saturating_sub(kept);
         self.publish_above = Some(kept);
@@ -182,14 +183,14 @@ impl LeaseAccount {
         self.allowance.add(more);
     }
 
-    /// Offers what came free, unless the offer was withdrawn.
+    /// Publishes newly freed credit, unless publishing was withdrawn.
     pub(super) fn refill(&mut self) {
         if let Some(kept) = self.publish_above {
             self.publish(kept);
         }
     }
 
-    /// Ends the offer. Until the next, no other thread changes what is held.
+    /// Withdraws the published credit. Until it is published again, no other thread changes the held amount.
     pub(super) fn withdraw(&mut self) {
         self.publish_above = None;
         self.drain();
@@ -207,7 +208,7 @@ impl LeaseAccount {
         self.granted = self.granted.max(granted);
     }
 
-    /// Takes a hold that fits what is unreserved; the caller looked.
+    /// Takes a hold. The caller must have checked that it fits the unreserved credit.
     pub(super) fn take(&mut self, amount: Amount) {
         self.reserved = self.reserved.saturating_add(amount);
     }
@@ -220,7 +221,7 @@ impl LeaseAccount {
         self.spent = self.spent.saturating_add(charge);
     }
 
-    /// Decides to give back up to `amount` of what no call holds. How much that is.
+    /// Returns up to `amount` of the available credit. The result is the amount returned.
     pub(super) fn return_credit(&mut self, amount: Amount) -> Amount {
         if amount > Amount::ZERO {
             self.drain();
@@ -231,7 +232,7 @@ impl LeaseAccount {
         amount
     }
 
-    /// The next record to make durable, when one is due and none is on its way. `goal` is the ceiling wished for.
+    /// Starts the next journal record, if one is due and none is pending. `goal` is the desired ceiling.
     pub(super) fn next_checkpoint(&mut self, goal: Amount) -> Option<AccountCheckpoint> {
         if self.pending.is_some() {
             return None;
@@ -246,7 +247,8 @@ impl LeaseAccount {
         Some(next)
     }
 
-    /// As [`Self::next_checkpoint`], with the ceiling lowered to what is used: a new hold needs another record first.
+    /// Like [`Self::next_checkpoint`], but lowers the ceiling to the amount in use. A new hold then needs another
+    /// record.
     pub(super) fn exact_checkpoint(&mut self) -> Option<AccountCheckpoint> {
         self.withdraw();
         let next = AccountCheckpoint { granted: self.granted, returned: self.returned, ceiling: self.used() };
@@ -257,7 +259,7 @@ impl LeaseAccount {
         Some(next)
     }
 
-    /// The record is durable.
+    /// Marks the pending record as durable.
     pub(super) fn written(&mut self, checkpoint: AccountCheckpoint) {
         if self.pending == Some(checkpoint) {
             self.pending = None;
@@ -265,7 +267,7 @@ impl LeaseAccount {
         }
     }
 
-    /// The newest record, durable or on its way.
+    /// The newest record, durable or pending.
     pub(super) fn newest_checkpoint(&self) -> AccountCheckpoint {
         self.pending.unwrap_or(self.durable)
     }

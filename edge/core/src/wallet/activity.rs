@@ -1,8 +1,8 @@
-//! The lines that ticks and reports visit.
+//! Tracks the active budgets, which are the only ones that ticks and reports visit.
 //!
-//! A line is dormant once it has no calls, its ceiling is lowered and central has acknowledged its counters. It then costs no
-//! time, whatever credit it holds. It offers nothing to the fast path, so every use of it comes through the wallet and wakes it.
-//! A timer wakes it when its window ends or its standing credit expires.
+//! A budget becomes dormant once it has no calls, its ceiling is lowered and central has acknowledged its counters. It
+//! then costs no CPU time, whatever credit it holds. It publishes nothing to the fast path, so every use goes through
+//! the wallet and wakes it. A timer wakes it when its window ends or its standing credit expires.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -13,17 +13,17 @@ use base::{BudgetId, Mono, WallMs};
 use super::Wallet;
 use super::budget_state::BudgetState;
 
-/// Lines that timers wake in one tick, so that the end of a window, which many budgets share, is spread over time.
+/// Maximum budgets woken by timers per tick. This spreads out the end of a window that many budgets share.
 const MAX_WAKES_PER_TICK: usize = 1_024;
-/// Between ticks, reports visit all active lines at most this often.
+/// Minimum interval between scans of all active budgets by reports between ticks.
 const SCAN_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Active lines, and the timers of dormant ones.
+/// The active budgets, and the timers of dormant ones.
 #[derive(Debug, Default)]
 pub(super) struct ActiveBudgets {
     active: BTreeSet<BudgetId>,
     timers: BTreeSet<(Mono, BudgetId)>,
-    /// Lines to report before the next tick.
+    /// Budgets to report before the next tick.
     urgent: BTreeSet<BudgetId>,
     /// The position of a scan that a full report interrupted.
     cursor: Option<Bound<BudgetId>>,
@@ -57,12 +57,12 @@ impl ActiveBudgets {
         self.active.insert(id);
     }
 
-    /// Puts a line into the next report, ahead of the others.
+    /// Puts a budget into the next report, ahead of the others.
     pub(super) fn mark_urgent(&mut self, id: BudgetId) {
         self.urgent.insert(id);
     }
 
-    /// Makes the next report visit all active lines.
+    /// Makes the next report visit all active budgets.
     pub(super) const fn rescan(&mut self) {
         self.scanned = None;
     }
@@ -84,12 +84,13 @@ impl ActiveBudgets {
 }
 
 impl Wallet {
-    /// Tells the wall clock. It only times the report that asks whether a window has ended; central decides that.
+    /// Sets the wall clock. It only schedules the report at the end of a window; central decides when a window has
+    /// ended.
     pub const fn set_wall(&mut self, now: Mono, wall: WallMs) {
         self.activity.wall = Some((now, wall));
     }
 
-    /// Measures demand, returns surplus, and raises or lowers ceilings. Call it each [`super::TICK`].
+    /// Measures demand, returns surplus credit and adjusts ceilings. Call this every [`super::TICK`].
     pub fn tick(&mut self, now: Mono) {
         self.session_since.get_or_insert(now);
         if self.attached {
@@ -137,8 +138,8 @@ impl Wallet {
         MAX_WAKES_PER_TICK
     }
 
-    /// Makes a line dormant if it has nothing left to do. Without a session its report is left to a timer, which fires once
-    /// there is one.
+    /// Makes a budget dormant if it has no work left. Without a session, its report is deferred to a timer that fires
+    /// once a session is open.
     fn suspend(&mut self, id: BudgetId, now: Mono) {
         let Some(state) = self.budgets.get_mut(&id).filter(|state| state.is_quiescent()) else { return };
         if self.attached && !state.is_reported(id) {

@@ -1,8 +1,8 @@
-//! The atomics of one account: credit that calls take without the wallet's lock, and the demand that they leave behind.
+//! The atomics of one account: credit that calls take without the wallet's lock, and the demand that they record.
 //!
-//! All credit is in one word, in the budget's unit. Calls only subtract from it; only the wallet adds to it or empties it. Each
-//! unit put in therefore comes out exactly once, to one call or back to the wallet. The other words are hints: a stale one
-//! changes how much credit is asked for, or when, and never what may be spent.
+//! All credit is in one atomic word, in the budget's unit. Calls only subtract from it; only the wallet adds to it or
+//! drains it. Each unit therefore leaves exactly once, to one call or back to the wallet. The other words are hints: a
+//! stale value affects how much credit is requested and when, but never what may be spent.
 
 #[cfg(not(test))]
 use std::sync::atomic::AtomicU64;
@@ -14,37 +14,37 @@ use super::demand::BudgetDemand;
 #[cfg(test)]
 use super::tests::loom::AtomicU64;
 
-/// Credit on offer. It has a cache line of its own, so that calls under different budgets do not slow each other.
+/// Credit published to the fast path. It has its own cache line, so that calls under different budgets do not contend.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub(super) struct Allowance {
     left: AtomicU64,
-    /// With less than this left, the ceiling is due to be raised.
+    /// When less than this is left, the ceiling should be raised.
     low_water: AtomicU64,
-    /// The sum of the holds since the wallet last collected them, which it does before it offers more.
+    /// Sum of the holds since the wallet last collected them, which it does before publishing more.
     requested: AtomicU64,
-    /// The largest of them.
+    /// The largest of those holds.
     largest: AtomicU64,
-    /// When the last was taken, in nanoseconds of [`Mono`].
+    /// Time of the last hold, in nanoseconds of [`Mono`].
     last: AtomicU64,
 }
 
 impl Allowance {
-    /// Takes all of `amount` or nothing. Whether it did.
+    /// Takes all of `amount` or nothing, and returns whether it succeeded.
     pub(super) fn take(&self, amount: Amount) -> bool {
         self.left.fetch_update(AcqRel, Acquire, |left| left.checked_sub(amount.0)).is_ok()
     }
 
-    /// Counts a hold as demand. Whether the ceiling may be due to be raised.
+    /// Records a hold as demand. Returns whether the ceiling may need to be raised.
     pub(super) fn record_demand(&self, amount: Amount, now: Mono) -> bool {
         let largest = self.largest.fetch_max(amount.0, Relaxed).max(amount.0);
         self.last.store(now.as_nanos(), Relaxed);
         self.requested.fetch_add(amount.0, Release);
-        // The low-water mark does not know of calls since it was set; it is at most two of the largest for their sake.
+        // The low-water mark ignores calls since it was set. Allow for them with twice the largest hold.
         self.left().0 < self.low_water.load(Relaxed).max(largest.saturating_mul(2))
     }
 
-    /// Moves what was counted into `demand`.
+    /// Moves the recorded demand into `demand`.
     pub(super) fn collect(&self, demand: &mut BudgetDemand) {
         if self.requested.load(Relaxed) > 0 {
             let sum = Amount(self.requested.swap(0, Acquire));
@@ -53,19 +53,19 @@ impl Allowance {
         }
     }
 
-    /// What no call has taken. It may be less by the time it is looked at.
+    /// The remaining credit. Concurrent calls may reduce it at any time.
     pub(super) fn left(&self) -> Amount {
         Amount(self.left.load(Acquire))
     }
 
-    /// Offers more. All that is on offer is below one ceiling, so the sum cannot overflow.
+    /// Publishes more credit. All published credit is below one ceiling, so the sum cannot overflow.
     pub(super) fn add(&self, amount: Amount) {
         if amount > Amount::ZERO {
             self.left.fetch_add(amount.0, Release);
         }
     }
 
-    /// Takes back all that no call has taken.
+    /// Takes back all remaining credit.
     pub(super) fn drain(&self) -> Amount {
         Amount(self.left.swap(0, AcqRel))
     }

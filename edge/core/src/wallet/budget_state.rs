@@ -1,4 +1,4 @@
-//! One budget at this edge: the open window's account, those that close, and what central last said of the budget.
+//! The state of one budget at this edge: the open window's account, closing accounts, and central's last balance.
 
 mod publish;
 mod queue;
@@ -19,20 +19,20 @@ use super::terms::BudgetTerms;
 use super::waiting::BudgetQueue;
 use super::{BALANCE_TTL, BudgetStatus, HoldPart, HoldRejectReason, IDLE_TIMEOUT, TICK};
 
-/// A closing window's row is repeated this often until central says that it is settled.
+/// A closing window's row is resent at this interval until central marks it settled.
 const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How many calls of the largest a ceiling runs ahead of use: of a budget with one account, and of a user's account. A crash is
-/// charged up to the ceiling, and a user has few calls to share that among.
+/// Ceiling headroom in calls of the largest size, for a shared budget and for an end user's account. A crash is charged
+/// up to the ceiling, and an end user has few calls to spread that over.
 const HEADROOM_CALLS: (u64, u64) = (4, 1);
 
-/// One budget.
+/// The state of one budget or end-user account.
 #[derive(Debug, Default)]
 pub(super) struct BudgetState {
-    /// As configured; `None` once removed.
+    /// `None` once the budget is removed from the configuration.
     terms: Option<BudgetTerms>,
     open: Option<(WindowId, LeaseAccount)>,
-    /// What the fast path knows of the open account.
+    /// The fast path's entry for the open account.
     entry: Option<FastPathEntry>,
     closing: BTreeMap<WindowId, LeaseAccount>,
     /// The newest window that central closed.
@@ -42,52 +42,52 @@ pub(super) struct BudgetState {
     pub(super) recalls: RecallStats,
     balance: Option<CentralBalance>,
     target: Amount,
-    /// Credit to keep while it is idle.
+    /// Credit to keep while idle.
     standing: Amount,
     /// Since when standing credit is being requested without a call; `None` once central has answered.
     renewing: Option<Mono>,
-    /// It is a user's, and there are too many of those to keep standing credit.
+    /// This is an end user's account, and there are too many of those to keep standing credit.
     crowded: bool,
-    /// No call came lately and none waits, as of the last tick: nothing is on offer, and the ceiling is not raised.
+    /// No recent or waiting calls as of the last tick: nothing is published and the ceiling is not raised.
     idle: bool,
-    /// Ticks and reports skip it.
+    /// Ticks and reports skip a dormant budget.
     pub(super) dormant: bool,
-    /// The time at which it is woken if it is still dormant.
+    /// When to wake the budget if it is still dormant.
     pub(super) timer: Option<Mono>,
     starvation: queue::StarvationDetector,
-    /// When a row without a window was last sent, and what it asked for.
+    /// Time and requested amount of the last initial row, which is sent while no window is known.
     initial_row: Option<(Mono, Amount)>,
-    /// Its number, while nothing that answers it came back: central may have granted what nobody here knows of.
+    /// That row's number until it is acknowledged: central may have granted credit that this edge does not know of.
     unacked: Option<u64>,
-    /// What calls without credit may have cost since central last spoke of it.
+    /// Maximum cost of calls admitted without credit since central's last reply.
     uncovered: Amount,
-    /// No ceiling is raised any more.
+    /// Shutting down: the ceiling is no longer raised.
     stopping: bool,
-    /// The number that its first row had, and that of the last. An end user's line may have been here before, and forgotten:
-    /// what central says of rows before the first is no news.
+    /// The first and last row numbers. An end user may have been evicted earlier; replies to rows before the first are
+    /// stale.
     numbers: (u64, u64),
 }
 
-/// What central last said of the open window.
+/// The balance of the open window in central's last reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CentralBalance {
-    /// What may be spent in the window.
+    /// The window's limit.
     pub limit: Amount,
-    /// What was spent.
+    /// The amount spent by all edges.
     pub spent: Amount,
-    /// What may still be granted.
+    /// The amount that central can still grant.
     pub left: Amount,
-    /// When.
+    /// When the reply arrived.
     pub at: Mono,
 }
 
 impl BudgetState {
-    /// A line whose rows are numbered from here on.
+    /// Creates a state whose row numbers start at `first`.
     pub(super) fn numbered(first: u64) -> Self {
         Self { numbers: (first, first), ..Self::default() }
     }
 
-    /// Whether nothing would be lost with it. Soft calls in progress hold nothing.
+    /// Whether the state can be dropped without loss. Soft calls in progress hold nothing.
     pub(super) fn is_evictable(&self, now: Mono) -> bool {
         let idle = self.demand.is_idle(now, IDLE_TIMEOUT)
             && self.waiting.smallest().is_none()
@@ -98,7 +98,7 @@ impl BudgetState {
             && self.open().is_none_or(|(_window, account)| account.is_evictable())
     }
 
-    /// What central is told when it is forgotten, if it knows of it, and the number after that.
+    /// The row that notifies central of the eviction, if a window is open, and the next unused row number.
     pub(super) fn eviction_row(&self, budget: BudgetId) -> (Option<CreditReportRow>, u64) {
         let sequence = self.numbers.1.saturating_add(1);
         let row = self.open().map(|(window, _account)| CreditReportRow {
@@ -109,16 +109,16 @@ impl BudgetState {
         (row, sequence.saturating_add(1))
     }
 
-    /// Takes the budget's terms; `None` removes it.
+    /// Sets the budget's settings; `None` removes the budget.
     pub(super) fn configure(&mut self, terms: Option<&BudgetTerms>) {
         self.terms = terms.cloned();
         let Some(terms) = terms else { return self.close_open() };
-        // Central's answer about another limit no longer holds, and an idle line must ask for a new one.
+        // A balance for a different limit is obsolete, and even an idle budget must request a new one.
         self.balance = self.balance.filter(|balance| balance.limit == terms.limit);
         self.report_again();
     }
 
-    /// A call asks the wallet for a hold.
+    /// Records a slow-path request for a hold.
     pub(super) fn record_request(&mut self, amount: Amount, now: Mono) {
         self.withdraw();
         self.demand.record_hold(amount, now);
@@ -153,25 +153,25 @@ impl BudgetState {
         self.open().map_or(Amount::ZERO, |(_window, account)| account.available())
     }
 
-    /// Credit of the open window that is neither spent nor given back; holds included.
+    /// Credit of the open window that is neither spent nor returned, including holds.
     pub(super) fn unspent(&self) -> Amount {
         self.open().map_or(Amount::ZERO, |(_window, account)| account.unspent())
     }
 
-    /// The unspent credit, and the returns that central's last answer did not count yet.
+    /// Unspent credit plus the returns that central's last reply did not include yet.
     fn own(&self) -> Amount {
         let returning = self.open().map_or(Amount::ZERO, |(_window, account)| account.unacked_returns());
         self.unspent().saturating_add(returning)
     }
 
-    /// Whether central said that more of a strict budget is spent than its limit, as after that was lowered. Credit
-    /// that is still here, or that calls in progress leave, then pays for no new call.
+    /// Whether central reported a strict budget as overspent, as after its limit was lowered. Credit that remains here,
+    /// or that calls release, then pays for no new call.
     pub(super) fn is_over_limit(&self) -> bool {
         let binds = self.terms.as_ref().is_some_and(|terms| terms.overdraft.is_none() && !terms.is_rolling());
         binds && self.balance.is_some_and(|balance| balance.spent > balance.limit)
     }
 
-    /// The most that this edge could hold with all credit of the budget, by central's last answer while that is fresh.
+    /// The most that this edge could hold if it had all remaining credit, using central's last reply while it is fresh.
     pub(super) fn attainable(&self, now: Mono) -> Amount {
         match (self.balance.filter(|balance| now.since(balance.at) < BALANCE_TTL), &self.terms) {
             (Some(_), _) if self.is_over_limit() => Amount::ZERO,
@@ -186,18 +186,18 @@ impl BudgetState {
         !self.is_soft() && amount > self.attainable(now)
     }
 
-    /// Whether central may be able to give what a call of `amount` lacks.
+    /// Whether central may be able to grant the shortfall of a call of `amount`.
     pub(super) fn may_be_granted(&self, amount: Amount) -> bool {
         self.balance.is_none_or(|balance| amount.saturating_sub(self.available()) <= balance.left)
     }
 
-    /// Asks once more when calls still wait though central answered, and it may have more. Whether it does.
+    /// Requests credit again if calls still wait after a reply and central may have more. Returns whether it did.
     pub(super) fn request_again(&mut self) -> bool {
-        // While central has nothing, it grants as soon as credit comes back, and ticks repeat the request.
+        // If central has nothing, it grants as soon as credit is returned, and ticks repeat the request.
         let again = self.starved_since().is_none()
             && self.next_uncovered().is_some_and(|amount| self.may_be_granted(amount));
         match &mut self.open {
-            // One ask is under way already.
+            // A request is already in flight.
             Some((_window, account)) if account.awaiting_grant => false,
             Some((_window, account)) if again => {
                 account.last_sent = None;
@@ -211,12 +211,12 @@ impl BudgetState {
         self.available() >= amount
     }
 
-    /// The time of central's last answer.
+    /// The time of central's last reply.
     pub(super) fn replied_at(&self) -> Option<Mono> {
         self.balance.map(|balance| balance.at)
     }
 
-    /// Whether credit is there for the smallest of the calls that wait.
+    /// Whether usable credit covers the smallest waiting call.
     pub(super) fn may_serve(&self) -> bool {
         let usable = self.open().map_or(Amount::ZERO, |(_window, account)| account.usable());
         self.waiting.smallest().is_some_and(|least| least <= usable)
@@ -228,29 +228,28 @@ impl BudgetState {
             (None, Some(terms)) => (terms.limit, Amount::ZERO),
             (None, None) => (Amount::ZERO, Amount::ZERO),
         };
-        // Central may not have heard yet of what was spent here.
+        // Central may not know this edge's latest spend yet.
         let here = self.open().map_or(Amount::ZERO, |(_window, account)| account.spent());
         HoldRejectReason::Exceeded { limit, spent: reported.max(here), waited }
     }
 
-    /// Whether calls are made without credit, too.
+    /// Whether calls may be admitted without credit.
     pub(super) fn is_soft(&self) -> bool {
         self.terms.as_ref().is_some_and(|terms| terms.overdraft.is_some())
     }
 
-    /// Whether a call of `amount` may be made without credit. While central speaks, what it says is spent decides
-    /// elsewhere; while it is silent, a bound does.
+    /// Whether a soft budget admits a call of `amount` without credit. During a session, thresholds on central's spend
+    /// decide elsewhere; without one, the overdraft is the limit.
     pub(super) fn allows_overdraft(&self, amount: Amount, attached: bool) -> bool {
         let overdraft = self.terms.as_ref().and_then(|terms| terms.overdraft);
         overdraft.is_some_and(|most| attached || self.uncovered.saturating_add(amount) <= most)
     }
 
-    /// A call of `amount` is made without credit.
+    /// Records a call of `amount` that was admitted without credit.
     pub(super) fn add_uncovered(&mut self, amount: Amount) {
         self.uncovered = self.uncovered.saturating_add(amount);
     }
 
-    /// How it stands.
     pub(super) fn status(&self) -> BudgetStatus {
         let (free, held) = self
             .open()
@@ -279,7 +278,7 @@ impl BudgetState {
         }
     }
 
-    /// Measures demand and sets the target.
+    /// Measures demand and updates the target.
     pub(super) fn tick(&mut self, now: Mono, latency: Duration, crowded: bool) {
         self.collect();
         self.crowded = crowded;
@@ -288,7 +287,6 @@ impl BudgetState {
         self.update_target(now, latency);
     }
 
-    /// Sets the target by what is known now.
     fn update_target(&mut self, now: Mono, latency: Duration) {
         self.standing = self.standing_target(now);
         self.review_renewal(now);
@@ -302,7 +300,8 @@ impl BudgetState {
         };
     }
 
-    /// Gives back what exceeds the target, or the standing credit of an idle line. While central is away nothing: what is held back then may not come again.
+    /// Returns credit above the target, or above the standing credit when idle. Called only during a session: without
+    /// central, returned credit cannot be replaced.
     pub(super) fn return_surplus(&mut self) {
         let (idle, target, standing) = (self.idle, self.target, self.standing);
         let waits = self.waiting.smallest().is_some();
@@ -315,7 +314,7 @@ impl BudgetState {
         }
     }
 
-    /// Gives back what central asked for, and all that no call holds of windows that closed.
+    /// Returns recalled credit, and all available credit of closed windows.
     pub(super) fn return_recalled(&mut self) {
         for account in self.closing.values_mut() {
             account.return_credit(account.available());
@@ -323,14 +322,14 @@ impl BudgetState {
         if let Some((_window, account)) = &mut self.open
             && let Some(keep) = account.recall_above
         {
-            // Calls here that wait only for their ceiling come before calls elsewhere.
+            // Local calls that wait only for the ceiling take priority over calls at other edges.
             let idle = account.available().saturating_sub(self.waiting.fitting(account.available()));
             let amount = account.unspent().saturating_sub(keep).min(idle);
             self.recalls.record_return(account.return_credit(amount));
         }
     }
 
-    /// Makes the records that are due: ceilings ahead of use, returns, grants. Then offers what is usable.
+    /// Queues the due journal records (raised ceilings, returns, grants), then publishes usable credit.
     pub(super) fn sync(
         &mut self,
         budget: BudgetId,
@@ -352,7 +351,7 @@ impl BudgetState {
         self.update_entry(budget, incarnation, fast);
     }
 
-    /// Makes records that prove exactly what was used.
+    /// Queues records that lower the ceilings to exactly the amount in use.
     pub(super) fn prepare_shutdown(
         &mut self,
         budget: BudgetId,
@@ -379,13 +378,13 @@ impl BudgetState {
         account.used().saturating_add(headroom).saturating_add(self.waiting.sum())
     }
 
-    /// By how much the ceiling runs ahead of use, and by how little at least.
+    /// The desired and minimum headroom of the ceiling above use.
     fn headroom(&self) -> (Amount, Amount) {
         let is_user = self.terms.as_ref().is_some_and(|terms| terms.each_user);
         self.demand.headroom(if is_user { HEADROOM_CALLS.1 } else { HEADROOM_CALLS.0 })
     }
 
-    /// Takes central's word. Whether the row concerned anything this edge has or wants.
+    /// Applies one row of a grant from central.
     pub(super) fn apply_grant(&mut self, row: &GrantRow, now: Mono) {
         if row.acked_sequence < self.numbers.0 && self.account(row.window).is_none() {
             return;
@@ -395,10 +394,10 @@ impl BudgetState {
         if self.account(row.window).is_none() {
             self.add_window(row, open);
         } else if open && self.open.is_none() && self.terms.is_some() {
-            // A budget that was removed and came back.
+            // The budget was removed and then added again.
             self.open = self.closing.remove(&row.window).map(|account| (row.window, account));
         }
-        // Of a budget that was removed here, central may yet grant what was asked for.
+        // Central may still grant an earlier request for a budget that was removed here.
         let acks = |number: u64| row.acked_sequence >= number || row.granted == Amount::ZERO;
         let kept = open && self.account(row.window).is_none();
         self.unacked = self.unacked.filter(|number| kept || !acks(*number));
@@ -429,7 +428,7 @@ impl BudgetState {
         self.drop_settled();
     }
 
-    /// A window this edge did not know: the open one, or one whose credit must go back.
+    /// Adds an unknown window: as the open one, or as a closing one whose credit must be returned.
     fn add_window(&mut self, row: &GrantRow, open: bool) {
         let newer = self.open.as_ref().is_none_or(|(window, _account)| row.window > *window)
             && self.closed.is_none_or(|window| row.window > window || row.window == WindowId(0));
@@ -451,7 +450,7 @@ impl BudgetState {
         }
     }
 
-    /// Forgets settled windows before the open one, which can never open again.
+    /// Drops settled windows before the open one, because they can never reopen.
     fn drop_settled(&mut self) {
         if let Some((open, _account)) = &self.open {
             let open = *open;
@@ -459,7 +458,7 @@ impl BudgetState {
         }
     }
 
-    /// Rows that changed, ask for something, or are due again. A row without a window is numbered from `number` on.
+    /// Appends the rows that changed, request credit or are due again. An initial row is numbered at least `number`.
     pub(super) fn rows(
         &mut self,
         (budget, number): (BudgetId, u64),
@@ -479,7 +478,7 @@ impl BudgetState {
             rows.extend(due(account, row, now, (requests || busy).then_some(TICK)));
         } else if self.is_initial_row_due(busy || self.renewing.is_some(), want, now) {
             let first = row(budget, WindowId(0), &LeaseAccount::default(), want, waiting);
-            // A number of its own: what central said before it is no answer.
+            // Use a new number, so that earlier replies do not acknowledge this row.
             self.numbers.1 = self.numbers.1.saturating_add(1).max(number);
             (self.initial_row, self.unacked) = (Some((now, want)), Some(self.numbers.1));
             rows.push(CreditReportRow { sequence: self.numbers.1, ..first });
@@ -491,7 +490,7 @@ impl BudgetState {
         }
     }
 
-    /// Whether a row without a window is due: calls want credit, or an earlier one may have brought some that never came.
+    /// Whether an initial row is due: calls need credit, or the grant for an earlier row may have been lost.
     fn is_initial_row_due(&self, busy: bool, want: Amount, now: Mono) -> bool {
         let Some((at, wanted)) = self.initial_row else {
             return self.unacked.is_some() || (self.terms.is_some() && busy);
@@ -501,7 +500,7 @@ impl BudgetState {
         (self.terms.is_some() && requests) || (self.unacked.is_some() && since >= RESEND_INTERVAL)
     }
 
-    /// Credit to have unspent, holds included.
+    /// The desired unspent credit, including holds.
     fn want(&self) -> Amount {
         let (held, available) = self
             .open()
@@ -515,12 +514,12 @@ impl BudgetState {
         held.saturating_add(if enough { available } else { self.target })
     }
 
-    /// The credit that the next waiting call lacks.
+    /// The shortfall of the next waiting call.
     fn shortfall(&self) -> Amount {
         self.next_uncovered().map_or(Amount::ZERO, |amount| amount.saturating_sub(self.available()))
     }
 
-    /// Has every row sent again, as after the end of a session.
+    /// Causes every row to be sent again, as after the end of a session.
     pub(super) fn report_again(&mut self) {
         self.initial_row = None;
         let open = self.open.iter_mut().map(|(_window, account)| account);
@@ -540,7 +539,7 @@ impl BudgetState {
         account.returned_durably() > before
     }
 
-    /// The accounts, for an incarnation that becomes a former one.
+    /// Takes the accounts of an incarnation that has ended.
     pub(super) fn take_accounts(&mut self) -> BTreeMap<WindowId, LeaseAccount> {
         self.withdraw();
         let mut accounts = std::mem::take(&mut self.closing);
@@ -550,7 +549,7 @@ impl BudgetState {
         accounts
     }
 
-    /// Takes up an account of an incarnation that becomes the current one. The newest window is the open one.
+    /// Adds an account of an adopted incarnation. The newest window becomes the open one.
     pub(super) fn adopt(&mut self, window: WindowId, account: LeaseAccount) {
         if self.terms.is_some() && self.open.as_ref().is_none_or(|(open, _account)| window > *open) {
             self.close_open();
@@ -572,7 +571,7 @@ fn row(
     CreditReportRow { budget, window, spent, returned, demand, shortfall, sequence: 0, evicted: false }
 }
 
-/// The row, when it differs from what was told, is to be repeated, or was told and not heard in time.
+/// Returns the row if it changed, is due to be repeated, or was not acknowledged in time.
 fn due(
     account: &mut LeaseAccount,
     row: CreditReportRow,

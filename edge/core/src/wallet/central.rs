@@ -1,4 +1,5 @@
-//! The wallet's side of the session with central: incarnations, grants in, reports and last words out, records durable.
+//! The wallet's interface to the session with central and to the journal: incarnations, grants, reports, final reports
+//! and records.
 
 use base::{Amount, Incarnation, Mono};
 use wire::control::Welcome;
@@ -15,8 +16,8 @@ impl Wallet {
         self.current
     }
 
-    /// The incarnation that `Hello` asks to resume: not one taken up from the journal, which ends with its charge for
-    /// what an earlier process may have spent as soon as central gives another.
+    /// The incarnation that `Hello` asks to resume. An adopted incarnation is never resumed: it ends as soon as central
+    /// assigns a new one, and is charged for what the previous process may have spent.
     #[must_use]
     pub const fn to_resume(&self) -> Option<Incarnation> {
         if self.adopted { None } else { self.current }
@@ -28,8 +29,8 @@ impl Wallet {
         self.last
     }
 
-    /// Takes up the newest incarnation of the journal, to spend what is proven to be left of it while central is away.
-    /// Whether there was one.
+    /// Adopts the newest incarnation in the journal, so that its provably unspent credit can be used while central is
+    /// unavailable. Returns whether there was one.
     pub fn adopt(&mut self) -> bool {
         let Some(last) = self.last.filter(|_last| self.current.is_none()) else { return false };
         if self.former.get(&last).is_none_or(|former| former.ended) {
@@ -44,7 +45,7 @@ impl Wallet {
         true
     }
 
-    /// A session stands on these terms. A new incarnation ends the one before.
+    /// Starts a session. A new incarnation ends the current one.
     pub fn welcome(&mut self, welcome: &Welcome) {
         self.era = welcome.era;
         self.set_attached(true);
@@ -64,7 +65,7 @@ impl Wallet {
         self.outbox.push(JournalRecord::Began(incarnation));
     }
 
-    /// The session ended; another may come.
+    /// Records the end of the session. Active budgets are reported again in the next one.
     pub fn detached(&mut self) {
         self.set_attached(false);
         self.latency.requested_at = None;
@@ -83,7 +84,8 @@ impl Wallet {
         self.activity.rescan();
     }
 
-    /// Takes no more holds for ever. Once [`Wallet::has_no_holds`], the last word is the next of [`Wallet::final_reports`].
+    /// Permanently stops taking holds. Once [`Wallet::has_no_holds`], the final report appears in
+    /// [`Wallet::final_reports`].
     pub fn retire(&mut self) {
         if let Some(current) = self.current {
             self.end_current();
@@ -91,8 +93,8 @@ impl Wallet {
         }
     }
 
-    /// The process is about to end in good order: lowers every ceiling to what was really used, so that nothing is charged
-    /// that was not spent. Call it until it makes no more [`Wallet::take_records`]; take no more holds.
+    /// Prepares a graceful shutdown: lowers every ceiling to actual use, so that no unspent credit is charged. Repeat
+    /// until [`Wallet::take_records`] is empty, and take no more holds.
     pub fn prepare_shutdown(&mut self) {
         if let Some(current) = self.current {
             for (budget, state) in &mut self.budgets {
@@ -119,7 +121,7 @@ impl Wallet {
         self.former.insert(current, former);
     }
 
-    /// Credit from central, in any order, any number of times.
+    /// Applies grants from central. They may be duplicated or arrive out of order.
     pub fn apply_grants(&mut self, grants: &CreditGrants, now: Mono) {
         if grants.era != self.era {
             return;
@@ -134,7 +136,7 @@ impl Wallet {
             self.latency.measured = true;
         }
         for row in &grants.rows {
-            // A user who was forgotten is met anew by a call only.
+            // Only a call recreates the state of an evicted end user.
             if row.budget.user() == 0 || self.budgets.contains_key(&row.budget) {
                 self.budget_state(row.budget).apply_grant(row, now);
             }
@@ -152,8 +154,8 @@ impl Wallet {
         }
     }
 
-    /// Rows to report now; `None` when there is nothing to say, or the journal does not know yet that the incarnation
-    /// began: credit that came before a crash then would stay charged, and nobody could give it back.
+    /// The report to send now, if any. Nothing is reported until the incarnation's start is durable: credit granted
+    /// before a crash would otherwise stay charged and could never be returned.
     pub fn report(&mut self, now: Mono) -> Option<CreditReport> {
         self.urgent = false;
         let incarnation = self.current.filter(|_current| self.start_is_durable)?;
@@ -163,7 +165,7 @@ impl Wallet {
         while rows.len() < MAX_REPORT_ROWS
             && let Some(budget) = self.activity.next_to_report()
         {
-            // Of a budget with one account nothing is ever forgotten.
+            // Only end-user accounts are evicted, so other budgets number their rows from zero.
             let number = if budget.user() == 0 { 0 } else { first };
             if let Some(state) = self.budgets.get_mut(&budget) {
                 state.rows((budget, number), (now, self.latency.mean), &mut rows);
@@ -182,7 +184,7 @@ impl Wallet {
         Some(CreditReport { era: self.era, incarnation, rows })
     }
 
-    /// Last words of incarnations that never spend again. The shell adds the number of receipts in the spool.
+    /// The final reports of incarnations that have ended. The caller fills in the number of receipts in the spool.
     #[must_use]
     pub fn final_reports(&self) -> Vec<FinalReport> {
         let ended = self.former.iter().filter(|(_incarnation, former)| former.ended && former.has_no_holds());
@@ -196,13 +198,13 @@ impl Wallet {
             .collect()
     }
 
-    /// Whether central closed every incarnation and none is current.
+    /// Whether central has closed every incarnation and none is current.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.current.is_none() && self.former.is_empty()
     }
 
-    /// Central closed an incarnation for ever.
+    /// Drops an incarnation that central has permanently closed.
     pub fn closed(&mut self, incarnation: Incarnation) {
         self.pages.remove(&incarnation);
         if self.former.remove(&incarnation).is_some() {
@@ -210,18 +212,18 @@ impl Wallet {
         }
     }
 
-    /// Records to make durable, in this order.
+    /// Takes the records to write to the journal, in order.
     pub fn take_records(&mut self) -> Vec<JournalRecord> {
         std::mem::take(&mut self.outbox)
     }
 
-    /// Whether records wait to be made durable.
+    /// Whether there are records to write.
     #[must_use]
     pub const fn has_records(&self) -> bool {
         !self.outbox.is_empty()
     }
 
-    /// A record is durable, and so are all before it.
+    /// Confirms that `record` and all earlier records are durable.
     pub fn written(&mut self, record: &JournalRecord) {
         match record {
             JournalRecord::Began(incarnation) => {
@@ -261,7 +263,7 @@ impl Wallet {
         self.sync(mark.budget);
     }
 
-    /// All that the journal must hold, so that everything written before may be forgotten.
+    /// Records that describe the complete state. Once they are durable, older records can be discarded.
     #[must_use]
     pub fn journal_snapshot(&self) -> Vec<JournalRecord> {
         let mut records = Vec::new();
@@ -287,7 +289,7 @@ impl Wallet {
     }
 }
 
-/// What the journal knows of an account, if it knows of it.
+/// The journal record of an account, if it has one.
 fn mark(
     incarnation: Incarnation,
     key: (base::BudgetId, base::WindowId),
@@ -300,7 +302,7 @@ fn mark(
 
 #[cfg(test)]
 impl Wallet {
-    /// The planted fault: returns are told before they are durable.
+    /// Injected fault: reports returns before they are durable.
     fn inject_fault(&self, rows: &mut [wire::ledger::CreditReportRow]) {
         if self.mutant != Some(super::Mutant::ReportReturnsEarly) {
             return;

@@ -1,7 +1,7 @@
-//! Limits on the time that a call waits for a hold, and the reason given when one is reached.
+//! Deadlines for calls that wait for a hold, and the rejection reason when one expires.
 //!
-//! A call is refused at once when the money is spent. Otherwise it waits: for its grant as long as central may be electing a
-//! leader, and behind the holds of other calls as long as its caller allows.
+//! A call is rejected immediately if the budget is spent. Otherwise it waits: for a grant as long as central may be
+//! electing a leader, and behind other calls' holds as long as its client allows.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use base::{Amount, BudgetId, Mono};
 use super::budget_state::BudgetState;
 use super::{HoldRejectReason, HoldRejection, WaitId, Wallet};
 
-/// Central counts as unreachable after this long without a session or an answer. An election and a new session take about
-/// 5 s over links of 200 ms.
+/// Central counts as unreachable after this long without a session or a reply. An election and a new session take about
+/// 5 s over 200 ms links.
 pub const UNREACHABLE_AFTER: Duration = Duration::from_secs(8);
 /// A recall of idle credit from other edges takes at most this long: two grants and a write to disk.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest wait of a call that does not queue behind other calls.
 const MAX_WAIT: Duration = Duration::from_secs(10);
-/// A waiting call is reviewed this often.
+/// Interval at which a waiting call is reviewed.
 pub(super) const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The capacity of a budget, for a call whose hold did not fit.
@@ -30,8 +30,8 @@ pub struct BudgetCapacity {
 }
 
 impl Wallet {
-    /// Decides whether a call goes on waiting, and returns the time of its next review. After `None` its answer is in
-    /// [`Wallet::take_decided`], or was taken. `queue` is the time that it may wait for other calls to end.
+    /// Decides whether a call keeps waiting, and returns the time of its next review. After `None`, its result is in
+    /// [`Wallet::take_decided`] or was already taken. `queue` is how long it may wait for other calls to end.
     pub fn review(&mut self, id: WaitId, queue: Duration, now: Mono) -> Option<Mono> {
         let waiter = self.waiting.get(id)?;
         let short = waiter.amounts.iter().filter(|(budget, amount)| self.part(*budget, *amount).is_none());
@@ -40,7 +40,7 @@ impl Wallet {
                 self.deadline(self.queue_of(*budget, id)?, *amount, (waiter.since, queue), now);
             Some((at, HoldRejection { budget: *budget, reason }))
         });
-        // With credit under every budget it waits only for its turn.
+        // If every budget has enough credit, the call waits only for its turn.
         let budget = waiter.amounts.first().map(|(budget, _amount)| *budget).unwrap_or_default();
         let behind =
             (waiter.since + queue.max(MAX_WAIT), HoldRejection { budget, reason: HoldRejectReason::Busy });
@@ -63,7 +63,7 @@ impl Wallet {
         self.waiting.get(id).is_some_and(|waiter| waiter.amounts.iter().any(lacks))
     }
 
-    /// The capacity of an account, as far as is known here.
+    /// The capacity of an account, as far as this edge knows.
     #[must_use]
     pub fn capacity(&self, account: BudgetId, now: Mono) -> BudgetCapacity {
         self.budgets.get(&account).map_or_else(BudgetCapacity::default, |state| BudgetCapacity {
@@ -72,7 +72,7 @@ impl Wallet {
         })
     }
 
-    /// A refusal that no wait could change.
+    /// Rejects a call if waiting could not help.
     pub(super) fn reject_immediately(
         &mut self,
         amounts: &[(BudgetId, Amount)],
@@ -90,14 +90,14 @@ impl Wallet {
             } else {
                 continue;
             };
-            // Reports go on, so that a new window or a raised limit is seen.
+            // Keep reporting, so that a new window or a raised limit is noticed.
             state.demand.noticed(now);
             return Some(HoldRejection { budget: *budget, reason });
         }
         None
     }
 
-    /// Refuses the waiting calls that an account cannot pay for, by central's latest answer.
+    /// Rejects the waiting calls that an account cannot pay for according to central's latest reply.
     pub(super) fn reject_unaffordable(&mut self, budget: BudgetId, now: Mono) {
         let Some(state) = self.budgets.get(&budget).filter(|state| state.is_configured()) else { return };
         if !state.waiting.largest().is_some_and(|largest| state.is_unaffordable(largest, now)) {

@@ -1,6 +1,6 @@
-//! How fast one budget is asked for and spent at this edge, and how much credit that warrants.
+//! Measures how fast one budget is held and spent at this edge, and derives how much credit to lease.
 //!
-//! Rates are exponentially weighted, a new measurement counting 3 parts in 10, over ticks of about 250 ms.
+//! Rates are exponentially weighted moving averages over ticks of about 250 ms. A new sample has weight 0.3.
 
 use std::time::Duration;
 
@@ -8,24 +8,24 @@ use base::{Amount, Mono};
 
 use super::TICK;
 
-/// Credit covers holds for this long at most; beyond it, only what is really charged. It bridges a failover of
-/// central's leader (3.0 to 3.5 s measured over links of 200 ms).
+/// Credit covers holds for at most this long, and only actual charges beyond it. This bridges a failover of central's
+/// leader (measured at 3.0 to 3.5 s over 200 ms links).
 const BRIDGE_MS: u128 = 4_000;
-/// While this part of what is left covers it, credit lasts for the budget's whole horizon.
+/// Credit covers the budget's whole horizon as long as that takes at most 1/20 of the remaining budget.
 const MAX_SHARE_DIVISOR: u64 = 20;
-/// Calls of the largest size that come at once: at the least, and at the most while what is left is rich.
+/// Burst allowance in calls of the largest size: the minimum, and the maximum while plenty of budget remains.
 const BURST: (u128, u128) = (2, 16);
-/// Percent of the limit left at which the bridge is whole, and at which it is nothing.
+/// Remaining percentages of the limit between which the failover bridge shrinks from full to zero.
 const BRIDGE_FADE_PERCENT: (u128, u128) = (20, 3);
-/// The spending rate that sizes standing credit is averaged over this long, at the least and at the most.
+/// Minimum and maximum averaging period of the spending rate that sizes standing credit.
 const AVERAGING_PERIOD: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
 
-/// Demand for one budget.
+/// The demand for one budget.
 #[derive(Debug, Default)]
 pub(super) struct BudgetDemand {
-    /// Held per second.
+    /// Amount held per second.
     holds: u64,
-    /// Charged per second.
+    /// Amount charged per second.
     charges: u64,
     held: u128,
     charged: u128,
@@ -65,12 +65,12 @@ impl ChargeAverage {
 }
 
 impl BudgetDemand {
-    /// A call asks for a hold.
+    /// Records a request for a hold.
     pub(super) fn record_hold(&mut self, amount: Amount, now: Mono) {
         self.record_holds(amount, amount, now);
     }
 
-    /// Calls asked for holds of `sum` in all, the last of them at `last`.
+    /// Records holds that total `sum`, the last of them at `last`.
     pub(super) fn record_holds(&mut self, sum: Amount, largest: Amount, last: Mono) {
         self.latest = if self.held == 0 { largest } else { self.latest.max(largest) };
         self.peak = self.peak.max(largest);
@@ -79,17 +79,17 @@ impl BudgetDemand {
         self.noticed(last);
     }
 
-    /// A call came by, whatever became of it.
+    /// Records that a call arrived, whatever its outcome.
     pub(super) fn noticed(&mut self, now: Mono) {
         self.noticed = self.noticed.max(Some(now));
     }
 
-    /// A hold was settled.
+    /// Records the charge of a settled hold.
     pub(super) fn charged(&mut self, amount: Amount) {
         self.charged = self.charged.saturating_add(u128::from(amount.0));
     }
 
-    /// Ends a measurement.
+    /// Ends a measurement interval and updates the rates.
     pub(super) fn tick(&mut self, now: Mono) {
         let ns = self.measured.replace(now).map_or(TICK, |since| now.since(since).max(TICK)).as_nanos();
         if self.charged > 0 {
@@ -103,11 +103,11 @@ impl BudgetDemand {
         self.holds = ewma(self.holds, rate(self.held));
         self.charges = ewma(self.charges, rate(self.charged));
         (self.held, self.charged) = (0, 0);
-        // Halves in about 11 s, so that one huge call does not mark the budget for ever.
+        // Halves in about 11 s, so that one huge call does not inflate the target forever.
         self.largest = Amount(self.largest.0 - self.largest.0 / 64);
     }
 
-    /// No ticks follow until the next use. The rates drop to the value that idle ticks would leave.
+    /// Prepares for dormancy, in which there are no ticks. The rates drop to the value that idle ticks would leave.
     pub(super) fn pause(&mut self) {
         (self.holds, self.charges, self.measured) = (self.holds.min(1), self.charges.min(1), None);
     }
@@ -122,8 +122,8 @@ impl BudgetDemand {
         self.noticed.or_else(|| self.inherited.map(|(_amount, since)| since))
     }
 
-    /// Credit to keep between calls, up to `most`: a burst of holds, and twice the charges of an `outage` of central. It is
-    /// zero when `most` does not cover one call.
+    /// Credit to keep between calls, up to `max`: a burst of holds plus twice the charges during an `outage` of
+    /// central. Zero if `max` does not cover one call.
     pub(super) fn standing_credit(&self, max: Amount, outage: Duration) -> Amount {
         if outage.is_zero() || max < self.latest {
             return Amount::ZERO;
@@ -135,12 +135,12 @@ impl BudgetDemand {
         saturate(burst.saturating_add(self.spending.over(outage).saturating_mul(2))).min(max)
     }
 
-    /// Whether no call came by for `time`.
+    /// Whether no call has arrived for `time`.
     pub(super) fn is_idle(&self, now: Mono, time: Duration) -> bool {
         self.noticed.is_none_or(|last| now.since(last) >= time)
     }
 
-    /// Credit to have beyond what calls hold. `left` is what central could still give.
+    /// The credit to have in addition to open holds. `left` is the amount that central could still grant.
     pub(super) fn target(&self, latency: Duration, limit: Amount, left: Amount, horizon: Duration) -> Amount {
         let percent = u128::from(left.0).saturating_mul(100) / u128::from(limit.0.max(1));
         let (whole, none) = BRIDGE_FADE_PERCENT;
@@ -159,15 +159,15 @@ impl BudgetDemand {
         saturate(held.saturating_add(charged).saturating_add(burst))
     }
 
-    /// By how much a ceiling runs ahead of use, half a second of demand or so many `calls` of the largest, and by how little
-    /// at least.
+    /// The desired and minimum headroom of the ceiling above use. The desired headroom is half a second of demand or
+    /// `calls` of the largest hold, whichever is more.
     pub(super) fn headroom(&self, calls: u64) -> (Amount, Amount) {
         let most = (self.holds / 2).max(self.largest.0.saturating_mul(calls));
         (Amount(most), Amount((most / 2).max(self.largest.0)))
     }
 }
 
-/// A first measurement counts whole.
+/// Updates a moving average. The first sample has full weight.
 fn ewma(old: u64, new: u128) -> u64 {
     if old == 0 {
         return saturate(new).0;

@@ -1,8 +1,8 @@
-//! Holds taken without the wallet's lock, from credit that the wallet put on offer.
+//! Takes holds without the wallet's lock, from credit that the wallet has published.
 //!
-//! Decided here: only that a call has its hold. It never refuses a call and never makes one wait: whatever is not on offer is
-//! left to the wallet, which first takes back the parts that the call got. Accounts are found in a table that the wallet
-//! replaces shard by shard. A stale listing is harmless, since an account that closes has its allowance emptied.
+//! The fast path only grants holds. It never rejects a call or makes it wait: if published credit is short, the wallet
+//! takes back the parts already reserved and decides. Accounts are looked up in a copy-on-write table that the wallet
+//! replaces shard by shard. A stale entry is harmless, because closing an account drains its allowance.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,57 +14,59 @@ use base::{Amount, BudgetId, Incarnation, Mono, WindowId};
 use super::allowance::Allowance;
 use super::{HoldDecision, HoldPart, Wallet, WalletHold, normalize};
 
-/// A change copies one shard: about a hundred listings when the wallet has as many users as it takes.
+/// A change copies one shard: about a hundred entries at the maximum number of end users.
 const SHARDS: u16 = 1_024;
-/// A shard of this size lists no more users, so that names chosen to collide cannot make copies dear. Their calls take the lock.
+/// A shard of this size accepts no more end users, so that names chosen to collide cannot make copies expensive. Their
+/// calls take the lock.
 const MAX_SHARD_ENTRIES: usize = 256;
 
 type Shard = BTreeMap<BudgetId, FastPathEntry>;
 
-/// What threads may use of a [`Wallet`] while another has it locked.
+/// The part of a [`Wallet`] that threads can use without its lock.
 #[derive(Debug)]
 pub struct FastPath {
     shards: Box<[OnceLock<ArcSwap<Shard>>]>,
-    /// Whether a session with central stands. Without one, the overdraft decides about calls under soft budgets.
+    /// Whether a session with central is open. Without one, calls under soft budgets go to the wallet, which checks the
+    /// overdraft.
     attached: AtomicBool,
 }
 
-/// The account of a budget's open window.
+/// The published account of a budget's open window.
 #[derive(Clone, Debug)]
 pub(super) struct FastPathEntry {
     pub(super) info: AccountInfo,
     pub(super) allowance: Arc<Allowance>,
 }
 
-/// What calls need to know of an account.
+/// The properties of an account that calls need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AccountInfo {
     pub(super) incarnation: Incarnation,
     pub(super) window: WindowId,
     pub(super) soft: bool,
-    /// The limit and what is spent, as central last said.
+    /// The limit and the spent amount in central's last reply.
     pub(super) last_grant: Option<(Amount, Amount)>,
 }
 
-/// What a call got without the lock.
+/// The result of trying to take a hold without the lock.
 #[derive(Debug)]
 #[must_use = "credit that was taken stays charged"]
 pub enum FastPathResult {
-    /// All that it asked for.
+    /// The hold was taken in full.
     All(WalletHold),
-    /// All that it asked for, and little is left: [`Wallet::raise_ceilings`] is due.
+    /// The hold was taken in full but little credit is left: call [`Wallet::raise_ceilings`].
     Low(WalletHold),
-    /// Not all: [`Wallet::finish_request`] decides.
+    /// Published credit was short: pass this to [`Wallet::finish_request`].
     Short(PartialHold),
 }
 
-/// The parts of a hold that a call got before one was missing; maybe none.
+/// The parts of a hold, possibly none, that were taken before one budget was short.
 #[derive(Debug)]
 #[must_use = "credit that was taken stays charged"]
 pub struct PartialHold(WalletHold);
 
 impl FastPath {
-    /// Takes a hold of each amount, in the order of the budgets' ids, as far as credit is on offer.
+    /// Takes each amount from published credit, in order of budget ID, until one is short.
     pub fn take(&self, amounts: &[(BudgetId, Amount)], now: Mono) -> FastPathResult {
         let amounts = normalize(amounts);
         let mut held = WalletHold { incarnation: None, parts: Vec::with_capacity(amounts.len()) };
@@ -82,7 +84,7 @@ impl FastPath {
             }
             shards.extend(shard);
         }
-        // Only now: the wallet counts the demand of calls that come to it.
+        // Record demand only on success; the wallet records it for calls that fall back to the slow path.
         let mut low = false;
         for (part, shard) in held.parts.iter().zip(&shards) {
             low |=
@@ -91,8 +93,8 @@ impl FastPath {
         if low { FastPathResult::Low(held) } else { FastPathResult::All(held) }
     }
 
-    /// The share of a budget that is spent, in thousandths, its limit and what is spent, as far as central said. `None` of an end
-    /// user's account, which has no thresholds.
+    /// A budget's spent share in thousandths, its limit and its spent amount, as last reported by central. `None` for
+    /// an end user's account, which has no thresholds.
     #[must_use]
     pub fn used(&self, budget: BudgetId) -> Option<(u64, Amount, Amount)> {
         let (limit, spent) = self.shard(budget)?.load().get(&budget)?.info.last_grant?;
@@ -100,7 +102,7 @@ impl FastPath {
         Some((u64::try_from(share).unwrap_or(u64::MAX), limit, spent))
     }
 
-    /// Lists an account, or none. Only the wallet calls it, so that no two changes race.
+    /// Sets or removes an account's entry. Only the wallet calls this, so updates do not race.
     pub(super) fn set_entry(&self, budget: BudgetId, entry: Option<FastPathEntry>) {
         let Some(slot) = self.slot(budget) else { return };
         let shard = slot.get_or_init(ArcSwap::default);
@@ -116,7 +118,8 @@ impl FastPath {
         self.attached.store(attached, Ordering::Relaxed);
     }
 
-    /// Whether an account may give the next part of `held`. A hold has one incarnation, whose spool takes its receipt.
+    /// Whether an account can supply the next part of `held`. All parts must share one incarnation, whose spool takes
+    /// the receipt.
     fn is_compatible(&self, info: &AccountInfo, held: &WalletHold) -> bool {
         held.incarnation.is_none_or(|first| first == info.incarnation)
             && (!info.soft || self.attached.load(Ordering::Relaxed))
@@ -139,14 +142,14 @@ impl Default for FastPath {
 }
 
 impl Wallet {
-    /// Where calls take holds without this wallet's lock.
+    /// The handle through which calls take holds without this wallet's lock.
     #[must_use]
     pub fn fast_path(&self) -> Arc<FastPath> {
         Arc::clone(&self.fast)
     }
 
-    /// Asks for a hold of each amount, all or none: [`FastPath::take`] and what follows it, for one who has the wallet at hand.
-    /// Decides at once, and never waits itself. What costs nothing needs no hold; a budget named twice is held for the sum.
+    /// Requests a hold of all amounts or none: tries [`FastPath::take`], then the slow path. Never blocks. Zero amounts
+    /// need no hold, and amounts for the same budget are added up.
     pub fn request_hold(&mut self, amounts: &[(BudgetId, Amount)], now: Mono) -> HoldDecision {
         match self.fast.take(amounts, now) {
             FastPathResult::All(held) => HoldDecision::Granted(held),
@@ -158,7 +161,7 @@ impl Wallet {
         }
     }
 
-    /// Decides about a call that the fast path could not serve. What it took goes back first, to calls that wait for it.
+    /// Decides on a call that the fast path could not serve. Its partial hold is first released to waiting calls.
     pub fn finish_request(
         &mut self,
         partial: PartialHold,
@@ -171,14 +174,15 @@ impl Wallet {
                 account.settle(part.amount, Amount::ZERO);
                 account.refill();
             }
-            // The line may have become dormant since the part was taken.
+            // The budget may have become dormant since the part was taken.
             self.activate(&[(part.budget, part.amount)]);
         }
         self.serve_after(&held);
         self.request_slow(&normalize(amounts), now)
     }
 
-    /// Makes the records that keep the ceilings of a hold's budgets ahead of use. Every settlement and tick does so, too.
+    /// Queues the records that keep the ceilings of a hold's budgets ahead of use. Every settlement and tick also does
+    /// this.
     pub fn raise_ceilings(&mut self, held: &WalletHold) {
         for part in &held.parts {
             self.sync(part.budget);

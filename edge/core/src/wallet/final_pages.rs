@@ -1,8 +1,8 @@
-//! Final reports that are too large for one log entry.
+//! Pagination of final reports that are too large for one log entry.
 //!
-//! Central closes an account at the larger of the final report's figure and the one it has heard before. The rows of a large
-//! final report therefore go ahead in ordinary reports, a page at a time, and the final report leaves out those that central
-//! has acknowledged.
+//! Central closes an account at the larger of the amount in the final report and the amount reported earlier. The rows
+//! of a large final report are therefore sent first as ordinary reports, one page at a time, and the final report omits
+//! those that central has acknowledged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use wire::ledger::{CreditGrants, CreditReport, CreditReportRow, FinalReport};
 
 use super::{MAX_REPORT_ROWS, Wallet};
 
-/// A final report of up to this many rows, about 3 MiB, is sent whole.
+/// A final report of up to this many rows, about 3 MiB, is sent in one piece.
 const MAX_FINAL_ROWS: usize = 100_000;
-/// A page without an answer is sent again after this long.
+/// An unacknowledged page is sent again after this long.
 const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
 type Rows = BTreeMap<(BudgetId, WindowId), Amount>;
@@ -29,7 +29,7 @@ pub(super) struct FinalReportPages {
 }
 
 impl Wallet {
-    /// The part of a final report to send now: all of a small one; of a large one nothing until its pages are acknowledged.
+    /// The final report to send now. A large one is withheld until all its pages are acknowledged.
     pub fn fit_final(&mut self, report: FinalReport) -> Option<FinalReport> {
         if report.rows.len() <= MAX_FINAL_ROWS {
             return Some(report);
@@ -63,7 +63,7 @@ impl Wallet {
         Some(CreditReport { era: self.era, incarnation: *incarnation, rows: rows.collect() })
     }
 
-    /// Takes central's answer to a page. A row without a grant is of an account that central has already settled.
+    /// Applies central's reply to a page. A row without a grant belongs to an account that central has already settled.
     pub(super) fn acknowledge_page(&mut self, grants: &CreditGrants) {
         let Some(pages) = self.pages.get_mut(&grants.incarnation) else { return };
         for row in

@@ -1,27 +1,27 @@
-//! Dividing and joining holds, for calls whose attempts are paid one by one. No credit moves: each part stays held
-//! until the hold that has it is settled.
+//! Splits and merges holds, for calls whose attempts are settled separately. No credit moves: each part stays reserved
+//! until the hold that contains it is settled.
 
 use base::{BudgetId, Incarnation};
 
 use super::WalletHold;
 
 impl WalletHold {
-    /// The incarnation whose credit it holds.
+    /// The incarnation whose credit is held.
     #[must_use]
     pub const fn incarnation(&self) -> Option<Incarnation> {
         self.incarnation
     }
 
-    /// Moves what is held under the chosen budgets into a hold of its own.
+    /// Moves the parts under the chosen budgets into a new hold.
     pub fn split_off(&mut self, chosen: impl Fn(BudgetId) -> bool) -> Self {
         let parts = self.parts.extract_if(.., |part| chosen(part.budget)).collect();
-        // An incarnation closes once nothing of it is held; a later receipt must go to the current one.
+        // An incarnation can close once it has no holds, so a later receipt must go to the current one.
         let incarnation = if self.parts.is_empty() { self.incarnation.take() } else { self.incarnation };
         Self { incarnation, parts }
     }
 
-    /// Takes over all parts of `other`, unless they are of another incarnation, since a receipt belongs to one. Says
-    /// whether it did; `other` must be settled either way.
+    /// Moves all parts of `other` into this hold, unless they belong to another incarnation, because a receipt has only
+    /// one. Returns whether it did. `other` must be settled either way.
     pub fn absorb(&mut self, other: &mut Self) -> bool {
         let fits = self.parts.is_empty() || self.incarnation == other.incarnation;
         if fits {

@@ -1,7 +1,7 @@
-//! What the wallet must find again after a crash, as records, in the order in which they are to be durable.
+//! The journal records from which the wallet recovers after a crash. They must become durable in order.
 //!
-//! Of several records of one account the last counts. A record on its way when the host fails may or may not be found:
-//! the wallet is right either way.
+//! The last record of an account wins. A record that is being written when the host fails may or may not survive; the
+//! wallet is correct in both cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,33 +11,33 @@ use serde::{Deserialize, Serialize};
 use super::FormerIncarnation;
 use super::account::{AccountCheckpoint, LeaseAccount};
 
-/// A journal record. The enum grows at its end only.
+/// A journal record. Add new variants only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JournalRecord {
-    /// Central gave this incarnation; earlier ones never spend again.
+    /// Central assigned this incarnation. Earlier ones never spend again.
     Began(Incarnation),
-    /// How far an account may go.
+    /// An account's counters and ceiling.
     Mark(AccountMark),
-    /// This incarnation never spends again.
+    /// This incarnation has ended and never spends again.
     Over(Incarnation),
-    /// Central closed this incarnation; nothing of it need be remembered.
+    /// Central closed this incarnation, so its records can be discarded.
     Closed(Incarnation),
 }
 
-/// How far an account may go.
+/// The journaled counters and ceiling of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountMark {
-    /// Whose.
+    /// The account's incarnation.
     pub incarnation: Incarnation,
-    /// Which budget.
+    /// The account's budget.
     pub budget: BudgetId,
-    /// Which window.
+    /// The account's window.
     pub window: WindowId,
-    /// Credit granted, at the least.
+    /// Lower bound on the credit granted.
     pub granted: Amount,
-    /// Credit given back.
+    /// Credit returned.
     pub returned: Amount,
-    /// Nothing beyond this was spent or held when the next record of the account was made.
+    /// Upper bound on spent plus held credit until the account's next record.
     pub ceiling: Amount,
 }
 
@@ -56,7 +56,7 @@ impl AccountMark {
     }
 }
 
-/// What a journal proves.
+/// The state recovered from a journal.
 #[derive(Debug, Default)]
 pub struct RecoveredJournal {
     incarnations: BTreeMap<Incarnation, BTreeMap<(BudgetId, WindowId), AccountCheckpoint>>,
@@ -67,7 +67,7 @@ pub struct RecoveredJournal {
 }
 
 impl RecoveredJournal {
-    /// Reads records in their order.
+    /// Replays records in order.
     pub fn read(records: impl IntoIterator<Item = JournalRecord>) -> Self {
         let mut recovered = Self::default();
         for record in records {
@@ -114,7 +114,7 @@ impl RecoveredJournal {
         all.filter(|(_id, amount)| *amount > Amount::ZERO).collect()
     }
 
-    /// The highest incarnation that the journal knows.
+    /// The highest incarnation in the journal.
     pub(super) const fn last(&self) -> Option<Incarnation> {
         self.last
     }

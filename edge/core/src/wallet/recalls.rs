@@ -1,4 +1,4 @@
-//! How often central asked for credit back, and what it got.
+//! Statistics on central's recalls of credit.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use base::{Amount, BudgetId};
 
 use super::Wallet;
 
-/// Of one budget, in its unit.
+/// Recall counters of one budget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecallStats {
-    /// Times that central began to ask.
+    /// The number of recalls that central started.
     pub times: u64,
-    /// What was given back because it asked.
+    /// Credit returned because of recalls, in the budget's unit.
     pub credit: Amount,
 }
 
@@ -24,7 +24,7 @@ impl RecallStats {
         self.credit = self.credit.saturating_add(credit);
     }
 
-    /// Notes them beside those of a budget's other accounts.
+    /// Adds these counters to the sums of the account's budget.
     pub(super) fn add_to(self, account: BudgetId, sums: &mut BTreeMap<BudgetId, Self>) {
         if self != Self::default() {
             let sum = sums.entry(account.budget()).or_default();
@@ -35,7 +35,7 @@ impl RecallStats {
 }
 
 impl Wallet {
-    /// Recalls since the last look, by budget.
+    /// Takes the recall counters accumulated since the last call, by budget.
     pub fn take_recalls(&mut self) -> BTreeMap<BudgetId, RecallStats> {
         let mut sums = self.users.take_recalls();
         for (account, state) in &mut self.budgets {

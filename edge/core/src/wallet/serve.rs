@@ -1,8 +1,8 @@
 //! The order in which waiting calls get their holds.
 //!
-//! A call waits in the queue of each of its budgets, and so counts as demand for all of them. While one budget has run out of
-//! credit, the call is parked: it leaves the other queues, or calls that queue behind a small budget would draw all credit of a
-//! shared one to this edge.
+//! A call waits in the queue of each of its budgets, and so counts as demand for all of them. While one budget has run
+//! out of credit, the call is parked: it leaves the other queues. Otherwise, calls queued behind a small budget would
+//! pull all credit of a shared budget to this edge.
 
 use base::{Amount, BudgetId};
 
@@ -11,7 +11,7 @@ use super::waiting::WaitingCall;
 use super::{WaitId, Wallet};
 
 impl Wallet {
-    /// Serves the calls that wait for each of these budgets, in their order, while it has usable credit for one of them.
+    /// Serves the waiting calls of each budget in arrival order, as long as it has usable credit for one of them.
     pub(super) fn serve_under(&mut self, budgets: impl Iterator<Item = BudgetId>) {
         for budget in budgets {
             let mut after = None;
@@ -25,15 +25,15 @@ impl Wallet {
         }
     }
 
-    /// Serves all calls that wait, in their order.
+    /// Serves all waiting calls in arrival order.
     pub(super) fn serve(&mut self) {
         for id in self.waiting.ids() {
             self.serve_one(id);
         }
     }
 
-    /// Gives a waiting call its hold if the credit is there. It passes an earlier call only when central cannot give that one
-    /// what it lacks.
+    /// Gives a waiting call its hold if credit is available. It overtakes an earlier call only if central cannot grant
+    /// that call's shortfall.
     fn serve_one(&mut self, id: WaitId) {
         self.resume(id);
         let Some(waiter) = self.waiting.get(id) else { return };
@@ -42,7 +42,7 @@ impl Wallet {
         if states.any(|state| state.is_blocked_by_earlier(id)) {
             return;
         }
-        // It leaves the queue first, or the ceiling would be raised for it twice.
+        // Dequeue first, or the ceiling would be raised for this call twice.
         if let Some(waiter) = self.dequeue(id) {
             let held = self.take(&waiter.amounts, parts);
             self.waiting.decide(id, Ok(held));
@@ -59,7 +59,7 @@ impl Wallet {
         Some(waiter)
     }
 
-    /// Puts a call into the queues of these budgets, whose offers must be withdrawn.
+    /// Adds a call to the queues of these budgets. Their published credit must already be withdrawn.
     pub(super) fn enqueue(&mut self, id: WaitId, amounts: &[(BudgetId, Amount)]) {
         for (budget, amount) in amounts {
             let lacks = self.budgets.get_mut(budget).is_some_and(|state| state.enqueue(id, *amount));
@@ -106,7 +106,7 @@ impl Wallet {
         self.enqueue(id, &left);
     }
 
-    /// The line of a budget, if the call is in its queue.
+    /// The state of a budget, if the call is in its queue.
     pub(super) fn queue_of(&self, budget: BudgetId, id: WaitId) -> Option<&BudgetState> {
         self.budgets.get(&budget).map(AsRef::as_ref).filter(|state| state.waiting.contains(id))
     }

@@ -12,16 +12,16 @@ use super::Wallet;
 
 /// Standing credit is kept this long after the last call.
 const RETENTION: Duration = Duration::from_secs(24 * 3_600);
-/// The same for an end user's account, of which an edge keeps a limited number.
+/// Retention for an end user's account, of which an edge keeps a limited number.
 const USER_RETENTION: Duration = Duration::from_secs(3_600);
-/// The same for a budget of a minute, whose credit must be renewed with every window.
+/// Retention for a per-minute budget, whose credit must be renewed with every window.
 const MINUTE_RETENTION: Duration = Duration::from_secs(600);
 
 /// The settings of one budget.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BudgetTerms {
     pub(super) limit: Amount,
-    /// The most that may be spent without credit while central is silent; `None` for a strict budget.
+    /// The most that may be spent without credit while central is unavailable; `None` for a strict budget.
     pub(super) overdraft: Option<Amount>,
     pub(super) each_user: bool,
     horizon_ms: u32,
@@ -72,7 +72,7 @@ pub(super) struct BudgetSettings {
 }
 
 impl BudgetSettings {
-    /// The terms of an account; `None` unless its budget exists and has accounts of that kind.
+    /// The settings of an account; `None` unless its budget exists and has accounts of that kind.
     pub(super) fn get(&self, account: BudgetId) -> Option<&BudgetTerms> {
         self.terms.get(&account.budget()).filter(|terms| terms.each_user == (account.user() != 0))
     }
@@ -81,7 +81,7 @@ impl BudgetSettings {
         self.terms.is_empty()
     }
 
-    /// Returns whether the terms changed.
+    /// Adds or replaces a budget. Returns whether its settings changed.
     fn put(&mut self, budget: &Budget) -> bool {
         let terms = BudgetTerms {
             limit: budget.limit,
@@ -109,7 +109,7 @@ impl BudgetSettings {
 }
 
 impl Wallet {
-    /// Takes all budgets of a configuration. Budgets that are gone give their credit back.
+    /// Installs all budgets of a configuration. Removed budgets return their credit.
     pub fn install(&mut self, budgets: &BTreeMap<Name, Budget>) {
         let wanted: BTreeSet<BudgetId> = budgets.values().map(|budget| budget.id).collect();
         let known = self.settings.terms.keys().copied();

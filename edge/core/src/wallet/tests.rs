@@ -80,7 +80,7 @@ fn a_call_waits_for_credit_and_is_refused_at_once_when_none_can_come() {
         at_once.reason,
         HoldRejectReason::Exceeded { limit: Amount(1_000), spent: Amount(1_000), waited: false }
     );
-    // The verdict does not outlive its freshness: the window may have rolled.
+    // The rejection lasts only while central's reply is fresh, because the window may have rolled over.
     let later = START + Duration::from_secs(2);
     assert!(matches!(wallet.request_hold(&[(ONE, Amount(5))], later), HoldDecision::Wait { .. }));
 }
@@ -106,7 +106,7 @@ fn without_an_answer_from_central_a_budget_is_unavailable_not_exceeded() {
         panic!("it waits")
     };
     assert_eq!(wallet.cancel_wait(id).unwrap().reason, HoldRejectReason::Unavailable);
-    // Nor is it exceeded when central said that there is enough, and then fell silent.
+    // Nor is the budget exceeded if central reported enough credit and then stopped replying.
     wallet
         .apply_grants(&grants(GrantRow { spent: Amount(600), remaining: Amount(400), ..row(ONE, 0) }), START);
     let HoldDecision::Wait { id, .. } = wallet.request_hold(&[(ONE, Amount(5))], START) else {
@@ -145,7 +145,7 @@ fn an_ask_that_nobody_answered_is_told_again_though_nobody_wants_credit_any_more
         panic!("it waits")
     };
     assert_eq!(wallet.report(START).unwrap().rows[0].shortfall, Amount(5));
-    // Central grants, and its answer is lost with the session; the call gives up and no other comes.
+    // Central grants, but the reply is lost with the session. The call gives up and no other arrives.
     assert!(wallet.cancel_wait(id).is_some());
     wallet.detached();
     wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
@@ -173,7 +173,7 @@ fn an_ask_is_told_until_central_heard_it_though_it_answered_an_earlier_one() {
     };
     let asked = wallet.report(START).unwrap().rows[0];
     assert!(asked.sequence > first.sequence && asked.shortfall == Amount(40));
-    // Central grants, and its answer is lost; the one to the first row is late, and the call gives up.
+    // Central grants, but the reply is lost. The reply to the first row is late, and the call gives up.
     wallet.apply_grants(&grants(GrantRow { acked_sequence: first.sequence, ..row(ONE, 10) }), START);
     assert!(wallet.cancel_wait(id).is_some());
     let mut now = START + Duration::from_secs(3);
@@ -215,7 +215,7 @@ fn a_soft_budget_pays_without_credit_and_counts_it_beside() {
     assert_eq!((told[0].amount, told[0].overrun, told[0].window), (Amount::ZERO, Amount(5), WindowId::OPEN));
     assert!(wallet.is_urgent(), "it asks for credit all the same");
 
-    // Nothing is left, says central, and calls go on: whether they may is for thresholds to say.
+    // Central reports that nothing is left, yet calls continue: thresholds decide whether they may.
     let nothing = GrantRow { spent: Amount(1_000), remaining: Amount::ZERO, exhausted: true, ..row(ONE, 0) };
     wallet.apply_grants(&grants(nothing), START);
     assert_eq!(wallet.fast.used(ONE), Some((1_000, Amount(1_000), Amount(1_000))));
@@ -245,14 +245,14 @@ fn while_central_is_silent_a_soft_budget_is_overdrawn_only_so_far() {
     assert!(matches!(wallet.request_hold(&[(ONE, Amount(1))], later), HoldDecision::Rejected(_)));
     wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation: FIRST });
     drop(held(&mut wallet, &[(ONE, Amount(50))]));
-    // A strict budget beside it is asked as ever.
+    // A strict budget on the same call is enforced as usual.
     assert!(matches!(
         wallet.request_hold(&[(ONE, Amount(1)), (TWO, Amount(1))], START),
         HoldDecision::Wait { .. }
     ));
 }
 
-/// A wallet with a budget of which each user has an account, without standing credit.
+/// A wallet with a per-user budget and no standing credit.
 fn each() -> Wallet {
     let mut budgets = budgets();
     for budget in budgets.values_mut().filter(|budget| budget.id == ONE) {
@@ -441,7 +441,7 @@ fn after_a_crash_everything_below_the_ceiling_counts_as_spent() {
     assert!(again.take_decided()[0].1.is_ok());
     assert!(!matches!(again.request_hold(&[(ONE, Amount(1))], START), HoldDecision::Granted(_)));
 
-    // Had central given it a new incarnation, the old one's last word would be its ceiling.
+    // If central had assigned a new incarnation, the old one's final report would state its ceiling.
     let mut registered = Wallet::new(RecoveredJournal::read(journal));
     registered.welcome(&Welcome { level: 1, era: Era(0), incarnation: Incarnation(2) });
     assert!(registered.final_reports().is_empty(), "the new incarnation is not durable yet");
@@ -562,7 +562,7 @@ pub(super) fn grants(row: GrantRow) -> CreditGrants {
     CreditGrants { era: Era(0), incarnation: FIRST, rows: vec![row] }
 }
 
-/// Credit that a call asked for and did not use.
+/// Grants credit for a call that then does not use it.
 pub(super) fn grant(wallet: &mut Wallet, budget: BudgetId, granted: u64) {
     drop(wallet.request_hold(&[(budget, Amount(granted))], START));
     wallet.apply_grants(&grants(row(budget, granted)), START);

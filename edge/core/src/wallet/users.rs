@@ -1,9 +1,8 @@
-//! End users who each have an account of a budget: met at their first call, forgotten when nothing would be lost.
+//! End-user accounts of per-user budgets: created at a user's first call, and evicted when nothing would be lost.
 //!
-//! A user's line is kept while calls of theirs are in progress or credit is out. Once a user is idle, all unused credit went
-//! back and central has heard what was spent, the line is forgotten, and with it all memory of that user; a later call
-//! begins where central says that the account stands. Central is told, so that it forgets the holder, too. Nothing that is
-//! said of rows before a user was forgotten counts after it.
+//! A user's state is kept while they have calls in progress or leased credit. It is evicted once the user is idle, all
+//! unused credit is returned and central has acknowledged the spend. A later call starts again from central's counters.
+//! Central is notified, so that it drops the lease too. Replies to rows from before an eviction are ignored.
 
 use std::collections::BTreeMap;
 
@@ -14,24 +13,22 @@ use super::Wallet;
 use super::budget_state::BudgetState;
 use super::recalls::RecallStats;
 
-/// Users' accounts of all budgets at most. A budget gets another only while it has fewer than are still free, so one budget
-/// has at most half of them and always leaves some to the others.
+/// Maximum end-user accounts over all budgets. A budget gets another only while it has fewer than remain free, so it
+/// can take at most half and always leaves some for the others.
 const MAX_USER_ACCOUNTS: usize = 200_000;
-/// With this many accounts, users keep no standing credit, and so are forgotten as soon as they are idle.
+/// From this many accounts on, users keep no standing credit and are evicted as soon as they are idle.
 const CROWDED_USER_ACCOUNTS: usize = 50_000;
 
-/// What is known of users together.
+/// Bookkeeping for all end-user accounts.
 #[derive(Debug, Default)]
 pub(super) struct UserAccounts {
-    /// Lines of users.
     total: usize,
-    /// The same by budget.
     by_budget: BTreeMap<BudgetId, usize>,
-    /// From which number on a new line's rows are numbered: above those of every line that was forgotten.
+    /// The first row number of a new account: above those of every evicted account.
     first_row_number: u64,
-    /// What central is to be told of those that were forgotten.
+    /// Rows that notify central of evictions.
     eviction_rows: Vec<CreditReportRow>,
-    /// What central asked them for.
+    /// Recall counters of evicted accounts.
     recalls: BTreeMap<BudgetId, RecallStats>,
 }
 
@@ -44,12 +41,12 @@ impl UserAccounts {
         self.total >= CROWDED_USER_ACCOUNTS
     }
 
-    /// The number of users' lines of one budget.
+    /// The number of end-user accounts of one budget.
     pub(super) fn count(&self, budget: BudgetId) -> usize {
         self.by_budget.get(&budget).copied().unwrap_or_default()
     }
 
-    /// Takes up to `most` rows that tell central of forgotten users.
+    /// Takes up to `max` eviction rows.
     pub(super) fn eviction_rows(&mut self, max: usize) -> Vec<CreditReportRow> {
         self.eviction_rows.drain(..max.min(self.eviction_rows.len())).collect()
     }
@@ -73,7 +70,7 @@ impl Wallet {
         self.users.total
     }
 
-    /// Wakes the lines of a call's accounts, and creates those of configured accounts that are used for the first time.
+    /// Wakes the states of a call's accounts, and creates those of configured accounts on first use.
     pub(super) fn activate(&mut self, amounts: &[(BudgetId, Amount)]) {
         for (account, _amount) in amounts {
             if let Some(state) = self.budgets.get_mut(account) {
@@ -84,7 +81,7 @@ impl Wallet {
         }
     }
 
-    /// The line of an account, awake. It is created if there is none.
+    /// Returns an account's state, after creating or waking it if necessary.
     pub(super) fn budget_state(&mut self, account: BudgetId) -> &mut BudgetState {
         let state = self.budgets.entry(account).or_insert_with(|| {
             let is_user = account.user() != 0;
@@ -93,7 +90,7 @@ impl Wallet {
                 *self.users.by_budget.entry(account.budget()).or_default() += 1;
             }
             self.activity.add(account);
-            // Of a budget with one account nothing is ever forgotten.
+            // Only end-user accounts are evicted, so other budgets number their rows from zero.
             let mut state = BudgetState::numbered(if is_user { self.users.first_row_number } else { 0 });
             state.configure(self.settings.get(account));
             Box::new(state)
@@ -102,7 +99,7 @@ impl Wallet {
         state
     }
 
-    /// Forgets an active line if it is a user's and nothing would be lost. Returns whether it did.
+    /// Evicts an end user's account if nothing would be lost. Returns whether it did.
     pub(super) fn try_evict(&mut self, account: BudgetId, now: Mono) -> bool {
         let evictable =
             |state: &BudgetState| (self.attached || state.open().is_none()) && state.is_evictable(now);

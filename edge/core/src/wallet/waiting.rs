@@ -1,4 +1,4 @@
-//! Calls that wait for credit, in the order of their arrival.
+//! Queues of calls that wait for credit, in arrival order.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -7,7 +7,7 @@ use base::{Amount, BudgetId, Mono};
 
 use super::{HoldRejection, WaitId, WalletHold};
 
-/// The queue and the answers not yet taken.
+/// All waiting calls, and the results that have not been taken yet.
 #[derive(Debug, Default)]
 pub(super) struct WaitingCalls {
     queue: BTreeMap<WaitId, WaitingCall>,
@@ -15,7 +15,7 @@ pub(super) struct WaitingCalls {
     decided: Vec<(WaitId, Result<WalletHold, HoldRejection>)>,
 }
 
-/// One call.
+/// A waiting call.
 #[derive(Debug)]
 pub(super) struct WaitingCall {
     pub(super) amounts: Vec<(BudgetId, Amount)>,
@@ -59,7 +59,7 @@ impl WaitingCalls {
     }
 }
 
-/// What waiting calls ask of one budget.
+/// The calls that wait for one budget, and their amounts.
 #[derive(Debug, Default)]
 pub(super) struct BudgetQueue {
     calls: BTreeMap<WaitId, Amount>,
@@ -78,7 +78,7 @@ impl BudgetQueue {
     pub(super) fn remove(&mut self, id: WaitId) {
         let Some(amount) = self.calls.remove(&id) else { return };
         if self.calls.is_empty() {
-            // An emptied map keeps its memory.
+            // Replace the maps, because an emptied map keeps its memory.
             *self = Self::default();
         }
         let Some(count) = self.amounts.get_mut(&amount) else { return };
@@ -93,7 +93,7 @@ impl BudgetQueue {
         self.calls.len()
     }
 
-    /// The calls and their amounts, in the order of their arrival.
+    /// The calls and their amounts, in arrival order.
     pub(super) fn calls(&self) -> impl Iterator<Item = (WaitId, Amount)> {
         self.calls.iter().map(|(id, amount)| (*id, *amount))
     }
@@ -102,23 +102,23 @@ impl BudgetQueue {
         self.calls.contains_key(&id)
     }
 
-    /// The first call, or the one that came next after another.
+    /// The call that arrived next after `after`, or the first call.
     pub(super) fn next(&self, after: Option<WaitId>) -> Option<(WaitId, Amount)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.calls.range((from, Bound::Unbounded)).next().map(|(id, amount)| (*id, *amount))
     }
 
-    /// The smallest amount asked for; `None` when no call waits.
+    /// The smallest requested amount; `None` if no call waits.
     pub(super) fn smallest(&self) -> Option<Amount> {
         self.amounts.keys().next().copied()
     }
 
-    /// The largest amount asked for; `None` when no call waits.
+    /// The largest requested amount; `None` if no call waits.
     pub(super) fn largest(&self) -> Option<Amount> {
         self.amounts.keys().next_back().copied()
     }
 
-    /// What those take that fit into `room` together, the smallest first.
+    /// The total of the calls that fit into `room` together, smallest first.
     pub(super) fn fitting(&self, room: Amount) -> Amount {
         let mut taken = 0u64;
         for (amount, count) in &self.amounts {
@@ -131,7 +131,7 @@ impl BudgetQueue {
         Amount(taken)
     }
 
-    /// All that is asked for, or the largest amount.
+    /// The total requested amount, saturating.
     pub(super) fn sum(&self) -> Amount {
         Amount(u64::try_from(self.sum).unwrap_or(u64::MAX))
     }

@@ -1,4 +1,4 @@
-//! Messages as they are, within the node's room for bodies.
+//! A gRPC codec that leaves messages encoded and counts them against the body memory budget.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::rejection::Rejection;
 #[derive(Clone)]
 pub(super) struct RawCodec {
     memory: MemoryBudget,
-    /// Bytes that arrived since the last whole message, and the room for them.
+    /// Bytes received since the last complete message, and their memory reservation.
     arrived: Arc<Lock<(usize, BodyBuffer)>>,
 }
 

@@ -1,5 +1,5 @@
-//! `ModelStreamInfer`. Each request is a call of its own, and its failure an `error_message` that leaves its neighbours alone. Where
-//! an answer broke off, or requests went unread, the trailers say so too.
+//! `ModelStreamInfer`. Each request is a separate call; its failure is an `error_message` that does not affect the
+//! others. If a response was truncated or requests went unread, the trailers report that too.
 
 use bytes::Bytes;
 use dialect::framing::prefixed::{LengthPrefix, PrefixedSplitter};
@@ -18,24 +18,24 @@ use crate::ingress::{BodyAbortedError, BodyEnd, BodySender, CallKind, CallTarget
 use crate::pipeline::convert::response::MAX_TRANSLATED_BYTES;
 use crate::rejection::Rejection;
 
-/// Requests of one stream that are in progress at once; more are not read.
+/// Further requests of a stream are not read while this many are in progress.
 const MAX_CONCURRENT_CALLS: usize = 32;
 
 struct InferStream {
     endpoint: EndpointRequest,
     out: mpsc::Sender<Bytes>,
-    /// Requests of a sequence go one after the other.
+    /// Serializes requests that belong to a sequence.
     sequence: Mutex<()>,
 }
 
-/// It is a flow, and so dropped with all its calls when its caller takes nothing.
+/// The work runs inside the response body, so it is dropped with all its calls if the client stops reading.
 pub(super) fn serve(endpoint: EndpointRequest, requests: Streaming<Bytes>) -> MessageStream {
     let body = ResponseBody::streaming(&endpoint.edge.stall_monitor.clone(), |sender| {
         run(endpoint, requests, sender)
     });
     body.into_data_stream()
         .map_err(|BodyAbortedError| {
-            Status::unavailable("Not every request of this stream was answered in full.")
+            Status::unavailable("Some requests of this stream did not get a complete response.")
         })
         .boxed()
 }
@@ -64,7 +64,7 @@ async fn run(endpoint: EndpointRequest, mut requests: Streaming<Bytes>, sender: 
 }
 
 impl InferStream {
-    /// Says whether its answer broke off.
+    /// Runs one call. Returns whether its response was truncated.
     async fn call(&self, request: Bytes) -> bool {
         let envelope: InferHeader = grpc::decode(&request).unwrap_or_default();
         let _turn = if envelope.parameters.contains_key("sequence_id") {
@@ -111,12 +111,12 @@ impl InferStream {
     }
 
     async fn send(&self, response: Bytes) {
-        // Its receiver outlives every call.
+        // The receiver outlives every call.
         drop(self.out.send(response).await);
     }
 }
 
-/// The mesh always asks for one; a caller that did not would take it for a result.
+/// The mesh always requests an empty final response; a client that did not would mistake it for a result.
 fn is_empty_final(message: &Bytes) -> bool {
     let response = grpc::decode(message).and_then(|ModelStreamInferResponse { response, .. }| {
         grpc::read(InferDirection::Response, &response)

@@ -1,4 +1,4 @@
-//! A batch of OpenAI's API: what was ordered, how it stands, and what callers may do with it.
+//! Batches of OpenAI's Batch API: the request, its status, and the operations on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::rejection::Rejection;
 
 pub(super) const PREFIX: &str = "batch_";
 
-/// Most batches that are not over at one edge: of all tenants, and of one.
+/// Maximum unfinished batches at one edge: in total, and per tenant.
 const MAX_RUNNING: (usize, usize) = (128, 16);
 
-/// Longest order in bytes; the API allows 16 notes of 512 characters.
+/// The API allows 16 metadata values of 512 characters.
 const MAX_REQUEST_BYTES: usize = 16 * 1024;
 
 const ENDPOINTS: [(&str, ClientApi, CallKind); 8] = [
@@ -34,35 +34,37 @@ const ENDPOINTS: [(&str, ClientApi, CallKind); 8] = [
     ("/v1/images/generations", ClientApi::Openai, CallKind::Other(Operation::Images)),
 ];
 
+/// The parameters of a request to create a batch.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct BatchRequest {
     pub(crate) input_file_id: String,
     pub(super) endpoint: String,
     hours: u64,
-    /// For how many seconds its results are kept.
+    /// Retention of the result files, in seconds.
     #[serde(rename = "kept_s")]
     pub(super) retention_s: u64,
     metadata: Option<Map<String, Value>>,
 }
 
+/// The stored state of one batch.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct BatchJob {
     pub(super) order: BatchRequest,
-    /// Whose calls it makes.
+    /// The key with which the calls are made.
     pub(super) api_key: KeyHash,
-    /// The headers of its order that name an end user and a scenario.
+    /// The end user and scenario headers of the creating request.
     #[serde(rename = "behalf")]
     pub(super) attribution: Vec<(String, Vec<u8>)>,
-    /// When it came to each status after the first.
+    /// The time at which each status after the first was reached.
     pub(super) history: BTreeMap<BatchStatus, u64>,
-    /// Calls in its file.
+    /// Number of calls in the input file.
     pub(super) total: usize,
-    /// What is wrong with that.
+    /// Validation errors of the input file.
     pub(super) errors: Vec<Value>,
     pub(super) progress: BatchProgress,
 }
 
-/// The greatest that it came to is in force.
+/// A batch's status. The greatest one reached is current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum BatchStatus {
@@ -75,15 +77,16 @@ pub(super) enum BatchStatus {
     Cancelled,
 }
 
-/// Lines are known by where they begin. Each before `next` is open, deferred, or in the results.
+/// Progress through the input file. Lines are identified by byte offset. Every line before `next` is open, deferred or
+/// in the results.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BatchProgress {
     pub(super) next: u64,
-    /// Their calls may have been made.
+    /// Lines whose calls may have been dispatched.
     pub(super) open: BTreeMap<u64, RequestId>,
-    /// Their calls were refused for now, and cost nothing.
+    /// Lines whose calls were temporarily rejected, at no cost.
     pub(super) deferred: BTreeSet<u64>,
-    /// Answers, and failures.
+    /// The files of successes and of failures.
     pub(super) results: [ResultFile; 2],
 }
 
@@ -127,7 +130,7 @@ impl BatchRequest {
             return Err(ConversionError::new("metadata", "must hold strings only"));
         }
         if let Some(unknown) = fields.into_remaining().keys().next() {
-            return Err(ConversionError::new(unknown, "is no field of a batch; leave it out"));
+            return Err(ConversionError::new(unknown, "is not a field of a batch; remove it"));
         }
         let order = Self { input_file_id, endpoint, hours, retention_s, metadata };
         order.call_target().map(|_known| order).ok_or_else(|| {
@@ -191,7 +194,7 @@ pub(super) async fn submit(
     {
         return Err(Rejection::new(
             Code::QueueFull,
-            "Too many batches are not over yet. Wait for one, or cancel one.",
+            "Too many batches are in progress. Wait for one to finish, or cancel one.",
         ));
     }
     let within_an_eighth = kept.config.tenant_bytes as u64 / 8 / MIN_ACCOUNTED_BYTES;
@@ -218,7 +221,7 @@ pub(super) async fn submit(
     Ok(json)
 }
 
-/// One that is over stays as it is.
+/// Cancels a batch; a finished one is unchanged.
 pub(super) async fn cancel(
     kept: Arc<StoredObjects>,
     owner: ObjectOwner,

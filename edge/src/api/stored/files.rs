@@ -1,4 +1,4 @@
-//! Files of OpenAI's API: the inputs and results of batches. No model server ever learns of one.
+//! OpenAI's Files API, for batch inputs and results. Files are never sent to model servers.
 
 use std::io;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ impl StoredFile {
     }
 }
 
-/// Stores the file of a form.
+/// Stores the file of a multipart form.
 pub(crate) async fn upload(
     kept: &Arc<StoredObjects>,
     caller: &Caller,
@@ -46,7 +46,7 @@ pub(crate) async fn upload(
     let purpose = purpose.ok_or_else(|| {
         ConversionError::new(
             "purpose",
-            "must be `batch`: models do not see stored files; send them the bytes",
+            "must be `batch`: models cannot read stored files; send file contents in the request",
         )
     })?;
     let retention_s = retention_secs(
@@ -76,7 +76,7 @@ pub(crate) async fn upload(
     super::run_to_completion(&kept.edge, storing).await
 }
 
-/// For how many seconds a file is kept, where its caller may have `given` that.
+/// A file's retention in seconds: the `given` value if it is valid, else the default.
 pub(super) fn retention_secs(field: &str, given: Option<u64>) -> Result<u64, ConversionError> {
     given
         .or(Some(RETENTION_S))
@@ -100,7 +100,7 @@ pub(super) async fn content(
     }))
 }
 
-/// A file's bytes, and how many it was stored with.
+/// Opens a file's data and returns it with its recorded size.
 pub(super) async fn open(kept: &StoredObjects, id: &str) -> io::Result<(StoredBytes, u64)> {
     let store = &kept.store;
     let Some(StoredEntry { object: StoredObject::File(file), .. }) = store.get(id) else {
@@ -120,7 +120,7 @@ pub(super) async fn delete(
     if store.is_in_use(&id) {
         return Err(Rejection::new(
             Code::InvalidRequest,
-            "A batch uses this file. Cancel it, or wait until it is over.",
+            "A batch is using this file. Cancel the batch, or wait until it finishes.",
         ));
     }
     store.remove(&id).await?;

@@ -1,4 +1,4 @@
-//! The lines of a batch's file, read one at a time, and those of its results.
+//! Reads a batch's JSONL input one line at a time, and formats its result lines.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,13 +12,11 @@ use serde_json::{Value, json};
 
 use crate::pipeline::upload::temp_file::StoredBytes;
 
-/// Most calls of a batch, as in OpenAI's API.
+/// Calls per batch, as in OpenAI's API.
 const MAX_CALLS: usize = 50_000;
 
-/// Longest line in bytes.
 const MAX_LINE_BYTES: usize = 8 << 20;
 
-/// Most faults of a file that are told.
 const MAX_REPORTED_ERRORS: usize = 20;
 
 pub(super) struct BatchInput {
@@ -26,7 +24,7 @@ pub(super) struct BatchInput {
     pub(super) size: u64,
 }
 
-/// One call.
+/// One call of the input file.
 #[derive(Deserialize)]
 pub(super) struct BatchLine {
     pub(super) custom_id: String,
@@ -41,7 +39,7 @@ struct StreamFlag {
 }
 
 impl BatchInput {
-    /// The line at `at` of a file that was found good, and where the next begins.
+    /// The line at offset `at` of a validated file, and the offset of the next.
     pub(super) async fn line(&self, at: u64) -> io::Result<Option<(BatchLine, u64)>> {
         let text = self.text(at).await?;
         if text.trim_ascii().is_empty() {
@@ -51,7 +49,7 @@ impl BatchInput {
         }
     }
 
-    /// How many calls of `endpoint` it has, and what is wrong with it.
+    /// Returns the number of calls to `endpoint`, and the validation errors.
     pub(super) async fn validate(&self, endpoint: &str) -> io::Result<(usize, Vec<Value>)> {
         let (mut ids, mut errors, mut at, mut number) = (BTreeSet::new(), Vec::new(), 0, 1);
         let breaks = |text: &[u8]| memchr::memchr_iter(b'\n', text).count();
@@ -68,7 +66,7 @@ impl BatchInput {
         Ok((ids.len(), errors))
     }
 
-    /// The next line that is not blank, with those before it and its end.
+    /// The next non-blank line, with any blank lines before it and its line break.
     async fn text(&self, at: u64) -> io::Result<Bytes> {
         let mut limit = 4 * 1024;
         loop {
@@ -83,7 +81,7 @@ impl BatchInput {
     }
 }
 
-/// The result of a call that was answered, well or not.
+/// The result line of a call that got an HTTP response, successful or not.
 pub(super) fn response_line(custom_id: &str, request: RequestId, status: u16, body: &[u8]) -> Bytes {
     let text = String::from_utf8_lossy(body);
     let body = if serde_json::from_str::<IgnoredAny>(&text).is_ok() {
@@ -99,7 +97,7 @@ pub(super) fn response_line(custom_id: &str, request: RequestId, status: u16, bo
     )
 }
 
-/// The result of one that was not.
+/// The result line of a call that got no response.
 pub(super) fn error_line(custom_id: &str, request: RequestId, (code, message): (&str, &str)) -> Bytes {
     result(custom_id, request, "null", &json!({"code": code, "message": message}))
 }

@@ -1,7 +1,8 @@
-//! Resumable streams (WHATWG HTML §9.2.4, `Last-Event-ID`). Events get ids, the last are kept, and the call outlives its reader for
-//! a while.
+//! Resumable streams (WHATWG HTML §9.2.4, `Last-Event-ID`). Events get ids, the latest are buffered, and the call
+//! outlives its reader for a limited time.
 //!
-//! Only a reader moves a stream: without one it waits, as it does for a slow one. The newest reader takes it from any other.
+//! A stream advances only while it is read: without a reader it waits, as it does for a slow one. A new reader replaces
+//! the previous one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -26,13 +27,13 @@ use crate::pipeline::services::Edge;
 use crate::pipeline::{HandlerResult, respond};
 use crate::rejection::Rejection;
 
-/// What is kept of one stream, in events and in bytes.
+/// Replay buffer per stream, in events and in bytes.
 const REPLAY_WINDOW: (usize, usize) = (1_024, 1 << 20);
 
 /// Limits on retained streams, in count and in bytes. A tenant has a share of each.
 const NODE_LIMITS: (usize, usize) = (16_384, 256 << 20);
 
-/// For so long a stream that is given up is read on: what the model wrote meanwhile is to be paid for.
+/// An abandoned stream is still read for this long, so that output generated in the meantime is billed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A call, and the key that made it.
@@ -47,12 +48,12 @@ pub(super) struct ResumableStreams {
 
 #[derive(Debug)]
 struct ResumableStream {
-    /// What its ids begin with.
+    /// Prefix of the stream's event ids.
     name: String,
     source: Result<ResponseBody, BodyEnd>,
     events: VecDeque<Bytes>,
     bytes: usize,
-    /// Events before those.
+    /// Number of events evicted from the front of `events`.
     evicted: u64,
     /// The number of the newest reader.
     reader: u64,
@@ -85,7 +86,7 @@ pub(crate) fn is_resumable(headers: &HeaderMap) -> bool {
     headers.get(headers::RESUMABLE).is_some_and(|value| value == "true")
 }
 
-/// Makes an answer resumable, if it is an event stream and there is room for one more.
+/// Makes a response resumable, if it is an event stream and a slot is free.
 pub(crate) fn resumable(
     kept: &Arc<StoredObjects>,
     request: RequestId,
@@ -117,14 +118,14 @@ pub(crate) fn resumable(
     })
 }
 
-/// A place for one more stream of the key's tenant, and that tenant's room for events.
+/// A stream slot for the key's tenant, and that tenant's share of event memory.
 fn shares(kept: &StoredObjects, api_key: KeyHash) -> Option<(BodyBuffer, MemoryBudget)> {
     let caller = identity::identify(Ok(api_key), &kept.edge.snapshots, kept.edge.host.now()).ok()?;
     let (streams, tenant) = (&kept.streams, &caller.principal().tenant);
     Some((streams.slots.for_tenant(tenant).reserve(1).ok()?, streams.memory.for_tenant(tenant)))
 }
 
-/// The rest of the stream that a request's `Last-Event-ID` names.
+/// Resumes the stream named by a request's `Last-Event-ID`.
 pub(crate) async fn resume(endpoint: &EndpointRequest) -> HandlerResult {
     endpoint.caller()?;
     let named = endpoint.head.headers.get("last-event-id").and_then(|id| {
@@ -146,7 +147,7 @@ pub(crate) async fn resume(endpoint: &EndpointRequest) -> HandlerResult {
     Ok(response)
 }
 
-/// A stream of this edge after so many events.
+/// Attaches a reader to a local stream, after its first `seen` events.
 pub(super) fn attach(
     kept: &Arc<StoredObjects>,
     key: StreamKey,
@@ -160,12 +161,12 @@ pub(super) fn attach(
     reader.map(StreamReader::into_body).ok_or_else(|| {
         Rejection::new(
             Code::NotFound,
-            "This key has no stream that is kept from that event on. Make the call again.",
+            "No stream of this key can be resumed from that event. Send the original request again.",
         )
     })
 }
 
-/// Gives a stream up once nobody has read it for long enough. A drain waits until its call is settled.
+/// Abandons a stream that has had no reader for the resume timeout. A drain waits until its call is settled.
 async fn expire(kept: Arc<StoredObjects>, key: StreamKey, stream: Arc<Lock<ResumableStream>>) {
     let edge = &kept.edge;
     let (host, timeout, mut awaited) =
@@ -190,7 +191,7 @@ async fn expire(kept: Arc<StoredObjects>, key: StreamKey, stream: Arc<Lock<Resum
 }
 
 impl ResumableStream {
-    /// The number of a new reader; `None` when the events after those it has `seen` are not all there.
+    /// Registers a new reader and returns its number; `None` unless all events after `seen` are buffered.
     fn take_over(&mut self, seen: u64) -> Option<u64> {
         seen.checked_sub(self.evicted).filter(|kept| *kept <= self.events.len() as u64)?;
         self.waker.take().into_iter().for_each(Waker::wake);
@@ -198,7 +199,7 @@ impl ResumableStream {
         Some(self.reader)
     }
 
-    /// Numbers and keeps the events of a piece, and gives them. Comments pass as they are.
+    /// Adds ids to the events of a chunk, buffers them and returns them. Comments pass unchanged.
     fn buffer_events(&mut self, chunk: &Bytes) -> Bytes {
         let mut out = Vec::new();
         for event in sse::split_events(chunk) {

@@ -1,8 +1,8 @@
-//! Makes a batch's calls: ordinary ones of its key, at the priority `batch`. A call that limits, budgets or busy servers refuse is
-//! made later, until the batch expires.
+//! Runs a batch as ordinary calls of its key, at `batch` priority. A call rejected by a limit, a budget or a busy
+//! server is retried until the batch expires.
 //!
-//! No call is made twice. That it is open is durable before it is made, and its result before it is no longer open; one that a
-//! new process finds open has failed.
+//! No call is executed twice. A call is durably marked open before it is made, and its result is durable before the
+//! mark is cleared. A call that a new process finds open is reported as failed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,18 +26,19 @@ use crate::ingress::headers::PRIORITY;
 use crate::ingress::{ClientLocation, ConnectionInfo};
 use crate::rejection::Rejection;
 
-/// Calls of one batch at once; half as many after each refusal, one more after each answer.
+/// Concurrent calls per batch. The limit halves after each rejection and grows by one after each response.
 const MAX_CONCURRENCY: usize = 8;
 
-/// No new line is begun while so many are put off.
+/// No new line is started while this many are deferred.
 const MAX_DEFERRED: usize = 64;
 
-/// How often a batch that waits looks at itself, and its first pause.
+/// Interval at which a waiting batch rechecks its state; also the initial backoff.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// How often one call may meet a server that closes or is not there, for some minutes: it may be what brings the server down.
+/// Tries per call, over some minutes, when its server disconnects or is unreachable. Limited because the call may be
+/// what crashes the server.
 const MAX_UNREACHABLE_TRIES: u8 = 12;
 
 const INTERRUPTED: (&str, &str) = (
@@ -55,23 +56,23 @@ struct BatchRunner<'a> {
     /// Ahead of `batch.progress` until it is committed.
     progress: BatchProgress,
     unreachable_tries: BTreeMap<u64, u8>,
-    /// From where on the lines that were put off are next.
+    /// The offset from which deferred lines are retried next.
     deferred_cursor: u64,
     concurrency: usize,
-    /// Until when no call begins, and for how long that was.
+    /// The end and the length of the current backoff.
     backoff: (Mono, Duration),
 }
 
-/// Where its line begins, its `custom_id`, and what came of it.
+/// A line's offset, its `custom_id` and its result.
 type LineResult = (u64, String, Result<Bytes, Rejection>);
 
-/// Runs a batch until it is over or the node drains, which waits for its open calls.
+/// Runs a batch until it finishes or the node drains. A drain waits for its open calls.
 pub(super) fn start(kept: &Arc<StoredObjects>, id: String) {
     let own = Arc::clone(kept);
     drop(kept.edge.host.spawn("batch", async move {
         let _awaited = own.edge.pending_settlements.try_enter();
         while let Err(error) = Box::pin(run(&own, &id)).await {
-            tracing::warn!(batch = id, %error, "a batch cannot use the disk");
+            tracing::warn!(batch = id, %error, "batch failed on a disk error; retrying");
             if own.edge.host.timeout(MAX_BACKOFF, own.edge.draining.requested()).await.is_ok() {
                 return;
             }
@@ -154,7 +155,7 @@ impl BatchRunner<'_> {
         }
     }
 
-    /// How it ends, once no more calls are to be made.
+    /// The batch's final status, once no more calls are to be made.
     fn final_status(&self) -> Option<BatchStatus> {
         let entry = self.store.get(&self.entry.id)?;
         let (batch, done) =
@@ -177,7 +178,8 @@ impl BatchRunner<'_> {
             && self.store.check_quota(&self.entry.owner.tenant, config).is_ok()
     }
 
-    /// New lines come first, and those that were put off take turns: one that no budget holds does not keep the others waiting.
+    /// New lines come first, then deferred ones in rotation, so that a line that no budget covers does not block the
+    /// others.
     async fn take_line(&mut self) -> io::Result<Option<(u64, BatchLine)>> {
         let BatchProgress { next, deferred, .. } = &mut self.progress;
         if deferred.len() < MAX_DEFERRED
@@ -240,7 +242,7 @@ impl BatchRunner<'_> {
         matches!(code.status(), 402 | 429 | 503)
     }
 
-    /// While other calls of the batch are open, they may be the reason.
+    /// Backs off only if no other call of the batch is open, since those may have caused the rejection.
     fn defer(&mut self, at: u64, retry_after: Option<Duration>) {
         self.progress.deferred.insert(at);
         self.concurrency = (self.concurrency / 2).max(1);
@@ -283,7 +285,7 @@ impl BatchRunner<'_> {
         Ok(())
     }
 
-    /// Every line that is left gets a result too.
+    /// Ends the batch and writes an error result for every remaining line.
     async fn finish(mut self, status: BatchStatus) -> io::Result<()> {
         let (store, code) =
             (self.store, if status == BatchStatus::Cancelled { "batch_cancelled" } else { "batch_expired" });
@@ -329,7 +331,7 @@ impl BatchRunner<'_> {
     }
 }
 
-/// A file of results, without what was written after the last commit.
+/// Opens a result file and truncates anything written after the last commit.
 async fn reopen(kept: &StoredObjects, results: &ResultFile) -> io::Result<Box<dyn DiskFile>> {
     let (disk, path) = (kept.edge.host.disk(), kept.store.data_path(&results.id));
     let file = match disk.open(&path, OpenMode::Write).await {

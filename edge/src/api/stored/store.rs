@@ -1,5 +1,5 @@
-//! Files and batches on the disk: `ID.json` says what one is and is replaced atomically; `ID.data` has a file's bytes, which are
-//! durable before it is told of. Callers are shown only what is durable.
+//! Disk storage of files and batches. `ID.json` holds the metadata and is replaced atomically. `ID.data` holds a file's
+//! bytes and is synced before the metadata is written. Clients see only durable objects.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,30 +19,31 @@ use crate::config::FilesConfig;
 use crate::identity::Caller;
 use crate::rejection::Rejection;
 
-/// How long anything is kept, in seconds: 30 days, as OpenAI keeps the files of batches.
+/// Retention in seconds: 30 days, as for OpenAI's batch files.
 pub(super) const RETENTION_S: u64 = 30 * 86_400;
 
-/// What anything counts as at least, in bytes, so that the bounds of bytes bound numbers too.
+/// Minimum size counted per object, so that byte quotas also bound the number of objects.
 pub(super) const MIN_ACCOUNTED_BYTES: u64 = 256 * 1024;
 
+/// The files and batches stored at this edge.
 #[derive(Debug)]
 pub(super) struct ObjectStore {
     host: Host,
     dir: PathBuf,
-    /// With whether each is durable; one that is not takes its room already.
+    /// Each entry with whether it is durable. One that is not already counts against the quotas.
     entries: Lock<BTreeMap<String, (StoredEntry, bool)>>,
     opened: OnceCell<()>,
     changing: Mutex<()>,
 }
 
-/// The application whose keys may see a thing.
+/// The app whose keys may access an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ObjectOwner {
     pub(super) tenant: TenantName,
     app: Name,
 }
 
-/// Times are in seconds since 1970.
+/// The metadata of one object. Times are Unix seconds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct StoredEntry {
     pub(super) id: String,
@@ -68,7 +69,7 @@ impl ObjectOwner {
 }
 
 impl StoredEntry {
-    /// As its API has it.
+    /// The object as the API returns it.
     pub(super) fn to_json(&self) -> Value {
         match &self.object {
             StoredObject::File(file) => file.to_json(self),
@@ -76,7 +77,7 @@ impl StoredEntry {
         }
     }
 
-    /// Its batch, while that is not over.
+    /// The batch, if this is an unfinished one.
     pub(super) fn running(&self) -> Option<&BatchJob> {
         if let StoredObject::Batch(batch) = &self.object {
             (!batch.is_finished()).then_some(batch)
@@ -106,7 +107,7 @@ impl ObjectStore {
         }
     }
 
-    /// The edge's store. The first time, it is read, and its batches go on.
+    /// The edge's store. The first call loads it and resumes its batches.
     pub(super) async fn open(retain: &Arc<StoredObjects>) -> io::Result<&Self> {
         let store = &retain.store;
         let opening = || async {
@@ -123,7 +124,7 @@ impl ObjectStore {
         self.host.wall().as_millis() / 1_000
     }
 
-    /// A new entry that is kept for so many seconds.
+    /// A new entry that is retained for `retention_s` seconds.
     pub(super) fn entry(
         &self,
         id: String,
@@ -142,7 +143,7 @@ impl ObjectStore {
             .map(|(entry, _durable)| entry.clone())
     }
 
-    /// What is another's is not there.
+    /// Looks up an object. One of another owner is reported as not found.
     pub(super) fn find(&self, owner: &ObjectOwner, prefix: &str, id: &str) -> Result<StoredEntry, Rejection> {
         let kind = prefix.trim_end_matches(['-', '_']);
         self.get(id).filter(|entry| entry.owner == *owner && id.starts_with(prefix)).ok_or_else(|| {
@@ -164,7 +165,7 @@ impl ObjectStore {
         self.filter(|entry| entry.running().is_some())
     }
 
-    /// Whether a batch reads or writes this file, or is this and not over.
+    /// Whether `id` is an unfinished batch, or a file that one reads or writes.
     pub(super) fn is_in_use(&self, id: &str) -> bool {
         let uses = |batch: &BatchJob| {
             batch.order.input_file_id == id || batch.progress.results.iter().any(|file| file.id == id)
@@ -172,7 +173,7 @@ impl ObjectStore {
         !self.filter(|entry| entry.running().is_some_and(|batch| entry.id == id || uses(batch))).is_empty()
     }
 
-    /// Whether the node and the tenant are within their bytes.
+    /// Checks the tenant's and the node's byte quotas.
     pub(super) fn check_quota(&self, tenant: &TenantName, config: &FilesConfig) -> Result<(), Rejection> {
         let entries = self.entries.lock();
         let sum = |all: bool| {
@@ -189,16 +190,13 @@ impl ObjectStore {
             ));
         }
         if sum(true) > config.stored_bytes as u64 {
-            Err(Rejection::new(
-                Code::StorageFull,
-                "This node keeps as many files as it may. Ask your operator.",
-            ))
+            Err(Rejection::new(Code::StorageFull, "This node's file storage is full. Contact your operator."))
         } else {
             Ok(())
         }
     }
 
-    /// Takes room for a new entry, does what comes `first`, and makes it durable.
+    /// Reserves quota for a new entry, awaits `first`, and makes the entry durable.
     pub(super) async fn add(
         &self,
         entry: StoredEntry,
@@ -232,7 +230,7 @@ impl ObjectStore {
         Ok(())
     }
 
-    /// Held from reading an entry until what follows from it is written.
+    /// The lock to hold across a read-modify-write of entries.
     pub(super) async fn lock_changes(&self) -> MutexGuard<'_, ()> {
         self.changing.lock().await
     }
@@ -262,7 +260,8 @@ impl ObjectStore {
         self.dir.join(format!("{id}.data"))
     }
 
-    /// Forgets a tenant's oldest batches that are over, beyond so many: no caller can delete one. Their files stay.
+    /// Removes a tenant's oldest finished batches beyond `retain`, since clients cannot delete batches. Their files
+    /// stay.
     pub(super) async fn prune_batches(&self, tenant: &TenantName, retain: usize) -> io::Result<()> {
         let over = self.filter(|entry| {
             entry.owner.tenant == *tenant
@@ -294,7 +293,7 @@ impl ObjectStore {
             .collect()
     }
 
-    /// Removes what a crash left half made. Names that are not ours are left alone.
+    /// Loads the entries and removes partial files left by a crash. Unrelated files are left alone.
     async fn load(&self) -> io::Result<()> {
         let disk = self.host.disk();
         disk.restrict(&self.dir).await;

@@ -1,4 +1,4 @@
-//! The spool's log.
+//! The spool's write-ahead log.
 
 use std::path::Path;
 
@@ -10,12 +10,11 @@ use wire::codec;
 use super::{ReceiptSpool, SpoolEntry};
 use crate::budget::StorageError;
 
-/// The kind of every spool record; a new form gets a new kind.
+/// The kind of every spool record; a new format gets a new kind.
 const ENTRY_KIND: u8 = 1;
 const OPTIONS: WalOptions = WalOptions { segment_bytes: 16 * 1024 * 1024, max_record: codec::MAX_MESSAGE };
-/// Entries written in one piece at most.
 const MAX_BATCH_ENTRIES: usize = 1_000;
-/// Bytes written before the log is asked to forget what was acknowledged.
+/// Bytes written before acknowledged records are purged.
 const PURGE_AFTER: usize = 12 * 1024 * 1024;
 
 /// An open spool log.
@@ -23,7 +22,7 @@ const PURGE_AFTER: usize = 12 * 1024 * 1024;
 pub(crate) struct SpoolLog {
     wal: Wal,
     formats: FormatLevels,
-    /// The number of the last record known.
+    /// The sequence number of the last record.
     last: u64,
     grown: usize,
 }
@@ -50,7 +49,7 @@ impl SpoolLog {
         MAX_BATCH_ENTRIES
     }
 
-    /// Writes entries; they are durable when this returns. Gives a number that none of their records is below.
+    /// Writes entries durably. Returns a lower bound on their sequence numbers.
     pub(crate) async fn write(&mut self, entries: &[SpoolEntry]) -> Result<u64, StorageError> {
         let encoded = encode(entries, self.formats.in_force())?;
         let bytes: usize = encoded.iter().map(|(_kind, payload)| payload.len()).sum();
@@ -60,19 +59,19 @@ impl SpoolLog {
         Ok(floor)
     }
 
-    /// Whether the log has grown enough to forget something.
+    /// Whether the log has grown enough to be purged.
     pub(crate) const fn needs_purge(&self) -> bool {
         self.grown >= PURGE_AFTER
     }
 
-    /// Forgets records below `floor`; `image` says what they come to.
+    /// Purges the records below `floor`; `image` summarizes them.
     pub(crate) async fn purge(&mut self, floor: u64, image: &[SpoolEntry]) -> Result<(), StorageError> {
         self.last = self.wal.purge_before(floor, encode(image, self.formats.in_force())?)?.await?;
         self.grown = 0;
         Ok(())
     }
 
-    /// Writes what waits and lets go of the lock.
+    /// Flushes pending writes and releases the lock.
     pub(crate) async fn close(&self) {
         self.wal.close().await;
     }

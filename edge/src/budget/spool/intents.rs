@@ -99,12 +99,12 @@ impl IntentLog {
         self.with(|log| log.record(IntentRecord::Progress { request, output, at_ms: millis(now) }));
     }
 
-    /// The request has no attempt in flight, and its receipt is still to come.
+    /// Records that the request has no attempt in flight and no receipt yet.
     pub(crate) fn attempt_ended(&self, request: RequestId) {
         self.with(|log| log.record(IntentRecord::AttemptEnded(request)));
     }
 
-    /// Central gave this incarnation. Call it before the journal learns of it.
+    /// Records a new incarnation from central. Call it before the journal learns of it.
     pub(crate) fn began(&self, incarnation: Incarnation) {
         self.with(|log| {
             if log.table.last < Some(incarnation) {

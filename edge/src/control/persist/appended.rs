@@ -1,4 +1,4 @@
-//! The saved configuration from level 2 on: a whole configuration, followed by the changes since.
+//! The saved configuration from level 2 on: a full configuration, followed by the changes since.
 //!
 //! File: `PSNP`, format version 2, then records. A record is its length and the CRC32C of its payload (big-endian u32, as the
 //! version), then the payload. Reading stops at the first damaged record, which a crash during an append leaves behind. The
@@ -37,7 +37,7 @@ enum RecordBody {
     Changes(Vec<Change>),
 }
 
-/// The open file.
+/// The open snapshot file, to which changes are appended.
 #[derive(Debug)]
 pub(super) struct SnapshotAppender {
     file: Box<dyn DiskFile>,

@@ -1,4 +1,5 @@
-//! What starts and stops one replica: a program, a webhook, or a cluster. Errors are words for operators, without commands or tokens.
+//! Starts and stops one replica through a program, a webhook or Kubernetes. Error messages are for operators, and
+//! contain no commands or tokens.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +15,10 @@ use telemetry::redact::redact;
 use super::{PlacementAgent, RosterEntry};
 use crate::config::placement::{DriverApi, KubernetesConfig, PLACEHOLDERS, PlacementDriver};
 
-/// Longest answer, in bytes: a list of some hundred pods.
+/// Enough for a list of several hundred pods.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// Whom a driver's service may be certified by.
+/// The TLS roots for a driver's service.
 pub(super) async fn tls_config(host: &Host, driver: &PlacementDriver) -> Result<UpstreamTls, String> {
     let file = match driver {
         PlacementDriver::Kubernetes(KubernetesConfig { api, .. }) | PlacementDriver::Webhook(api) => {
@@ -31,7 +32,7 @@ pub(super) async fn tls_config(host: &Host, driver: &PlacementDriver) -> Result<
 }
 
 impl PlacementAgent {
-    /// Has a replica started, and gives the root of its API, where it need not answer yet.
+    /// Starts a replica and returns its base URL, which may not respond yet.
     pub(super) async fn launch(&self, entry: &RosterEntry) -> Result<String, String> {
         match &self.config.driver {
             PlacementDriver::Process { start, url, .. } => {
@@ -42,12 +43,12 @@ impl PlacementAgent {
                 let response =
                     self.call_api(api, Method::POST, "/start", Some(json!(self.placeholders(entry)))).await?;
                 let url = response.as_ref().and_then(|response| response.get("url")?.as_str());
-                Ok(url.ok_or("the webhook's /start answered no `url`")?.to_owned())
+                Ok(url.ok_or("the webhook's /start response has no `url`")?.to_owned())
             }
         }
     }
 
-    /// Has a replica stopped, which may never have started.
+    /// Stops a replica, which may never have started.
     pub(super) async fn stop(&self, entry: &RosterEntry) -> Result<(), String> {
         match &self.config.driver {
             PlacementDriver::Process { stop, .. } => self.command(stop, entry).await,
@@ -89,7 +90,7 @@ impl PlacementAgent {
         template::fill(text, |name| placeholders.get(name).map_or("", String::as_str))
     }
 
-    /// One request; `None`: there is no such thing.
+    /// Sends one request to a driver's API; `None` for a 404.
     pub(super) async fn call_api(
         &self,
         api: &DriverApi,

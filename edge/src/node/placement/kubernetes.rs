@@ -1,7 +1,7 @@
 //! Replicas as pods of a Deployment, by its subresource `scale` (Kubernetes API reference, `autoscaling/v1`).
 //!
-//! Calls go to a pod's own address and not to a Service, which would hide whose cache is warm and whose queue is long. The pod that was
-//! drained gets the lowest deletion cost (KEP-2255) before the Deployment shrinks, so that it is the one to go.
+//! Calls go to a pod's own address and not to a Service, which would hide each pod's cache and queue. The drained pod
+//! gets the lowest deletion cost (KEP-2255) before the Deployment shrinks, so that Kubernetes removes that one.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -14,7 +14,6 @@ use super::{PlacementAgent, RosterEntry};
 use crate::config::placement::KubernetesConfig;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
-/// Between two looks for a new pod.
 const POD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl PlacementAgent {
@@ -68,7 +67,7 @@ impl PlacementAgent {
         self.scale(cluster, entry, false).await.map(drop)
     }
 
-    /// Sets the Deployment to as many pods as the roster has of it, `with` this entry or without. Doing it twice does it once.
+    /// Scales the Deployment to the roster's pod count, `with` this entry or without it. Idempotent.
     async fn scale(
         &self,
         cluster: &KubernetesConfig,
@@ -87,7 +86,7 @@ impl PlacementAgent {
         self.call_api(&cluster.api, Method::PATCH, &path, Some(json!({"spec": {"replicas": replicas}}))).await
     }
 
-    /// Takes a pod that is ready, is not about to go, and is no other replica's.
+    /// Claims a pod that is ready, is not terminating and belongs to no other replica.
     fn adopt(&self, pods: &Value, entry: &RosterEntry) -> Option<IpAddr> {
         let mut roster = self.roster.lock();
         let (name, address) = pods

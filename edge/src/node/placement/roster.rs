@@ -1,6 +1,7 @@
-//! The placed replicas of a region, the GPUs they hold, and which is to start or to go next. Pure.
+//! A region's placed replicas and their GPUs, and the decision which to start or stop next. No I/O.
 //!
-//! None is retired before all that stay are listed. A new version comes one replica at a time, each before the one it replaces.
+//! No replica is retired before all remaining ones are listed. A new version is rolled out one replica at a time, each
+//! started before the one that it replaces is stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use wire::regions::{PlacedReplica, ReplicaStage};
 
 use crate::config::placement::PlacementConfig;
 
-/// Oldest first.
+/// The replicas that this edge has placed, oldest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ReplicaRoster(Vec<RosterEntry>);
 
@@ -21,7 +22,7 @@ pub(super) struct RosterEntry {
     pub(super) node: String,
     pub(super) gpus: Vec<u8>,
     pub(super) port: u16,
-    /// In a cluster: its pod, and whether its Deployment is to have one for it.
+    /// On Kubernetes: the replica's pod, and whether the Deployment's count includes it.
     pub(super) pod: Option<String>,
     pub(super) is_scaled: bool,
 }
@@ -39,7 +40,7 @@ impl ReplicaRoster {
         self.0.retain(|entry| entry.placed.name != *name);
     }
 
-    /// All, after a restart. Nobody knows how far a start came, so it is undone.
+    /// Returns all entries after a restart. Unfinished starts are undone, because their progress is unknown.
     pub(super) fn resume(&mut self) -> Vec<RosterEntry> {
         for entry in self.0.iter_mut().filter(|entry| entry.placed.stage == ReplicaStage::Starting) {
             entry.placed.stage = ReplicaStage::Draining;
@@ -51,7 +52,7 @@ impl ReplicaRoster {
         self.entries().any(|entry| entry.placed.model == *model && entry.placed.stage != ReplicaStage::Ready)
     }
 
-    /// Gives a replica GPUs on the node that it fills best, and a port; `None` without room.
+    /// Assigns a replica a port and GPUs on the best-fitting node; `None` if no node fits.
     pub(super) fn add(
         &mut self,
         placed: PlacedReplica,

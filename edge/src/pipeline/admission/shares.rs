@@ -17,8 +17,8 @@ use crate::pipeline::admission::AdmissionError;
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
-/// A request counts under its caller's limits once its body has taken this long. Until then it does not, so that a
-/// stream whose body comes promptly can queue for a limit instead of being refused.
+/// A request counts against its client's limits once its body has taken this long. Until then it does not, so that a
+/// stream whose body arrives promptly can queue for a limit instead of being rejected.
 const SLOW_BODY: Duration = Duration::from_secs(1);
 
 impl ConnectionInfo {
@@ -32,7 +32,7 @@ impl ConnectionInfo {
         let Some(share) = share else { return Ok(()) };
         let taken = share.shares.connections.for_tenant(&caller.principal().tenant).reserve(1);
         share.refused.store(taken.is_err(), Ordering::Relaxed);
-        // Another stream of the connection may have been first; this place is then given back.
+        // Another stream of the connection may have been first; this slot is then released.
         drop(share.held.set(taken.map_err(|_full| over_share("connections"))?));
         Ok(())
     }
@@ -50,8 +50,7 @@ impl ConnectionInfo {
     }
 }
 
-/// Awaits a request's body. One that is slow holds a place under the limits of its tenant, application and key until it
-/// is complete.
+/// Awaits a request's body. A slow one holds a slot in the tenant, app and key limiters until it is complete.
 ///
 /// # Errors
 /// The error of `reading`, or the refusal of a limit.
@@ -92,6 +91,6 @@ fn has_other_tenants(caller: &Caller) -> bool {
 }
 
 fn over_share(of: &str) -> Rejection {
-    let why = format!("Your tenant has its share of this node's {of}. Send the call again in a moment.");
+    let why = format!("Your tenant is using its full share of this node's {of}. Retry shortly.");
     Rejection::new(Code::Overloaded, why).retry_after(Duration::from_secs(1))
 }

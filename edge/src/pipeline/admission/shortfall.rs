@@ -1,5 +1,5 @@
-//! The treatment of a call whose worst-case hold does not fit: it queues behind the calls in progress, or its output cap is
-//! lowered, as its budgets' `when_short` says.
+//! Handles a call whose worst-case hold does not fit: it queues behind the calls in progress, or its output cap is
+//! lowered, according to its budgets' `when_short` setting.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::snapshot::budgets::PayingBudget;
 
 /// Under `auto`, a call queues this long with its full output cap.
 const BRIEF_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A cap is not lowered below this to leave room for other calls, only because the budget pays for no more.
+/// A cap is lowered below this only if the budget cannot pay for it, never to make room for other calls.
 const USEFUL_CAP: Tokens = Tokens(4_096);
 /// A budget that cannot pay for this many output tokens is exhausted.
 const MIN_CAP: Tokens = Tokens(64);
@@ -29,7 +29,7 @@ pub(crate) struct LoweredCap {
 }
 
 impl LoweredCap {
-    /// Adds the cap to the effects of thresholds, with a notice for the caller.
+    /// Adds the cap to the effects of thresholds, with a notice for the client.
     pub(super) fn apply(&self, reached: &mut ThresholdEffects) {
         let Self { cap, budget } = self;
         reached.downgrade.output_cap =
@@ -40,7 +40,7 @@ impl LoweredCap {
     }
 }
 
-/// The attempts of one call to get its hold.
+/// State of one call's attempts to get its hold.
 #[derive(Debug)]
 pub(super) struct Shortfall {
     started: Mono,
@@ -48,14 +48,14 @@ pub(super) struct Shortfall {
     pub(super) lowered: Option<LoweredCap>,
 }
 
-/// The time until which a call queues behind others. Each stage is entered at most once.
+/// How long a call queues behind others. Each stage is entered at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum QueueStage {
-    /// It does not queue, since it may go to other models or take a lower cap.
+    /// No queueing, because the call can use other models or a lower cap.
     Probe,
-    /// Until [`BRIEF_QUEUE_TIMEOUT`].
+    /// Queues until [`BRIEF_QUEUE_TIMEOUT`].
     Brief,
-    /// Until [`MAX_QUEUE_WAIT`].
+    /// Queues until [`MAX_QUEUE_WAIT`].
     Last,
 }
 
@@ -143,7 +143,7 @@ fn affordable_cap(
     (cap >= MIN_CAP).then(|| LoweredCap { cap, budget: budget.name.clone() })
 }
 
-/// A cap for a call that other calls keep waiting, such that all that wait fit together.
+/// A cap for a call that is blocked by other calls, chosen so that all waiting calls fit together.
 fn fair_share_cap(
     account: BudgetId,
     policy: WhenShort,
@@ -176,8 +176,8 @@ fn yields_to_others(budget: &Budget, policy: WhenShort) -> bool {
     budget.credit.when_short == policy && (policy == WhenShort::LowerCap || rate_capacity(budget).is_none())
 }
 
-/// The largest hold that a budget of a minute or a rolling one can ever take. Such a budget refills by itself, so a smaller hold
-/// is better retried than cut down.
+/// The largest hold that a per-minute or rolling budget can ever accept. Such a budget refills by itself, so a smaller
+/// hold is retried instead of being reduced.
 const fn rate_capacity(budget: &Budget) -> Option<Amount> {
     match budget.window {
         Window::Minute => Some(budget.limit),

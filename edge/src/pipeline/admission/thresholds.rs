@@ -1,5 +1,5 @@
-//! What budgets do to calls before they are exhausted: warn, make them cheaper, refuse them. What is spent is what central
-//! last said, up to a second old while the budget is used.
+//! Budget thresholds: before a budget is exhausted, it can warn about calls, downgrade them or reject them. Spend is as
+//! last reported by central, up to a second old while the budget is in use.
 
 use std::collections::BTreeSet;
 
@@ -12,28 +12,28 @@ use crate::pipeline::convert::{FeatureUse, ParsedCall};
 use crate::snapshot::Principal;
 use crate::snapshot::budgets::PayingBudget;
 
-/// How a call gets cheaper.
+/// Restrictions that make a call cheaper.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Downgrade {
-    /// Most output tokens of one answer.
+    /// Maximum output tokens per choice.
     pub(crate) output_cap: Option<Tokens>,
-    /// Only the cheapest models may answer.
+    /// Whether only the cheapest models may be used.
     pub(crate) cheapest: bool,
-    /// Features that the call uses and goes without.
+    /// Features that the call uses and that are removed.
     pub(crate) disabled_features: BTreeSet<CallFeature>,
 }
 
-/// A budget that refuses, though it may not be exhausted.
+/// A rejection by a threshold, although the budget may not be exhausted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ThresholdRefusal {
     pub(crate) budget: BudgetId,
     pub(crate) limit: Amount,
     pub(crate) spent: Amount,
-    /// What the call cannot do without, if it is that; `None`: any call.
+    /// The required feature that caused the rejection; `None` if all calls are rejected.
     pub(crate) feature: Option<CallFeature>,
 }
 
-/// What thresholds say of one call.
+/// The combined effects of thresholds on one call.
 #[derive(Debug, Default)]
 pub(crate) struct ThresholdEffects {
     /// Values of [`headers::BUDGET`].
@@ -42,7 +42,7 @@ pub(crate) struct ThresholdEffects {
     pub(crate) refused: Option<ThresholdRefusal>,
 }
 
-/// Which thresholds a call of `principal` that these pay for has reached.
+/// Evaluates the thresholds of `payers` for a call of `principal`.
 pub(crate) fn evaluate(
     call: &ParsedCall,
     payers: &[PayingBudget],
@@ -97,7 +97,7 @@ pub(crate) fn evaluate(
     effects
 }
 
-/// As headers and records spell them.
+/// Feature names as they appear in headers and records.
 pub(crate) fn feature_names(features: &BTreeSet<CallFeature>) -> Vec<&'static str> {
     features.iter().map(|feature| feature.as_str()).collect()
 }

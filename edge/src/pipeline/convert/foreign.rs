@@ -1,6 +1,6 @@
-//! A call of another API than OpenAI's: read once into the canonical call, of which its form as an OpenAI call is made once.
-//! What counts, bounds and routes calls looks at that form; a target of OpenAI's API is sent it, patched. A target of the caller's
-//! own API is sent the caller's bytes, patched, also where they say what no other API can.
+//! Calls in an API other than OpenAI's. Each is parsed once into the canonical call, and serialized once into an OpenAI
+//! form. Token counting, cost bounds and routing use that form, and OpenAI targets receive it, patched. Targets of the
+//! client's own API receive the client's bytes, patched, even if no other API can express them.
 
 use std::collections::BTreeSet;
 
@@ -18,18 +18,18 @@ use wire::catalog::{CallFeature, Dialect, Model};
 use super::write::{SerializedCall, write_call, write_embed};
 use crate::ingress::{CallKind, CallTarget};
 
-/// What its caller said.
+/// A request in Anthropic's, Gemini's or the Responses API.
 #[derive(Debug)]
 pub(super) struct ForeignCall {
     canonical: Result<CanonicalRequest, ConversionError>,
     native: Option<Box<PassthroughRequest>>,
     /// The fields that affect its price.
     priced: PricedFields,
-    /// What was lost when it was read.
+    /// Fields lost in parsing.
     parse_losses: LossReport,
-    /// The same, and what its form as an OpenAI call lacks.
+    /// Fields lost in parsing or in the conversion to the OpenAI form.
     openai_losses: Result<LossReport, ConversionError>,
-    /// Its body, which keeps the room that its form takes as much of.
+    /// The original body. Its share of the memory budget also covers the OpenAI form, which is about as large.
     body: Bytes,
 }
 
@@ -40,10 +40,10 @@ enum CanonicalRequest {
 }
 
 impl ForeignCall {
-    /// Reads a call, and gives its form as an OpenAI call.
+    /// Parses a call and also returns its OpenAI form.
     ///
     /// # Errors
-    /// [`ConversionError`] names the field at fault, as its caller does.
+    /// [`ConversionError`] names the invalid field in the client's terms.
     pub(super) fn parse_losses(target: &CallTarget, body: Bytes) -> Result<(Self, Bytes), ConversionError> {
         shape::check(&body, ShapeCheck::UniqueKeys)?;
         let api = target.form.api;
@@ -80,7 +80,7 @@ impl ForeignCall {
         Ok((Self { canonical, native, priced, parse_losses, openai_losses, body }, form))
     }
 
-    /// Why it has no form as an OpenAI call, if it has none.
+    /// The reason why the call has no OpenAI form, if it has none.
     pub(super) fn conversion_error(&self) -> Option<&ConversionError> {
         self.openai_losses.as_ref().err()
     }
@@ -107,12 +107,12 @@ impl ForeignCall {
                 && self.chat().is_some_and(|call| is_invalid_for_anthropic(call, cap)))
     }
 
-    /// The caller's bytes.
+    /// The client's bytes.
     pub(super) const fn body(&self) -> &Bytes {
         &self.body
     }
 
-    /// The caller's bytes, or the `filtered` ones, patched for a target of the same API.
+    /// The client's bytes, or the `filtered` ones, patched for a target of the same API.
     ///
     /// # Errors
     /// [`ConversionError`] if the model and the cap cannot be located.
@@ -142,8 +142,9 @@ impl ForeignCall {
         }
     }
 
-    /// The most bytes that a model gets beyond its form as an OpenAI call. One that speaks its API `natively` gets fields that
-    /// were not read, of any length; others get earlier thoughts. Signatures count: they hold thoughts, encrypted.
+    /// Upper bound on the bytes that a model receives beyond the OpenAI form. A model that speaks the API `natively`
+    /// gets unparsed fields of any length; others get earlier reasoning. Signatures count, because they contain
+    /// encrypted reasoning.
     pub(super) fn extra_bytes(&self, natively: bool, form: &InputSize) -> u64 {
         // Tools that may not be called are not in the form.
         let is_narrowed =
@@ -171,15 +172,15 @@ impl ForeignCall {
         self.body.len()
     }
 
-    /// What a target of OpenAI's API does not get of it.
+    /// Fields that an OpenAI target does not receive.
     pub(super) fn losses_for_openai(&self) -> Result<LossReport, ConversionError> {
         self.openai_losses.clone()
     }
 
-    /// The call converted for a target of another API than OpenAI's, and what that does not get of it.
+    /// Converts the call for a target whose API is not OpenAI's.
     ///
     /// # Errors
-    /// [`ConversionError`] names what the target's API cannot express, as the caller does.
+    /// [`ConversionError`] names, in the client's terms, the field that the target cannot express.
     pub(super) fn serialize(
         &self,
         (model, bound): (&Model, &CostBound),
@@ -241,8 +242,8 @@ const fn unread(canonical: &Result<CanonicalRequest, ConversionError>, lost: &Lo
     }
 }
 
-/// Whether Anthropic's API would refuse the call as it stands, for what the mesh did: earlier turns are another family's, or the
-/// `cap` is within its budget of thoughts.
+/// Whether Anthropic's API would reject the call because of the mesh's own actions: earlier turns came from another
+/// model family, or `cap` does not exceed the reasoning budget.
 fn is_invalid_for_anthropic(call: &canon::ChatCall, cap: Option<u64>) -> bool {
     let is_foreign = |part: &ContentPart| match part {
         ContentPart::Reasoning { signature, .. } => signature.is_none(),
@@ -255,7 +256,7 @@ fn is_invalid_for_anthropic(call: &canon::ChatCall, cap: Option<u64>) -> bool {
         || call.turns.iter().flat_map(|turn| &turn.parts).any(is_foreign)
 }
 
-/// Leaves out the features that are off.
+/// Removes disabled features.
 fn remove_features(call: &mut canon::ChatCall, off: &BTreeSet<CallFeature>) {
     for feature in off {
         match feature {
@@ -265,7 +266,7 @@ fn remove_features(call: &mut canon::ChatCall, off: &BTreeSet<CallFeature>) {
             }
             CallFeature::Choices => call.choice_count = 1,
             CallFeature::Reasoning => call.thinking = None,
-            // A call that has them needs them.
+            // These are always required where they are used.
             CallFeature::Images | CallFeature::Audio => {}
         }
     }

@@ -1,24 +1,23 @@
-//! What a call lost on its way into its target's API, in words: for its record, and for a header of its answer.
+//! Formats the fields that a call lost in conversion, for its record and for a response header.
 //!
-//! Fields are named as the caller wrote them, so that their names are bounded here; what they held is never told.
+//! Field names come from the client, so their length is bounded here. Field values are never reported.
 
 use dialect::canon::LossReport;
 use http::HeaderValue;
 
-/// Longest header in bytes.
 const MAX_HEADER_BYTES: usize = 1_024;
 
-/// Longest name of one field, and what became of it, in characters.
+/// Maximum characters for one field's name and what happened to it.
 const MAX_ENTRY_CHARS: usize = 120;
 
-/// One by one, and how many more there are than are told.
+/// One entry per loss, plus a count of those that are not listed.
 pub(crate) fn describe(losses: &LossReport) -> Vec<String> {
     let one = |loss: &dialect::canon::FieldLoss| loss.to_string().chars().take(MAX_ENTRY_CHARS).collect();
     let more = (losses.unlisted() > 0).then(|| more(losses.unlisted()));
     losses.listed().iter().map(one).chain(more).collect()
 }
 
-/// As a header's value; `None` when nothing was lost. Characters that a header or a list cannot hold become `?`.
+/// The header value; `None` if nothing was lost. Characters that a header or a list cannot hold are replaced.
 pub(crate) fn header(losses: &LossReport) -> Option<HeaderValue> {
     let entries: Vec<String> =
         describe(losses).iter().map(|entry| entry.chars().map(sanitize).collect()).collect();

@@ -1,5 +1,6 @@
-//! A call with files. The form is written anew for its target, so that no server can read other fields in it than we did; files
-//! pass as they came, a recording in the sample format that its model declares.
+//! Calls with file uploads. The multipart form is serialized again for each target, so that no server can parse
+//! different fields from it than the edge did. Files pass unchanged, except that audio is converted to the model's
+//! declared sample format.
 
 use bytes::Bytes;
 use dialect::canon::ConversionError;
@@ -15,16 +16,16 @@ use super::{ParseError, SerializedCall};
 use crate::pipeline::upload::{FormPart, MultipartForm};
 use crate::rejection::Rejection;
 
-/// The field of a recording.
 const AUDIO_FIELD: &str = "file";
 
 /// Samples of each channel that are converted at once.
 const FRAMES_PER_CHUNK: usize = 4 * 1024;
 
+/// The multipart form of a call.
 #[derive(Debug)]
 pub(super) struct UploadedFiles {
     form: MultipartForm,
-    /// The first bytes of its recording, and how many that has.
+    /// The first bytes and the total size of the audio file.
     recording: Option<(Bytes, u64)>,
 }
 
@@ -51,7 +52,7 @@ impl UploadedFiles {
         self.form.size().try_into().unwrap_or(usize::MAX)
     }
 
-    /// Its texts as a JSON object.
+    /// The text fields as a JSON object.
     pub(super) fn fields(&self) -> Value {
         let value = |name: &str, text: &str| match name {
             "stream" | "n" | "temperature" => {
@@ -66,7 +67,7 @@ impl UploadedFiles {
             .collect()
     }
 
-    /// Adds its files to what bounds the call.
+    /// Adds the files to the facts from which the cost bound is computed.
     pub(super) fn add_to_facts(&self, facts: &mut InputSize) {
         match &self.recording {
             Some((head, size)) => {
@@ -93,7 +94,7 @@ impl UploadedFiles {
         })
     }
 
-    /// The boundary, which nothing else holds, keeps the recording's place in the JSON.
+    /// Serializes for a mapped API. The boundary, which occurs nowhere else, is the audio's placeholder in the JSON.
     fn mapped(&self, model: &Model, mapping: &Mapping) -> Result<SerializedCall, ParseError> {
         let (mut fields, mut losses) = (self.fields(), ClientApi::Openai.losses());
         if let Some(members) = fields.as_object_mut() {

@@ -1,4 +1,4 @@
-//! The smallest call of a model, written as a caller's would be (RES-5).
+//! Builds a model's health check: its smallest call, converted like a client's (RES-5).
 
 use base::WallMs;
 use edge_core::bound::CostBound;
@@ -8,7 +8,8 @@ use wire::catalog::{Model, Operation};
 
 use crate::ingress::{CallKind, CallTarget};
 
-/// `None` where probes are off, or the model takes only what cannot be made up here: sound, images, tensors.
+/// Returns `None` if probes are off, or the model takes only input that cannot be generated here: audio, images or
+/// tensors.
 pub(crate) fn probe(model: &Model) -> Option<HealthProbe> {
     model.operations.iter().filter(|_| model.serving.probe).find_map(|&operation| {
         let (verb, body) = match operation {

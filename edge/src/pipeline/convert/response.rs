@@ -1,5 +1,5 @@
-//! Answers of targets that speak another API than their caller: read from the target's, written in the caller's, whole or
-//! event by event. An answer in the caller's own API never comes here.
+//! Translates responses from the target's API to the client's, either buffered or event by event. Responses that are
+//! already in the client's API bypass this module.
 
 use bytes::Bytes;
 use dialect::gemini::{self, EmbedMethod};
@@ -12,10 +12,10 @@ use wire::catalog::Operation;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
 
-/// Longest whole answer that is translated, in bytes; egress lets none pass that is longer.
+/// Largest non-streaming response that is translated; egress rejects larger ones.
 pub(crate) const MAX_TRANSLATED_BYTES: usize = 32 << 20;
 
-/// How one answer is told to its caller.
+/// Converts one response to the client's API.
 #[derive(Clone, Debug)]
 pub(crate) struct ResponseTranslator {
     target: UpstreamApi,
@@ -27,7 +27,7 @@ pub(crate) struct ResponseTranslator {
 }
 
 impl ResponseTranslator {
-    /// Of the answer of a target to `call`, whose vectors are wanted in an `encoding`.
+    /// A translator for the response of `target` to `call`; `encoding` is the requested vector encoding.
     pub(crate) fn of(
         target: UpstreamApi,
         arrival: &Arrival,
@@ -50,10 +50,10 @@ impl ResponseTranslator {
         Self { target, operation: call.operation(), form, encoding, batch: call.batch(), stamp }
     }
 
-    /// A whole answer.
+    /// Translates a non-streaming response.
     ///
     /// # Errors
-    /// [`BadResponseError`] when it is none.
+    /// [`BadResponseError`] if the body is not a valid response.
     pub(crate) fn translate_body(&self, body: &[u8]) -> Result<Bytes, BadResponseError> {
         let translated = match self.operation {
             Operation::Chat => self.form.api.write_response(&self.target.read_response(body)?, &self.stamp),
@@ -70,16 +70,16 @@ impl ResponseTranslator {
         Ok(translated.into())
     }
 
-    /// A stream that is all at hand.
+    /// Translates an event stream that was received completely.
     ///
     /// # Errors
-    /// [`TranslationError`] when it is none of its kind.
+    /// [`TranslationError`] if the events are invalid.
     pub(crate) fn translate_events(&self, events: &Bytes) -> Result<Bytes, TranslationError> {
         let mut stream = self.stream();
         Ok([stream.push(events)?, stream.finish()?].concat().into())
     }
 
-    /// A stream as it comes.
+    /// A translator for a stream in progress.
     pub(crate) fn stream(&self) -> StreamTranslator {
         StreamTranslator::new(self.target, self.form, &self.stamp, MAX_EVENT)
     }

@@ -1,4 +1,4 @@
-//! A request of KServe V2. A server that takes it in the form in which it came is sent the caller's bytes.
+//! KServe V2 requests. A server that accepts the client's encoding receives the client's bytes.
 
 use bytes::Bytes;
 use dialect::ClientApi;
@@ -14,16 +14,16 @@ use crate::ingress::{CallKind, CallTarget};
 #[derive(Debug)]
 pub(super) struct TensorRequest {
     request: InferMessage,
-    /// What of the body that lacks.
+    /// Fields of the body that `request` lacks.
     losses: LossReport,
     body: Bytes,
     is_grpc: bool,
-    /// Where tensors follow JSON.
+    /// Length of the JSON part, if binary tensors follow it.
     json_length: Option<usize>,
 }
 
 impl TensorRequest {
-    /// Reads a request, and gives the fields that route it as JSON.
+    /// Parses a request and also returns its routing fields as JSON.
     pub(super) fn read(
         target: &CallTarget,
         headers: &HeaderMap,

@@ -1,4 +1,4 @@
-//! A call in the API of one model.
+//! Serializes a call in the API of one model.
 
 use bytes::Bytes;
 use dialect::canon::{self, ConversionError, EmbeddingsCall, LossReport};
@@ -11,14 +11,14 @@ use wire::catalog::{CallFeature, Dialect, Model, Operation};
 use super::foreign::ForeignCall;
 use super::{Attachment, ParseError, ParsedCall};
 
-/// A call in the API of its target.
+/// A request body in the target's API.
 pub(super) struct SerializedCall {
     pub(super) body: Payload,
-    /// What its caller said and the target does not get.
+    /// Client fields that the target does not receive.
     pub(super) losses: LossReport,
-    /// How its caller wants vectors.
+    /// The vector encoding that the client requested.
     pub(super) encoding: VectorEncoding,
-    /// Headers that say what the body is, where it is not JSON.
+    /// Headers that describe a non-JSON body.
     pub(super) content_headers: Vec<(&'static str, String)>,
 }
 
@@ -73,7 +73,7 @@ impl ParsedCall {
         Ok(written)
     }
 
-    /// The caller's bytes, or the `filtered` ones, with what differs at `model`.
+    /// The client's bytes, or the `filtered` ones, patched for `model`.
     fn patched(
         &self,
         filtered: Option<&Bytes>,
@@ -97,7 +97,7 @@ impl ParsedCall {
         })
     }
 
-    /// A call of OpenAI's API in that of `model`.
+    /// Converts an OpenAI call to the API of `model`.
     fn converted(
         &self,
         form: Bytes,
@@ -131,7 +131,7 @@ impl ParsedCall {
     }
 }
 
-/// A conversation in the API of `model`.
+/// Serializes a chat call in the API of `model`.
 pub(super) fn write_call(
     model: &Model,
     call: &canon::ChatCall,
@@ -145,7 +145,7 @@ pub(super) fn write_call(
     }
 }
 
-/// Texts to be embedded, in the API of `model`.
+/// Serializes an embeddings call in the API of `model`.
 pub(super) fn write_embed(
     model: &Model,
     embed: &EmbeddingsCall,

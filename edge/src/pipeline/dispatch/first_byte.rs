@@ -1,4 +1,5 @@
-//! How an answer begins: whole, when it is no stream and of ordinary size, else with its first bytes still to come.
+//! Reads the start of a response. A non-streaming response of ordinary size is buffered completely; any other is
+//! returned with its body still to come.
 
 use base::{Code, Tokens};
 use bytes::Bytes;
@@ -11,32 +12,31 @@ use wire::ledger::Outcome;
 use crate::pipeline::convert::response::{MAX_TRANSLATED_BYTES, ResponseTranslator};
 use crate::pipeline::respond::is_event_stream;
 
-/// An answer that is no stream is read to this size before a byte of it is sent on: until then another target may
-/// still answer, and its length is known.
+/// A non-streaming response is buffered up to this size before any of it is sent, so that a failure can still be
+/// retried and the length is known.
 const MAX_BUFFERED_BYTES: usize = 1024 * 1024;
 
-/// An answer of which nothing has reached the caller.
+/// A response head and its first bytes, none of which has reached the client yet.
 #[derive(Debug)]
 pub(crate) struct StartedResponse {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
-    /// What is at hand, in the caller's API.
+    /// The bytes received so far, in the client's API.
     pub(crate) start: Bytes,
     pub(crate) rest: RemainingBody,
-    /// Makes what follows into the caller's API, where the target speaks another.
+    /// Translates the rest of the body if the target speaks another API.
     pub(crate) translator: Option<Box<StreamTranslator>>,
 }
 
-/// What follows what is at hand.
+/// The part of a response that follows its first bytes.
 #[derive(Debug)]
 pub(crate) enum RemainingBody {
-    /// Nothing: the call ended.
+    /// The response is complete.
     Ended(CallTail),
-    /// More.
     Streaming(UpstreamBody),
 }
 
-/// A body that is being read. Dropped unfinished, it goes to `left`, so that its usage can still be learned.
+/// A body being read. If dropped unfinished, it moves to `progress`, so that its usage can still be collected.
 struct BodyGuard<'a> {
     body: UpstreamBody,
     progress: Option<&'a mut CallProgress>,
@@ -50,11 +50,11 @@ impl Drop for BodyGuard<'_> {
     }
 }
 
-/// Reads as much of an answer as may be read before it is sent on, and as there is room for; all of it where it is whole
-/// and has to be told in another API.
+/// Buffers a response up to the size limit and the memory budget. A non-streaming response that needs translation is
+/// read completely.
 ///
 /// # Errors
-/// [`Failed`] when it broke off within that, or cannot be told.
+/// [`Failed`] if the body is truncated within that part, or cannot be translated.
 pub(super) async fn read_start(
     reply: UpstreamResponse,
     stream: bool,
@@ -77,7 +77,7 @@ async fn read(
     translation: Option<&ResponseTranslator>,
     memory: &MemoryBudget,
 ) -> Result<StartedResponse, Box<CallError>> {
-    // Events without usage are relayed as a stream even if all are at hand, because the relay counts their text.
+    // Events without usage are relayed as a stream even if all have arrived, because the relay counts their text.
     let lacks_usage = |tail: CallTail| tail.usage.is_none_or(|usage| usage.input == Tokens(0));
     let is_counted = stream && body.is_final() && is_event_stream(&headers) && lacks_usage(body.tail());
     let started = |start, rest| StartedResponse { status, headers, start, rest, translator: None };
@@ -123,7 +123,7 @@ async fn read(
     }
 }
 
-/// An answer that is all at hand, as its caller reads it.
+/// Converts a complete response to the client's API.
 fn translate_complete(
     body: Bytes,
     stream: bool,
@@ -141,11 +141,11 @@ fn translate_complete(
     }
 }
 
-/// An answer that its caller's API cannot be made of. The upstream did its work.
+/// The failure for a response that cannot be translated. The upstream did its work.
 fn translation_failure(code: Code, tail: CallTail) -> Box<CallError> {
     let failure = CallFailure {
         code,
-        message: "The model's answer could not be converted to the API that it was asked for in.".to_owned(),
+        message: "The model's response could not be converted to the API of the request.".to_owned(),
         upstream_status: None,
         body: None,
         retry_after_ms: None,
@@ -154,7 +154,7 @@ fn translation_failure(code: Code, tail: CallTail) -> Box<CallError> {
     Box::new(CallError { failure, tail, notes: Vec::new() })
 }
 
-/// An answer that broke off is a link that did: nothing of it was used, so that it may be asked for elsewhere.
+/// The failure for a truncated response. None of it was sent to the client, so the call can be retried elsewhere.
 fn truncation_failure(tail: CallTail) -> Box<CallError> {
     let code = match tail.code {
         Some(Code::UpstreamCut) | None => Code::UpstreamInvalid,
@@ -162,7 +162,7 @@ fn truncation_failure(tail: CallTail) -> Box<CallError> {
     };
     let failure = CallFailure {
         code,
-        message: "The model's answer broke off.".to_owned(),
+        message: "The model's response was cut off.".to_owned(),
         upstream_status: None,
         body: None,
         retry_after_ms: None,

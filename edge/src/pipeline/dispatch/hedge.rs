@@ -1,7 +1,13 @@
-//! An attempt that may move before its first byte (PLC-6).
+//! Hedging and failover of an attempt before its first byte (PLC-6). Three futures race, and the losers are cancelled
+//! by being dropped:
 //!
-//! One whose node falls silent is given up at once, if the call has anywhere else to go. One that is late gets a second copy in
-//! another region, and whichever answers first is the answer. Copies never go to or from a provider, which would bill both.
+//! - The original attempt.
+//! - Failover: if its node goes silent and the call has another working path, the attempt fails at once.
+//! - A second copy in another region. It is sent after the router's hedge delay if the hedge budget allows. Otherwise
+//!   it is sent once the attempt is overdue, if another region is predicted to be faster and the retry budget allows.
+//!
+//! The first response wins, and the client is billed only for that one. If the second copy fails, the original
+//! continues. Copies are never sent to or from a provider, which would bill both.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -41,19 +47,19 @@ impl Dispatcher {
         self.regions.metrics.record_move("won");
         state.on_attempt_failed(&CallError::aborted(
             Code::UpstreamTimeout,
-            "Another region answered first.",
+            "Another region responded first.",
             true,
         ));
         if let Some((bound, open)) = route.bound(&second.attempt.candidate).zip(state.view()) {
             state.begin_attempt(&second.attempt, *bound, open.losses.clone());
-            // It is answered already, so it goes on even if it cannot be recorded.
+            // The response has already started, so it continues even if it cannot be recorded.
             state.record_intent(false);
         }
         (*planned, *in_flight) = (second, second_in_flight);
         Ok(reply)
     }
 
-    /// Waits until the path is broken and the call has another that works; gives the broken link.
+    /// Waits until the path is broken and the call has a working alternative. Returns the broken link.
     async fn wait_for_broken_path<'a>(&self, path: &'a UpstreamPath, route: &mut CallRoute) -> &'a NodeLink {
         let Some(link) = path.node() else { return pending().await };
         let mut silences = self.regions.watch_silent_nodes();
@@ -80,7 +86,8 @@ impl Dispatcher {
         }
     }
 
-    /// The answer to a second copy, sent when the first is late: as a hedge, or else later as a retry, each within its budget.
+    /// Sends a second copy when the first is late and returns its response: as a hedge, or else later as a retry, each
+    /// within its budget.
     async fn send_hedge(
         &self,
         first: &PlannedAttempt,

@@ -1,5 +1,6 @@
-//! A call's claim to its key, from before central is asked until the call is over. The call's account and the copy of its
-//! answer share it; when both are done with it, the answer is stored and the key is kept or released, here and at central.
+//! A call's claim on its idempotency key, from before central is asked until the call ends. The call's state and the
+//! copy of its response share the guard. When both are done, the response is cached and the key is retained or
+//! released, locally and at central.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::pipeline::cache::CachedResponse;
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
-/// How long an error is held back for its key's release to commit, so that a prompt retry finds the key free.
+/// How long an error response waits for the key's release to commit, so that an immediate retry finds the key free.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Concludes a claim when it is dropped.
@@ -25,7 +26,7 @@ pub(crate) struct ClaimGuard {
     edge: Arc<Edge>,
     claim: KeyClaim,
     api_key: KeyHash,
-    /// Whether the call goes on without central's word.
+    /// Whether the call proceeds without central's verdict.
     pub(super) is_local: bool,
     /// Whether central may have granted the claim, or may yet.
     is_sent: bool,
@@ -49,18 +50,19 @@ impl ClaimGuard {
         }
     }
 
-    /// Central's verdict; `None` when it gave none in time. A claim that was sent is concluded whatever the verdict: an
-    /// earlier copy of it may still be on its way to the log.
+    /// Central's verdict; `None` on timeout. A claim that was sent is concluded whatever the verdict, because an
+    /// earlier copy may still reach the log.
     pub(super) async fn claim_at_central(&mut self) -> Option<ClaimResponse> {
         self.edge.idempotency.remote.claim(&self.claim, &mut self.is_sent).await
     }
 
-    /// The call is admitted: from now on it keeps its key, unless its receipt shows that it came to nothing.
+    /// From admission on, the call keeps its key unless its receipt shows that no work was done.
     pub(crate) fn on_admitted(&self) {
         *self.conclusion.lock() = ClaimConclusion::Keep(Outcome::Lost);
     }
 
-    /// The call has its receipt, and `is_answered` when any of an answer was sent. Work keeps the key even where it has no price.
+    /// Concludes from the receipt; `has_response` means that some response bytes were sent. Any work keeps the key,
+    /// even if it is free.
     pub(crate) fn on_settled(&self, receipt: &Receipt, has_response: bool) {
         let is_charged =
             receipt.cost > NanoUsd(0) || receipt.charges.iter().any(|charge| charge.amount > Amount::ZERO);
@@ -73,7 +75,8 @@ impl ClaimGuard {
         };
     }
 
-    /// Passes on what the call came to: an answer, copied as it goes, or what no model answered, once the key is free.
+    /// Returns the call's result. A response is copied as it is sent; if no model responded, the result waits until the
+    /// key is released.
     pub(crate) async fn finish(
         self: Arc<Self>,
         result: Result<Response<ResponseBody>, Rejection>,

@@ -1,15 +1,15 @@
-//! The keys that calls at this edge took last. They answer a repeat here without asking central, and are all that an edge has
-//! to go by while central is away.
+//! The keys most recently claimed at this edge. They resolve local retries without central, and are the only check
+//! while central is unavailable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Mono, Name};
 use wire::idempotency::{ClaimConclusion, ClaimHolder, IdempotencyKey, KEY_LIFETIME, KeyClaim};
 
-/// Keys kept; the oldest goes first. One takes some 300 bytes.
+/// The oldest key is evicted first. Each takes about 300 bytes.
 const MAX_KEYS: usize = 65_536;
 
-/// Keys with their holders, and since when they have them.
+/// Keys with their holders and claim times.
 #[derive(Debug, Default)]
 pub(super) struct RecentKeys {
     by_key: BTreeMap<IdempotencyKey, (Mono, ClaimHolder)>,
@@ -23,10 +23,10 @@ impl RecentKeys {
         (now.since(*since) < KEY_LIFETIME).then(|| holder.clone())
     }
 
-    /// Gives a key to a call at `edge`, which is this one.
+    /// Assigns a key to a call at this `edge`.
     ///
     /// # Errors
-    /// The call that has it already.
+    /// The call that already holds the key.
     pub(super) fn claim(&mut self, claim: &KeyClaim, edge: &Name, now: Mono) -> Result<(), ClaimHolder> {
         let KeyClaim { key, fingerprint, request } = claim.clone();
         if let Some(first) = self.holder(&key, now) {
@@ -44,7 +44,7 @@ impl RecentKeys {
         Ok(())
     }
 
-    /// A call is over. Nothing changes unless it has its key.
+    /// Records the end of a call. Does nothing unless the call holds its key.
     pub(super) fn conclude(&mut self, claim: &KeyClaim, conclusion: ClaimConclusion) {
         let own = self.by_key.get_mut(&claim.key).filter(|(_since, holder)| holder.request == claim.request);
         let Some((_since, holder)) = own else { return };

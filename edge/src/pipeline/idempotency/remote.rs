@@ -1,5 +1,5 @@
-//! What is asked of other nodes about idempotency keys. Central's nodes are asked in turn, the nearest first: for a claim
-//! as long as a caller can wait, for conclusions until one has committed them. A stored answer is asked of its edge, once.
+//! Idempotency requests to other nodes. Central nodes are tried in turn, nearest first: claims until a timeout,
+//! conclusions until they are committed. A cached response is requested once from the edge that has it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,16 +20,14 @@ use super::slots::{ClaimSlot, ClaimSlots};
 use crate::budget::Budgets;
 use crate::snapshot::SnapshotStore;
 
-/// How long a call waits for central, or for a stored answer: longer than an election and a commit take.
+/// Timeout for a claim or a cached response: longer than an election plus a commit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long one central node has for a claim before the next is asked.
+/// Time that one central node has for a claim before the next is tried.
 const PER_NODE_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Between two tries.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Conclusions that may wait for central.
 const MAX_PENDING_CONCLUSIONS: usize = 65_536;
 
-/// The way to central and to other edges.
+/// Sends idempotency requests to central and to other edges.
 #[derive(Debug)]
 pub(crate) struct IdempotencyClient {
     host: Host,
@@ -59,18 +57,18 @@ impl IdempotencyClient {
         }
     }
 
-    /// A place among the claims under way; `None` when none came free in time.
+    /// A slot for one claim; `None` on timeout.
     pub(super) async fn acquire_slot(&self, tenant: &TenantName) -> Option<ClaimSlot<'_>> {
         self.host.timeout(REQUEST_TIMEOUT, self.slots.acquire(tenant)).await.ok()?
     }
 
-    /// Central's verdict; `None` when it gave none in time, and at once when it has been away for as long already. Sets
-    /// `is_sent` before the claim first leaves.
+    /// Central's verdict; `None` on timeout, or at once if central has already been unavailable that long. Sets
+    /// `is_sent` before the claim is first sent.
     pub(super) async fn claim(&self, claim: &KeyClaim, is_sent: &mut bool) -> Option<ClaimResponse> {
         let asking = async {
             let (ask, mut turn) = (ClaimRequest::Claim(claim.clone()), 0);
             loop {
-                // Central takes a claim for that of the process which is registered.
+                // Central attributes a claim to the process that is currently registered.
                 if self.budgets.is_attached() {
                     *is_sent = true;
                     if let Some(verdict) = self.send_to_central(&ask, turn, PER_NODE_TIMEOUT).await {
@@ -86,7 +84,7 @@ impl IdempotencyClient {
         self.host.timeout(REQUEST_TIMEOUT, asking).await.ok()?
     }
 
-    /// Queues a conclusion for central, and says whether there was room. `reported` is dropped once it is committed.
+    /// Queues a conclusion for central. Returns false if the queue is full. `reported` is dropped once it is committed.
     pub(super) fn conclude(
         &self,
         claim: KeyClaim,
@@ -119,16 +117,16 @@ impl IdempotencyClient {
         }
     }
 
-    /// Waits until every conclusion is reported, or the patience is over.
+    /// Waits until every conclusion is reported, or until the timeout.
     pub(super) async fn flush(&self) {
         let mut changes = self.outbox.subscribe();
         if self.host.timeout(REQUEST_TIMEOUT, changes.wait_for(VecDeque::is_empty)).await.is_err() {
             let calls = self.outbox.borrow().len();
-            tracing::warn!(calls, "central was not told how calls with idempotency keys ended");
+            tracing::warn!(calls, "failed to report the outcome of calls with idempotency keys to central");
         }
     }
 
-    /// The answer that `edge` has stored; `None` when it has none, does not send it in time, or `room` is full.
+    /// Fetches the response cached at `edge`; `None` if it has none, on timeout, or if `memory` is exhausted.
     pub(super) async fn fetch(
         &self,
         edge: &Name,
@@ -151,7 +149,7 @@ impl IdempotencyClient {
         self.host.timeout(REQUEST_TIMEOUT, fetching).await.ok()?
     }
 
-    /// Asks the central node whose `turn` it is.
+    /// Sends to the central node at position `turn`, in order of round-trip time.
     async fn send_to_central(
         &self,
         ask: &ClaimRequest,
@@ -167,7 +165,7 @@ impl IdempotencyClient {
             self.send_request(node, StreamPurpose::Claims, ask).await?.expect(FrameKind::RPC_REPLY).await
         };
         self.host.timeout(limit, asking).await.ok()?.unwrap_or_else(|error| {
-            tracing::debug!(central = %node.name, %error, "a central node gave no verdict on idempotency keys");
+            tracing::debug!(central = %node.name, %error, "idempotency request to a central node failed");
             None
         })
     }

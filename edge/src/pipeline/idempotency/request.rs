@@ -1,4 +1,4 @@
-//! The two hashes by which a repeat is recognised: of its key, and of what it asks for.
+//! The two hashes that identify a retry: of its idempotency key, and of its path and body.
 
 use http::HeaderMap;
 use ring::digest::{Context, SHA256};
@@ -7,7 +7,6 @@ use wire::idempotency::ShortDigest;
 use crate::ingress::CallTarget;
 use crate::ingress::headers::InvalidHeaderError;
 
-/// Carries the key.
 pub(crate) const HEADER: &str = "idempotency-key";
 
 /// The longest key in bytes, as in Stripe's API.
@@ -31,7 +30,7 @@ pub(crate) fn key(headers: &HeaderMap) -> Result<Option<ShortDigest>, InvalidHea
     Ok(Some(digest(&[key])))
 }
 
-/// The hash of what a request's path says and of its body, byte for byte. Edges of different builds must agree on it.
+/// The hash of a request's parsed path and exact body bytes. Must be identical across releases.
 pub(crate) fn fingerprint(target: &CallTarget, body: &[u8]) -> ShortDigest {
     let path = [target.form.api as u8, target.form.framing as u8, target.verb.fingerprint_byte()];
     digest(&[&path, &(target.model.len() as u64).to_be_bytes(), target.model.as_bytes(), body])

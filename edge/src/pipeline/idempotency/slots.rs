@@ -1,4 +1,4 @@
-//! How many claims may be under way at once. Claims come before a tenant's limits, so each tenant has only a share.
+//! Limits concurrent claims. Claims precede the tenant's limits, so each tenant gets only a share of the slots.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -7,17 +7,17 @@ use base::TenantName;
 use runtime::Lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-/// A quarter of the streams of a connection, which relayed calls need, too.
+/// A quarter of a connection's streams, which relayed calls also need.
 const MAX_CLAIMS: usize = 512;
 const MAX_CLAIMS_PER_TENANT: usize = 128;
 
-/// One of a tenant's share and one of all, given back when dropped.
+/// A tenant permit and a node permit, released on drop.
 pub(super) type ClaimSlot<'a> = (OwnedSemaphorePermit, SemaphorePermit<'a>);
 
 #[derive(Debug)]
 pub(super) struct ClaimSlots {
     all: Semaphore,
-    /// Of the tenants that have or await a place.
+    /// Semaphores of the tenants that hold or await a slot.
     shares: Lock<BTreeMap<TenantName, Weak<Semaphore>>>,
 }
 
@@ -26,7 +26,7 @@ impl ClaimSlots {
         Self { all: Semaphore::new(MAX_CLAIMS), shares: Lock::default() }
     }
 
-    /// Waits for a place, first among the tenant's own claims.
+    /// Waits for a slot, first within the tenant's share.
     pub(super) async fn acquire(&self, tenant: &TenantName) -> Option<ClaimSlot<'_>> {
         Some((self.share(tenant).acquire_owned().await.ok()?, self.all.acquire().await.ok()?))
     }

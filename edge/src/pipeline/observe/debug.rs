@@ -1,5 +1,5 @@
-//! What a key that may debug is told of its call: hops, attempts and timings, as JSON in a header; at the end of an
-//! event stream, when everything is known, in a comment too. A call that fails is told of as one that succeeds.
+//! Debug output for keys with debug permission: a call's hops, attempts and timings, as JSON in a response header. An
+//! event stream also ends with a comment that has the final values. Failed calls get the same output.
 
 use base::Mono;
 use bytes::Bytes;
@@ -28,20 +28,20 @@ struct DebugInfo<'a> {
     hops: Vec<AttemptRecord>,
 }
 
-/// The header's value, when it is asked for and the account is open.
+/// The header's value, if it was requested and the call is not settled.
 pub(crate) fn header(edge: &Edge, state: &CallState, tail: Option<&CallTail>) -> Option<HeaderValue> {
     HeaderValue::try_from(call_json(edge, state, tail)?).ok()
 }
 
-/// The comment's text, when it is asked for and the account is open. JSON has no line breaks of its own.
-/// The streams of Gemini's API have no comments.
+/// The stream comment, if it was requested and the call is not settled. The JSON has no line breaks. Gemini streams
+/// have no comments.
 pub(crate) fn comment(edge: &Edge, state: &CallState, tail: Option<&CallTail>) -> Option<Bytes> {
     state.view().filter(|open| open.arrival.target.form.api != ClientApi::Gemini)?;
     let info = call_json(edge, state, tail)?;
     Some([b": portolan ", info.as_slice(), b"\n\n"].concat().into())
 }
 
-/// The header's value for a call that was not admitted, when it is asked for.
+/// The header's value for a call that was not admitted, if it was requested.
 pub(crate) fn rejection_header(
     edge: &Edge,
     arrival: &Arrival,
@@ -52,7 +52,7 @@ pub(crate) fn rejection_header(
     HeaderValue::try_from(serde_json::to_vec(&DebugInfo::new(edge, arrival, times)).ok()?).ok()
 }
 
-/// Whether the call's key may debug and its caller asked for it.
+/// Whether the key has debug permission and the client requested the output.
 fn is_requested(edge: &Edge, arrival: &Arrival, caller: &Caller) -> bool {
     edge.debug && arrival.debug && caller.principal().debug
 }
@@ -73,7 +73,7 @@ fn call_json(edge: &Edge, state: &CallState, tail: Option<&CallTail>) -> Option<
 }
 
 impl<'a> DebugInfo<'a> {
-    /// What is known of a call before its first attempt.
+    /// The information available before the first attempt.
     fn new(edge: &'a Edge, arrival: &Arrival, times: &CallTimes) -> Self {
         let since = |at: Option<Mono>| {
             at.map(|at| u64::try_from(at.since(arrival.started).as_micros()).unwrap_or(u64::MAX))

@@ -1,5 +1,5 @@
-//! The calls that this edge refused last, kept in memory for operators who ask why. Only known callers' calls are kept, so
-//! that nobody unknown pushes them out.
+//! Recent refusals, kept in memory so that operators can look up the reason. Only authenticated calls are kept, so that
+//! anonymous traffic cannot evict them.
 //!
 //! [`refused`] and [`observe_rejection`] also emit the record, spans and metrics of a call that was not admitted.
 
@@ -19,17 +19,17 @@ use crate::pipeline::services::Edge;
 use crate::pipeline::settle::CallTimes;
 use crate::rejection::Rejection;
 
-/// Refusals kept; the oldest goes first. One takes less than a kilobyte, and a few bytes for each budget of the call.
+/// The oldest is evicted first. Each takes less than a kilobyte, plus a few bytes per budget.
 const MAX_REFUSALS: usize = 4_096;
 
-/// The last refusals. Cheap to clone.
+/// The most recent refusals. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RefusalLog {
     entries: Arc<Lock<VecDeque<RefusalRecord>>>,
 }
 
 impl RefusalLog {
-    /// Keeps the refusal of a known caller's call.
+    /// Records the refusal of an authenticated call.
     pub(crate) fn record(
         &self,
         arrival: &Arrival,
@@ -71,7 +71,7 @@ impl RefusalLog {
         self.entries.lock().iter().rev().find(|refusal| refusal.request == request).cloned()
     }
 
-    /// Answers a central node that asks for one refusal.
+    /// Serves central's lookup of one refusal.
     pub(crate) async fn serve_lookup(
         &self,
         connection: &MeshConnection,
@@ -79,7 +79,7 @@ impl RefusalLog {
         mut receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
         if connection.peer().role != Role::Central {
-            tracing::warn!(peer = %connection.peer(), "a node that is not central asked for a refusal");
+            tracing::warn!(peer = %connection.peer(), "rejected a refusal lookup from a node that is not central");
             return Ok(());
         }
         let request: RequestId = receiver.expect(FrameKind::RPC_REQUEST).await?;
@@ -88,7 +88,7 @@ impl RefusalLog {
     }
 }
 
-/// A call that was not admitted is recorded, counted and traced, and told of when it may be.
+/// Records, counts and traces a call that was not admitted, and adds the debug header if the key may see it.
 pub(crate) fn record_rejection(
     edge: &Edge,
     arrival: &Arrival,
@@ -105,7 +105,7 @@ pub(crate) fn record_rejection(
     rejection.with_debug_header(debug_header)
 }
 
-/// What operators see of a call that was not admitted.
+/// Emits the record, span and metrics of a call that was not admitted.
 pub(crate) fn observe_rejection(
     edge: &Edge,
     arrival: &Arrival,

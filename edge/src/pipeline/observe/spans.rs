@@ -1,5 +1,5 @@
-//! The spans of a call at the edge that took it: one of the call and one of each attempt, from the times its account holds
-//! anyway. What an attempt does beyond, here or at another node, is told by `egress` there, below the attempt's span.
+//! Trace spans at the edge that received a call: one for the call and one per attempt. `egress` adds child spans of an
+//! attempt on the node that serves it.
 
 use base::{Code, ModelName, Mono};
 use edge_core::plan::UpstreamPath;
@@ -10,7 +10,7 @@ use crate::pipeline::observe::RequestDetails;
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::{OpenCall, SettledCall};
 
-/// A call is over.
+/// Emits the span of a settled call.
 pub(crate) fn call(edge: &Edge, closed: &SettledCall<'_>) {
     let (open, receipt) = (closed.open, closed.receipt);
     if !edge.tracer.is_exported(open.arrival.trace) {
@@ -26,7 +26,7 @@ pub(crate) fn call(edge: &Edge, closed: &SettledCall<'_>) {
     edge.tracer.finish(span);
 }
 
-/// A call is over that was not admitted.
+/// Emits the span of a call that was not admitted.
 pub(crate) fn refused(edge: &Edge, arrival: &Arrival, details: &RequestDetails, (code, status): (Code, u16)) {
     if edge.tracer.is_exported(arrival.trace) {
         let span = server_span(arrival, details.requested_model.as_ref(), status, Some(code));
@@ -34,7 +34,7 @@ pub(crate) fn refused(edge: &Edge, arrival: &Arrival, details: &RequestDetails, 
     }
 }
 
-/// What the spans of all calls have in common; it ends when the caller says.
+/// The fields common to all call spans; the end time is set afterwards.
 fn server_span(
     arrival: &Arrival,
     requested_model: Option<&ModelName>,
@@ -59,7 +59,7 @@ fn server_span(
     }
 }
 
-/// The last attempt of a call is over.
+/// Emits the span of the call's latest attempt.
 pub(crate) fn attempt(edge: &Edge, open: &OpenCall, started: Mono, code: Option<Code>, ended: Mono) {
     let call = open.arrival.trace;
     let traced = open.attempt.as_ref().filter(|_| edge.tracer.is_exported(call));

@@ -1,5 +1,5 @@
-//! What this edge has seen of the models of groups that score them, and the order that follows for a call. The scoring is
-//! `edge_core::score`'s. Other models are not watched, and their calls take no lock here.
+//! Observations of the models in scored groups, and their resulting order for a call. The scoring is in
+//! `edge_core::score`. Other models are not tracked, and their calls take no lock here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,26 +18,27 @@ use crate::rng::Rng;
 
 /// Conversations whose model is remembered.
 const MAX_SESSIONS: usize = 4_096;
-/// How long a call is taken to last where its time has a price, in milliseconds.
+/// Assumed duration of a call to a model that is priced by time.
 const ASSUMED_DURATION_MS: u32 = 1_000;
 
+/// This edge's observations of scored models.
 #[derive(Debug)]
 pub(crate) struct ModelScores {
     host: Host,
     rng: Rng,
     seen: Lock<BTreeMap<ModelName, (ModelStats, TenantFailureFilter)>>,
-    /// Models by a hash of their names, which outlasts a configuration.
+    /// Each conversation's model, by a hash of its name, which is stable across configurations.
     sessions: Lock<AffinityTable<u32>>,
 }
 
-/// What of a call its models' scores depend on.
+/// The properties of a call that scores depend on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScoreContext {
     pub(crate) stream: bool,
     pub(crate) session: Option<u64>,
 }
 
-/// An attempt that waits for its first byte, until this is dropped.
+/// An attempt at a scored model that waits for its first byte. The result is recorded on drop.
 #[derive(Debug)]
 pub(crate) struct ScoredAttempt<'a> {
     scores: &'a ModelScores,
@@ -54,7 +55,7 @@ impl ModelScores {
         Self { host: host.clone(), rng: Rng::new(host), seen: Lock::default(), sessions }
     }
 
-    /// The models of a group that a call may use, each with its bound there, in the order to try them.
+    /// Orders a group's usable models, each given with its cost bound.
     pub(crate) fn rank(
         &self,
         models: &[(&Arc<ModelCandidate>, &CostBound)],
@@ -79,7 +80,7 @@ impl ModelScores {
         ranked.into_iter().filter_map(|position| Some(Arc::clone(models.get(position)?.0))).collect()
     }
 
-    /// An attempt is sent; `None` where no score depends on it.
+    /// Registers an attempt that is being sent; `None` if its model is not scored.
     pub(crate) fn begin(
         &self,
         candidate: &ModelCandidate,
@@ -89,7 +90,7 @@ impl ModelScores {
         let model = candidate.is_scored.then(|| candidate.model.name.clone())?;
         let (began, mut seen) = (self.host.now(), self.seen.lock());
         if !seen.contains_key(&model) {
-            // So models that are configured no more go.
+            // This also removes models that are no longer configured.
             seen.retain(|_, (seen, _)| !seen.is_expired(began));
         }
         seen.entry(model.clone()).or_default().0.begin(context.stream, began);
@@ -103,7 +104,7 @@ impl ModelScores {
         })
     }
 
-    /// An answer that had begun broke off.
+    /// Records a response that was cut off after it started.
     pub(crate) fn record_truncation(&self, candidate: &ModelCandidate, tenant: &TenantName) {
         let now = self.host.now();
         if candidate.is_scored
@@ -116,7 +117,7 @@ impl ModelScores {
 }
 
 impl ScoredAttempt<'_> {
-    /// It has come to this.
+    /// Sets the attempt's result.
     pub(crate) fn end(mut self, started: &Result<StartedResponse, Box<CallError>>) {
         self.ending = match started {
             Ok(StartedResponse { rest: RemainingBody::Ended(tail), .. }) => {

@@ -1,5 +1,5 @@
-//! The attempt in progress, and the hop that it leaves when nobody else told of one: the node that was asked could not be
-//! reached, went away or had no place for the call, or the caller left before it told.
+//! Timing of the attempt in progress, and the hop that is recorded for it if no other node reported one: the node was
+//! unreachable, disconnected or had no slot, or the client disconnected first.
 
 use base::{Mono, Name};
 use edge_core::plan::UpstreamPath;
@@ -10,13 +10,13 @@ use wire::ledger::Outcome;
 use super::OpenCall;
 use crate::pipeline::observe::spans;
 
-/// An attempt in progress.
+/// Timing of an attempt in progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AttemptTimer {
     started: Mono,
-    /// When a connection to another node was in hand.
+    /// The time at which a connection to the other node was available.
     connected: Option<Mono>,
-    /// Hops of the attempts before it.
+    /// The number of hops of earlier attempts.
     earlier_hops: usize,
 }
 
@@ -25,7 +25,7 @@ impl AttemptTimer {
         Self { started: now, connected: None, earlier_hops }
     }
 
-    /// How long it took until `now`, in milliseconds, a part of one counted as one.
+    /// Milliseconds elapsed until `now`, rounded up.
     pub(super) fn busy_ms(&self, now: Mono) -> u32 {
         u32::try_from(now.since(self.started).as_micros().div_ceil(1_000)).unwrap_or(u32::MAX)
     }
@@ -36,7 +36,7 @@ impl AttemptTimer {
 }
 
 impl OpenCall {
-    /// The attempt in progress came to `tail`: its hops are the call's.
+    /// Ends the current attempt with `tail` and adds its hops to the call's.
     pub(super) fn finish_attempt(&mut self, tail: &CallTail, now: Mono) {
         let local_hop = self.local_hop(tail, now);
         let reported_key = tail.hops.last().and_then(|hop| hop.key.clone());
@@ -48,13 +48,13 @@ impl OpenCall {
         }
     }
 
-    /// Where the call's attempt of a number stands in its trace.
+    /// The trace context of the attempt with this number.
     pub(crate) fn span_of(&self, attempt: u16) -> TraceContext {
         let call = self.arrival.trace;
         if self.edge.tracer.is_exported(call) { call.nth(attempt) } else { call }
     }
 
-    /// The attempt in progress as this node saw it, when neither `tail` nor this node's own upstreams told a hop of it.
+    /// The current attempt as this node saw it, if neither `tail` nor a local upstream reported a hop.
     pub(crate) fn local_hop(&self, tail: &CallTail, now: Mono) -> Option<Hop> {
         let timer = self
             .current_attempt
@@ -67,7 +67,7 @@ impl OpenCall {
             upstream: self.target_node(&attempt.path).clone(),
             key: self.provider_key.clone(),
             result: match tail.code {
-                // What was answered stays answered when its caller leaves.
+                // A response that had started keeps its status if the client disconnects.
                 Some(code) if self.times.head.is_none() || tail.outcome != Outcome::CallerGone => Err(code),
                 Some(_) | None => Ok(self.status),
             },
@@ -77,7 +77,7 @@ impl OpenCall {
         })
     }
 
-    /// The node that an attempt asks.
+    /// The node that an attempt is sent to.
     pub(crate) fn target_node<'a>(&'a self, path: &'a UpstreamPath) -> &'a Name {
         match path {
             UpstreamPath::Local | UpstreamPath::Direct => &self.edge.node,

@@ -7,23 +7,22 @@ use wire::ledger::Outcome;
 
 use super::OpenCall;
 
-/// What a call comes to.
+/// The usage and cost of a call or an attempt, and each budget's charge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CallBill {
-    /// What it used, reported or estimated.
+    /// Reported or estimated usage.
     pub(super) usage: Usage,
     /// Whether `usage` is an estimate.
     pub(super) estimated: bool,
-    /// Which version of the model's price it is computed with.
+    /// Identifies the price version that was applied.
     pub(super) price_from: Option<WallMs>,
-    /// Money.
     pub(super) cost: NanoUsd,
-    /// What each budget pays.
+    /// The charge to each budget.
     pub(super) actual: Vec<(BudgetId, Amount)>,
 }
 
 impl CallBill {
-    /// The bill of a call that ended at `ended` as `tail` says.
+    /// The bill of a call that ended at `ended` with `tail`.
     pub(super) fn of(open: &OpenCall, tail: &CallTail, ended: Mono) -> Self {
         let operation = open.arrival.operation;
         let worked = match tail.outcome {
@@ -68,7 +67,7 @@ impl CallBill {
     }
 }
 
-/// What one attempt comes to in a budget's unit.
+/// One attempt's charge in a budget's unit.
 pub(super) const fn amount(unit: Unit, usage: &Usage, cost: NanoUsd) -> Amount {
     match unit {
         Unit::Requests => Amount(1),
@@ -86,8 +85,8 @@ impl OpenCall {
         bound.price(&attempt.candidate.model)
     }
 
-    /// What an upstream reported, and what it cannot know: the call's images, and how long the attempt took where that
-    /// costs, which is no longer than the call may.
+    /// Adds what an upstream cannot report: the call's images and, if time is priced, the attempt's duration up to the
+    /// call's timeout.
     pub(super) fn complete_usage(&self, usage: Usage, ended: Mono) -> Usage {
         let Some((attempt, bound)) = &self.attempt else { return usage };
         let timed = self.current_attempt.filter(|_| self.price().is_some_and(PriceVersion::counts_seconds));

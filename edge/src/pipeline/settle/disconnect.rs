@@ -1,7 +1,7 @@
-//! Settlement of a request whose client left.
+//! Settles a request whose client disconnected.
 //!
-//! It is immediate when nothing more can be learned. Otherwise a task waits a few seconds for the upstream's usage or for the
-//! serving node's tail. The request keeps its hold meanwhile, but not its concurrency slots.
+//! Settlement is immediate if nothing more can be learned. Otherwise a task waits a few seconds for the upstream's
+//! usage or for the serving node's tail. The request keeps its hold meanwhile, but not its concurrency slots.
 
 use std::mem;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use wire::ledger::Outcome;
 use super::{CallState, OpenCall, ended};
 
 impl OpenCall {
-    /// The caller left.
+    /// Settles now, or in a task once the usage is known.
     pub(super) fn on_disconnect(mut self: Box<Self>) {
         let now = self.edge.host.now();
         let progress = mem::replace(&mut self.progress, CallProgress::Unknown);
@@ -33,7 +33,7 @@ impl OpenCall {
         };
         self.in_flight = None;
         self.permit.release_slots();
-        // If the task is dropped, the account is closed with what is known so far.
+        // If the task is dropped, the call is settled with what is known so far.
         self.progress = CallProgress::Known(known.clone());
         let mut state = CallState(Some(self));
         drop(edge.host.spawn("left", async move {
@@ -44,8 +44,8 @@ impl OpenCall {
 }
 
 impl CallState {
-    /// Closes the account, as of `left_at`, with the tail that follows. The outcome stays the `known` one: an answer that
-    /// finished after its client left did not reach that client.
+    /// Settles, as of `disconnected_at`, with the tail that follows. The outcome stays the `known` one: a response that
+    /// finished after its client disconnected did not reach that client.
     async fn await_tail(&mut self, progress: CallProgress, known: CallTail, disconnected_at: Mono) {
         let (outcome, code) = (known.outcome, known.code);
         let tail = match progress {

@@ -22,7 +22,7 @@ impl OpenCall {
         tail.usage.filter(|usage| !self.lacks_input(usage) && (!reports_early || self.is_finished(tail)))
     }
 
-    /// Whether the upstream finished its answer, whether or not the client stayed for it.
+    /// Whether the upstream finished its response, whether or not the client stayed for it.
     pub(super) fn is_finished(&self, tail: &CallTail) -> bool {
         tail.outcome == Outcome::Complete || self.finished_after_leaving
     }
@@ -50,7 +50,7 @@ impl OpenCall {
         }
     }
 
-    /// Calibrates the model's estimates by a complete answer with reported usage.
+    /// Calibrates the model's estimates from a complete response with reported usage.
     pub(super) fn calibrate(&self, tail: &CallTail, ended: Mono) {
         let Some((attempt, bound)) = &self.attempt else { return };
         let is_sample = self.is_finished(tail) && self.arrival.operation != Operation::Realtime;
@@ -74,7 +74,7 @@ impl OpenCall {
         });
     }
 
-    /// An empty count of the answer's text.
+    /// An empty count of the response's text.
     pub(super) fn new_output(&self) -> OutputText {
         let counting = &self.edge.token_counter;
         let tokenizer =

@@ -1,4 +1,4 @@
-//! A session pays response by response: each gets a receipt of its own, and the budgets hold anew for the next.
+//! Bills a realtime session per response: each gets its own receipt, and the budgets then hold again for the next.
 
 use base::{Mono, RequestId, Tokens, Usage};
 use wire::call::CallTail;
@@ -9,7 +9,7 @@ use crate::pipeline::admission::thresholds;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::observe;
 
-/// What a session's earlier receipts cover.
+/// The totals that a session's earlier receipts cover.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PaidInstalments {
     pub(super) tokens: Tokens,
@@ -19,13 +19,13 @@ pub(super) struct PaidInstalments {
 }
 
 impl CallState {
-    /// Pays for one response, by an estimate where it reported no `usage`. Says whether the budgets hold for another.
+    /// Bills one response, by estimate if it reported no `usage`. Returns whether the budgets hold for another.
     pub(crate) async fn settle_instalment(&mut self, call: &ParsedCall, usage: Option<Usage>) -> bool {
         let Some(open) = self.0.as_deref_mut() else { return false };
         let (edge, ended) = (&open.edge, open.edge.host.now());
         let tail = CallTail { usage, ..CallTail::without_usage(Outcome::Complete, None, true, Vec::new()) };
         let mut bill = CallBill::of(open, &tail, ended);
-        // Budgets for overhead alone hold once for the whole session, so only those that pay for answers take the risk.
+        // Overhead-only budgets hold once for the whole session, so only budgets that pay for responses take the risk.
         for (budget, worst) in
             open.remaining_risk(&bill, &tail, ended).into_iter().flat_map(|risk| risk.actual)
         {

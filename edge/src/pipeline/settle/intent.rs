@@ -12,7 +12,7 @@ use super::{CallBill, CallState, OpenCall};
 use crate::budget::spool::intents::{AttemptIntent, HeldBudget, PROGRESS_INTERVAL, millis};
 
 impl CallState {
-    /// Records the attempt that is about to be dispatched; `queued` says that it may wait for a place at its upstream.
+    /// Records the attempt that is about to be dispatched; `queued` means that it may wait for a slot at its upstream.
     /// Returns whether it may be dispatched.
     pub(crate) fn record_intent(&mut self, queued: bool) -> bool {
         self.0.as_deref_mut().is_none_or(|open| open.record_intent(queued))
@@ -38,7 +38,7 @@ impl OpenCall {
         }
     }
 
-    /// No attempt is in flight any more.
+    /// Records that no attempt is in flight.
     pub(super) fn end_intent(&self) {
         self.edge.budgets.intents().attempt_ended(self.arrival.request);
     }

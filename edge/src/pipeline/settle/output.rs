@@ -9,7 +9,7 @@ const SAMPLE: usize = 4 * 1024;
 /// The same for a tokenizer from a file, which is up to 60 times slower.
 const SAMPLE_BY_FILE: usize = 1024;
 
-/// The text of one answer. Only its start is retained, and that is tokenized only on demand.
+/// The text of one response. Only its start is retained, and that is tokenized only on demand.
 #[derive(Debug)]
 pub(super) struct OutputText {
     estimate: TokenEstimator,

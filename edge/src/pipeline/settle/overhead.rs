@@ -1,6 +1,6 @@
-//! Spend is per attempt, the charge per call. A provider bills work whose answer never arrived: a timeout, a broken link, an
-//! answer that could not be used. The caller does not pay for it; the provider's budgets do, with a receipt of their own,
-//! and must hold anew before that provider is asked again. Without this, retries would overspend them.
+//! Overhead: failed attempts that a provider may bill anyway, after a timeout, a broken link or an unusable response.
+//! The client does not pay for them. The provider's budgets do, with a separate receipt, and must hold again before
+//! that provider is retried. Otherwise retries could overspend them.
 
 use base::{Code, Mono, Name, TenantName, Usage};
 use edge_core::plan::TargetAttempt;
@@ -11,8 +11,8 @@ use wire::ledger::{Outcome, Receipt, ReceiptKind};
 use super::{CallBill, CallState, OpenCall};
 
 impl CallState {
-    /// Has the budgets of the attempt's provider hold for it, where an earlier attempt used up what they held. Says
-    /// whether the attempt is covered.
+    /// Renews the holds of the attempt's provider budgets if an earlier attempt used them up. Returns whether the
+    /// attempt is covered.
     pub(crate) async fn renew_provider_holds(&mut self, attempt: &TargetAttempt) -> bool {
         let Some(open) = self.0.as_mut().filter(|open| !open.overhead.is_empty()) else { return true };
         let permit = &mut open.permit;
@@ -64,7 +64,8 @@ impl OpenCall {
     }
 }
 
-/// Providers do not bill what they refuse, by an error status or by an error in a success that says as much.
+/// Providers do not bill requests that they reject, whether by an error status or by an equivalent error in a
+/// successful response.
 fn may_be_billed(failed: &CallError) -> bool {
     let failure = &failed.failure;
     let refused = failure.upstream_status.is_some_and(|status| status >= 300)

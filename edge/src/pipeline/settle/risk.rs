@@ -40,7 +40,7 @@ impl OpenCall {
 
     /// The overhead of an estimated `bill`: the worst case beyond it. `None` when no provider's budget pays.
     ///
-    /// A budget's hold is settled once, so a budget that pays for answers too is charged its whole amount here.
+    /// A budget's hold is settled once, so a budget that also pays for responses is charged its whole amount here.
     pub(super) fn remaining_risk(&self, bill: &CallBill, tail: &CallTail, ended: Mono) -> Option<CallBill> {
         let (attempt, _bound) = self.attempt.as_ref().filter(|_| bill.estimated)?;
         let mut payers = self.permit.payers.iter().filter(|payer| payer.pays_overhead(attempt)).peekable();

@@ -1,5 +1,5 @@
-//! Which scenarios receipts tell. Callers choose the names, and central keeps hourly totals of each, so an edge tells at
-//! most so many of a tenant within an hour; the calls of all others are told as of one.
+//! Bounds the number of scenario names in receipts. Clients choose the names and central keeps hourly totals for each,
+//! so an edge reports a limited number per tenant and hour, and groups the rest under one name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,13 +7,13 @@ use std::time::Duration;
 use base::{Mono, Name, TenantName};
 use runtime::Lock;
 
-/// Scenarios of one tenant that are told within an hour.
+/// Distinct scenarios reported per tenant and hour.
 const MAX_PER_HOUR: usize = 1_000;
-/// Stands for all scenarios beyond.
+/// Replaces all scenario names beyond the limit.
 const OVERFLOW_NAME: &str = "_more";
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// The scenarios told since an hour began.
+/// The scenarios reported in the current hour.
 #[derive(Debug, Default)]
 pub(crate) struct ScenarioLimiter(Lock<HourlyScenarios>);
 
@@ -24,7 +24,7 @@ struct HourlyScenarios {
 }
 
 impl ScenarioLimiter {
-    /// What the receipt of a call tells that said it belongs to `said`.
+    /// The scenario name for the receipt of a call that named `requested`.
     pub(crate) fn receipt_name(
         &self,
         tenant: &TenantName,
@@ -43,7 +43,7 @@ impl ScenarioLimiter {
         if of_tenant.len() < MAX_PER_HOUR {
             of_tenant.insert(requested.clone());
             if of_tenant.len() == MAX_PER_HOUR {
-                tracing::warn!(%tenant, most = MAX_PER_HOUR, "receipts of this hour tell no more scenarios of a tenant");
+                tracing::warn!(%tenant, most = MAX_PER_HOUR, "a tenant reached the hourly limit of scenario names; further ones are reported as `_more`");
             }
             return Some(requested.clone());
         }

@@ -14,7 +14,7 @@ use crate::pipeline::services::Edge;
 use crate::pipeline::upload::MultipartForm;
 use crate::rejection::Rejection;
 
-/// What is asked: the body, whole and within bounds.
+/// Reads the complete request body within its limits and parses it.
 pub(crate) async fn read_call(
     edge: &Edge,
     arrival: &Arrival,
@@ -43,7 +43,7 @@ pub(crate) async fn read_call(
     Ok(call)
 }
 
-/// A body that is held in memory, within the share of the caller's tenant.
+/// Buffers a body in memory, within the tenant's share of the memory budget.
 pub(crate) async fn read_body(
     edge: &Edge,
     caller: &identity::Caller,

@@ -1,5 +1,5 @@
-//! Where an upload lies while its call lasts: in memory while it is small, else in a file without a name, which is gone with its
-//! last reader or with the process. Nothing is synced.
+//! Temporary storage of an upload during its call: in memory while it is small, else in an unlinked file that
+//! disappears with its last reader or with the process. Nothing is synced.
 
 use std::io;
 use std::ops::Range;
@@ -18,7 +18,7 @@ use crate::rejection::Rejection;
 /// Bytes that are written or read at once.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
-/// The node's room for uploads.
+/// The node's directory and byte quota for uploads.
 #[derive(Debug)]
 pub(crate) struct TempStorage {
     pub(crate) host: Host,
@@ -26,7 +26,7 @@ pub(crate) struct TempStorage {
     pub(crate) quota: MemoryBudget,
 }
 
-/// An upload as it arrives.
+/// Writes one incoming upload.
 #[derive(Debug)]
 pub(crate) struct UploadWriter<'a> {
     storage: &'a TempStorage,
@@ -36,7 +36,7 @@ pub(crate) struct UploadWriter<'a> {
     held: BodyBuffer,
 }
 
-/// Bytes that can be read again and again. Cheap to clone.
+/// Bytes in memory or on disk that can be read repeatedly. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) enum StoredBytes {
     Memory(Bytes),
@@ -50,14 +50,14 @@ impl TempStorage {
         UploadWriter { storage: self, file: None, written: 0, buffer: Vec::new(), held }
     }
 
-    /// In a task of its own, so that a caller who leaves does not come between making a name and removing it.
+    /// Creates an unlinked file. Runs in its own task, so that cancellation cannot come between creating and unlinking.
     async fn create(&self) -> io::Result<Box<dyn DiskFile>> {
         let (disk, dir) = (Arc::clone(self.host.disk()), self.dir.clone());
         let path = dir.join(format!("upload-{:032x}", self.host.random_u128()));
         let creating = self.host.spawn("scratch", async move {
             disk.create_dir_all(&dir).await?;
             let file = disk.open(&path, OpenMode::Create).await?;
-            // A name that stays is swept at the next start.
+            // A leftover file is removed at the next start.
             drop(disk.remove(&path).await);
             Ok(file)
         });
@@ -107,12 +107,12 @@ impl StoredBytes {
         Payload::stored(range.end - range.start, move || stored.read(range.clone(), CHUNK_BYTES))
     }
 
-    /// The first bytes of a range, `most` of them.
+    /// Up to `limit` bytes from the start of a range.
     pub(crate) async fn read_prefix(&self, range: Range<u64>, limit: usize) -> io::Result<Bytes> {
         Ok(self.read(range, limit).try_next().await?.unwrap_or_default())
     }
 
-    /// A range in pieces of exactly `step` bytes, but for the last.
+    /// Reads a range in chunks of exactly `step` bytes, except for the last.
     pub(crate) fn read(&self, range: Range<u64>, step: usize) -> ChunkStream {
         let (stored, end) = (self.clone(), range.end);
         stream::iter(range.step_by(step))

@@ -1,4 +1,4 @@
-//! The tables `[geo]` and `[dns]`, one function a table, and what must hold between their parts.
+//! Reads and cross-validates the `[geo]` and `[dns]` tables, with one function per table.
 
 use std::path::PathBuf;
 
@@ -9,24 +9,24 @@ use super::{DnsConfig, DnsEdge, DnsRegion, SecondAddress, ServiceName, StaticRec
 use crate::DomainName;
 use crate::records::LONG_TTL;
 
-/// Regions at most; their ranks are bytes.
+/// Maximum number of regions; their ranks must fit a byte.
 const MAX_REGIONS: usize = 128;
 
-/// Names of each kind at most.
+/// Maximum number of names of each kind.
 const MAX_NAMES: usize = 4_096;
 
-/// Entries of any other list at most.
+/// Maximum length of any other list.
 const MAX_LIST_LEN: usize = 16;
 
-/// More than a busy resolver asks for names that it keeps, and half a megabit of addresses at a victim.
+/// More than a busy caching resolver sends, and only half a megabit per second at the victim of a reflection attack.
 const DEFAULT_ANSWERS_PER_S: u32 = 500;
 
-/// Reads the table `[geo]`; what is wrong is left with `fields`.
+/// Reads the `[geo]` table. Errors are recorded in `fields`.
 pub fn databases(fields: &mut FieldReader<'_, '_>) -> Option<Vec<PathBuf>> {
     list(fields, "databases", path, 1..=MAX_LIST_LEN)
 }
 
-/// Reads the table `[dns]`; what is wrong is left with `fields`.
+/// Reads the `[dns]` table. Errors are recorded in `fields`.
 pub fn dns(fields: &mut FieldReader<'_, '_>) -> Option<DnsConfig> {
     let listen = list(fields, "listen", address, 1..=MAX_LIST_LEN);
     let zone = fields.required("zone", domain);
@@ -100,12 +100,12 @@ fn service(
     let second = fields.or("second", second, SecondAddress::Always);
     let regions = fields.list("regions", word)?;
     if regions.as_ref().is_some_and(Vec::is_empty) {
-        fields.invalid("regions", "may not be empty; name some, or remove it for all");
+        fields
+            .invalid("regions", "may not be empty; list at least one region, or remove the field to use all");
     }
     for name in regions.iter().flatten() {
         if known.is_some_and(|known| known.iter().all(|region| region.name != *name)) {
-            fields
-                .invalid("regions", format!("{name} is none of `dns.regions`; correct it, or add it there"));
+            fields.invalid("regions", format!("{name} is not in `dns.regions`; correct it, or add it there"));
         }
     }
     Some(ServiceName { name: name?, regions, port: port?, http3: http3?, second: second? })
@@ -123,7 +123,10 @@ fn fixed(
     let caa = list(fields, "caa", issuer, 0..=MAX_LIST_LEN);
     let fixed = StaticRecords { name: name?, ttl_s: ttl_s?, addresses: addresses?, txt: txt?, caa: caa? };
     if !fixed.addresses.is_empty() && services.unwrap_or_default().iter().any(|one| one.name == fixed.name) {
-        fields.invalid("addresses", "are those of edges for a name of `dns.names`; remove them here");
+        fields.invalid(
+            "addresses",
+            "cannot be set for a name in `dns.names`, which resolves to edges; remove them here",
+        );
     }
     Some(fixed)
 }
@@ -131,7 +134,7 @@ fn fixed(
 fn name_in(fields: &mut FieldReader<'_, '_>, zone: Option<&DomainName>) -> Option<DomainName> {
     let name = fields.required("name", domain)?;
     if let Some(zone) = zone.filter(|zone| !zone.contains(name.name())) {
-        fields.invalid("name", format!("is outside the zone; write the whole name, ending in {zone}"));
+        fields.invalid("name", format!("is outside the zone; use the full name, ending in {zone}"));
     }
     Some(name)
 }

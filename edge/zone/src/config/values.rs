@@ -1,4 +1,4 @@
-//! Single values and lists of the configuration, each with its bounds and the words for who breaks them.
+//! Parsers for configuration values and lists, with their limits and error messages.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -14,10 +14,10 @@ use settings::{
 use super::SecondAddress;
 use crate::DomainName;
 
-/// Bytes of a text; a name's all fit one message.
+/// Maximum bytes of a TXT or CAA value, so that all values of a name fit one message.
 const MAX_TEXT_BYTES: usize = 2_048;
 
-/// Reads a whole TOML file.
+/// Parses a complete TOML file.
 pub(crate) fn parse<T>(
     file: &str,
     contents: &str,
@@ -43,7 +43,7 @@ pub(crate) fn parse<T>(
     read.filter(|_| faults.is_empty()).ok_or(faults)
 }
 
-/// A list of an `allowed` length; one that is absent is empty.
+/// Reads a list whose length is in `allowed`. A missing list is empty.
 pub(super) fn list<T>(
     fields: &mut FieldReader<'_, '_>,
     name: &'static str,
@@ -65,7 +65,7 @@ pub(crate) fn count<T>(
     }
     fields.invalid(
         name,
-        format!("has {} entries; give from {} to {}", items.len(), allowed.start(), allowed.end()),
+        format!("has {} entries; expected {} to {}", items.len(), allowed.start(), allowed.end()),
     );
     None
 }
@@ -84,7 +84,7 @@ pub(super) fn distinct<T: Ord + Display>(
 pub(super) fn domain(value: &SettingValue) -> Result<DomainName, String> {
     let text = text(value)?;
     DomainName::new(&text).ok_or_else(|| {
-        format!("{text:?} is no domain name; write labels of up to 63 letters, digits, - and _ between dots")
+        format!("{text:?} is not a valid domain name; use dot-separated labels of up to 63 letters, digits, - and _")
     })
 }
 
@@ -92,7 +92,7 @@ pub(super) fn ip(value: &SettingValue) -> Result<IpAddr, String> {
     let text = text(value)?;
     let address = text.parse().ok().filter(|address: &IpAddr| !address.is_unspecified());
     address.ok_or_else(|| {
-        format!("{text:?} is no address to reach; write one without a port, such as 192.0.2.1")
+        format!("{text:?} is not a reachable IP address; give one without a port, such as 192.0.2.1")
     })
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn decimal(value: &SettingValue) -> Option<f64> {
     number(value).ok()?.parse().ok()
 }
 
-/// Below 5 seconds resolvers have floors of their own.
+/// The minimum is 5 seconds, because resolvers apply their own floors below that.
 pub(super) fn ttl(value: &SettingValue) -> Result<u32, String> {
     let seconds = whole(value).ok().filter(|seconds| (5..=86_400).contains(seconds));
     seconds.ok_or_else(|| "must be seconds from 5 to 86400".to_owned())

@@ -95,8 +95,8 @@ fn a_service_tier_scales_tokens_and_leaves_fees() {
 }
 
 proptest! {
-    /// What a strict budget rests on: however a call's tokens split into kinds, and whichever tier its input reaches, it
-    /// costs no more than what was held for a call that is at least as large.
+    /// Strict budgets depend on this: for any split into kinds of tokens and any tier, a call costs no more than the
+    /// hold of a call that is at least as large.
     #[test]
     fn no_cost_exceeds_the_bound_of_a_larger_call(
         version in version(), usage in usage(), more in (0u64..1 << 20, 0u64..1 << 20, 0u32..9, 0u32..99),
@@ -114,7 +114,7 @@ proptest! {
         prop_assert!(version.cost(&usage) <= version.upper_bound(&most));
     }
 
-    /// Against the reference: every token by itself.
+    /// Compares with a reference that prices each token separately.
     #[test]
     fn a_cost_is_the_sum_of_its_tokens(rates in rates(), usage in small_usage()) {
         let of = |rate: Option<NanoUsd>, plain: NanoUsd| u128::from(rate.unwrap_or(plain).0);

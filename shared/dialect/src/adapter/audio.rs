@@ -1,4 +1,4 @@
-//! Sound at mapped APIs. The text of an answer is a transcript, or a recording in base64.
+//! Audio for mapped APIs. The response text is a transcript or base64-encoded audio.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,10 +9,10 @@ use super::json::object;
 use crate::canon::{ChatResponse, ContentPart};
 use crate::openai::{BadResponseError, StreamReadError};
 
-/// Decodes base64 that comes in pieces, each padded by itself or cut anywhere.
+/// Incremental base64 decoder. Chunks may be padded individually or split at any point.
 #[derive(Debug, Default)]
 pub(super) struct Base64Decoder {
-    /// Fewer than four characters.
+    /// Undecoded remainder of fewer than four characters.
     carry: Vec<u8>,
 }
 
@@ -30,7 +30,7 @@ impl Base64Decoder {
         Ok(())
     }
 
-    /// Padding may be left out at the end.
+    /// Decodes the remainder, whose padding may be missing.
     pub(super) fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), StreamReadError> {
         self.push(&"=".repeat((4 - self.carry.len()) % 4), out)
     }

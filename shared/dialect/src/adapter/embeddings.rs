@@ -1,4 +1,4 @@
-//! Embeddings at adapted APIs: texts go there, and vectors come back as OpenAI's numbers.
+//! Embeddings for adapted APIs: writes text inputs, and converts the returned vectors to OpenAI's float format.
 
 use bytes::Bytes;
 use serde::Deserialize as _;
@@ -12,10 +12,10 @@ use crate::openai::{BadResponseError, VectorEncoding, write_embeddings};
 use crate::{cohere, mapped};
 
 impl ApiAdapter {
-    /// Writes texts to be embedded. A text that is too long is to be refused, not cut.
+    /// Writes an embeddings request that asks the upstream to reject overlong input instead of truncating it.
     ///
     /// # Errors
-    /// [`ConversionError`] names what the API cannot express.
+    /// [`ConversionError`] names the field that the API cannot express.
     pub fn write_embeddings_call(
         &self,
         embed: &EmbeddingsCall,
@@ -39,7 +39,7 @@ impl ApiAdapter {
             Self::Responses | Self::Bedrock => {
                 return Err(ConversionError::new(
                     "model",
-                    "speaks an API without embeddings; name one that embeds",
+                    "uses an API without embeddings; choose an embedding model",
                 ));
             }
         };
@@ -78,7 +78,7 @@ fn text(input: &EmbedInput, losses: &mut LossReport) -> Result<Value, Conversion
     let EmbedInput::Text { text, title } = input else {
         return Err(ConversionError::new(
             "input",
-            "holds tokens, which this model's API does not take; send texts",
+            "contains token ids, which this model's API does not accept; send strings",
         ));
     };
     if title.is_some() {

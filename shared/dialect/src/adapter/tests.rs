@@ -1,4 +1,4 @@
-//! Adapted APIs: what they are sent, and what comes of their streams however the network cuts them.
+//! Tests of adapted APIs: the requests sent to them, and their streams under arbitrary read boundaries.
 
 mod cohere_ollama;
 mod fuzz;
@@ -170,7 +170,7 @@ fn transcoded(adapter: &ApiAdapter, reads: &[&[u8]], in_order: bool) -> (String,
     (String::from_utf8(chunks.concat()).unwrap(), transcoder.fault().cloned())
 }
 
-/// As a caller of another API would have it.
+/// Returns the response as a client of another API receives it.
 fn answer(adapter: &ApiAdapter, stream: &[u8]) -> ChatResponse {
     let (mut reader, mut events, mut gather) =
         (crate::UpstreamStreamReader::new(UpstreamApi::Openai), Vec::new(), ResponseAssembler::default());

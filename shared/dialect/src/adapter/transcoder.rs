@@ -1,5 +1,5 @@
-//! An adapted API's stream as chunks of a chat completion, as it comes. The end mark is written only where the API said that
-//! the answer is whole.
+//! Incrementally converts an adapted API's stream to chat completion chunks. The end marker is written only if the API
+//! reported the response as complete.
 
 use bytes::Bytes;
 use wire::catalog::mapping::MappedFraming;
@@ -14,7 +14,7 @@ use crate::openai::StreamReadError;
 use crate::openai::chat::{OpenaiResponseDefaults, OpenaiStreamWriter};
 use crate::{bedrock, cohere, mapped, ollama};
 
-/// Transcodes one stream.
+/// Converts one stream of an adapted API to chat completion chunks.
 #[derive(Debug)]
 pub struct StreamTranscoder {
     frames: FrameSplitter,
@@ -22,7 +22,7 @@ pub struct StreamTranscoder {
     builder: EventBuilder,
     tally: UsageTracker,
     writer: OpenaiStreamWriter,
-    /// Where the text is a recording, and no chunks are written.
+    /// Set when the text is base64 audio, which is decoded instead of written as chunks.
     audio: Option<Base64Decoder>,
     fault: Option<StreamReadError>,
 }
@@ -45,8 +45,9 @@ enum AdapterReader {
 }
 
 impl StreamTranscoder {
-    /// Of the answer to a call for a stream; `limit` bounds an event in bytes. `None` when it is a whole answer: the API has
-    /// no streams, or they are no JSON and the answer is `labelled_json`.
+    /// Creates a transcoder for the response to a streaming call; `limit` is the maximum event size in bytes. Returns
+    /// `None` if the response is non-streaming: the API has no streams, or its streams are not JSON and the response is
+    /// `labelled_json`.
     #[must_use]
     pub fn new(
         adapter: &ApiAdapter,
@@ -84,28 +85,28 @@ impl StreamTranscoder {
         })
     }
 
-    /// The same for speech: it gives the recording's bytes, not chunks.
+    /// Switches to speech output: raw audio bytes instead of chunks.
     #[must_use]
     pub fn into_audio(self) -> Self {
         Self { audio: Some(Base64Decoder::default()), ..self }
     }
 
-    /// Whether the API said why the answer ended.
+    /// Whether the API reported a stop reason and no error occurred.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.builder.is_stopped() && self.fault.is_none()
     }
 
-    /// The whole chunks that the next bytes come to, up to a [fault](Self::fault).
+    /// Consumes the next bytes and returns the complete chunks that they yield, up to any [error](Self::fault).
     pub fn push(&mut self, read: &Bytes) -> Bytes {
         self.read(read);
         self.drain_output()
     }
 
-    /// The last chunks. `in_order`: the body ended as HTTP has it end, and did not break off.
+    /// Returns the final chunks. `clean_end` means that the HTTP body ended normally and was not truncated.
     pub fn close(&mut self, clean_end: bool) -> Bytes {
         if clean_end {
-            // The last event may lack its line ends.
+            // The last event may lack its line terminators.
             if !matches!(self.frames, FrameSplitter::Aws(_)) {
                 self.read(&Bytes::from_static(b"\n\n"));
             }
@@ -120,7 +121,7 @@ impl StreamTranscoder {
         self.drain_output()
     }
 
-    /// Of a stream that has not ended well: the latest report, and a token for each byte written since.
+    /// Returns the usage of an incomplete stream: the latest report plus one token per byte written since.
     #[must_use]
     pub fn usage(&self) -> Option<base::Usage> {
         self.tally.usage(false)
@@ -132,7 +133,7 @@ impl StreamTranscoder {
         self.tally.unreported(false)
     }
 
-    /// Why nothing more is read.
+    /// Returns the error that stopped the stream.
     #[must_use]
     pub const fn fault(&self) -> Option<&StreamReadError> {
         self.fault.as_ref()
@@ -186,7 +187,7 @@ impl FrameSplitter {
         }
     }
 
-    /// Whether the framing holds.
+    /// Passes each complete message to `take`. Returns false on a framing error.
     fn push(&mut self, read: &Bytes, mut take: impl FnMut(EventStreamMessage<'_>)) -> bool {
         let mut plain = |payload: &[u8], failed| take(EventStreamMessage { kind: b"", failed, payload });
         match self {

@@ -1,14 +1,14 @@
-//! The answer to the question how many tokens a call has.
+//! Token count responses.
 
 use serde_json::{Value, json};
 
 use super::error::upstream_error;
 use crate::openai::BadResponseError;
 
-/// Reads a target's count.
+/// Parses an upstream's token count.
 ///
 /// # Errors
-/// [`BadResponseError`] when it is none.
+/// [`BadResponseError`] if the body is not a valid response.
 pub fn read_token_count(body: &[u8]) -> Result<u64, BadResponseError> {
     let root: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
     if root.get("error").is_some_and(|error| !error.is_null()) {
@@ -17,7 +17,7 @@ pub fn read_token_count(body: &[u8]) -> Result<u64, BadResponseError> {
     root.get("input_tokens").and_then(Value::as_u64).ok_or(BadResponseError::Malformed)
 }
 
-/// Writes a count for a caller.
+/// Writes a token count for a client.
 #[must_use]
 pub fn write_token_count(tokens: u64) -> Vec<u8> {
     json!({"input_tokens": tokens}).to_string().into_bytes()

@@ -1,4 +1,4 @@
-//! Errors in the shape of the Messages API: read from upstreams, written to callers.
+//! Reads upstream errors and writes client errors in the format of the Messages API.
 
 use base::Code;
 use bytes::Bytes;
@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use crate::openai::{self, UpstreamError};
 
-/// Reads an error body, or the payload of an `error` event; `None` when it is not one. [`UpstreamError::error_code`] knows the
-/// types of this API.
+/// Parses an error body or the payload of an `error` event; `None` if it is not an error. [`UpstreamError::error_code`]
+/// recognizes this API's error types.
 #[must_use]
 pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
     openai::upstream_error(body)
@@ -23,30 +23,31 @@ struct AnthropicErrorBody<'a> {
 struct AnthropicErrorDetail<'a> {
     r#type: &'static str,
     message: &'a str,
-    /// Which of the gateway's errors it is; no member of the API's own.
+    /// The gateway's error code; an extension to the API.
     code: &'static str,
-    /// The field at fault; no member of the API's own.
+    /// The offending field; an extension to the API.
     #[serde(skip_serializing_if = "Option::is_none")]
     param: Option<&'a str>,
 }
 
-/// An error body for the caller.
+/// Builds an error body for the client.
 #[must_use]
 pub fn error_body(code: Code, message: &str, param: Option<&str>) -> Bytes {
     let message = client_message(code, message);
     let inner = AnthropicErrorDetail { r#type: kind(code), message: &message, code: code.as_str(), param };
-    // Texts only: writing them cannot fail.
+    // Serializing strings cannot fail.
     Bytes::from(serde_json::to_vec(&AnthropicErrorBody { r#type: "error", error: inner }).unwrap_or_default())
 }
 
-/// The event that ends a stream in failure. No `message_stop` follows: it would say that the answer is whole.
+/// Builds the event that ends a failed stream. No `message_stop` follows, because that would mark the response as
+/// complete.
 #[must_use]
 pub fn error_event(code: Code, message: &str) -> Bytes {
     let body = error_body(code, message, None);
     [&b"event: error\ndata: "[..], &body, b"\n\n"].concat().into()
 }
 
-/// Callers of this API know an overflow by its words: agents compact on these only.
+/// Adds "prompt is too long" to context overflows. Agents using this API compact their context only on that phrase.
 fn client_message(code: Code, message: &str) -> String {
     let known = message.to_ascii_lowercase().contains("prompt is too long");
     match code {

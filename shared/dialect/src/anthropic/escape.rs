@@ -1,17 +1,17 @@
-//! Two things that the Messages API has no place for, in places that it has: ids of tool calls with characters that it refuses,
-//! and signatures that another provider put on a call of a tool.
+//! Encodes two things that the Messages API cannot represent: tool call ids with characters that it rejects, and
+//! signatures that another provider attached to a tool call.
 //!
-//! Both are pure functions of what they stand for, so that every turn of a conversation, in every region, says the same.
+//! Both encodings are pure functions, so every turn of a conversation gets the same result in every region.
 
 use std::borrow::Cow;
 
-/// Begins each id that is spelt otherwise. An id that begins so by itself is spelt otherwise too, so that no two ids meet.
+/// Prefix of escaped ids. An id that already has this prefix is escaped too, so distinct ids never collide.
 const ESCAPE_PREFIX: &str = "esc-";
 
-/// Begins the signature of a thought that stands for the signature of the call after it.
+/// Prefix of a thinking block's signature that carries the signature of the following tool call.
 const TOOL_SIGNATURE_PREFIX: &str = "of-call:";
 
-/// The id as this API takes it, of letters, digits, `_` and `-`.
+/// Escapes an id to the characters that this API accepts: letters, digits, `_` and `-`.
 pub(super) fn id(id: &str) -> Cow<'_, str> {
     let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     if !id.is_empty()
@@ -31,12 +31,13 @@ pub(super) fn id(id: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// A call's signature as that of an empty thought before it: callers give thoughts back unchanged.
+/// Wraps a tool call's signature for an empty thinking block before the call. Clients send thinking blocks back
+/// unchanged.
 pub(super) fn wrap_tool_signature(signature: &str) -> String {
     format!("{TOOL_SIGNATURE_PREFIX}{signature}")
 }
 
-/// The call's signature that a thought stands for.
+/// Extracts the tool call signature that a thinking block carries.
 pub(super) fn unwrap_tool_signature(signature: &str) -> Option<&str> {
     signature.strip_prefix(TOOL_SIGNATURE_PREFIX)
 }

@@ -1,10 +1,10 @@
-//! How Anthropic tells callers what a rate lets pass: `anthropic-ratelimit-…`, for requests and for tokens.
+//! Anthropic's rate limit headers (`anthropic-ratelimit-…`) for requests and tokens.
 
 use base::WallMs;
 
 use crate::openai::RateLimitInfo;
 
-/// Names and values of the headers; `now` is what the times of day are counted from.
+/// Returns the header names and values. Reset timestamps are computed from `now`.
 #[must_use]
 pub fn rate_headers(
     requests: Option<RateLimitInfo>,
@@ -32,7 +32,7 @@ pub fn rate_headers(
     headers(REQUEST_HEADERS, requests).chain(headers(TOKEN_HEADERS, tokens)).collect()
 }
 
-/// Seconds since 1970 as RFC 3339 writes them.
+/// Formats Unix seconds as RFC 3339.
 fn format_rfc3339(seconds: u64) -> String {
     let (days, of_day) = (seconds / 86_400, seconds % 86_400);
     // Days to civil date: years begin in March, eras of 400 years have 146,097 days.

@@ -1,12 +1,12 @@
-//! The models that can be asked for, as `GET /v1/models` lists them.
+//! The model list of `GET /v1/models` in Anthropic's format.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-/// When a model was made; nothing is known of it.
+/// Placeholder, since a model's creation time is unknown.
 const CREATED: &str = "1970-01-01T00:00:00Z";
 
-/// The whole list, as one page.
+/// Writes the full model list as a single page.
 #[must_use]
 pub fn models_list(names: &[&str]) -> Bytes {
     let data: Vec<_> = names.iter().map(|name| entry(name)).collect();
@@ -14,7 +14,7 @@ pub fn models_list(names: &[&str]) -> Bytes {
     page.to_string().into()
 }
 
-/// One of them.
+/// Writes a single model.
 #[must_use]
 pub fn model(name: &str) -> Bytes {
     entry(name).to_string().into()

@@ -1,4 +1,4 @@
-//! What a model has written in a stream: the texts of its events.
+//! Extracts the text that the model generated from stream events.
 
 use std::borrow::Cow;
 
@@ -26,8 +26,8 @@ struct GeneratedFields<'a> {
     partial_json: Option<Cow<'a, str>>,
 }
 
-/// Hands every text in whole `events` to `take`, in order: what is said, thought and asked of tools. What cannot be read says
-/// nothing.
+/// Passes each generated text in complete `events` to `take`, in order: content, reasoning and tool calls. Unparsable
+/// events are skipped.
 pub fn for_each_output_text(events: &[u8], mut take: impl FnMut(&str)) {
     for line in read_event(events).data.lines() {
         let Ok(Payload { content_block, delta }) = serde_json::from_slice(line) else { continue };

@@ -1,4 +1,4 @@
-//! A caller's request as a canonical call.
+//! Parses a client's request into a canonical call.
 
 mod block;
 mod options;
@@ -9,20 +9,17 @@ use serde_json::Value;
 use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader};
 use crate::openai::scan;
 
-/// Fields that make another call of it, which no other API could serve.
+/// Fields that change the meaning of the call and that no other API can serve.
 const PROVIDER_ONLY_FIELDS: [(&str, &str); 3] = [
-    ("mcp_servers", "are connected to by their own provider only; leave it out or ask that provider's model"),
-    ("container", "runs at its own provider only; leave it out or ask that provider's model"),
-    (
-        "inference_geo",
-        "names a place that only its own provider knows; leave it out or ask that provider's model",
-    ),
+    ("mcp_servers", "works only at its own provider; remove it or use that provider's model"),
+    ("container", "works only at its own provider; remove it or use that provider's model"),
+    ("inference_geo", "names a provider-specific region; remove it or use that provider's model"),
 ];
 
-/// Reads a request for an answer.
+/// Parses a Messages request.
 ///
 /// # Errors
-/// [`ConversionError`] names the field that is not of this API, or that no other API could carry.
+/// [`ConversionError`] names the field that is invalid or that no other API can express.
 pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
     let mut body = parse_body(body)?;
     let max_tokens = body.count("max_tokens")?;
@@ -30,7 +27,7 @@ pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, Conve
     if max_tokens == 0 {
         return Err(ConversionError::new(
             "max_tokens",
-            "asks for no answer, which only its own provider serves; ask for 1 or more",
+            "is 0, which only Anthropic's own API supports; send 1 or more",
         ));
     }
     let stream = body.flag("stream")?.unwrap_or(false);
@@ -38,10 +35,10 @@ pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, Conve
     read(body, call, losses)
 }
 
-/// Reads a request to count a call's tokens: the call without what its count does not depend on.
+/// Parses a token count request, which is a call without the fields that do not affect the count.
 ///
 /// # Errors
-/// [`ConversionError`], as [`read_call`].
+/// [`ConversionError`], as for [`read_call`].
 pub fn read_count(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
     read(parse_body(body)?, ChatCall::default(), losses)
 }

@@ -1,7 +1,7 @@
-//! A target's stream as canonical events.
+//! Reads an upstream's stream as canonical events.
 //!
-//! Only a stop reason or the stop of the message prove that an answer is whole. Events and blocks of types not known here are
-//! passed over, as the API's versioning asks of its readers.
+//! Only a stop reason or `message_stop` proves that a response is complete. Unknown event and block types are skipped,
+//! as the API's versioning policy requires.
 
 mod block;
 
@@ -16,10 +16,10 @@ use super::usage::UsageReports;
 use crate::canon::{ChatEvent, ConversionError, ObjectReader};
 use crate::openai::StreamReadError;
 
-/// Most blocks that are open at once; the API itself opens one after the other.
+/// Maximum number of blocks open at once. The API itself opens them one at a time.
 const MAX_OPEN_BLOCKS: usize = 128;
 
-/// Reads one stream.
+/// Reads the events of one upstream stream.
 #[derive(Debug, Default)]
 pub struct AnthropicStreamReader {
     started: bool,
@@ -27,15 +27,15 @@ pub struct AnthropicStreamReader {
     ended: bool,
     usage: UsageReports,
     open: BTreeMap<u64, IncomingBlock>,
-    /// How many parts began.
+    /// Number of parts started.
     parts: u32,
 }
 
 impl AnthropicStreamReader {
-    /// Reads the payload of one event; `kind` is its type outside of the payload.
+    /// Reads one event's payload; `kind` is the SSE event type.
     ///
     /// # Errors
-    /// [`StreamReadError`] when it is an error, or no event of this API. Nothing more is to be read then.
+    /// [`StreamReadError`] if the event is an error or is malformed. Do not read further after an error.
     pub fn read(
         &mut self,
         kind: Option<&[u8]>,
@@ -43,7 +43,7 @@ impl AnthropicStreamReader {
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), StreamReadError> {
         let data = data.trim_ascii();
-        // Some servers that speak like it end as chat completions do; that mark proves nothing here.
+        // Some compatible servers end with `[DONE]`, which proves nothing in this API.
         if self.ended || data.is_empty() || data == b"[DONE]" {
             return Ok(());
         }
@@ -63,10 +63,10 @@ impl AnthropicStreamReader {
         self.event(&event_type, &mut payload, events).map_err(malformed)
     }
 
-    /// The stream's body ended.
+    /// Handles the end of the stream's body.
     ///
     /// # Errors
-    /// [`StreamReadError::Truncated`] when the answer is not whole.
+    /// [`StreamReadError::Truncated`] if the response is incomplete.
     pub fn close(&mut self, events: &mut Vec<ChatEvent>) -> Result<(), StreamReadError> {
         match (self.ended, self.stopped) {
             (true, _) => Ok(()),
@@ -78,13 +78,13 @@ impl AnthropicStreamReader {
         }
     }
 
-    /// Whether the answer is whole: it said why it ended.
+    /// Whether a stop reason was received.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.stopped
     }
 
-    /// Whether a block of this index is open.
+    /// Whether the block with this index is open.
     pub(crate) fn is_open(&self, index: u64) -> bool {
         self.open.contains_key(&index)
     }
@@ -105,7 +105,7 @@ impl AnthropicStreamReader {
                 self.end(events);
                 Ok(())
             }
-            "message_stop" => Err(ConversionError::new("type", "ends a message that never said why")),
+            "message_stop" => Err(ConversionError::new("type", "ends a message without a stop reason")),
             "ping" => {
                 events.push(ChatEvent::Ping);
                 Ok(())
@@ -188,13 +188,13 @@ impl AnthropicStreamReader {
                 block.close(events);
                 Ok(())
             }
-            // It ended with the message, which some servers close first.
+            // The block was closed with the message, which some servers end first.
             None if self.stopped => Ok(()),
             None => Err(ConversionError::new("index", "names no open block")),
         }
     }
 
-    /// What is said of the whole message: what it used, and at last why it ended.
+    /// Handles `message_delta`: usage and, finally, the stop reason.
     fn message(
         &mut self,
         payload: &mut ObjectReader,
@@ -215,7 +215,7 @@ impl AnthropicStreamReader {
         Ok(())
     }
 
-    /// Blocks that the target forgot to close ended with the message.
+    /// Closes the blocks that the upstream left open at the end of the message.
     fn close_all(&mut self, events: &mut Vec<ChatEvent>) {
         for block in std::mem::take(&mut self.open).into_values() {
             block.close(events);

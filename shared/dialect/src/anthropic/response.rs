@@ -1,4 +1,4 @@
-//! Whole answers, read from a target and written to a caller.
+//! Reads non-streaming responses from upstreams and writes them for clients.
 
 use serde_json::{Map, Value, json};
 
@@ -8,20 +8,20 @@ use crate::canon::{
 };
 use crate::openai::BadResponseError;
 
-/// What a caller is told where the target did not say it.
+/// Values to use in the client's response when the upstream omits them.
 #[derive(Clone, Copy, Debug)]
 pub struct AnthropicResponseDefaults<'a> {
-    /// Names the answer.
+    /// The response id.
     pub id: &'a str,
-    /// The model, as the caller named it.
+    /// The model name that the client requested.
     pub model: &'a str,
 }
 
-/// Reads a target's answer. Blocks that only tools of the provider's own make are left out: no call that comes this way
-/// asks for them.
+/// Parses an upstream response. Blocks of the provider's server tools are skipped, since converted calls never request
+/// them.
 ///
 /// # Errors
-/// [`BadResponseError`] when it is no answer. An empty one that says why it ended is one.
+/// [`BadResponseError`] if the body is not a valid response. An empty response with a stop reason is valid.
 pub fn read_response(body: &[u8]) -> Result<ChatResponse, BadResponseError> {
     let root: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
     let is_error = root.get("type").and_then(Value::as_str) == Some("error");
@@ -79,7 +79,7 @@ fn tool_call(block: &mut ObjectReader) -> Result<ToolCall, ConversionError> {
     }
     let input = block.take("input").unwrap_or_else(|| json!({}));
     if !input.is_object() {
-        return Err(ConversionError::new(block.path("input"), "is no object"));
+        return Err(ConversionError::new(block.path("input"), "is not an object"));
     }
     Ok(ToolCall {
         id,
@@ -90,7 +90,7 @@ fn tool_call(block: &mut ObjectReader) -> Result<ToolCall, ConversionError> {
     })
 }
 
-/// Writes an answer for a caller. Of several answers the first: no call of this API asks for more.
+/// Writes a response for a client. Only the first choice is written, since this API cannot request more.
 #[must_use]
 pub fn write_response(answer: &ChatResponse, stamp: &AnthropicResponseDefaults<'_>) -> Vec<u8> {
     let ChatResponse { id, model, created: _, choices, usage, service_tier } = answer;
@@ -108,7 +108,7 @@ pub fn write_response(answer: &ChatResponse, stamp: &AnthropicResponseDefaults<'
     Value::Object(body).to_string().into_bytes()
 }
 
-/// A message that says nothing yet.
+/// Builds a message object with no content.
 pub(super) fn envelope(id: &str, model: &str) -> Map<String, Value> {
     let mut message = Map::new();
     for (name, value) in [("id", id), ("type", "message"), ("role", "assistant"), ("model", model)] {
@@ -119,7 +119,7 @@ pub(super) fn envelope(id: &str, model: &str) -> Map<String, Value> {
     message
 }
 
-/// Why it ended; nulls where that is not known.
+/// Builds the stop reason fields, which are null if the reason is unknown.
 pub(super) fn stop_fields(stop: Option<&StopReason>) -> Map<String, Value> {
     let (reason, native) = stop.map(stop::write).unzip();
     let mut fields = Map::new();
@@ -131,7 +131,7 @@ pub(super) fn stop_fields(stop: Option<&StopReason>) -> Map<String, Value> {
     fields
 }
 
-/// The class of service, where the API has a word for it.
+/// Maps a service tier to this API's name for it, if there is one.
 fn tier(tier: &str) -> Option<&str> {
     match tier {
         "standard" | "priority" | "batch" => Some(tier),
@@ -156,7 +156,7 @@ fn blocks(part: &ContentPart) -> Vec<Value> {
                 signature.as_ref().map(|signature| thinking("", &escape::wrap_tool_signature(signature)));
             signed.into_iter().chain([call]).collect()
         }
-        // No model's answer holds these.
+        // These never occur in a model's response.
         ContentPart::Media(_) | ContentPart::ToolResult(_) => Vec::new(),
     }
 }
@@ -165,7 +165,7 @@ fn thinking(text: &str, signature: &str) -> Value {
     json!({"type": "thinking", "thinking": text, "signature": signature})
 }
 
-/// The arguments as an object. What a model wrote that is none is kept as a text, under a name that tells.
+/// Parses tool arguments as an object. Anything else is preserved as a string under `malformed_arguments`.
 fn input(arguments: &str) -> Value {
     if arguments.trim().is_empty() {
         return json!({});

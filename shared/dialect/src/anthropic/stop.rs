@@ -1,8 +1,8 @@
-//! Why an answer ended, in the words of the Messages API.
+//! Maps the stop reasons of the Messages API.
 
 use crate::canon::StopReason;
 
-/// Reads a stop reason; `sequence`: the caller's text that it came to.
+/// Parses a stop reason; `sequence` is the stop sequence that matched.
 pub(super) fn read(reason: &str, sequence: Option<String>) -> StopReason {
     match reason {
         "end_turn" => StopReason::End,
@@ -16,7 +16,7 @@ pub(super) fn read(reason: &str, sequence: Option<String>) -> StopReason {
     }
 }
 
-/// The word of the closed set, and what the target said where that set has no word for it.
+/// Returns this API's name for the reason, plus the upstream's own name if this API has no equivalent.
 pub(super) fn write(stop: &StopReason) -> (&'static str, Option<&str>) {
     match stop {
         StopReason::End => ("end_turn", None),
@@ -30,7 +30,7 @@ pub(super) fn write(stop: &StopReason) -> (&'static str, Option<&str>) {
     }
 }
 
-/// The caller's text that the answer came to.
+/// Returns the stop sequence that matched.
 pub(super) fn sequence(stop: &StopReason) -> Option<&str> {
     match stop {
         StopReason::Sequence(sequence) => sequence.as_deref(),

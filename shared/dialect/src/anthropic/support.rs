@@ -1,18 +1,19 @@
-//! What the Messages API can say: as a target, and in the caller's words.
+//! Feature support of the Messages API as an upstream, and its field paths as a client API.
 
 use crate::canon::ApiFeature;
 use crate::canon::FeatureSupport::{self, Changed, Dropped, Kept, Refused};
 
 const SYSTEM_MOVED: &str = "instructions stand before the conversation: only some models take them within it";
 const NO_PARAMETER: &str = "this API has no such parameter";
-const UNSUPPORTED: &str = "is not taken by this model's API; leave it out or ask a model that takes it";
-const STORED_MEDIA: &str = "is known to its own provider only; send the bytes";
-const UNSIGNED: &str = "this API takes only thoughts that it signed";
-const NO_SCHEMA: &str = "asks for any JSON, which this model's API cannot promise; give a schema";
-const SINGLE_CHOICE: &str = "asks for several answers, and this model's API gives one; ask again for each";
-const NO_LOGPROBS: &str = "asks for probabilities, which this model's API does not give; leave it out";
+const UNSUPPORTED: &str = "is not supported by this model's API; remove it or use a model that supports it";
+const STORED_MEDIA: &str = "refers to a file stored at another provider; send the bytes inline";
+const UNSIGNED: &str = "this API accepts only reasoning that it signed";
+const NO_SCHEMA: &str = "requests JSON without a schema, which this model's API lacks; add a schema";
+const SINGLE_CHOICE: &str =
+    "requests several choices, but this model's API returns one; send a request for each";
+const NO_LOGPROBS: &str = "requests log probabilities, which this model's API does not return; remove it";
 
-/// How a target that speaks this API carries a facet.
+/// Returns how an upstream of this API supports a feature.
 #[must_use]
 pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     match feature {
@@ -39,15 +40,15 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::TopK
         | ApiFeature::ThinkingOff
         | ApiFeature::User => Kept,
-        ApiFeature::ToolChoiceSeveral => Changed("these tools alone are offered, and one must be called"),
+        ApiFeature::ToolChoiceSeveral => Changed("only these tools are offered, and one must be called"),
         ApiFeature::Refusal => Changed("as text"),
-        ApiFeature::ThinkingAdaptive => Changed("within a budget, where the model thinks by budget"),
-        ApiFeature::ThinkingEffort => Changed("as a budget, where the model thinks by budget"),
+        ApiFeature::ThinkingAdaptive => Changed("as a budget, for models that take one"),
+        ApiFeature::ThinkingEffort => Changed("as a budget, for models that take one"),
         ApiFeature::ThinkingBudget => {
-            Changed("by itself, where the model takes no budget; then a loss is told")
+            Changed("adaptive if the model takes no budget, which is reported as a loss")
         }
-        ApiFeature::JsonSchema => Changed("without its name; its description stands in the schema"),
-        ApiFeature::ServiceTier => Changed("`auto` and the standard class; of others a loss is told"),
+        ApiFeature::JsonSchema => Changed("without its name; its description moves into the schema"),
+        ApiFeature::ServiceTier => Changed("`auto` and the standard tier; others are reported as a loss"),
         ApiFeature::SystemMidway => Dropped(SYSTEM_MOVED),
         ApiFeature::ThoughtText => Dropped(UNSIGNED),
         ApiFeature::SpeakerName
@@ -67,7 +68,7 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     }
 }
 
-/// What a caller of this API calls a facet; empty: it cannot say it.
+/// Returns a feature's field path in a client's request; empty if this API has no such field.
 #[must_use]
 pub const fn field_path(feature: ApiFeature) -> &'static str {
     match feature {

@@ -1,4 +1,4 @@
-//! Inputs and right outputs of faults seen in real gateways, and what must hold for all.
+//! Regression cases from bugs seen in real gateways, and property tests.
 
 mod properties;
 mod requests;
@@ -18,7 +18,7 @@ use crate::openai::StreamReadError;
 
 const STAMP: AnthropicResponseDefaults<'_> = AnthropicResponseDefaults { id: "msg_1", model: "m" };
 
-/// A caller of chat completions, in some of its words.
+/// Some field paths of a chat completions client.
 const CHAT: crate::canon::FieldPaths = |facet| match facet {
     crate::canon::ApiFeature::SystemMidway => "messages[].role",
     crate::canon::ApiFeature::Stops => "stop",
@@ -36,7 +36,7 @@ fn read(body: &Value) -> Result<ChatCall, ConversionError> {
     read_call(body.to_string().as_bytes(), &mut LossReport::new(field_path))
 }
 
-/// What is sent for a call, and the losses that are told.
+/// Returns the body sent for a call, and the reported losses.
 fn sent_to(call: &ChatCall, target: AnthropicModelProfile) -> Result<(Value, Vec<String>), ConversionError> {
     let mut losses = LossReport::new(CHAT);
     let body = write_call(call, target, &mut losses)?;
@@ -52,7 +52,7 @@ fn sent(call: &ChatCall) -> Result<(Value, Vec<String>), ConversionError> {
     sent_to(call, AnthropicModelProfile { max_tokens: Some(64_000), thinking_mode: ThinkingMode::ByEffort })
 }
 
-/// What is sent for a call that loses nothing.
+/// Returns the body sent for a call that converts without loss.
 fn written(call: &ChatCall) -> Value {
     let (body, told) = sent(call).unwrap();
     assert_eq!(told, [""; 0]);
@@ -71,7 +71,7 @@ fn asking() -> ChatCall {
     call_of(vec![turn(ChatRole::User, vec![ContentPart::text("hi")])])
 }
 
-/// The events of a stream that arrives in `pieces`, and the fault that ended it.
+/// Returns the events of a stream that arrives in `pieces`, and the error that ended it.
 fn followed<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<ChatEvent>, Option<StreamReadError>) {
     let mut reader = AnthropicStreamReader::default();
     let mut events = Vec::new();
@@ -119,7 +119,8 @@ fn gathered(events: Vec<ChatEvent>) -> ChatResponse {
     gather.response()
 }
 
-/// What a caller gets of these events, each payload parsed. Every event is whole and named as its payload is.
+/// Returns the parsed payloads that a client receives. Checks that each event is complete and named after its payload's
+/// type.
 fn told(events: &[ChatEvent]) -> Vec<Value> {
     let mut writer = AnthropicStreamWriter::new(&STAMP);
     let mut out = Vec::new();

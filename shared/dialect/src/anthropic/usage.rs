@@ -1,4 +1,4 @@
-//! What an answer used, in this API's counts: `input_tokens` leaves out what was read from and written to the cache.
+//! Usage in this API's terms: `input_tokens` excludes tokens read from and written to the cache.
 
 use base::ServiceTier;
 use serde_json::{Map, Value, json};
@@ -6,23 +6,23 @@ use serde_json::{Map, Value, json};
 use crate::canon::ReportedUsage;
 use crate::extras::tier;
 
-/// No call uses so many tokens. Servers that lost count report such numbers, which would empty any budget.
+/// Exclusive bound on a token count. Faulty servers report larger numbers, which would exhaust any budget.
 const MAX_PLAUSIBLE_TOKENS: u64 = 1_000_000_000;
 
-/// Reports of one answer so far. Each is of all until then, so that the latest of each count is the one that counts; a count
-/// that a later report lacks, or gives as 0, stays.
+/// Merges the usage reports of one response. Reports are cumulative, so the latest value of each count wins. A count
+/// that a later report omits or gives as 0 keeps its value.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct UsageReports {
     top_level: UsageCounters,
-    /// The sum of the iterations that write the message. It exceeds `outer` after a fallback.
+    /// The sum of the iterations that write the message. It exceeds `top_level` after a fallback.
     messages: UsageCounters,
-    /// The sum of the other iterations, such as compactions, which `outer` leaves out.
+    /// The sum of the other iterations, such as compactions, which `top_level` excludes.
     other_iterations: UsageCounters,
     thinking: Option<u64>,
     searches: Option<u64>,
     tier: Option<ServiceTier>,
     is_fast: bool,
-    /// A count was none: what is known is not to be billed.
+    /// A count was invalid, so none of the reports may be billed.
     invalid: bool,
 }
 
@@ -38,7 +38,7 @@ const COUNT_POINTERS: [&str; 5] = [
 ];
 
 impl UsageReports {
-    /// Takes a `usage` object.
+    /// Merges a `usage` object.
     pub(super) fn add(&mut self, usage: &Value) {
         let word = |name| usage.get(name).and_then(Value::as_str);
         self.tier = word("service_tier").and_then(tier::parse_served_tier).or(self.tier);
@@ -72,7 +72,7 @@ impl UsageReports {
         }
     }
 
-    /// What they say in all; `None`: nothing that can be trusted.
+    /// Returns the total usage; `None` if nothing trustworthy was reported.
     pub(super) fn usage(&self) -> Option<ReportedUsage> {
         let mut total = self.top_level;
         for ((total, messages), other) in total.iter_mut().zip(self.messages).zip(self.other_iterations) {
@@ -101,12 +101,12 @@ fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.into_iter().chain(other).reduce(u64::saturating_add)
 }
 
-/// As [`update_count`], for every count of a usage or an iteration.
+/// Applies [`update_count`] to every count of a usage object or an iteration.
 fn update_counts(known: &mut UsageCounters, usage: &Value) -> bool {
     known.iter_mut().zip(COUNT_POINTERS).all(|(known, name)| update_count(known, usage.pointer(name)))
 }
 
-/// Gives whether the count is one, or is not there.
+/// Records `count`. Returns false if it is present but invalid.
 fn update_count(known: &mut Option<u64>, count: Option<&Value>) -> bool {
     match count {
         None | Some(Value::Null) => true,
@@ -120,14 +120,14 @@ fn update_count(known: &mut Option<u64>, count: Option<&Value>) -> bool {
     }
 }
 
-/// Reads the `usage` of a whole answer.
+/// Parses the `usage` of a non-streaming response.
 pub(super) fn read(usage: &Value) -> Option<ReportedUsage> {
     let mut reports = UsageReports::default();
     reports.add(usage);
     reports.usage()
 }
 
-/// Writes a `usage` object. Callers' SDKs demand one: nothing reported is written as zeros.
+/// Writes a `usage` object. Client SDKs require one, so missing usage is written as zeros.
 pub(super) fn write(usage: Option<&ReportedUsage>) -> Map<String, Value> {
     let usage = usage.copied().unwrap_or_default();
     let ReportedUsage { input, cached, cache_written, output, thinking, .. } = usage;
@@ -145,7 +145,7 @@ pub(super) fn write(usage: Option<&ReportedUsage>) -> Map<String, Value> {
     object
 }
 
-/// The members that change the price of the counts.
+/// Returns the fields that change the price of the counts.
 fn priced_details(usage: &ReportedUsage) -> impl Iterator<Item = (&'static str, Value)> {
     let lifetimes = usage.cache_written_1h.map(|long| {
         let short = usage.cache_written.unwrap_or(0).saturating_sub(long);

@@ -1,4 +1,4 @@
-//! A canonical call as a request to a target.
+//! Writes a canonical call as an upstream request.
 
 mod block;
 mod options;
@@ -10,30 +10,30 @@ use serde_json::{Map, Value};
 use super::support::feature_support;
 use crate::canon::{ApiFeature, ChatCall, ConversionError, LossReport, ResponseFormat};
 
-/// The version from which on models are told to think by effort.
+/// First model version whose thinking is configured by effort.
 const FIRST_EFFORT_VERSION: (u8, u8) = (4, 6);
 
-/// What the target's model is like, where the API's models differ.
+/// Properties that differ between the models of this API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AnthropicModelProfile {
-    /// The most tokens that it can answer with: the API demands a cap, and this is that of a call without one.
+    /// The model's maximum output tokens. The API requires a limit, so this is used for calls that have none.
     pub max_tokens: Option<u64>,
-    /// How it is told to think.
+    /// How thinking is configured for the model.
     pub thinking_mode: ThinkingMode,
 }
 
-/// How a model is told to think; one takes nothing of the other.
+/// How thinking is configured for a model. Each model accepts only one mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ThinkingMode {
-    /// By effort, as models do since Claude Opus 4.6.
+    /// By effort level, since Claude Opus 4.6.
     #[default]
     ByEffort,
-    /// Within a budget of tokens, as models before it do.
+    /// By token budget, for earlier models.
     ByBudget,
 }
 
 impl ThinkingMode {
-    /// How the model of this name is told, by the version in it. Servers of other models take a budget, if they take any.
+    /// Infers the mode from the version in the model name. Servers of non-Claude models accept a budget, if anything.
     #[must_use]
     pub fn for_model(model: &str) -> Self {
         // Longer numbers are dates.
@@ -46,11 +46,11 @@ impl ThinkingMode {
     }
 }
 
-/// Writes a request for an answer. A call without a cap gets the model's own: it may then write as much as it could
-/// elsewhere. Where that is not known the call is refused, since any other number would cut answers unasked.
+/// Writes a Messages request. A call without an output limit gets the model's maximum, so it can generate as much as
+/// with other APIs. If that is unknown the call is rejected, since any other number would silently truncate responses.
 ///
 /// # Errors
-/// [`ConversionError`] names what the API cannot express.
+/// [`ConversionError`] names the field that the API cannot express.
 pub fn write_call(
     call: &ChatCall,
     target: AnthropicModelProfile,
@@ -58,10 +58,7 @@ pub fn write_call(
 ) -> Result<Vec<u8>, ConversionError> {
     let max_tokens = call.max_tokens.or(target.max_tokens);
     let max_tokens = max_tokens.ok_or_else(|| {
-        ConversionError::new(
-            "max_tokens",
-            "is missing, and this model's API demands it; say how long the answer may be",
-        )
+        ConversionError::new("max_tokens", "is required by this model's API; set an output token limit")
     })?;
     let ChatCall {
         model,
@@ -96,10 +93,10 @@ pub fn write_call(
     Ok(body.into_bytes())
 }
 
-/// Writes a request to count a call's tokens. What the count does not depend on is left out, and is no loss.
+/// Writes a token count request. Fields that do not affect the count are omitted and not reported as losses.
 ///
 /// # Errors
-/// [`ConversionError`] names what the API cannot express.
+/// [`ConversionError`] names the field that the API cannot express.
 pub fn write_count(
     call: &ChatCall,
     target: AnthropicModelProfile,
@@ -134,12 +131,12 @@ pub fn write_count(
     Ok(body.into_bytes())
 }
 
-/// A request that is being written.
+/// A request body under construction.
 struct AnthropicBodyBuilder<'a> {
     fields: Map<String, Value>,
-    /// `output_config`, which holds more than one of the call's facets.
+    /// `output_config`, which is shared by several features.
     config: Map<String, Value>,
-    /// Whether the model is told to think; other options are refused beside it.
+    /// Whether thinking is enabled. The API then rejects some other options.
     is_thinking: bool,
     losses: &'a mut LossReport,
 }
@@ -165,7 +162,7 @@ impl<'a> AnthropicBodyBuilder<'a> {
         self.losses.check_feature(feature, feature_support(feature))
     }
 
-    /// The field of a facet is not carried, for a reason that lies in this call.
+    /// Reports that a feature's field is dropped for a reason specific to this call.
     fn report_loss(&mut self, feature: ApiFeature, note: &'static str) {
         self.losses.drop(self.losses.field_path(feature), note);
     }

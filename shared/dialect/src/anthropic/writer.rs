@@ -1,7 +1,7 @@
-//! Canonical events as a caller's stream.
+//! Writes canonical events as a client's stream.
 //!
-//! The API's blocks come one after the other. What comes of a later part while an earlier one is open waits until that one is
-//! closed, up to a bound, beyond which blocks are open side by side: SDKs put pieces together by their index.
+//! This API's blocks are sequential. Deltas of a later part are buffered until the earlier part closes. Beyond a size
+//! limit, blocks are interleaved instead; SDKs assemble deltas by index.
 
 mod block;
 
@@ -14,10 +14,9 @@ use super::response::{AnthropicResponseDefaults, envelope, stop_fields};
 use super::{error, usage};
 use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
 
-/// Most bytes that wait.
 const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
-/// Writes one stream.
+/// Writes canonical events to one client stream.
 #[derive(Debug)]
 pub struct AnthropicStreamWriter {
     id: String,
@@ -26,7 +25,6 @@ pub struct AnthropicStreamWriter {
     started: bool,
     ended: bool,
     stop: Option<StopReason>,
-    /// The index of the next block.
     next_index: u32,
     open: BTreeMap<u32, OutgoingBlock>,
     buffered: Vec<(u32, OutgoingBlock)>,
@@ -34,7 +32,7 @@ pub struct AnthropicStreamWriter {
 }
 
 impl AnthropicStreamWriter {
-    /// A writer for one stream.
+    /// Creates a writer for one stream.
     #[must_use]
     pub fn new(stamp: &AnthropicResponseDefaults<'_>) -> Self {
         Self {
@@ -51,7 +49,8 @@ impl AnthropicStreamWriter {
         }
     }
 
-    /// Writes what an event says, as whole events. Of several answers the first is told: no call of this API asks for more.
+    /// Writes a canonical event as complete SSE events. Only the first choice is written, since this API cannot request
+    /// more.
     pub fn write(&mut self, event: &ChatEvent, out: &mut Vec<u8>) {
         if self.ended {
             return;
@@ -73,7 +72,8 @@ impl AnthropicStreamWriter {
         }
     }
 
-    /// Ends the stream in failure. Blocks stay open, and no `message_stop` follows: either would say that something is whole.
+    /// Ends the stream with an error. Blocks stay open and no `message_stop` follows, since either would signal
+    /// completion.
     pub fn fail(&mut self, code: base::Code, message: &str, out: &mut Vec<u8>) {
         if !std::mem::replace(&mut self.ended, true) {
             out.extend_from_slice(&error::error_event(code, message));
@@ -89,7 +89,7 @@ impl AnthropicStreamWriter {
         }
     }
 
-    /// Says once that the message starts: as late as that, so that it tells what is known of the usage by then.
+    /// Writes `message_start` once. It is delayed until needed so that it includes the usage known by then.
     fn begin(&mut self, out: &mut Vec<u8>) {
         if !std::mem::replace(&mut self.started, true) {
             let mut message = envelope(&self.id, &self.model);
@@ -140,7 +140,7 @@ impl AnthropicStreamWriter {
         }
     }
 
-    /// Writes what waits of the next part, which is open then unless it is whole.
+    /// Flushes the next buffered part, which stays open unless it is already complete.
     fn open_next(&mut self, out: &mut Vec<u8>) {
         let (part, mut block) = self.buffered.remove(0);
         self.buffered_bytes = self.buffered_bytes.saturating_sub(block.flush(&mut self.next_index, out));
@@ -155,7 +155,7 @@ impl AnthropicStreamWriter {
         while !self.buffered.is_empty() {
             self.open_next(out);
         }
-        // From now on nothing waits.
+        // Disables buffering for the rest of the stream.
         self.buffered_bytes = usize::MAX;
     }
 
@@ -177,13 +177,13 @@ fn fields<const N: usize>(fields: [(&str, Value); N]) -> Map<String, Value> {
     fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-/// Writes one event, whose type stands in its payload too.
+/// Writes one SSE event, repeating its type in the payload.
 fn event(kind: &str, mut payload: Map<String, Value>, out: &mut Vec<u8>) {
     payload.insert("type".to_owned(), json!(kind));
     out.extend_from_slice(b"event: ");
     out.extend_from_slice(kind.as_bytes());
     out.extend_from_slice(b"\ndata: ");
-    // Texts and numbers only: writing them cannot fail.
+    // Serializing strings and numbers cannot fail.
     serde_json::to_writer(&mut *out, &payload).ok();
     out.extend_from_slice(b"\n\n");
 }

@@ -1,4 +1,4 @@
-//! Parts of a turn as content blocks.
+//! Writes the parts of a turn as Bedrock content blocks.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,7 +12,7 @@ use crate::canon::{
 
 pub(super) const SEND_BYTES: &str = "is not fetched by this model's API; send the bytes";
 
-/// Formats that are not called as the subtype of their media type.
+/// Formats whose name differs from the subtype of their media type.
 const FORMATS: [(&str, &str); 11] = [
     ("jpg", "jpeg"),
     ("plain", "txt"),
@@ -30,7 +30,7 @@ const FORMATS: [(&str, &str); 11] = [
 /// Writes the blocks of one call.
 pub(super) struct BedrockBlockWriter<'a> {
     pub(super) losses: &'a mut LossReport,
-    /// So far; each needs a name of its own.
+    /// Number of documents so far. Each needs a unique name.
     pub(super) documents: usize,
 }
 
@@ -91,7 +91,7 @@ impl BedrockBlockWriter<'_> {
         Ok(object([(kind, object([("format", json!(format)), ("name", json!(name)), ("source", source)]))]))
     }
 
-    /// Of letters, digits and hyphens, and like no other.
+    /// Returns a unique name made of letters, digits and hyphens.
     fn document_name(&mut self, media: &Media) -> String {
         self.documents = self.documents.saturating_add(1);
         let given = media.name.as_deref().unwrap_or("document").chars().take(100);
@@ -104,13 +104,13 @@ impl BedrockBlockWriter<'_> {
         if call.signature.is_some() {
             self.losses.drop(
                 self.losses.field_path(ApiFeature::ThoughtSignature),
-                "calls of tools have none in this API",
+                "this API has no signatures on tool calls",
             );
         }
         let invalid = |_no_json| {
             ConversionError::new(
                 self.losses.field_path(ApiFeature::Tools),
-                "were called with arguments that are no JSON; mend that turn",
+                "has an earlier call whose arguments are not valid JSON; fix that message",
             )
         };
         let input: Value = serde_json::from_str(&call.arguments).map_err(invalid)?;

@@ -1,4 +1,4 @@
-//! Answers and events. A kind of content that no caller could be told fails the answer.
+//! Reads Bedrock responses and stream events. Content that no client API can represent fails the response.
 
 use serde_json::Value;
 
@@ -53,7 +53,7 @@ pub(crate) fn read_event(
     Ok(())
 }
 
-/// A block of text or thoughts, or a piece of one.
+/// Reads a text or reasoning block, or a delta of one.
 fn read_text_block(block: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
     if let Some(Value::String(text)) = block.get("text") {
         return builder.push_text(PartStart::Text, text);
@@ -78,14 +78,14 @@ fn stop(body: &Value) -> Result<StopReason, StreamReadError> {
         "stop_sequence" => Ok(StopReason::Sequence(None)),
         "guardrail_intervened" | "content_filtered" => Ok(StopReason::ContentFilter),
         "model_context_window_exceeded" => Ok(StopReason::ContextWindow),
-        // The server did its work, and bills it.
+        // The upstream did the work and bills for it.
         word @ ("malformed_tool_use" | "malformed_model_output") => Ok(StopReason::Other(word.to_owned())),
         "" => Err(StreamReadError::Malformed),
         other => Err(upstream_failure(format!("the model stopped with {other}"), None)),
     }
 }
 
-/// `inputTokens` leaves out what was read from a cache and written to one.
+/// `inputTokens` excludes cache reads and writes.
 fn usage(body: &Value) -> Option<ReportedUsage> {
     let (cached, cache_written) =
         (count(body, "/usage/cacheReadInputTokens"), count(body, "/usage/cacheWriteInputTokens"));

@@ -1,4 +1,4 @@
-//! A canonical call as a request. The model, and whether it is streamed, stand in the path.
+//! Writes a canonical call as a Bedrock request. The model and the streaming mode are in the URL path.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::canon::{
     ResponseFormat, ToolChoice, ToolDefinition, reasoning_feature,
 };
 
-/// The least tokens that Claude thinks with.
+/// Claude's minimum thinking budget in tokens.
 const MIN_THINKING_BUDGET: u64 = 1_024;
 
 pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
@@ -32,7 +32,7 @@ pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Val
     ]))
 }
 
-/// Instructions, and messages whose roles take turns.
+/// Returns the system blocks, and messages with alternating roles.
 fn conversation(
     call: &ChatCall,
     blocks: &mut BedrockBlockWriter<'_>,
@@ -60,8 +60,7 @@ fn tools(call: &ChatCall, losses: &LossReport) -> Result<Value, ConversionError>
             .iter()
             .flat_map(|turn| &turn.parts)
             .any(|part| matches!(part, ContentPart::ToolCall(_)));
-        let why =
-            "must be offered, and not forbidden, to this model's API once the conversation has used some";
+        let why = "must be present and enabled for this model's API once the conversation has tool calls";
         return if used {
             Err(ConversionError::new(losses.field_path(ApiFeature::Tools), why))
         } else {
@@ -99,7 +98,7 @@ fn format(format: &ResponseFormat) -> Value {
     json!({"textFormat": {"type": "json_schema", "structure": {"jsonSchema": schema}}})
 }
 
-/// The API has no word for thinking, and passes Claude its own.
+/// Bedrock has no thinking field of its own and passes Claude's through.
 fn thinking(call: &ChatCall, losses: &mut LossReport) -> Value {
     let Some(thinking) = call.thinking else { return Value::Null };
     let max_budget = call.max_tokens.unwrap_or(u64::MAX).saturating_sub(1);
@@ -113,7 +112,7 @@ fn thinking(call: &ChatCall, losses: &mut LossReport) -> Value {
         (ReasoningConfig::Off | ReasoningConfig::Adaptive | ReasoningConfig::Budget(_), _) => {
             losses.drop(
                 losses.field_path(reasoning_feature(thinking)),
-                "the model thinks as it does by itself",
+                "the model's default reasoning is used",
             );
             Value::Null
         }

@@ -1,4 +1,4 @@
-//! The events of a stream as one whole answer.
+//! Assembles stream events into a complete response.
 
 use std::collections::BTreeMap;
 
@@ -6,24 +6,24 @@ use serde_json::Value;
 
 use super::{ChatChoice, ChatEvent, ChatResponse, ContentPart, PartDelta, PartStart, ToolCall};
 
-/// Events that are no stream: a fault of the reader that made them.
+/// Events arrived in an invalid order, which is a bug in the reader that produced them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventOrderError {
-    /// A piece or the close of a part that is not open.
-    #[error("a piece of a part that is not open")]
+    /// A delta or close event for a part that is not open.
+    #[error("a delta for a part that is not open")]
     NotOpen,
     /// A part opened twice.
     #[error("a part that was opened before")]
     Reopened,
-    /// A piece of another kind than its part.
-    #[error("a piece of another kind than its part")]
+    /// A delta whose kind does not match its part.
+    #[error("a delta that does not match its part's kind")]
     WrongKind,
-    /// Something after the end.
+    /// An event after the end.
     #[error("an event after the end")]
     Ended,
 }
 
-/// Puts a stream together.
+/// Assembles stream events into a [`ChatResponse`].
 #[derive(Debug, Default)]
 pub struct ResponseAssembler {
     response: ChatResponse,
@@ -41,7 +41,7 @@ impl ResponseAssembler {
     /// Adds the next event.
     ///
     /// # Errors
-    /// [`EventOrderError`] when it does not fit those before it.
+    /// [`EventOrderError`] if the event is inconsistent with earlier ones.
     pub fn add(&mut self, event: ChatEvent) -> Result<(), EventOrderError> {
         if self.ended {
             return Err(EventOrderError::Ended);
@@ -66,13 +66,13 @@ impl ResponseAssembler {
         Ok(())
     }
 
-    /// Whether the stream came to its end.
+    /// Whether the end event was received.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.ended
     }
 
-    /// What came so far. Choices that never began are left out.
+    /// Returns the response so far. Choices that never started are omitted.
     #[must_use]
     pub fn response(self) -> ChatResponse {
         let finish_choice = |partial: PartialChoice| {
@@ -151,7 +151,7 @@ fn empty_part(opening: PartStart) -> ContentPart {
     }
 }
 
-/// Adds later probabilities to earlier ones: the lists of `content` and `refusal` grow.
+/// Merges later log probabilities into earlier ones by extending the `content` and `refusal` arrays.
 fn merge_logprobs(into: &mut Option<Value>, more: Value) {
     let Some(Value::Object(known)) = into else {
         *into = Some(more);

@@ -1,4 +1,4 @@
-//! A conversation that a model is asked to continue.
+//! The canonical chat call: a conversation for a model to continue.
 
 use std::collections::BTreeSet;
 
@@ -6,47 +6,48 @@ use serde_json::{Map, Number, Value};
 
 use super::{ApiFeature, ContentPart};
 
-/// What is asked.
+/// An API-neutral chat request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ChatCall {
-    /// The model's name, as the caller wrote it or as the target knows it.
+    /// The model name, as given by the client or as known to the upstream.
     pub model: String,
-    /// Whether the answer shall be a stream.
+    /// Whether a streaming response is requested.
     pub stream: bool,
-    /// Instructions that stand before the conversation, in order.
+    /// The system prompt that precedes the conversation, in order.
     pub system: Vec<ContentPart>,
     /// The conversation, oldest first.
     pub turns: Vec<ChatTurn>,
     /// Functions that the model may call.
     pub tools: Vec<ToolDefinition>,
-    /// Which of them it may or must call; `None`: as the target does by itself.
+    /// The tools that the model may or must call; `None` uses the upstream's default.
     pub tool_choice: Option<ToolChoice>,
-    /// Whether it may call several in one turn; `None`: as the target does by itself.
+    /// Whether the model may call several tools in one turn; `None` uses the upstream's default.
     pub parallel_tools: Option<bool>,
-    /// Most tokens of an answer, thinking included.
+    /// Maximum output tokens per choice, including reasoning.
     pub max_tokens: Option<u64>,
-    /// Texts before which an answer stops.
+    /// Stop sequences.
     pub stops: Vec<String>,
-    /// How tokens are drawn.
+    /// Sampling parameters.
     pub sampling: SamplingParams,
-    /// Whether and how much the model thinks first; `None`: as the target does by itself.
+    /// Reasoning settings; `None` uses the upstream's default.
     pub thinking: Option<ReasoningConfig>,
-    /// What the answer's text must be.
+    /// The required output format.
     pub format: ResponseFormat,
-    /// Answers asked for at once; 0 and 1 are one.
+    /// Number of choices requested; 0 means 1.
     pub choice_count: u32,
-    /// How many likeliest tokens to give with each token's own probability; `None`: no probabilities.
+    /// Number of most likely alternatives to return with each token's log probability; `None` disables log
+    /// probabilities.
     pub logprobs: Option<u8>,
-    /// Who the end user is, in the caller's words.
+    /// The client's identifier for the end user.
     pub user: Option<String>,
-    /// What the caller wants noted of the call.
+    /// Client metadata to attach to the call.
     pub metadata: Map<String, Value>,
-    /// The provider's class of service asked for.
+    /// The requested service tier.
     pub service_tier: Option<String>,
 }
 
 impl ChatCall {
-    /// Its tools; where one of several must be called, those alone.
+    /// Returns the tools to offer. If one of several named tools must be called, only those are returned.
     pub(crate) fn offered_tools(&self) -> impl Iterator<Item = &ToolDefinition> {
         let only: Option<BTreeSet<_>> = match &self.tool_choice {
             Some(ToolChoice::Named(names)) if names.len() > 1 => Some(names.iter().collect()),
@@ -59,27 +60,27 @@ impl ChatCall {
 /// One turn of the conversation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ChatTurn {
-    /// Who speaks.
+    /// The author's role.
     pub role: ChatRole,
-    /// The speaker's name, where several share a role.
+    /// The author's name, to distinguish participants with the same role.
     pub name: Option<String>,
-    /// What is said, in order. Never empty.
+    /// The content, in order. Never empty.
     pub parts: Vec<ContentPart>,
 }
 
-/// Who speaks.
+/// The author of a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChatRole {
-    /// Whoever runs the application, in the middle of the conversation.
+    /// A system message in the middle of the conversation.
     System,
-    /// The user, or a tool whose result is given.
+    /// The user, or a tool result.
     User,
     /// The model.
     Assistant,
 }
 
 impl ChatRole {
-    /// As most APIs call it.
+    /// Returns the name that most APIs use.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::System => "system",
@@ -92,56 +93,56 @@ impl ChatRole {
 /// A function that the model may call.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ToolDefinition {
-    /// Its name.
+    /// The function name.
     pub name: String,
-    /// What it does, for the model.
+    /// A description for the model.
     pub description: Option<String>,
-    /// JSON Schema of its arguments; `None`: it takes none.
+    /// JSON Schema of the arguments; `None` if there are none.
     pub schema: Option<Value>,
     /// Whether arguments must follow the schema.
     pub strict: Option<bool>,
-    /// Whether the prompt up to here may be kept by the provider.
+    /// Whether the provider may cache the prompt up to this point.
     pub cache: bool,
 }
 
-/// Which tool to call.
+/// Constraint on which tool the model calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToolChoice {
     /// The model decides.
     Auto,
-    /// None.
+    /// No tool may be called.
     None,
-    /// Some tool.
+    /// Some tool must be called.
     Any,
-    /// One of these, of which there is at least one.
+    /// One of these tools must be called. Never empty.
     Named(Vec<String>),
 }
 
-/// How tokens are drawn. Numbers as the caller wrote them; `None`: as the target does by itself.
+/// Sampling parameters, with numbers exactly as the client wrote them. `None` uses the upstream's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SamplingParams {
-    /// 0 takes the likeliest; the upper bound is the dialect's.
+    /// 0 picks the most likely token; the upper bound depends on the dialect.
     pub temperature: Option<Number>,
-    /// Share of probability that is drawn from, 0 to 1.
+    /// Cumulative probability to sample from, 0 to 1.
     pub top_p: Option<Number>,
-    /// How many of the likeliest tokens are drawn from.
+    /// Number of most likely tokens to sample from.
     pub top_k: Option<Number>,
-    /// Share of the likeliest token's probability below which none is drawn, 0 to 1.
+    /// Minimum probability relative to the most likely token, 0 to 1.
     pub min_p: Option<Number>,
-    /// Makes drawing repeatable.
+    /// Makes sampling repeatable.
     pub seed: Option<Number>,
-    /// Against tokens by how often they came, −2 to 2.
+    /// Penalty proportional to how often a token has occurred, −2 to 2.
     pub frequency_penalty: Option<Number>,
-    /// Against tokens that came, −2 to 2.
+    /// Penalty for tokens that have occurred, −2 to 2.
     pub presence_penalty: Option<Number>,
-    /// Against tokens that came, as a factor.
+    /// Multiplicative penalty for tokens that have occurred.
     pub repetition_penalty: Option<Number>,
-    /// What is added to tokens' log-odds, by token.
+    /// Bias added to the logits, by token.
     pub logit_bias: Map<String, Value>,
 }
 
 impl SamplingParams {
-    /// Each number with its facet and its usual name.
+    /// Returns each numeric parameter with its feature and its usual field name.
     pub(crate) const fn numbers(&self) -> [(ApiFeature, &'static str, &Option<Number>); 8] {
         [
             (ApiFeature::Temperature, "temperature", &self.temperature),
@@ -156,35 +157,35 @@ impl SamplingParams {
     }
 }
 
-/// How much the model thinks before it answers.
+/// How much the model reasons before it responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReasoningConfig {
-    /// Not at all.
+    /// No reasoning.
     Off,
-    /// As much as it likes.
+    /// The model decides.
     Adaptive,
-    /// As hard as this.
+    /// A reasoning effort level.
     Effort(Effort),
-    /// At most so many tokens.
+    /// A budget in tokens.
     Budget(u64),
 }
 
-/// How hard to think.
+/// Reasoning effort level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effort {
-    /// Hardly.
+    /// Minimal effort.
     Minimal,
-    /// Little.
+    /// Low effort.
     Low,
-    /// Some.
+    /// Medium effort.
     Medium,
-    /// Much.
+    /// High effort.
     High,
-    /// As much as there is.
+    /// The highest effort available.
     Max,
 }
 
-/// What an answer's text must be.
+/// The required format of the response text.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum ResponseFormat {
     /// Any text.
@@ -192,19 +193,19 @@ pub enum ResponseFormat {
     Text,
     /// One JSON object.
     Json,
-    /// JSON by a schema.
+    /// JSON that follows a schema.
     Schema(Schema),
 }
 
-/// What an answer's JSON must look like.
+/// A JSON Schema for structured output.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Schema {
-    /// The schema's name; empty where the dialect has none.
+    /// The schema's name; empty if the dialect has none.
     pub name: String,
-    /// What it is for, for the model.
+    /// A description for the model.
     pub description: Option<String>,
     /// JSON Schema.
     pub schema: Value,
-    /// Whether the answer must follow it.
+    /// Whether the response must follow the schema.
     pub strict: Option<bool>,
 }

@@ -1,41 +1,41 @@
-//! Texts to be turned into vectors, and the vectors.
+//! The canonical embeddings call and response.
 
-/// What is asked.
+/// An API-neutral embeddings request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EmbeddingsCall {
     /// The model's name.
     pub model: String,
-    /// What is embedded, each by itself, in order. Never empty.
+    /// The inputs, each embedded separately, in order. Never empty.
     pub inputs: Vec<EmbedInput>,
-    /// How many numbers a vector shall have; `None`: as many as the model gives by itself.
+    /// Vector length; `None` uses the model's default.
     pub dimensions: Option<u64>,
-    /// What the vectors are for, in Google's words, such as `RETRIEVAL_QUERY`.
+    /// Google's task type, such as `RETRIEVAL_QUERY`.
     pub task: Option<String>,
-    /// Who the end user is, in the caller's words.
+    /// The client's identifier for the end user.
     pub user: Option<String>,
 }
 
-/// What is embedded.
+/// One input to embed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EmbedInput {
     /// A text.
     Text {
         /// The text.
         text: String,
-        /// The title of the document it is of.
+        /// The title of the source document.
         title: Option<String>,
     },
-    /// Tokens, by their numbers in the model's own vocabulary.
+    /// Token ids in the model's vocabulary.
     Tokens(Vec<u32>),
 }
 
-/// The vectors.
+/// An API-neutral embeddings response.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EmbeddingsResponse {
-    /// The model that made them, in the provider's words; empty where it did not say.
+    /// The model name reported by the provider; empty if it gave none.
     pub model: String,
-    /// One for each input, in their order.
+    /// One vector per input, in input order.
     pub vectors: Vec<Vec<f32>>,
-    /// Tokens of all inputs; `None`: not reported.
+    /// Total input tokens, if reported.
     pub input_tokens: Option<u64>,
 }

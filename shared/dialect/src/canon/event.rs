@@ -1,102 +1,102 @@
-//! An answer that comes in pieces.
+//! The canonical streaming response.
 //!
-//! The order of a stream: [`ChatEvent::Start`]; then for each part [`ChatEvent::Open`], any number of [`ChatEvent::Delta`] and
-//! [`ChatEvent::Close`]; then for each choice [`ChatEvent::Stop`]; then [`ChatEvent::End`]. Parts of different choices may interleave, and
-//! so may calls of tools within one choice. [`ChatEvent::Usage`] may come at any time, the latest counts. A stream that lacks
-//! its [`ChatEvent::End`] was cut.
+//! Event order: [`ChatEvent::Start`]; for each part [`ChatEvent::Open`], any number of [`ChatEvent::Delta`] and
+//! [`ChatEvent::Close`]; for each choice [`ChatEvent::Stop`]; then [`ChatEvent::End`]. Parts of different choices may
+//! interleave, as may tool calls within one choice. [`ChatEvent::Usage`] may come at any time, and the latest wins. A
+//! stream without [`ChatEvent::End`] was truncated.
 
 use serde_json::Value;
 
 use super::{ReportedUsage, StopReason};
 
-/// One piece of a stream.
+/// One event of a streaming response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ChatEvent {
-    /// The answer begins.
+    /// The response starts.
     Start {
-        /// The provider's id of it; empty where it gave none.
+        /// The provider's response id; empty if it gave none.
         id: String,
-        /// The model that answers, in the provider's words.
+        /// The model name reported by the provider.
         model: String,
-        /// When it was made, in seconds since 1970; `None`: not said.
+        /// Creation time in Unix seconds, if reported.
         created: Option<u64>,
     },
     /// A part begins.
     Open {
-        /// Of which choice, from 0.
+        /// Choice index, from 0.
         choice: u32,
-        /// Its number among the parts of the choice, from 0.
+        /// Part index within the choice, from 0.
         part: u32,
-        /// What it is.
+        /// The kind of part.
         opening: PartStart,
     },
-    /// A part goes on.
+    /// Content is appended to a part.
     Delta {
-        /// Of which choice.
+        /// Choice index.
         choice: u32,
-        /// Its number.
+        /// Part index.
         part: u32,
-        /// What is added.
+        /// The appended content.
         delta: PartDelta,
     },
-    /// A part is whole.
+    /// A part is complete.
     Close {
-        /// Of which choice.
+        /// Choice index.
         choice: u32,
-        /// Its number.
+        /// Part index.
         part: u32,
     },
-    /// Probabilities of tokens, in OpenAI's shape of `logprobs`.
+    /// Token log probabilities, in the format of OpenAI's `logprobs`.
     Logprobs {
-        /// Of which choice.
+        /// Choice index.
         choice: u32,
-        /// Those of the tokens since the last.
+        /// Covers the tokens since the previous such event.
         logprobs: Value,
     },
     /// A choice ended.
     Stop {
-        /// Which.
+        /// Choice index.
         choice: u32,
-        /// Why.
+        /// The stop reason.
         stop: StopReason,
     },
-    /// What was used so far, in all.
+    /// Cumulative usage so far.
     Usage(ReportedUsage),
-    /// Nothing, so that the connection stays.
+    /// A keep-alive.
     Ping,
-    /// The answer is whole.
+    /// The response is complete.
     End,
 }
 
-/// What kind of part begins.
+/// The kind and initial data of a part that starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartStart {
     /// Text.
     Text,
-    /// Thoughts.
+    /// Reasoning text.
     Reasoning,
-    /// Thoughts that only the provider can read, whole.
+    /// Complete reasoning that only the provider can read.
     EncryptedReasoning(String),
     /// A refusal.
     Refusal,
-    /// A call of a tool.
+    /// A tool call.
     ToolCall {
-        /// Names the call. Never empty.
+        /// The tool call id. Never empty.
         id: String,
         /// The tool's name.
         name: String,
-        /// By which the provider knows the thoughts that led to the call.
+        /// The provider's signature of the reasoning that led to the call.
         signature: Option<String>,
     },
 }
 
-/// What is added to a part.
+/// Content appended to a part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartDelta {
-    /// Text, to text, thoughts and refusals.
+    /// Text for a text, reasoning or refusal part.
     Text(String),
-    /// The signature of thoughts.
+    /// The signature of a reasoning part.
     Signature(String),
-    /// A piece of the arguments' JSON.
+    /// A fragment of the JSON arguments.
     Arguments(String),
 }

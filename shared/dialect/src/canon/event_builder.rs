@@ -1,23 +1,23 @@
-//! The events of an answer of one choice, in lawful order, from what a reader finds as it goes.
+//! Builds a correctly ordered event sequence for a single-choice response from what a reader encounters.
 
 use std::collections::BTreeMap;
 
 use super::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
 use crate::openai::StreamReadError;
 
-/// Most calls of tools in one answer, and the longest key of one in bytes.
+/// Limits on the number of tool calls in one response, and on the length of a call's key.
 const MAX_TOOL_CALLS: usize = 1_024;
 const MAX_KEY_BYTES: usize = 1_024;
 
-/// Numbers, opens and closes parts.
+/// Numbers, opens and closes parts, and emits the corresponding events.
 #[derive(Debug, Default)]
 pub(crate) struct EventBuilder {
-    /// Not taken yet.
+    /// Events not yet consumed.
     pub(crate) events: Vec<ChatEvent>,
     parts: u32,
-    /// The open part that is no call.
+    /// The open text, reasoning or refusal part.
     open_text: Option<(u32, PartStart)>,
-    /// By the key that their API has for them.
+    /// Tool calls by their API-specific key.
     calls: BTreeMap<String, ToolCallState>,
     stopped: bool,
     ended: bool,
@@ -31,24 +31,24 @@ struct ToolCallState {
 }
 
 impl EventBuilder {
-    /// Text, thoughts or a refusal go on, or begin.
+    /// Appends to a text, reasoning or refusal part, opening it if necessary.
     pub(crate) fn push_text(&mut self, kind: PartStart, text: &str) -> Result<(), StreamReadError> {
         if text.is_empty() { Ok(()) } else { self.add(kind, PartDelta::Text(text.to_owned())) }
     }
 
-    /// The signature of the thoughts under way.
+    /// Adds the signature of the current reasoning part.
     pub(crate) fn push_signature(&mut self, signature: &str) -> Result<(), StreamReadError> {
         self.add(PartStart::Reasoning, PartDelta::Signature(signature.to_owned()))
     }
 
-    /// Thoughts that only the provider can read.
+    /// Adds reasoning that only the provider can read.
     pub(crate) fn push_encrypted(&mut self, data: &str) -> Result<(), StreamReadError> {
         let part = self.open(PartStart::EncryptedReasoning(data.to_owned()))?;
         self.events.push(ChatEvent::Close { choice: 0, part });
         Ok(())
     }
 
-    /// A call of a tool begins, unless it has.
+    /// Starts a tool call, unless it has already started.
     pub(crate) fn start_tool_call(&mut self, key: &str, id: &str, name: &str) -> Result<(), StreamReadError> {
         if self.calls.contains_key(key) {
             return Ok(());
@@ -63,7 +63,7 @@ impl EventBuilder {
         Ok(())
     }
 
-    /// A piece of a call's arguments.
+    /// Appends a fragment of a tool call's arguments.
     pub(crate) fn push_arguments(&mut self, key: &str, text: &str) -> Result<(), StreamReadError> {
         let call = self.calls.get_mut(key).filter(|call| call.open).ok_or(StreamReadError::Malformed)?;
         if !text.is_empty() {
@@ -77,7 +77,7 @@ impl EventBuilder {
         Ok(())
     }
 
-    /// All of a call's arguments; they count where no piece came.
+    /// Sets a tool call's complete arguments, unless fragments were already received.
     pub(crate) fn set_arguments(&mut self, key: &str, text: &str) -> Result<(), StreamReadError> {
         if self.calls.get(key).is_some_and(|call| call.has_arguments || !call.open) {
             Ok(())
@@ -86,7 +86,7 @@ impl EventBuilder {
         }
     }
 
-    /// The call of this key is whole, or else the part under way.
+    /// Closes the tool call with this key or, if there is none, the open text part.
     pub(crate) fn close(&mut self, key: &str) {
         match self.calls.get_mut(key) {
             Some(call) => self.events.extend(call.close()),
@@ -94,7 +94,7 @@ impl EventBuilder {
         }
     }
 
-    /// The answer ended; the first reason counts.
+    /// Records the stop reason. Only the first one counts.
     pub(crate) fn stop(&mut self, stop: StopReason) {
         if std::mem::replace(&mut self.stopped, true) {
             return;
@@ -106,12 +106,12 @@ impl EventBuilder {
         self.events.push(ChatEvent::Stop { choice: 0, stop });
     }
 
-    /// What was used so far, where that is told.
+    /// Records the usage so far, if reported.
     pub(crate) fn push_usage(&mut self, usage: Option<ReportedUsage>) {
         self.events.extend(usage.map(ChatEvent::Usage));
     }
 
-    /// Nothing follows. An answer that has not stopped gets no end: it was cut.
+    /// Ends the stream. Without a stop reason no end event is emitted, because the response was truncated.
     pub(crate) fn end(&mut self) {
         if self.stopped && !std::mem::replace(&mut self.ended, true) {
             self.events.push(ChatEvent::End);
@@ -126,7 +126,7 @@ impl EventBuilder {
         self.ended
     }
 
-    /// Whether nothing was said.
+    /// Whether no part has started.
     pub(crate) const fn is_empty(&self) -> bool {
         self.parts == 0
     }

@@ -1,4 +1,4 @@
-//! Which facets a call uses, for writers that settle every loss before they write.
+//! Collects the features that a call uses, for writers that determine all losses before writing.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use super::{
 type FeatureSet = BTreeSet<ApiFeature>;
 
 impl ChatCall {
-    /// Tells `losses` of each facet that it uses and a target of this `fidelity` drops.
+    /// Records in `losses` each feature that the call uses and that `support` drops.
     ///
     /// # Errors
-    /// [`ConversionError`] names the first that the target refuses.
+    /// [`ConversionError`] for the first feature that the upstream's API rejects.
     pub(crate) fn check_features(
         &self,
         support: impl Fn(ApiFeature) -> FeatureSupport,
@@ -79,7 +79,7 @@ fn collect_from_part(part: &ContentPart, used: &mut FeatureSet) {
     }
 }
 
-/// The facet that media are.
+/// Returns the feature that a media part requires.
 pub(crate) const fn media_feature(media: &Media) -> ApiFeature {
     match (media.kind, &media.source) {
         (_, MediaSource::Stored(_)) => ApiFeature::StoredMedia,
@@ -131,7 +131,7 @@ fn collect_from_options(call: &ChatCall, used: &mut FeatureSet) {
     );
 }
 
-/// The facet that a wish for thinking is.
+/// Returns the feature that a reasoning setting requires.
 pub(crate) const fn reasoning_feature(thinking: ReasoningConfig) -> ApiFeature {
     match thinking {
         ReasoningConfig::Off => ApiFeature::ThinkingOff,

@@ -1,111 +1,111 @@
-//! What a conversion cannot carry over: refused by name, or dropped and said so.
+//! Tracks what a conversion cannot preserve. Such a field is either rejected by name, or dropped and reported.
 
 use std::fmt;
 
-/// Most losses of one call that are told one by one.
+/// Maximum number of losses listed individually per call.
 const MAX_LISTED_LOSSES: usize = 16;
 
-/// What a call can say and not every dialect can. The order is that of the printed tables.
+/// A request feature that not every dialect supports. The order and the variant names are those of the printed table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ApiFeature {
-    /// Instructions in the middle of the conversation.
+    /// A system message in the middle of the conversation.
     SystemMidway,
-    /// The name of a speaker.
+    /// The name of a turn's author.
     SpeakerName,
-    /// A last turn of the assistant, to be continued.
+    /// A final assistant turn for the model to continue.
     Prefill,
     /// An image's bytes.
     ImageBytes,
-    /// An image's address.
+    /// An image URL.
     ImageUrl,
-    /// How closely to look at an image.
+    /// The image detail level.
     ImageDetail,
-    /// Sound as input.
+    /// Audio input.
     Audio,
-    /// A film as input.
+    /// Video input.
     Video,
     /// A document's bytes.
     FileBytes,
-    /// A document's address.
+    /// A document URL.
     FileUrl,
     /// A document as plain text.
     FileText,
     /// Media in the provider's own store.
     StoredMedia,
-    /// Marks up to where the prompt may be cached.
+    /// A prompt cache breakpoint.
     CacheMark,
     /// Tools.
     Tools,
-    /// Arguments that must follow their schema.
+    /// Tool arguments that must follow their schema.
     ToolStrict,
-    /// Calling no tool though there are some.
+    /// Tools are defined, but none may be called.
     ToolChoiceNone,
-    /// Having to call some tool.
+    /// Some tool must be called.
     ToolChoiceAny,
-    /// Having to call one tool by name.
+    /// One named tool must be called.
     ToolChoiceNamed,
-    /// Having to call one of several by name.
+    /// One of several named tools must be called.
     ToolChoiceSeveral,
     /// Whether several tools may be called in a turn.
     ParallelTools,
-    /// Media among a tool's result.
+    /// Media in a tool result.
     ToolResultMedia,
     /// Whether a tool failed.
     ToolFailed,
-    /// Earlier thoughts without a signature.
+    /// Earlier reasoning without a signature.
     ThoughtText,
-    /// Earlier thoughts with their signature.
+    /// Earlier reasoning with its signature.
     ThoughtSignature,
-    /// Earlier thoughts that only the provider can read.
+    /// Earlier reasoning that only the provider can read.
     SealedThought,
     /// An earlier refusal.
     Refusal,
-    /// Texts that end an answer.
+    /// Stop sequences.
     Stops,
     /// Temperature.
     Temperature,
     /// Nucleus sampling.
     TopP,
-    /// Drawing from so many tokens.
+    /// Top-k sampling.
     TopK,
-    /// Least share of the likeliest.
+    /// Min-p sampling.
     MinP,
     /// A seed.
     Seed,
-    /// Penalty by count.
+    /// Frequency penalty.
     FrequencyPenalty,
-    /// Penalty for presence.
+    /// Presence penalty.
     PresencePenalty,
-    /// Penalty as a factor.
+    /// Repetition penalty.
     RepetitionPenalty,
-    /// Bias by token.
+    /// Logit bias.
     LogitBias,
-    /// No thinking.
+    /// Reasoning disabled.
     ThinkingOff,
-    /// Thinking as much as the model likes.
+    /// Reasoning at the model's discretion.
     ThinkingAdaptive,
-    /// Thinking by effort.
+    /// Reasoning with an effort level.
     ThinkingEffort,
-    /// Thinking within a budget.
+    /// Reasoning with a token budget.
     ThinkingBudget,
-    /// An answer that is a JSON object.
+    /// Output as a JSON object.
     JsonObject,
-    /// An answer by a JSON schema.
+    /// Output that follows a JSON Schema.
     JsonSchema,
-    /// Several answers at once.
+    /// Multiple choices.
     Answers,
-    /// Probabilities of tokens.
+    /// Token log probabilities.
     Logprobs,
-    /// The end user.
+    /// The end user id.
     User,
-    /// Notes on the call.
+    /// Client metadata.
     Metadata,
-    /// A class of service.
+    /// A service tier.
     ServiceTier,
 }
 
 impl ApiFeature {
-    /// All of them, in the order of their declaration.
+    /// Every feature, in declaration order.
     pub const ALL: [Self; 47] = [
         Self::SystemMidway,
         Self::SpeakerName,
@@ -157,43 +157,43 @@ impl ApiFeature {
     ];
 }
 
-/// How a dialect carries a facet.
+/// How a dialect supports a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FeatureSupport {
-    /// As it is.
+    /// Preserved unchanged.
     Kept,
-    /// In other words that mean the same for the answer; how.
+    /// Expressed differently, with the same effect on the response. The string describes how.
     Changed(&'static str),
-    /// Not; the call is served without, and the loss declared. What becomes of it.
+    /// Omitted and reported as a loss; the call is still served. The string describes the effect.
     Dropped(&'static str),
-    /// Not; without it, it were another call. How to mend it.
+    /// The call is rejected, because omitting the feature would change its meaning. The string is the error and hint.
     Refused(&'static str),
 }
 
-/// A call that the target's dialect cannot express, or that is no call of its own dialect.
+/// A request is invalid in its own dialect, or the upstream's dialect cannot express it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{param}` {message}")]
 pub struct ConversionError {
-    /// The field at fault, as a path in the caller's body, such as `messages[2].content[0]`.
+    /// The offending field, as a path in the client's body, such as `messages[2].content[0]`.
     pub param: String,
-    /// What is wrong and how to mend it.
+    /// The problem and how to fix it.
     pub message: String,
 }
 
 impl ConversionError {
-    /// `param` is at fault.
+    /// Creates an error for the field `param`.
     #[must_use]
     pub fn new(param: impl Into<String>, message: impl Into<String>) -> Self {
         Self { param: param.into(), message: message.into() }
     }
 }
 
-/// One thing that was not carried over.
+/// One field that a conversion did not preserve.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FieldLoss {
-    /// The field, as a path in the caller's body.
+    /// The field's path in the client's body.
     pub path: String,
-    /// What became of it; empty: the target has nothing like it.
+    /// The effect of the loss; empty if the upstream simply has no equivalent.
     pub note: &'static str,
 }
 
@@ -206,10 +206,10 @@ impl fmt::Display for FieldLoss {
     }
 }
 
-/// What a caller's dialect calls a facet: the path of the field in its body, with `[]` for a place in a list.
+/// Maps a feature to its field path in the client's body, with `[]` for an array index.
 pub type FieldPaths = fn(ApiFeature) -> &'static str;
 
-/// What one conversion did not carry over. Bounded: the first few are told, the others counted.
+/// The losses of one conversion. Bounded: the first few are listed and the rest are counted.
 #[derive(Clone, Debug)]
 pub struct LossReport {
     fields: FieldPaths,
@@ -218,25 +218,25 @@ pub struct LossReport {
 }
 
 impl LossReport {
-    /// Of a call whose dialect has these names.
+    /// Creates an empty report for a client API with these field paths.
     #[must_use]
     pub const fn new(fields: FieldPaths) -> Self {
         Self { fields, listed: Vec::new(), unlisted: 0 }
     }
 
-    /// What the caller's dialect calls a facet; empty where it cannot say it.
+    /// Returns a feature's field path in the client's API; empty if that API has no such field.
     #[must_use]
     pub fn field_path(&self, feature: ApiFeature) -> &'static str {
         (self.fields)(feature)
     }
 
-    /// What is told one by one, in the order met.
+    /// Returns the listed losses, in the order encountered.
     #[must_use]
     pub fn listed(&self) -> &[FieldLoss] {
         &self.listed
     }
 
-    /// How many others there are.
+    /// Returns the number of losses beyond those listed.
     #[must_use]
     pub const fn unlisted(&self) -> usize {
         self.unlisted
@@ -248,7 +248,7 @@ impl LossReport {
         self.listed.is_empty()
     }
 
-    /// The field at `path` is dropped.
+    /// Records that the field at `path` is dropped.
     pub fn drop(&mut self, path: impl Into<String>, note: &'static str) {
         let loss = FieldLoss { path: path.into(), note };
         if self.listed.contains(&loss) {
@@ -261,15 +261,15 @@ impl LossReport {
         }
     }
 
-    /// The field at `path` is carried after all.
+    /// Removes the loss for `path`, because the field is sent after all.
     pub fn retract(&mut self, path: &str) {
         self.listed.retain(|loss| loss.path != path);
     }
 
-    /// The call has a facet, which the target carries like this. Gives whether to carry it.
+    /// Applies `support` to a feature that the call uses, recording any loss. Returns whether to write the feature.
     ///
     /// # Errors
-    /// [`ConversionError`] where the target refuses it.
+    /// [`ConversionError`] if the upstream's API rejects the feature.
     pub fn check_feature(
         &mut self,
         feature: ApiFeature,

@@ -1,24 +1,24 @@
-//! A JSON object whose members are taken one by one, so that what nobody took is known.
+//! Reads a JSON object field by field, so that unread fields can be reported as losses.
 
 use serde_json::{Map, Number, Value};
 
 use super::{ConversionError, LossReport};
 
-/// The members of one object that are not taken yet. A null is as absent.
+/// The unread fields of a JSON object. A null field counts as absent.
 #[derive(Clone, Debug)]
 pub struct ObjectReader {
     path: String,
     remaining: Map<String, Value>,
 }
 
-/// The members of one array, with their paths.
+/// The elements of an array, each with its path.
 pub type ArrayItems = Vec<(String, Value)>;
 
 impl ObjectReader {
-    /// The object that `value` is; `path` is where it stands, empty for the body itself.
+    /// Wraps the object `value` located at `path`, which is empty for the body itself.
     ///
     /// # Errors
-    /// [`ConversionError`] when it is none.
+    /// [`ConversionError`] if `value` is not an object.
     pub fn new(path: impl Into<String>, value: Value) -> Result<Self, ConversionError> {
         let path = path.into();
         match value {
@@ -27,41 +27,41 @@ impl ObjectReader {
         }
     }
 
-    /// Where a member stands.
+    /// Returns the path of a field.
     #[must_use]
     pub fn path(&self, name: &str) -> String {
         if self.path.is_empty() { name.to_owned() } else { format!("{}.{name}", self.path) }
     }
 
-    /// Where the object stands.
+    /// Returns the path of the object itself.
     #[must_use]
     pub fn own_path(&self) -> &str {
         &self.path
     }
 
-    /// Whether a member is there and not null.
+    /// Whether a field is present and not null.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.remaining.get(name).is_some_and(|value| !value.is_null())
     }
 
-    /// A member.
+    /// Takes a field of any type.
     pub fn take(&mut self, name: &str) -> Option<Value> {
         self.remaining.remove(name).filter(|value| !value.is_null())
     }
 
-    /// A member that must be there.
+    /// Takes a required field.
     ///
     /// # Errors
-    /// [`ConversionError`] when it is not.
+    /// [`ConversionError`] if it is missing.
     pub fn require(&mut self, name: &str) -> Result<Value, ConversionError> {
         self.take(name).ok_or_else(|| ConversionError::new(self.path(name), "is missing"))
     }
 
-    /// A text.
+    /// Takes a string field.
     ///
     /// # Errors
-    /// [`ConversionError`] when it is something else.
+    /// [`ConversionError`] if the field has another type.
     pub fn string(&mut self, name: &str) -> Result<Option<String>, ConversionError> {
         match self.take(name) {
             None => Ok(None),
@@ -70,18 +70,18 @@ impl ObjectReader {
         }
     }
 
-    /// A text that must be there.
+    /// Takes a required string field.
     ///
     /// # Errors
-    /// [`ConversionError`] when it is not, or is something else.
+    /// [`ConversionError`] if it is missing or has another type.
     pub fn require_string(&mut self, name: &str) -> Result<String, ConversionError> {
         self.string(name)?.ok_or_else(|| ConversionError::new(self.path(name), "is missing"))
     }
 
-    /// A number, as it is written.
+    /// Takes a number field without converting it.
     ///
     /// # Errors
-    /// [`ConversionError`] when it is something else.
+    /// [`ConversionError`] if the field has another type.
     pub fn number(&mut self, name: &str) -> Result<Option<Number>, ConversionError> {
         match self.take(name) {
             None => Ok(None),
@@ -90,24 +90,24 @@ impl ObjectReader {
         }
     }
 
-    /// A count.
+    /// Takes a non-negative integer field.
     ///
     /// # Errors
-    /// [`ConversionError`] when it is something else.
+    /// [`ConversionError`] if the field has another type.
     pub fn count(&mut self, name: &str) -> Result<Option<u64>, ConversionError> {
         match self.take(name) {
             None => Ok(None),
             Some(value) => match value.as_u64() {
                 Some(count) => Ok(Some(count)),
-                None => Err(self.type_error(name, "a whole number from 0", &value)),
+                None => Err(self.type_error(name, "a non-negative integer", &value)),
             },
         }
     }
 
-    /// Yes or no.
+    /// Takes a boolean field.
     ///
     /// # Errors
-    /// [`ConversionError`] when it is something else.
+    /// [`ConversionError`] if the field has another type.
     pub fn flag(&mut self, name: &str) -> Result<Option<bool>, ConversionError> {
         match self.take(name) {
             None => Ok(None),
@@ -116,19 +116,19 @@ impl ObjectReader {
         }
     }
 
-    /// An object.
+    /// Takes an object field.
     ///
     /// # Errors
-    /// [`ConversionError`] when it is something else.
+    /// [`ConversionError`] if the field has another type.
     pub fn object(&mut self, name: &str) -> Result<Option<Self>, ConversionError> {
         let path = self.path(name);
         self.take(name).map(|value| Self::new(path, value)).transpose()
     }
 
-    /// The members of an array; none when it is absent.
+    /// Takes the elements of an array field; empty if it is absent.
     ///
     /// # Errors
-    /// [`ConversionError`] when it is something else.
+    /// [`ConversionError`] if the field has another type.
     pub fn items(&mut self, name: &str) -> Result<ArrayItems, ConversionError> {
         match self.take(name) {
             None => Ok(Vec::new()),
@@ -137,10 +137,10 @@ impl ObjectReader {
         }
     }
 
-    /// Texts of an array; none when it is absent.
+    /// Takes an array of strings; empty if it is absent.
     ///
     /// # Errors
-    /// [`ConversionError`] when it is something else.
+    /// [`ConversionError`] if the field has another type.
     pub fn strings(&mut self, name: &str) -> Result<Vec<String>, ConversionError> {
         let text = |(path, value)| match value {
             Value::String(text) => Ok(text),
@@ -149,13 +149,13 @@ impl ObjectReader {
         self.items(name)?.into_iter().map(text).collect()
     }
 
-    /// All that is left, as it is.
+    /// Returns the unread fields unchanged.
     #[must_use]
     pub fn into_remaining(self) -> Map<String, Value> {
         self.remaining
     }
 
-    /// What nobody took is lost.
+    /// Records every unread, non-null field as a loss.
     pub fn finish(self, losses: &mut LossReport) {
         for (name, value) in &self.remaining {
             if !value.is_null() {
@@ -169,7 +169,7 @@ impl ObjectReader {
     }
 }
 
-/// The members of the array at `path`, with their paths.
+/// Pairs each element of the array at `path` with its own path.
 pub(crate) fn with_paths(path: &str, items: Vec<Value>) -> ArrayItems {
     items.into_iter().enumerate().map(|(index, item)| (format!("{path}[{index}]"), item)).collect()
 }

@@ -1,50 +1,50 @@
-//! What a turn says: texts, media, calls of tools and their results, thoughts.
+//! The content of a turn: text, media, tool calls, tool results and reasoning.
 
 use bytes::Bytes;
 
-/// One piece of a turn.
+/// One piece of content in a turn.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ContentPart {
     /// Text.
     Text {
-        /// What is said.
+        /// The text.
         text: String,
-        /// Whether the prompt up to here may be kept by the provider.
+        /// Whether the provider may cache the prompt up to this point.
         cache: bool,
     },
-    /// An image, a sound, a film or a file.
+    /// An image, audio, video or file.
     Media(Media),
-    /// The model calls a tool.
+    /// A tool call made by the model.
     ToolCall(ToolCall),
-    /// What a tool gave.
+    /// The result of a tool call.
     ToolResult(ToolResult),
-    /// The model's thoughts. With the signature, and unchanged, they may be given back to the model that had them.
+    /// The model's reasoning. With its signature and unchanged, it can be sent back to the model that produced it.
     Reasoning {
-        /// What it thought, or a summary.
+        /// The reasoning, or a summary of it.
         text: String,
-        /// By which the provider knows its own.
+        /// Lets the provider verify that it produced the text.
         signature: Option<String>,
     },
-    /// Thoughts that only the provider can read.
+    /// Reasoning that only the provider can read.
     EncryptedReasoning {
-        /// As the provider gave them.
+        /// Opaque data, exactly as the provider sent it.
         data: String,
     },
-    /// The model says that it will not answer.
+    /// The model declines to respond.
     Refusal {
-        /// In these words.
+        /// The refusal message.
         text: String,
     },
 }
 
 impl ContentPart {
-    /// Text that nobody marked.
+    /// Creates a text part without a cache breakpoint.
     #[must_use]
     pub fn text(text: impl Into<String>) -> Self {
         Self::Text { text: text.into(), cache: false }
     }
 
-    /// Whether the prompt up to here may be kept by the provider.
+    /// Whether the provider may cache the prompt up to this point.
     pub(crate) fn is_cached(&self) -> bool {
         match self {
             Self::Text { cache, .. }
@@ -55,7 +55,7 @@ impl ContentPart {
         }
     }
 
-    /// What it says where it is text, a refusal or a document of text.
+    /// Returns the text of a text part, a refusal or a plain-text document.
     pub(crate) fn as_text(&self) -> Option<&str> {
         match self {
             Self::Text { text, .. }
@@ -70,75 +70,75 @@ impl ContentPart {
     }
 }
 
-/// An image, a sound, a film or a file.
+/// An image, audio, video or file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Media {
-    /// What it is.
+    /// The kind of media.
     pub kind: MediaKind,
-    /// Where it is.
+    /// The data or its location.
     pub source: MediaSource,
-    /// Its media type, such as `image/png`; `None`: not said.
+    /// The media type, such as `image/png`, if given.
     pub media_type: Option<String>,
-    /// Its file's name or its title.
+    /// The file name or title.
     pub name: Option<String>,
-    /// How closely to look at it, in the words of OpenAI: `low`, `high`, `auto`.
+    /// OpenAI's detail level: `low`, `high` or `auto`.
     pub detail: Option<String>,
-    /// Whether the prompt up to here may be kept by the provider.
+    /// Whether the provider may cache the prompt up to this point.
     pub cache: bool,
 }
 
-/// What media are.
+/// The kind of a media part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MediaKind {
     /// A still picture.
     Image,
-    /// Sound.
+    /// Audio.
     Audio,
-    /// A film.
+    /// Video.
     Video,
     /// A document.
     File,
 }
 
-/// Where media are.
+/// The data or location of a media part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MediaSource {
-    /// Here.
+    /// Inline bytes.
     Bytes(Bytes),
-    /// At an address that the provider fetches.
+    /// A URL that the provider fetches.
     Url(String),
-    /// In the provider's own store, by its id or address there.
+    /// An id or URI in the provider's own store.
     Stored(String),
     /// Plain text, as a document.
     Text(String),
 }
 
-/// The model calls a tool.
+/// A tool call made by the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ToolCall {
-    /// Names the call, so that its result finds it. Never empty: readers of dialects without ids make them.
+    /// Links the call to its result. Never empty: readers generate ids for dialects that have none.
     pub id: String,
     /// The tool's name.
     pub name: String,
-    /// JSON of an object; `{}` where the model gave none.
+    /// A JSON object; `{}` if the model gave no arguments.
     pub arguments: String,
-    /// By which the provider knows the thoughts that led to the call.
+    /// The provider's signature of the reasoning that led to the call.
     pub signature: Option<String>,
-    /// Whether the prompt up to here may be kept by the provider.
+    /// Whether the provider may cache the prompt up to this point.
     pub cache: bool,
 }
 
-/// What a tool gave.
+/// The result of a tool call.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ToolResult {
-    /// The call it answers.
+    /// The id of the tool call.
     pub id: String,
-    /// The tool's name; empty where the dialect does not say and no such call is known.
+    /// The tool's name; empty if the dialect omits it and no matching call is known.
     pub name: String,
-    /// What it gave: texts and media.
+    /// The output: text and media.
     pub parts: Vec<ContentPart>,
-    /// Whether the tool failed; `None`: not said.
+    /// Whether the tool failed, if specified.
     pub failed: Option<bool>,
-    /// Whether the prompt up to here may be kept by the provider.
+    /// Whether the provider may cache the prompt up to this point.
     pub cache: bool,
 }

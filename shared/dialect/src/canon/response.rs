@@ -1,54 +1,54 @@
-//! A whole answer.
+//! The canonical non-streaming response.
 
 use serde_json::Value;
 
 use super::{ContentPart, ReportedUsage};
 
-/// A whole answer.
+/// A complete response to a chat call.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ChatResponse {
-    /// The provider's id of it; empty where it gave none.
+    /// The provider's response id; empty if it gave none.
     pub id: String,
-    /// The model that answered, in the provider's words.
+    /// The model name reported by the provider.
     pub model: String,
-    /// When it was made, in seconds since 1970; `None`: not said.
+    /// Creation time in Unix seconds, if reported.
     pub created: Option<u64>,
-    /// The answers, by their number.
+    /// The choices, ordered by index.
     pub choices: Vec<ChatChoice>,
-    /// What they used; `None`: not reported.
+    /// Token usage, if reported.
     pub usage: Option<ReportedUsage>,
-    /// The provider's class of service that it was made in.
+    /// The service tier that served the call.
     pub service_tier: Option<String>,
 }
 
-/// One answer.
+/// One generated alternative of a response.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ChatChoice {
-    /// What is said, in order.
+    /// The content, in order.
     pub parts: Vec<ContentPart>,
-    /// Why it ended; `None`: not said, and so it is not whole.
+    /// The stop reason; `None` means that the choice is incomplete.
     pub stop: Option<StopReason>,
-    /// Probabilities of its tokens, in OpenAI's shape of `logprobs`.
+    /// Token log probabilities, in the format of OpenAI's `logprobs`.
     pub logprobs: Option<Value>,
 }
 
-/// Why an answer ended.
+/// The reason why generation stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StopReason {
-    /// The model was done.
+    /// The model finished.
     End,
-    /// It came to one of the caller's texts; which, where that is said.
+    /// A stop sequence matched; holds the sequence if it was reported.
     Sequence(Option<String>),
-    /// It came to the most tokens allowed.
+    /// The output token limit was reached.
     Length,
-    /// It came to the end of what the model can read.
+    /// The context window is full.
     ContextWindow,
-    /// It waits for results of tools.
+    /// The model is waiting for tool results.
     ToolCalls,
-    /// It was held back, or the model refused.
+    /// A content filter blocked the output, or the model refused.
     ContentFilter,
-    /// The provider paused it; sent back as it is, it goes on.
+    /// The provider paused the turn. Sending the response back unchanged continues it.
     Pause,
-    /// For a reason that only its own dialect knows.
+    /// A dialect-specific reason.
     Other(String),
 }

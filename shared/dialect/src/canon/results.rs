@@ -1,14 +1,14 @@
-//! Which tool each result is of, in APIs whose results name their call by its id alone.
+//! Fills in the tool name of each result, for APIs whose results refer to their call only by id.
 
 use std::collections::BTreeMap;
 
 use super::{ChatTurn, ContentPart};
 
-/// Longest name that is copied to results, in bytes: several times what providers take. Without a bound, one long name and many
-/// results would take memory by the square of the body's length.
+/// Longest name that is copied to results, several times what providers accept. Without a bound, one long name and many
+/// results would use memory quadratic in the body size.
 pub(crate) const MAX_TOOL_NAME_BYTES: usize = 512;
 
-/// Gives each result the name of the latest call of its id before it, in one pass.
+/// Gives each result the name of the latest preceding call with its id, in one pass.
 pub(crate) fn fill_tool_result_names(turns: &mut [ChatTurn]) {
     let mut names = BTreeMap::new();
     for part in turns.iter_mut().flat_map(|turn| &mut turn.parts) {

@@ -1,8 +1,9 @@
-//! A whole answer as the events of a stream.
+//! Converts a complete response to stream events.
 
 use super::{ChatChoice, ChatEvent, ChatResponse, ContentPart, PartDelta, PartStart};
 
-/// The events that an answer would have come in. Parts that no stream carries, media and results of tools, are left out.
+/// Returns the events that would have streamed this response. Media and tool results, which no stream carries, are
+/// omitted.
 #[must_use]
 pub fn response_to_events(answer: &ChatResponse) -> Vec<ChatEvent> {
     let start =

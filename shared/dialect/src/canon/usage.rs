@@ -1,28 +1,28 @@
-//! What an answer used, as the provider reports it.
+//! Token usage as reported by the provider.
 
 use base::{ServiceTier, Since, Tokens};
 
-/// Tokens. Each is counted once: `input` is all of the prompt, and what was read from or written to a cache is a part of
-/// it; `output` is all that was made, and thinking is a part of it. `None`: not reported.
+/// Token counts of a response. `input` is the whole prompt, including cache reads and writes. `output` is everything
+/// generated, including reasoning. `None` means not reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReportedUsage {
-    /// Of the whole prompt.
+    /// All prompt tokens.
     pub input: u64,
-    /// Of these, read from the provider's cache.
+    /// Part of `input` read from the provider's cache.
     pub cached: Option<u64>,
-    /// Of these, written to the provider's cache.
+    /// Part of `input` written to the provider's cache.
     pub cache_written: Option<u64>,
-    /// Of these, sound.
+    /// Part of `input` that is audio.
     pub input_audio: Option<u64>,
-    /// Of the whole answer.
+    /// All generated tokens.
     pub output: u64,
-    /// Of these, thinking.
+    /// Part of `output` that is reasoning.
     pub thinking: Option<u64>,
-    /// Of these, sound.
+    /// Part of `output` that is audio.
     pub output_audio: Option<u64>,
-    /// Of `cache_written`, cached for one hour.
+    /// Part of `cache_written` that is cached for one hour.
     pub cache_written_1h: Option<u64>,
-    /// Of `output`, images.
+    /// Part of `output` that is images.
     pub output_image: Option<u64>,
     /// Web searches that the provider ran.
     pub web_searches: Option<u64>,
@@ -31,13 +31,13 @@ pub struct ReportedUsage {
 }
 
 impl ReportedUsage {
-    /// Tokens in all.
+    /// Returns input plus output tokens.
     #[must_use]
     pub const fn total(&self) -> u64 {
         self.input.saturating_add(self.output)
     }
 
-    /// The same as it is billed. A part is never larger than what it is part of.
+    /// Converts to billable usage, clamping each part to its total.
     #[must_use]
     pub fn to_billable(&self) -> base::Usage {
         let part = |count: Option<u64>, of: u64| Tokens(count.unwrap_or(0).min(of));

@@ -1,9 +1,9 @@
-//! What a stream has used before its last report. Anthropic's first event reports one token of output, and no other does until
-//! the end: by that alone, a caller who leaves just before the end would have the answer for nothing.
+//! Tracks a stream's usage before its final report. Anthropic's first event reports one output token and no other does
+//! until the end, so a client that disconnects just before the end would otherwise get the response for free.
 
 use super::{ChatEvent, PartDelta, ReportedUsage};
 
-/// Follows one stream.
+/// Tracks the reported and unreported usage of one stream.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct UsageTracker {
     reported: Option<ReportedUsage>,
@@ -22,17 +22,17 @@ impl UsageTracker {
         }
     }
 
-    /// So many more bytes were written.
+    /// Records more bytes of generated text.
     pub(crate) const fn add_bytes(&mut self, bytes: u64) {
         self.unreported = self.unreported.saturating_add(bytes);
     }
 
-    /// Bytes of text that the latest report does not cover; none once the answer is `whole`.
+    /// Returns the bytes of text that the latest report does not cover; 0 once the response is `complete`.
     pub(crate) const fn unreported(&self, complete: bool) -> u64 {
         if complete { 0 } else { self.unreported }
     }
 
-    /// The latest report; unless the answer is `whole`, with a token for each byte that it does not cover.
+    /// Returns the latest report. Unless the response is `complete`, adds one token per unreported byte.
     pub(crate) fn usage(&self, complete: bool) -> Option<base::Usage> {
         let more = self.unreported(complete);
         self.reported

@@ -1,4 +1,4 @@
-//! The priced fields of each API, read from the members that the request's scan has located.
+//! Finds the priced fields of each API among the fields that the request scan has located.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use super::{FieldLocation, PricedField, PricedFieldKind, PricedFields, tier};
 use crate::openai::scan::{ScannedFields, non_null};
 
-/// Members of OpenAI's API and of compatible services: `OpenRouter`, `LiteLLM`, xAI and `DashScope`.
+/// Fields of OpenAI's API and of compatible services: `OpenRouter`, `LiteLLM`, xAI and `DashScope`.
 pub(crate) const OPENAI_FIELDS: &[&str; 10] = &[
     "service_tier",
     "speed",
@@ -25,7 +25,7 @@ pub(crate) const OPENAI_FIELDS: &[&str; 10] = &[
     "plugins",
 ];
 
-/// Members of Anthropic's Messages API, and the `models` of `OpenRouter` there.
+/// Fields of Anthropic's Messages API, plus `OpenRouter`'s `models`.
 pub(crate) const ANTHROPIC_FIELDS: &[&str; 10] = &[
     "service_tier",
     "speed",
@@ -39,10 +39,11 @@ pub(crate) const ANTHROPIC_FIELDS: &[&str; 10] = &[
     "thread",
 ];
 
-/// Members of Gemini's API.
+/// Fields of Gemini's API.
 pub(crate) const GEMINI_FIELDS: &[&str; 3] = &["serviceTier", "service_tier", "tools"];
 
-/// Members of `extra_body`, beside [`OPENAI_FIELDS`], that a proxy would put in place of those that were bounded.
+/// Fields of `extra_body`, besides [`OPENAI_FIELDS`], that a proxy would substitute for the ones used to bound the
+/// cost.
 const COST_BOUNDING_FIELDS: [&str; 10] = [
     "model",
     "messages",
@@ -56,7 +57,7 @@ const COST_BOUNDING_FIELDS: [&str; 10] = [
     "web_search_options",
 ];
 
-/// Parts of the types of hosted tools in chat completions.
+/// Substrings of the hosted tool types in chat completions.
 const HOSTED_TOOL_MARKERS: [&str; 4] = ["web_search", "browser_search", "code_interpreter", "openrouter:"];
 
 /// Anthropic's default trigger of a compaction, in input tokens.
@@ -200,7 +201,7 @@ impl PricedFields {
         self.push(FieldLocation::TopLevel(name), "service_tier", kind);
     }
 
-    /// Adds a member, unless it is absent or asks for nothing.
+    /// Adds a top-level field, unless it is absent, false or empty.
     fn add_field(
         &mut self,
         name: &'static str,
@@ -288,7 +289,7 @@ pub(super) fn items(list: Option<&RawValue>) -> Vec<&RawValue> {
         .unwrap_or_default()
 }
 
-/// The members of an object; any other value has none.
+/// Returns the fields of an object; any other value has none.
 pub(super) fn object_fields(object: Option<&RawValue>) -> BTreeMap<String, &RawValue> {
     object.and_then(|raw| serde_json::from_str(raw.get()).ok()).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Removes and replaces members and tools of a request body. Every other value passes byte for byte.
+//! Removes and replaces fields and tools of a request body. Every other value passes byte for byte.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,13 +10,13 @@ use super::FieldLocation;
 use super::find::{items, object_fields};
 use crate::canon::{ConversionError, LossReport};
 
-/// Members that servers refuse in a request without tools.
+/// Fields that servers reject in a request without tools.
 const TOOL_DEPENDENT_FIELDS: [&str; 5] =
     ["tools", "tool_choice", "parallel_tool_calls", "toolConfig", "tool_config"];
 
 type RawObject<'a> = BTreeMap<String, Cow<'a, RawValue>>;
 
-/// New values of an object's members; `None` removes the member.
+/// New values for an object's fields; `None` removes the field.
 type FieldEdits<'a> = Vec<(&'a str, Option<u64>)>;
 
 /// The edits of one body.
@@ -109,7 +109,7 @@ impl<'a> BodyRewrite<'a> {
     }
 }
 
-/// `body`, an object with at least one member, with `member` before the others.
+/// Inserts `member` as the first field of `body`, which must be a non-empty object.
 pub(super) fn prepend_field(body: &[u8], member: &str) -> Option<Bytes> {
     let (before, after) = body.split_at(memchr::memchr(b'{', body)? + 1);
     Some([before, member.as_bytes(), b",", after].concat().into())

@@ -1,4 +1,4 @@
-//! Service tiers in the words of each API.
+//! Maps service tiers to and from each API's names for them.
 
 use base::ServiceTier;
 use serde_json::Value;
@@ -9,10 +9,10 @@ use super::DestinationModel;
 /// The loss of a service tier that a converted request does not carry.
 pub(crate) const ONLY_IF_PRICED: &str = "unless the model's price has that tier";
 
-/// The member that keeps OpenAI from using the project's own default tier.
+/// The field that keeps OpenAI from using the project's own default tier.
 pub(super) const PINNED_TIER_FIELD: &str = r#""service_tier":"default""#;
 
-/// The tier that a request's or a response's word stands for; `None` if the word is unknown or leaves the choice open.
+/// Parses a tier name from a request or response; `None` if it is unknown or leaves the choice to the provider.
 pub(crate) fn parse_tier(word: &str) -> Option<ServiceTier> {
     match word.to_ascii_lowercase().trim_start_matches("service_tier_") {
         "default" | "standard" | "standard_only" | "on_demand" | "unspecified" => Some(ServiceTier::Standard),
@@ -29,12 +29,12 @@ pub(crate) fn parse_served_tier(word: &str) -> Option<ServiceTier> {
     is_named.then(|| parse_tier(word).unwrap_or(ServiceTier::Standard))
 }
 
-/// OpenAI's word for a tier.
+/// Returns OpenAI's name for a tier.
 pub(crate) const fn openai_name(tier: ServiceTier) -> &'static str {
     if matches!(tier, ServiceTier::Standard) { "default" } else { tier.as_str() }
 }
 
-/// The member by which a request of `dialect` asks for a tier; `None` if the API has no such tier.
+/// Returns the JSON field that requests `tier` in `dialect`; `None` if the API has no such tier.
 pub(super) const fn request_field(dialect: Dialect, tier: ServiceTier) -> Option<&'static str> {
     use ServiceTier::{Fast, Flex, Priority, Ultrafast};
     Some(match (dialect, tier) {
@@ -50,8 +50,8 @@ pub(super) const fn request_field(dialect: Dialect, tier: ServiceTier) -> Option
     })
 }
 
-/// Whether a request without a tier must name the standard one: an OpenAI project can default to a dearer tier, which
-/// would be charged and not held.
+/// Whether a request without a tier must name the standard one. An OpenAI project can default to a more expensive tier,
+/// which would be charged without being covered by the hold.
 pub(super) fn must_pin(to: DestinationModel<'_>) -> bool {
     matches!(to.model.dialect, Dialect::Openai | Dialect::Responses)
         && to.price.is_some_and(|price| price.service_tiers.iter().any(|of| of.tier != ServiceTier::Flex))

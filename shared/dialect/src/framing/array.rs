@@ -1,11 +1,11 @@
-//! A JSON array of objects that comes in pieces: bytes in as the network cut them, whole elements out.
+//! Incrementally splits a JSON array of objects into complete elements.
 //!
-//! Elements that lie whole in what was read are handed on as slices of it. Nothing here parses: brackets are counted
-//! and strings skipped, and whoever takes an element finds out whether it is JSON.
+//! An element that lies entirely within one read is passed on as a slice of it. The splitter only counts brackets and
+//! skips strings; the consumer validates the JSON.
 
 use memchr::memchr2;
 
-/// What is wrong with an array.
+/// A streamed JSON array is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonArrayError {
     /// An element exceeds the limit.
@@ -14,18 +14,18 @@ pub enum JsonArrayError {
         /// The limit in bytes.
         limit: usize,
     },
-    /// It is no array of objects.
+    /// The input is not an array of objects.
     #[error("not an array of objects")]
     NotArray,
-    /// It ended before its closing bracket.
-    #[error("the array broke off")]
+    /// The input ended before the closing bracket.
+    #[error("the array is truncated")]
     Unfinished,
 }
 
-/// Cuts an array into its elements.
+/// Splits a streamed JSON array into its elements.
 #[derive(Debug)]
 pub struct JsonArraySplitter {
-    /// The start of an element whose end did not come yet.
+    /// The start of an incomplete element.
     carry: Vec<u8>,
     state: ArrayScanState,
     /// Brackets open within the element.
@@ -33,20 +33,20 @@ pub struct JsonArraySplitter {
     limit: usize,
 }
 
-/// Where the next byte stands.
+/// Position of the next byte in the array's syntax.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ArrayScanState {
     /// Before the opening bracket.
     BeforeArray,
-    /// After it: an element or the end.
+    /// After the opening bracket: expects an element or the end.
     AfterBracket,
-    /// After an element: a comma or the end.
+    /// Expects a comma or the end.
     AfterElement,
-    /// After a comma: an element.
+    /// Expects an element.
     AfterComma,
     /// Within an element, outside of its strings.
     InElement,
-    /// Within a string of an element.
+    /// Inside a string of an element.
     InString,
     /// After a backslash in a string.
     Escape,
@@ -55,16 +55,16 @@ enum ArrayScanState {
 }
 
 impl JsonArraySplitter {
-    /// A splitter for one array; `limit` bounds an element in bytes.
+    /// Creates a splitter; `limit` is the maximum element size in bytes.
     #[must_use]
     pub const fn new(limit: usize) -> Self {
         Self { carry: Vec::new(), state: ArrayScanState::BeforeArray, depth: 0, limit }
     }
 
-    /// Takes what was read and hands each element that ends in it to `take`.
+    /// Consumes `read` and passes each element that ends in it to `take`.
     ///
     /// # Errors
-    /// [`JsonArrayError`]; the elements before have been handed on.
+    /// [`JsonArrayError`]. Earlier elements have already been passed on.
     pub fn push(&mut self, read: &[u8], mut take: impl FnMut(&[u8])) -> Result<(), JsonArrayError> {
         let (mut at, mut start) = (0, 0);
         while let Some(byte) = read.get(at) {
@@ -86,10 +86,10 @@ impl JsonArraySplitter {
         Ok(())
     }
 
-    /// The body ended.
+    /// Signals the end of the body.
     ///
     /// # Errors
-    /// [`JsonArrayError::Unfinished`] when the array did not.
+    /// [`JsonArrayError::Unfinished`] if the array was not closed.
     pub fn close(&self) -> Result<(), JsonArrayError> {
         if self.state == ArrayScanState::End { Ok(()) } else { Err(JsonArrayError::Unfinished) }
     }
@@ -114,7 +114,7 @@ impl JsonArraySplitter {
         Ok(())
     }
 
-    /// Takes a byte between elements. The brace that opens one is left where it is.
+    /// Handles a byte between elements. An element's opening brace is not consumed.
     fn scan_separator(&mut self, byte: u8) -> Result<(), JsonArrayError> {
         self.state = match (self.state, byte) {
             (place, b' ' | b'\t' | b'\n' | b'\r') => place,
@@ -127,7 +127,7 @@ impl JsonArraySplitter {
         Ok(())
     }
 
-    /// Goes on within an element from `at`: to its end, or to the end of what was read.
+    /// Scans from `from` to the end of the element or of `read`, and returns the offset reached.
     fn scan_element(&mut self, read: &[u8], from: usize) -> usize {
         let mut at = from;
         while let Some(byte) = read.get(at) {

@@ -1,33 +1,34 @@
-//! `application/vnd.amazon.eventstream` (Smithy, "Amazon Event Stream Specification"): bytes in as the network cut them, whole
-//! messages out. A message is its length, its headers' length, a CRC-32 of these, headers, payload, and a CRC-32 of all that.
+//! Incrementally splits `application/vnd.amazon.eventstream` (Smithy, "Amazon Event Stream Specification") into
+//! messages. A message consists of its length, its headers' length, a CRC-32 of both, the headers, the payload, and a
+//! CRC-32 of all that.
 
 use bytes::BytesMut;
 
 const PRELUDE: usize = 12;
 
-/// What is wrong with a message.
+/// An event stream message is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AwsEventStreamError {
-    /// It exceeds the limit.
+    /// The message exceeds the size limit.
     #[error("a message is too long")]
     TooLong,
-    /// Its checksums or its lengths do not fit it.
+    /// A checksum or length does not match.
     #[error("a message is corrupt")]
     Corrupt,
 }
 
-/// One message.
+/// One message of an AWS event stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventStreamMessage<'a> {
-    /// Its `:event-type`, `:exception-type` or `:error-code`.
+    /// The `:event-type`, `:exception-type` or `:error-code` header.
     pub kind: &'a [u8],
-    /// Whether its `:message-type` is another than `event`.
+    /// Whether `:message-type` is anything but `event`.
     pub failed: bool,
-    /// What follows its headers.
+    /// The bytes after the headers.
     pub payload: &'a [u8],
 }
 
-/// Cuts a stream into messages.
+/// Splits an AWS event stream into messages.
 #[derive(Debug)]
 pub struct AwsEventStreamSplitter {
     carry: BytesMut,
@@ -35,16 +36,16 @@ pub struct AwsEventStreamSplitter {
 }
 
 impl AwsEventStreamSplitter {
-    /// A splitter for one stream; `limit` bounds a message in bytes.
+    /// Creates a splitter; `limit` is the maximum message size in bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
         Self { carry: BytesMut::new(), limit }
     }
 
-    /// Hands each message that ends in `read` to `take`.
+    /// Passes each message that ends in `read` to `take`.
     ///
     /// # Errors
-    /// [`AwsEventStreamError`]; the messages before have been handed on.
+    /// [`AwsEventStreamError`]. Earlier messages have already been passed on.
     pub fn push(
         &mut self,
         read: &[u8],
@@ -65,7 +66,7 @@ impl AwsEventStreamSplitter {
     }
 }
 
-/// What stands before a checksum that fits it.
+/// Returns the bytes before the trailing checksum, if it matches.
 fn verify_crc(bytes: &[u8]) -> Option<&[u8]> {
     let (before, sum) = bytes.split_last_chunk()?;
     (crc32fast::hash(before) == u32::from_be_bytes(*sum)).then_some(before)
@@ -93,7 +94,7 @@ fn message(bytes: &[u8], headers: usize) -> Option<EventStreamMessage<'_>> {
     Some(message)
 }
 
-/// Takes a header's value, whose first byte tells its type and so its length.
+/// Consumes a header value, whose first byte gives its type and hence its length.
 fn value<'a>(headers: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = match *headers.split_off_first()? {
         0 | 1 => 0,

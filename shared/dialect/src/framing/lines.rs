@@ -1,26 +1,26 @@
-//! Lines that come in pieces, as in NDJSON: bytes in as the network cut them, whole lines out. Nothing here decodes text.
+//! Incrementally splits bytes into lines, as for NDJSON. Text is not decoded.
 
 use crate::framing::sse::EventTooLongError;
 
-/// Cuts a stream at each LF.
+/// Splits a stream at each LF.
 #[derive(Debug)]
 pub struct LineSplitter {
-    /// The start of a line whose end did not come yet.
+    /// The start of an incomplete line.
     carry: Vec<u8>,
     limit: usize,
 }
 
 impl LineSplitter {
-    /// A splitter for one stream; `limit` bounds a line in bytes.
+    /// Creates a splitter; `limit` is the maximum line length in bytes.
     #[must_use]
     pub const fn new(limit: usize) -> Self {
         Self { carry: Vec::new(), limit }
     }
 
-    /// Hands each line that ends in `read` to `take`, without the white space around it.
+    /// Passes each line that ends in `read` to `take`, with surrounding whitespace trimmed.
     ///
     /// # Errors
-    /// [`EventTooLongError`]; the lines before have been handed on.
+    /// [`EventTooLongError`]. Earlier lines have already been passed on.
     pub fn push(&mut self, read: &[u8], mut take: impl FnMut(&[u8])) -> Result<(), EventTooLongError> {
         for piece in read.split_inclusive(|byte| *byte == b'\n') {
             if self.carry.len().saturating_add(piece.len()) > self.limit {
@@ -36,7 +36,7 @@ impl LineSplitter {
     }
 }
 
-/// JSON as one line with its end: a line break within JSON is never more than white space.
+/// Writes JSON as one terminated line. A line break in JSON can only be whitespace, so it is replaced by a space.
 #[must_use]
 pub fn line(json: &[u8]) -> bytes::Bytes {
     json.iter().map(|byte| if *byte == b'\n' { b' ' } else { *byte }).chain([b'\n']).collect()

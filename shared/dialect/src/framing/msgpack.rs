@@ -1,4 +1,4 @@
-//! MessagePack as JSON and back. What JSON has no form for (binaries, extensions, keys that are no texts) is not read.
+//! Converts between MessagePack and JSON. Values with no JSON form (binary, extensions, non-string keys) are rejected.
 
 use bytes::Bytes;
 use serde::Deserialize as _;
@@ -6,16 +6,16 @@ use serde_json::Value;
 
 use crate::shape::MAX_DEPTH;
 
-/// Its media type.
+/// The media type of MessagePack.
 pub const MEDIA_TYPE: &str = "application/msgpack";
 
-/// `None` when `json` is none.
+/// Encodes JSON as MessagePack; `None` if `json` is invalid.
 #[must_use]
 pub fn from_json(json: &[u8]) -> Option<Bytes> {
     rmp_serde::to_vec(&serde_json::from_slice::<Value>(json).ok()?).ok().map(Bytes::from)
 }
 
-/// JSON of one line; `None` unless `packed` is exactly one value.
+/// Decodes to single-line JSON; `None` unless `packed` is exactly one value.
 #[must_use]
 pub fn to_json(packed: &[u8]) -> Option<Bytes> {
     let mut reader = rmp_serde::Deserializer::new(packed);

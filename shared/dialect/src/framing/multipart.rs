@@ -1,38 +1,38 @@
-//! `multipart/form-data` (RFC 7578): bytes in as the network cut them, heads and contents of parts out. Between reads it holds
-//! one head at most.
+//! Incrementally parses `multipart/form-data` (RFC 7578) into part headers and data. At most one part's headers are
+//! buffered between reads.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use memchr::memmem;
 
-/// Longest head of a part, in bytes.
+/// Maximum size of a part's headers.
 const MAX_HEADER_BYTES: usize = 8 * 1024;
 
-/// A body that is no form; the words say how to mend it.
+/// A body is not a valid form. The message includes a hint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct MultipartError(pub &'static str);
 
-/// What a part says of itself. No field holds a character that could end it early where it is written.
+/// The headers of a part. No field contains a character that could terminate it early when written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartHeader {
-    /// Of its field.
+    /// The form field name.
     pub name: String,
-    /// Where it is a file.
+    /// The file name, if the part is a file.
     pub filename: Option<String>,
-    /// Its `Content-Type`.
+    /// The part's `Content-Type`.
     pub media_type: Option<String>,
 }
 
-/// What comes next in a form.
+/// The next piece of a form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MultipartItem {
     /// A part begins.
     PartHeader(PartHeader),
-    /// It goes on.
+    /// More data of the current part.
     Data(Bytes),
 }
 
-/// Reads one form.
+/// Incremental parser for one multipart form.
 #[derive(Debug)]
 pub struct MultipartParser {
     delimiter: Vec<u8>,
@@ -49,7 +49,7 @@ enum MultipartState {
 }
 
 impl MultipartParser {
-    /// Of a body with this `Content-Type`; `None` when that names no form with a boundary.
+    /// Creates a parser for a body with this `Content-Type`; `None` unless it is a form with a boundary.
     #[must_use]
     pub fn new(content_type: &str) -> Option<Self> {
         let boundary = parameter(content_type, "multipart/form-data", "boundary")
@@ -62,7 +62,7 @@ impl MultipartParser {
         })
     }
 
-    /// Takes what was read; call it when [`Self::pop`] has nothing.
+    /// Buffers more input. Call it when [`Self::pop`] returns nothing.
     pub fn push(&mut self, read: &[u8]) {
         if !self.is_complete() {
             self.buffer.extend_from_slice(read);
@@ -72,7 +72,7 @@ impl MultipartParser {
     /// The next item, if enough was read.
     ///
     /// # Errors
-    /// [`MultipartError`]; nothing more is to be read then.
+    /// [`MultipartError`]. Do not read further after an error.
     pub fn pop(&mut self) -> Result<Option<MultipartItem>, MultipartError> {
         if matches!(self.state, MultipartState::Preamble | MultipartState::Content) {
             let found = memmem::find(&self.buffer, &self.delimiter);
@@ -90,7 +90,7 @@ impl MultipartParser {
         if self.state == MultipartState::PartHeader { self.head() } else { Ok(None) }
     }
 
-    /// Whether the closing boundary came.
+    /// Whether the closing boundary was read.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.state == MultipartState::Ended
@@ -114,7 +114,7 @@ impl MultipartParser {
 }
 
 impl PartHeader {
-    /// What stands before the part's content; `first` in its form or not.
+    /// Writes the boundary and headers that precede the part's content. `first` marks the form's first part.
     #[must_use]
     pub fn write(&self, boundary: &str, first: bool) -> Bytes {
         let filename =
@@ -161,7 +161,7 @@ impl PartHeader {
     }
 }
 
-/// What stands after the last part.
+/// Returns the delimiter that follows the last part.
 #[must_use]
 pub fn closing_boundary(boundary: &str) -> Bytes {
     format!("\r\n--{boundary}--\r\n").into()

@@ -1,5 +1,4 @@
-//! Messages behind their lengths: bytes in as the network cut them, whole frames out. No room is made for what a length only
-//! claims.
+//! Incrementally splits length-prefixed messages into frames. No memory is reserved on the basis of a declared length.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
@@ -8,27 +7,27 @@ use crate::framing::sse::EventTooLongError;
 /// The flag of a ZMTP frame whose length takes eight bytes.
 const ZMTP_LONG_FLAG: u8 = 2;
 
-/// What stands before a message. Lengths are big-endian.
+/// The format of a message's prefix. Lengths are big-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LengthPrefix {
     /// Four bytes of length.
     Length,
-    /// A byte that says whether it is compressed, and four of length ("gRPC over HTTP2").
+    /// A compression flag byte and four bytes of length ("gRPC over HTTP2").
     Grpc,
     /// A byte of flags, and one or eight of length (ZeroMQ RFC 23).
     Zmtp,
 }
 
-/// One message.
+/// One length-prefixed message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrefixedFrame {
-    /// 0 where its prefix has none.
+    /// 0 if the prefix has no flags.
     pub flags: u8,
-    /// Without its prefix.
+    /// The message without its prefix.
     pub payload: Bytes,
 }
 
-/// Cuts a stream into frames.
+/// Splits a stream into length-prefixed frames.
 #[derive(Debug)]
 pub struct PrefixedSplitter {
     prefix: LengthPrefix,
@@ -37,7 +36,7 @@ pub struct PrefixedSplitter {
 }
 
 impl LengthPrefix {
-    /// The prefix of a message of `len` bytes, less than 4 GiB.
+    /// Encodes the prefix for a message of `len` bytes, which must be below 4 GiB.
     #[must_use]
     pub fn encode(self, len: u64) -> Vec<u8> {
         let all @ [.., a, b, c, d] = len.to_be_bytes();
@@ -48,7 +47,7 @@ impl LengthPrefix {
         }
     }
 
-    /// A message behind its prefix.
+    /// Returns the prefix followed by the message.
     #[must_use]
     pub fn frame(self, payload: &[u8]) -> Bytes {
         [&self.encode(payload.len() as u64), payload].concat().into()
@@ -56,21 +55,21 @@ impl LengthPrefix {
 }
 
 impl PrefixedSplitter {
-    /// A splitter for one stream; `limit` bounds a message in bytes.
+    /// Creates a splitter; `limit` is the maximum message size in bytes.
     #[must_use]
     pub fn new(prefix: LengthPrefix, limit: usize) -> Self {
         Self { prefix, limit, buffer: BytesMut::new() }
     }
 
-    /// Takes what was read; call it when [`Self::pop`] has nothing.
+    /// Buffers more input. Call it when [`Self::pop`] returns nothing.
     pub fn push(&mut self, read: &[u8]) {
         self.buffer.extend_from_slice(read);
     }
 
-    /// The next frame, if it is whole.
+    /// Returns the next frame, if it is complete.
     ///
     /// # Errors
-    /// [`EventTooLongError`] as soon as its length says so.
+    /// [`EventTooLongError`] as soon as the declared length exceeds the limit.
     pub fn pop(&mut self) -> Result<Option<PrefixedFrame>, EventTooLongError> {
         let Some(&first) = self.buffer.first() else { return Ok(None) };
         let (flags, length) = match self.prefix {
@@ -90,7 +89,7 @@ impl PrefixedSplitter {
         Ok(Some(PrefixedFrame { flags, payload: self.buffer.split_to(len).freeze() }))
     }
 
-    /// Whether no frame is begun.
+    /// Whether no partial frame is buffered.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.buffer.is_empty()

@@ -1,24 +1,23 @@
-//! Event streams (WHATWG HTML §9.2): bytes in as the network cut them, whole events out.
+//! Incrementally splits server-sent events (WHATWG HTML §9.2).
 //!
-//! An event ends at a blank line; lines end in CR LF, LF or CR. Events that lie whole in what was read are handed on as
-//! slices of it, and a run of them as one slice, without a copy. Nothing here decodes text, so that no character is
-//! ever halved.
+//! An event ends at a blank line; lines end in CR LF, LF or CR. Events that lie entirely within one read are passed on
+//! as zero-copy slices, and adjacent ones as a single slice. Text is not decoded, so a character is never split.
 
 use std::mem;
 
 use bytes::{Bytes, BytesMut};
 use memchr::memchr2;
 
-/// What becomes of an event.
+/// The action to take on an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventAction {
-    /// It goes on as it came.
+    /// Forward it unchanged.
     Keep,
-    /// It does not go on.
+    /// Discard it.
     Drop,
-    /// These bytes go on in its place.
+    /// Forward these bytes instead.
     Replace(Bytes),
-    /// It does not go on, nor does anything after it.
+    /// Discard it and everything after it.
     Stop,
 }
 
@@ -30,45 +29,45 @@ pub struct EventTooLongError {
     pub limit: usize,
 }
 
-/// Cuts a stream into events.
+/// Splits an SSE stream into events.
 #[derive(Debug)]
 pub struct SseSplitter {
-    /// The start of an event whose end did not come yet.
+    /// The start of an incomplete event.
     carry: BytesMut,
     state: LineState,
     limit: usize,
 }
 
-/// Where in its line the next byte stands.
+/// Position of the next byte within its line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LineState {
     /// At the start of a line.
     LineStart,
-    /// At the start of a line, whose line end was a CR: an LF here still belongs to it.
+    /// At the start of a line after a CR. An LF here is part of the same line ending.
     AfterCr,
     /// Within a line.
     InLine,
 }
 
 impl SseSplitter {
-    /// A splitter for one stream; `limit` bounds an event in bytes.
+    /// Creates a splitter; `limit` is the maximum event size in bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
         Self { carry: BytesMut::new(), state: LineState::LineStart, limit }
     }
 
-    /// Takes what was read, asks `judge` about each event that ends in it, and hands what goes on to `out`: adjacent
-    /// events in one piece.
+    /// Consumes `read`, calls `inspect` on each event that ends in it, and passes the forwarded bytes to `out`, with
+    /// adjacent events in one piece.
     ///
     /// # Errors
-    /// [`EventTooLongError`]; whatever preceded the event has been handed on.
+    /// [`EventTooLongError`]. Earlier events have already been passed on.
     pub fn push(
         &mut self,
         read: &Bytes,
         mut inspect: impl FnMut(&[u8]) -> EventAction,
         mut out: impl FnMut(Bytes),
     ) -> Result<(), EventTooLongError> {
-        // `read[run..start]` are kept events not handed on yet, `read[start..]` begins the current event.
+        // `read[run..start]` holds kept events not yet emitted; `read[start..]` begins the current event.
         let (mut run, mut start) = (0, 0);
         while let Some(end) = self.event_end(read, start) {
             let action = if self.carry.is_empty() {
@@ -98,13 +97,13 @@ impl SseSplitter {
         if self.carry.len() > self.limit { Err(EventTooLongError { limit: self.limit }) } else { Ok(()) }
     }
 
-    /// What was left of an event when the stream ended.
+    /// Returns the incomplete event left at the end of the stream.
     #[must_use]
     pub fn into_remainder(self) -> Bytes {
         self.carry.freeze()
     }
 
-    /// Where the event that goes on at `from` ends, if it ends in `read`.
+    /// Returns the end offset of the event that continues at `from`, if it ends in `read`.
     fn event_end(&mut self, read: &[u8], from: usize) -> Option<usize> {
         let mut at = from;
         loop {
@@ -143,9 +142,9 @@ fn emit(read: &Bytes, from: usize, to: usize, out: &mut impl FnMut(Bytes)) {
 /// An event's fields, as slices of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SseEvent<'a> {
-    /// The value of its last `event` field.
+    /// The value of the last `event` field.
     pub kind: Option<&'a [u8]>,
-    /// The values of its `data` fields.
+    /// The values of the `data` fields.
     pub data: SseData<'a>,
 }
 
@@ -154,9 +153,9 @@ pub struct SseEvent<'a> {
 pub enum SseData<'a> {
     /// No such field: a comment, or a bare `event`.
     Absent,
-    /// One.
+    /// A single field.
     One(&'a [u8]),
-    /// Several; joined by LF they are the payload.
+    /// Several fields, which form the payload when joined by LF.
     Many(Vec<&'a [u8]>),
 }
 
@@ -197,7 +196,7 @@ pub fn read_event(event: &[u8]) -> SseEvent<'_> {
     found
 }
 
-/// The value of `line` when it is of the field `name`; one leading space is no part of it.
+/// Returns the value of `line` if it is the field `name`, without one leading space.
 fn value_of<'a>(line: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let rest = line.strip_prefix(name)?;
     match rest.split_first() {
@@ -213,7 +212,7 @@ pub fn ends_event(bytes: &[u8]) -> bool {
     [&b"\n\n"[..], b"\r\n\r\n", b"\r\r", b"\n\r\n"].iter().any(|end| bytes.ends_with(end))
 }
 
-/// The payloads of whole events.
+/// Returns the payloads of complete events.
 #[must_use]
 pub fn payloads(events: &Bytes) -> Vec<Vec<u8>> {
     split_events(events)
@@ -223,7 +222,7 @@ pub fn payloads(events: &Bytes) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Whole events, one by one.
+/// Splits complete events into one buffer each.
 #[must_use]
 pub fn split_events(events: &Bytes) -> Vec<Bytes> {
     let (mut splitter, mut start, mut all) = (SseSplitter::new(0), 0, Vec::new());

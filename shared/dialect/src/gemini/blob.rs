@@ -1,4 +1,4 @@
-//! Bytes in JSON: base64 in either alphabet, padded or not. Google's own clients send the alphabet for URLs.
+//! Base64 in JSON, in either alphabet and with or without padding. Google's clients send the URL-safe alphabet.
 
 use base64::Engine as _;
 use base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
@@ -12,14 +12,14 @@ const fn engine(alphabet: &Alphabet) -> GeneralPurpose {
     GeneralPurpose::new(alphabet, EITHER_PADDING)
 }
 
-/// The bytes that `text` says; `None` when it is no base64.
+/// Returns `None` if `text` is not base64.
 pub(super) fn decode(text: &str) -> Option<Bytes> {
     let url = text.contains(['-', '_']);
     let engine = engine(if url { &URL_SAFE } else { &STANDARD });
     engine.decode(text).ok().map(Bytes::from)
 }
 
-/// The bytes as text.
+/// Encodes with the standard alphabet.
 pub(super) fn encode(bytes: &[u8]) -> String {
     engine(&STANDARD).encode(bytes)
 }

@@ -1,15 +1,15 @@
-//! One `GenerateContentResponse`: a whole answer, or a piece of a stream. Both are read here, so that they say the
-//! same.
+//! Parses one `GenerateContentResponse`, which is either a complete response or a stream chunk. Sharing the parser
+//! keeps both consistent.
 
 use serde_json::Value;
 
 use super::{finish, logprobs, media, names, usage};
 use crate::canon::{ConversionError, Media, ObjectReader, ReportedUsage, StopReason};
 
-/// Most choices of one answer that are followed.
+/// Maximum number of choices tracked per response.
 const MAX_CHOICES: u32 = 128;
 
-/// What a response says.
+/// A parsed `GenerateContentResponse`.
 #[derive(Debug)]
 pub(super) struct GeminiChunk {
     pub(super) id: String,
@@ -20,27 +20,27 @@ pub(super) struct GeminiChunk {
     pub(super) candidates: Vec<GeminiCandidate>,
 }
 
-/// What one candidate says.
+/// A parsed candidate.
 #[derive(Debug)]
 pub(super) struct GeminiCandidate {
     pub(super) index: u32,
     pub(super) steps: Vec<PartUpdate>,
-    /// Why it ended, in this API's words.
+    /// The raw `finishReason`.
     pub(super) reason: Option<String>,
-    /// Probabilities in OpenAI's shape.
+    /// Log probabilities in OpenAI's format.
     pub(super) logprobs: Option<Value>,
 }
 
-/// What a part does to the answer.
+/// The effect of one Gemini part on the response.
 #[derive(Debug)]
 pub(super) enum PartUpdate {
-    /// Text goes on, or begins.
+    /// Starts or continues text.
     Text(String),
-    /// Thoughts go on, or begin.
+    /// Starts or continues reasoning.
     Reasoning(String),
-    /// The thoughts that were open are signed.
+    /// Signs the open reasoning part.
     ReasoningSignature(String),
-    /// What came so far is signed, thoughts or not.
+    /// Signs everything so far, whether or not it is reasoning.
     StandaloneSignature(String),
     /// A tool is called.
     FunctionCall(FunctionCall),
@@ -48,7 +48,7 @@ pub(super) enum PartUpdate {
     Media(Media),
 }
 
-/// A call of a tool.
+/// A tool call.
 #[derive(Debug)]
 pub(super) struct FunctionCall {
     pub(super) id: Option<String>,
@@ -57,7 +57,7 @@ pub(super) struct FunctionCall {
     pub(super) signature: Option<String>,
 }
 
-/// Whether a payload is an error and no response.
+/// Whether a payload is an error instead of a response.
 pub(super) fn is_error(payload: &Value) -> bool {
     let one = payload.as_array().and_then(|items| items.first()).unwrap_or(payload);
     one.get("error").is_some_and(|error| !error.is_null())
@@ -94,19 +94,19 @@ fn queries(grounding: &Value) -> u64 {
         .count() as u64
 }
 
-/// Whether the prompt was held back: there are no candidates then.
+/// Whether the prompt was blocked, in which case there are no candidates.
 fn is_prompt_blocked(body: &mut ObjectReader) -> Result<bool, ConversionError> {
     let Some(mut feedback) = names::object(body, "promptFeedback")? else { return Ok(false) };
     let reason = feedback.string("blockReason")?.unwrap_or_default();
     Ok(!matches!(reason.as_str(), "" | "BLOCK_REASON_UNSPECIFIED" | "BLOCKED_REASON_UNSPECIFIED"))
 }
 
-/// A zero is left out of this JSON, so that the first candidate has no index.
+/// Protobuf JSON omits zeros, so the first candidate has no index.
 fn candidate(mut item: ObjectReader, position: u64) -> Result<GeminiCandidate, ConversionError> {
     let place = item.path("index");
     let index = u32::try_from(item.count("index")?.unwrap_or(position)).ok();
     let index = index.filter(|index| *index < MAX_CHOICES);
-    let index = index.ok_or_else(|| ConversionError::new(place, "is senseless"))?;
+    let index = index.ok_or_else(|| ConversionError::new(place, "is out of range"))?;
     let mut steps = Vec::new();
     if let Some(mut content) = names::object(&mut item, "content")? {
         for mut part in names::objects(&mut content, "parts")? {
@@ -118,7 +118,7 @@ fn candidate(mut item: ObjectReader, position: u64) -> Result<GeminiCandidate, C
     Ok(GeminiCandidate { index, steps, reason, logprobs })
 }
 
-/// Parts of tools that only Google runs are passed over: nobody asks for them through another API.
+/// Parts of Google's server tools are skipped, since other APIs cannot request them.
 fn read_part(part: &mut ObjectReader, steps: &mut Vec<PartUpdate>) -> Result<(), ConversionError> {
     let thought = part.flag("thought")?.unwrap_or(false);
     let signature = part.string("thoughtSignature")?.filter(|signature| !signature.is_empty());
@@ -145,7 +145,7 @@ fn read_call(mut call: ObjectReader, signature: Option<String>) -> Result<Functi
     Ok(FunctionCall { id, name, arguments: arguments(&mut call)?, signature })
 }
 
-/// The `args` of a call, as text.
+/// Returns the `args` of a tool call as JSON text.
 pub(super) fn arguments(call: &mut ObjectReader) -> Result<String, ConversionError> {
     Ok(match call.object("args")? {
         Some(args) => Value::Object(args.into_remaining()).to_string(),
@@ -153,8 +153,8 @@ pub(super) fn arguments(call: &mut ObjectReader) -> Result<String, ConversionErr
     })
 }
 
-/// Names the calls of one choice that have no id. The names differ from answer to answer, so that a conversation holds
-/// each once, and are of letters that every API takes.
+/// Generates ids for the tool calls of one choice that have none. Ids differ between responses, so they are unique in a
+/// conversation, and use only characters that every API accepts.
 #[derive(Clone, Debug)]
 pub(super) struct ToolCallIdGenerator {
     prefix: String,
@@ -162,7 +162,7 @@ pub(super) struct ToolCallIdGenerator {
 }
 
 impl ToolCallIdGenerator {
-    /// Longest piece of an answer's id that is taken into a name; OpenAI allows 40 letters in all.
+    /// Maximum characters taken from the response id; OpenAI allows 40 in total.
     const MAX_PREFIX_CHARS: usize = 24;
 
     pub(super) fn new(response_id: &str, choice: u32) -> Self {
@@ -187,7 +187,7 @@ impl ToolCallIdGenerator {
     }
 }
 
-/// Why a choice ended.
+/// Maps a choice's finish reason.
 pub(super) fn stop(reason: Option<&str>, called: bool) -> Option<StopReason> {
     reason.and_then(|reason| finish::read(reason, called))
 }

@@ -1,4 +1,4 @@
-//! `countTokens`: a call that is counted and not answered.
+//! `countTokens`: counts a call's tokens without generating a response.
 
 use serde_json::{Value, json};
 
@@ -9,10 +9,10 @@ use super::{GeminiModelProfile, chunk, names};
 use crate::canon::{ChatCall, ConversionError, LossReport};
 use crate::openai::BadResponseError;
 
-/// Reads a request: the contents alone, or a whole call in `generateContentRequest`.
+/// Parses a request, which holds either bare contents or a full call in `generateContentRequest`.
 ///
 /// # Errors
-/// [`ConversionError`] names the field at fault.
+/// [`ConversionError`] names the offending field.
 pub fn read_count(model: &str, body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
     let mut body = names::body(body)?;
     let request = names::object(&mut body, "generateContentRequest")?;
@@ -25,10 +25,10 @@ pub fn read_count(model: &str, body: &[u8], losses: &mut LossReport) -> Result<C
     }
 }
 
-/// Writes a request to a target, of the whole call. Vertex takes all that it counts beside each other.
+/// Writes an upstream request that counts the full call. Vertex takes the counted fields at the top level.
 ///
 /// # Errors
-/// [`ConversionError`] names what the API cannot express.
+/// [`ConversionError`] names the field that the API cannot express.
 pub fn write_count(
     call: &ChatCall,
     target: GeminiModelProfile,
@@ -36,7 +36,7 @@ pub fn write_count(
 ) -> Result<Vec<u8>, ConversionError> {
     let mut request = write_body(call, target, losses)?;
     if target.vertex {
-        // Which tool is called has no tokens, and no place there.
+        // The tool choice has no tokens, and Vertex has no field for it here.
         drop(request.remove("toolConfig"));
         return Ok(Value::Object(request).to_string().into_bytes());
     }
@@ -46,24 +46,24 @@ pub fn write_count(
     Ok(json!({"generateContentRequest": request}).to_string().into_bytes())
 }
 
-/// Reads a target's answer: tokens of the prompt.
+/// Parses an upstream's prompt token count.
 ///
 /// # Errors
-/// [`BadResponseError`] when it is none.
+/// [`BadResponseError`] if the body is not a valid response.
 pub fn read_token_count(body: &[u8]) -> Result<u64, BadResponseError> {
     let payload: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
     if chunk::is_error(&payload) {
         return Err(BadResponseError::Error(upstream_error(body).unwrap_or_default()));
     }
     match payload.get("totalTokens") {
-        // A zero is left out of this JSON.
+        // Protobuf JSON omits zeros.
         None | Some(Value::Null) if payload.is_object() => Ok(0),
         Some(count) => count.as_u64().ok_or(BadResponseError::Malformed),
         None => Err(BadResponseError::Malformed),
     }
 }
 
-/// Writes an answer for a caller.
+/// Writes a token count for a client.
 #[must_use]
 pub fn write_token_count(tokens: u64) -> Vec<u8> {
     json!({"totalTokens": tokens}).to_string().into_bytes()

@@ -1,4 +1,4 @@
-//! `embedContent` and `batchEmbedContents`, to and from the canonical call and vectors.
+//! Converts `embedContent` and `batchEmbedContents` to and from the canonical embeddings types.
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -10,7 +10,7 @@ use crate::canon::{
 };
 use crate::openai::BadResponseError;
 
-/// Which of the two operations a URL names.
+/// The embeddings method that a URL names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EmbedMethod {
     /// `embedContent`: one content.
@@ -19,13 +19,13 @@ pub enum EmbedMethod {
     Batch,
 }
 
-/// What differs among the requests of a batch only in what this API can say, not in what others can.
+/// Dimensions and task type. This API sets them per request of a batch, but other APIs only once per call.
 type SharedSettings = (Option<u64>, Option<String>);
 
-/// Reads a request. The model stands in its URL.
+/// Parses a request. The model comes from the URL.
 ///
 /// # Errors
-/// [`ConversionError`] names the field that is none of this API, or that no other API could carry.
+/// [`ConversionError`] names the field that is invalid or that no other API can express.
 pub fn read_embeddings_call(
     model: &str,
     batch: EmbedMethod,
@@ -47,7 +47,8 @@ pub fn read_embeddings_call(
         let place = request.own_path().to_owned();
         let (input, own_settings) = read_request(request, losses)?;
         if settings.get_or_insert_with(|| own_settings.clone()) != &own_settings {
-            let hint = "differs from those before it in taskType or outputDimensionality; send them apart";
+            let hint =
+                "differs from earlier requests in taskType or outputDimensionality; send it separately";
             return Err(ConversionError::new(place, hint));
         }
         inputs.push(input);
@@ -71,14 +72,14 @@ fn read_request(
         if part.has("inlineData") || part.has("fileData") {
             return Err(ConversionError::new(
                 part.own_path(),
-                "holds media, which other models do not embed; send texts",
+                "contains media, which other models cannot embed; send text",
             ));
         }
         texts.push(part.require_string("text")?);
         part.finish(losses);
     }
     if texts.is_empty() {
-        return Err(ConversionError::new(place, "says nothing; send a part with a text"));
+        return Err(ConversionError::new(place, "is empty; send a text part"));
     }
     content.finish(losses);
     let settings = (request.count("outputDimensionality")?, request.string("taskType")?);
@@ -87,10 +88,10 @@ fn read_request(
     Ok((input, settings))
 }
 
-/// Writes a request to a target, always a batch.
+/// Writes an upstream request, always as a batch.
 ///
 /// # Errors
-/// [`ConversionError`] where inputs are tokens.
+/// [`ConversionError`] if the inputs are token ids.
 pub fn write_embeddings_call(
     embed: &EmbeddingsCall,
     losses: &mut LossReport,
@@ -105,7 +106,7 @@ pub fn write_embeddings_call(
         let EmbedInput::Text { text, title } = input else {
             return Err(ConversionError::new(
                 "input",
-                "is tokens, which this model's API does not take; send texts",
+                "contains token ids, which this model's API does not accept; send strings",
             ));
         };
         let mut request = Map::new();
@@ -134,10 +135,10 @@ struct ContentEmbedding {
     values: Vec<f32>,
 }
 
-/// Reads a target's answer to either operation.
+/// Parses an upstream response to either method.
 ///
 /// # Errors
-/// [`BadResponseError`] when it is none.
+/// [`BadResponseError`] if the body is not a valid response.
 pub fn read_embeddings(body: &[u8]) -> Result<EmbeddingsResponse, BadResponseError> {
     let payload: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
     if chunk::is_error(&payload) {
@@ -158,7 +159,7 @@ pub fn read_embeddings(body: &[u8]) -> Result<EmbeddingsResponse, BadResponseErr
     Ok(EmbeddingsResponse { model: String::new(), vectors, input_tokens: usage.map(|usage| usage.input) })
 }
 
-/// Writes an answer for a caller of either operation.
+/// Writes the client response for either method.
 #[must_use]
 pub fn write_embeddings(embeddings: &EmbeddingsResponse, batch: EmbedMethod) -> Vec<u8> {
     let EmbeddingsResponse { model: _, vectors, input_tokens } = embeddings;

@@ -1,4 +1,4 @@
-//! Errors in Google's shape: read from upstreams, written to callers.
+//! Reads upstream errors and writes client errors in Google's format.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";
 const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";
 const BAD_REQUEST: &str = "type.googleapis.com/google.rpc.BadRequest";
 
-/// Longest wait that an upstream is believed to ask for: a day, after which all of Google's quotas begin anew.
+/// Cap on the retry delay that an upstream can request: one day, after which all of Google's quotas reset.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(86_400);
 
-/// Reads an error body; `None` when it is none. Errors of a stream without `alt=sse` stand in an array.
+/// Parses an error body; `None` if it is not one. Streams without `alt=sse` wrap errors in an array.
 #[must_use]
 pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
     let Some(error) = error(body) else { return crate::openai::upstream_error(body) };
@@ -30,7 +30,7 @@ pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
     })
 }
 
-/// When an error body says to try again.
+/// Returns the retry delay in an error body.
 #[must_use]
 pub fn retry_after(body: &[u8]) -> Option<Duration> {
     let error = error(body)?;
@@ -54,7 +54,7 @@ fn detail<'a>(error: &'a Value, kind: &str) -> Option<&'a Value> {
     details.iter().find(|detail| detail.get("@type").is_some_and(|found| found == kind))
 }
 
-/// An error body for the caller. `param`: the field at fault; `retry`: when the same call may pass.
+/// Builds an error body for the client. `param` is the offending field and `retry` the retry delay.
 #[must_use]
 pub fn error_body(code: Code, message: &str, param: Option<&str>, retry: Option<Duration>) -> Bytes {
     let reason = code.as_str().to_ascii_uppercase();
@@ -72,7 +72,7 @@ pub fn error_body(code: Code, message: &str, param: Option<&str>, retry: Option<
     json!({"error": error}).to_string().into()
 }
 
-/// A duration as Google writes it, rounded up to milliseconds: earlier would be too early.
+/// Formats a duration in Google's format, rounded up to milliseconds so that clients do not retry too early.
 fn seconds(time: Duration) -> String {
     let ms = time.as_nanos().div_ceil(1_000_000);
     match ms % 1_000 {
@@ -81,7 +81,7 @@ fn seconds(time: Duration) -> String {
     }
 }
 
-/// The word of Google's closed set that an HTTP status stands for.
+/// Maps an HTTP status to Google's status name.
 const fn status_name(status: u16) -> &'static str {
     match status {
         401 => "UNAUTHENTICATED",

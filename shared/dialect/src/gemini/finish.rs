@@ -1,8 +1,8 @@
-//! Why an answer ended, in the words of this API.
+//! Maps the finish reasons of Gemini's API.
 
 use crate::canon::StopReason;
 
-/// Reasons that only this API knows, and that mean no filter: written back as they were read.
+/// Gemini-specific reasons that are not content filters. They are written back unchanged.
 const NATIVE_REASONS: [&str; 11] = [
     "RECITATION",
     "LANGUAGE",
@@ -17,10 +17,11 @@ const NATIVE_REASONS: [&str; 11] = [
     "MALFORMED_RESPONSE",
 ];
 
-/// The model called a tool with arguments that are none.
+/// The model called a tool with invalid arguments.
 pub(super) const MALFORMED_CALL: &str = "MALFORMED_FUNCTION_CALL";
 
-/// Reads a finish reason; `None` where it says nothing. `called`: a tool was called, for which this API has no reason.
+/// Parses a finish reason; `None` if it is unspecified. `called` says whether a tool was called, since this API has no
+/// reason for that.
 pub(super) fn read(reason: &str, called: bool) -> Option<StopReason> {
     Some(match reason {
         "" | "FINISH_REASON_UNSPECIFIED" => return None,
@@ -38,7 +39,7 @@ pub(super) fn read(reason: &str, called: bool) -> Option<StopReason> {
     })
 }
 
-/// The word of the closed set, and what the target said where that set has no word for it.
+/// Returns this API's name for the reason, plus the upstream's own name if this API has no equivalent.
 pub(super) fn write(stop: &StopReason) -> (&str, Option<&str>) {
     match stop {
         StopReason::End | StopReason::Sequence(_) | StopReason::ToolCalls => ("STOP", None),

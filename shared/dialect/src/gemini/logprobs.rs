@@ -1,5 +1,5 @@
-//! Probabilities of tokens: this API lists the chosen tokens and, beside them, the likeliest; OpenAI's nests these in
-//! those.
+//! Converts token log probabilities. This API has parallel lists of chosen tokens and top candidates; OpenAI nests the
+//! candidates in each chosen token.
 
 use serde_json::{Value, json};
 

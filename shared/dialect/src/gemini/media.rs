@@ -1,4 +1,4 @@
-//! Media: bytes in the call, or an address that the provider fetches or knows.
+//! Converts media parts: inline bytes, or a URI that the provider fetches or stores.
 
 use serde_json::{Map, Value, json};
 
@@ -6,15 +6,16 @@ use super::blob;
 use super::support::feature_support;
 use crate::canon::{ApiFeature, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader};
 
-/// Where Google keeps files itself.
+/// URI prefixes of Google's own file stores.
 const STORE_PREFIXES: [&str; 3] = ["gs://", "https://generativelanguage.googleapis.com/", "files/"];
 
 /// Reads an `inlineData`.
 pub(super) fn inline(data: &mut ObjectReader) -> Result<Media, ConversionError> {
     let media_type = data.string("mimeType")?.filter(|kind| !kind.is_empty());
     let place = data.path("data");
-    let bytes = blob::decode(&data.require_string("data")?)
-        .ok_or_else(|| ConversionError::new(place, "is no base64; send the bytes alone, without `data:`"))?;
+    let bytes = blob::decode(&data.require_string("data")?).ok_or_else(|| {
+        ConversionError::new(place, "is not base64; send only the encoded bytes, without `data:`")
+    })?;
     let text = media_type.as_deref().is_some_and(|kind| kind.starts_with("text/"));
     let source = match std::str::from_utf8(&bytes) {
         Ok(decoded) if text => MediaSource::Text(decoded.to_owned()),
@@ -73,7 +74,7 @@ pub(super) fn write(media: &Media, losses: &mut LossReport) -> Result<Value, Con
         (Some(kind), data) => Ok(json!({"inlineData": {"mimeType": kind, "data": data}})),
         (None, _data) => Err(ConversionError::new(
             losses.field_path(feature),
-            "has no media type; say it, as in `image/png`",
+            "has no media type; specify one, such as `image/png`",
         )),
     }
 }
@@ -85,7 +86,7 @@ fn file_part(uri: &str, media_type: Option<&str>) -> Value {
     json!({"fileData": data})
 }
 
-/// Writes media as an answer's part, where there are bytes.
+/// Writes media as a response part; `None` unless it has inline bytes of a known type.
 pub(super) fn write_output(media: &Media) -> Option<Value> {
     let MediaSource::Bytes(bytes) = &media.source else { return None };
     let kind = media.media_type.as_deref().or_else(|| sniff_media_type(bytes))?;
@@ -109,7 +110,7 @@ pub(super) const fn facet(media: &Media) -> ApiFeature {
     }
 }
 
-/// The media type that the first bytes tell.
+/// Detects the media type from magic bytes.
 fn sniff_media_type(bytes: &[u8]) -> Option<&'static str> {
     let riff = bytes.starts_with(b"RIFF").then(|| bytes.get(8..12)).flatten();
     match riff {
@@ -143,7 +144,7 @@ mod tests {
         write(media, &mut LossReport::new(|_facet| "messages[].content[]"))
     }
 
-    /// Case B058: the type is the one that was said, and the data are bare.
+    /// Case B058: the declared type is preserved, and the data has no `data:` prefix.
     #[test]
     fn b058_media_keep_their_type() {
         let bytes = MediaSource::Bytes(b"RIFF"[..].into());

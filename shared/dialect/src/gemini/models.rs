@@ -1,31 +1,31 @@
-//! The models that can be asked for, as `GET /v1beta/models` lists them.
+//! The model list of `GET /v1beta/models`.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-/// One model.
+/// One model in the list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GeminiModelEntry<'a> {
-    /// Its name, without the collection it stands in.
+    /// The name, without the `models/` prefix.
     pub name: &'a str,
-    /// Whether it answers conversations.
+    /// Whether the model supports chat.
     pub chats: bool,
-    /// Whether it turns texts into vectors.
+    /// Whether the model supports embeddings.
     pub embeds: bool,
-    /// Most tokens of its input, where that is known.
+    /// The input token limit, if known.
     pub input: Option<u64>,
-    /// Most tokens of its answer, where that is known.
+    /// The output token limit, if known.
     pub output: Option<u64>,
 }
 
-/// The whole list, as one page.
+/// Writes the full model list as a single page.
 #[must_use]
 pub fn models_list(models: &[GeminiModelEntry<'_>]) -> Bytes {
     let models: Vec<_> = models.iter().map(entry).collect();
     json!({"models": models}).to_string().into()
 }
 
-/// One of them.
+/// Writes a single model.
 #[must_use]
 pub fn model(model: &GeminiModelEntry<'_>) -> Bytes {
     entry(model).to_string().into()

@@ -1,11 +1,12 @@
-//! Objects of Google's JSON: fields may be named in `snake_case`, and a list of one may be its one member.
+//! Reads objects of Google's JSON, where fields may be in `snake_case` and a one-element array may be given as the bare
+//! element.
 
 use serde_json::{Map, Value};
 
 use crate::canon::{ConversionError, ObjectReader};
 use crate::openai::scan;
 
-/// The object that a body is.
+/// Parses a request body as an object.
 pub(super) fn body(bytes: &[u8]) -> Result<ObjectReader, ConversionError> {
     let invalid = |bad: crate::openai::BadRequestError| {
         ConversionError::new(bad.param.unwrap_or_default(), bad.message)
@@ -15,7 +16,7 @@ pub(super) fn body(bytes: &[u8]) -> Result<ObjectReader, ConversionError> {
     open("", body.map_err(|error| ConversionError::new("", format!("the body is not valid JSON: {error}")))?)
 }
 
-/// The object that `value` is, its fields named in camelCase.
+/// Wraps the object `value`, normalizing its field names to `camelCase`.
 pub(super) fn open(path: impl Into<String>, value: Value) -> Result<ObjectReader, ConversionError> {
     let path = path.into();
     let Value::Object(fields) = value else { return ObjectReader::new(path, value) };
@@ -30,13 +31,13 @@ pub(super) fn open(path: impl Into<String>, value: Value) -> Result<ObjectReader
     ObjectReader::new(path, Value::Object(named))
 }
 
-/// A member that is an object.
+/// Takes an object field.
 pub(super) fn object(of: &mut ObjectReader, name: &str) -> Result<Option<ObjectReader>, ConversionError> {
     let path = of.path(name);
     of.take(name).map(|value| open(path, value)).transpose()
 }
 
-/// The objects of a list; none when it is absent.
+/// Takes an array of objects; empty if it is absent.
 pub(super) fn objects(of: &mut ObjectReader, name: &str) -> Result<Vec<ObjectReader>, ConversionError> {
     let path = of.path(name);
     match of.take(name) {

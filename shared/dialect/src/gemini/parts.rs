@@ -1,18 +1,18 @@
-//! Parts of contents, as they are written.
+//! Builds the JSON parts of a Gemini content.
 
 use serde_json::{Map, Value, json};
 
-/// What is said.
+/// Builds a text part.
 pub(super) fn text(content: &str) -> Value {
     json!({"text": content})
 }
 
-/// What was thought.
+/// Builds a reasoning part.
 pub(super) fn reasoning(content: &str) -> Value {
     json!({"text": content, "thought": true})
 }
 
-/// A call of a tool; `None` when its arguments are no object.
+/// Builds a function call part; `None` if the arguments are not an object.
 pub(super) fn call(id: Option<&str>, name: &str, arguments: &str) -> Option<Value> {
     let mut call = Map::new();
     call.extend(id.map(|id| ("id".to_owned(), id.into())));
@@ -21,7 +21,7 @@ pub(super) fn call(id: Option<&str>, name: &str, arguments: &str) -> Option<Valu
     Some(json!({"functionCall": call}))
 }
 
-/// The object that arguments are; blank ones are an empty one.
+/// Parses tool arguments as an object. Blank arguments become an empty one.
 fn object(arguments: &str) -> Option<Value> {
     if arguments.trim().is_empty() {
         return Some(json!({}));
@@ -29,7 +29,7 @@ fn object(arguments: &str) -> Option<Value> {
     serde_json::from_str(arguments).ok().filter(Value::is_object)
 }
 
-/// Puts a signature on a part.
+/// Adds the signature, if any, to a part.
 pub(super) fn with_signature(mut part: Value, signature: Option<&str>) -> Value {
     if let (Some(fields), Some(signature)) = (part.as_object_mut(), signature) {
         fields.insert("thoughtSignature".to_owned(), signature.into());
@@ -37,7 +37,8 @@ pub(super) fn with_signature(mut part: Value, signature: Option<&str>) -> Value 
     part
 }
 
-/// A thought with its signature. One without words seals the text before it, or stands in a part of its own.
+/// Appends reasoning with its signature. A signature without text goes on the preceding text part, or else in a part of
+/// its own.
 pub(super) fn add_reasoning(parts: &mut Vec<Value>, content: &str, signature: Option<&str>) {
     if !content.is_empty() {
         parts.push(with_signature(reasoning(content), signature));

@@ -1,19 +1,20 @@
-//! What differs among the targets that speak this API.
+//! Differences between the upstreams that serve Gemini's API.
 
-/// How a target takes a call.
+/// The request variants that a Gemini upstream accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GeminiModelProfile {
-    /// How it takes schemas.
+    /// The accepted schema form.
     pub schemas: SchemaForm,
-    /// Which line of models it is of.
+    /// The model family.
     pub family: ModelFamily,
-    /// Whether it takes no ids of calls and results: older versions of Vertex refuse the field, and pair by order.
+    /// Whether to omit ids from tool calls and results. Older Vertex versions reject the field and match by order.
     pub no_ids: bool,
-    /// Whether it is Vertex, which counts tokens of a call's own fields and not of a whole call in one.
+    /// Whether the upstream is Vertex, whose `countTokens` takes the call's fields at the top level instead of a
+    /// wrapped call.
     pub vertex: bool,
 }
 
-/// In which form a target takes schemas.
+/// The form in which an upstream accepts schemas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SchemaForm {
     /// As JSON Schema, in `parametersJsonSchema` and `responseJsonSchema`.
@@ -23,20 +24,20 @@ pub enum SchemaForm {
     Subset,
 }
 
-/// The lines of models that are asked differently.
+/// Model families that need different requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ModelFamily {
-    /// From Gemini 3 on: how much to think is a level, and a call of a tool is refused without its signature.
+    /// Gemini 3 and later: reasoning is set by level, and a tool call without its signature is rejected.
     #[default]
     Levels,
-    /// Of these, the larger ones, which take the levels low and high only.
+    /// The larger models of Gemini 3 and later, which accept only the levels low and high.
     TwoLevels,
-    /// Before: how much to think is a number of tokens.
+    /// Earlier models: reasoning is set by a token budget.
     Budgets,
 }
 
 impl GeminiModelProfile {
-    /// What Google's own service with the model of this name is like.
+    /// Returns the profile of this model on Google's own service.
     #[must_use]
     pub fn for_model(model: &str) -> Self {
         Self {
@@ -49,7 +50,7 @@ impl GeminiModelProfile {
 }
 
 impl SchemaForm {
-    /// The form that a model's name tells: JSON Schema came with Gemini 2.5.
+    /// Infers the form from the model name. JSON Schema arrived with Gemini 2.5.
     #[must_use]
     pub fn for_model(model: &str) -> Self {
         let name = model.rsplit('/').next().unwrap_or(model);
@@ -59,7 +60,7 @@ impl SchemaForm {
 }
 
 impl ModelFamily {
-    /// The line that a model's name tells; the newer one where it tells none.
+    /// Infers the family from the model name, defaulting to the newer one.
     #[must_use]
     pub fn for_model(model: &str) -> Self {
         let name = model.rsplit('/').next().unwrap_or(model);

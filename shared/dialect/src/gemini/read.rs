@@ -1,4 +1,4 @@
-//! A caller's request as a canonical call.
+//! Parses a client's request into a canonical call.
 
 mod content;
 mod options;
@@ -7,21 +7,21 @@ mod tools;
 use super::names;
 use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader};
 
-/// Fields that make another call of it.
+/// Fields that cannot be dropped without changing the meaning of the call.
 const REJECTED_FIELDS: [(&str, &str); 1] =
-    [("cachedContent", "is kept by its own provider only; send the contents themselves")];
+    [("cachedContent", "refers to content cached at another provider; send the contents inline")];
 
-/// Fields that only Google's own models heed.
+/// Fields that only Google's models honor.
 const DROPPED_FIELDS: [(&str, &str); 3] = [
     ("safetySettings", "the model's own settings hold"),
     ("modelArmorConfig", "the model's own settings hold"),
-    ("store", "the answer does not depend on it"),
+    ("store", "does not affect the response"),
 ];
 
-/// Reads a request. The model and whether to stream stand in its URL.
+/// Parses a request. The model and the streaming mode come from the URL.
 ///
 /// # Errors
-/// [`ConversionError`] names the field that is none of this API, or that no other API could carry.
+/// [`ConversionError`] names the field that is invalid or that no other API can express.
 pub fn read_call(
     model: &str,
     stream: bool,

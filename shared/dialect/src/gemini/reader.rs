@@ -1,7 +1,7 @@
-//! A target's stream of responses as canonical events.
+//! Reads an upstream's stream of responses as canonical events.
 //!
-//! The stream has no end mark: it is whole when every choice said why it ended and the body ended. A reason may come in
-//! an event of its own, after the call that it is for, and so it is told only at the end.
+//! The stream has no end marker: it is complete when every choice has a finish reason and the body has ended. A finish
+//! reason may arrive in a separate event after the tool call that it refers to, so it is emitted only at the end.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::error::upstream_error;
 use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage};
 use crate::openai::StreamReadError;
 
-/// Reads one stream.
+/// Reads the events of one upstream stream.
 #[derive(Debug, Default)]
 pub struct GeminiStreamReader {
     started: bool,
@@ -22,7 +22,7 @@ pub struct GeminiStreamReader {
     choices: BTreeMap<u32, GeminiChoiceState>,
 }
 
-/// A choice so far.
+/// The state of one choice.
 #[derive(Debug)]
 struct GeminiChoiceState {
     choice: u32,
@@ -33,7 +33,7 @@ struct GeminiChoiceState {
     reason: Option<String>,
 }
 
-/// What may go on.
+/// The kind of part that later chunks can continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OpenTextKind {
     Text,
@@ -44,7 +44,7 @@ impl GeminiStreamReader {
     /// Reads the payload of one event, or one element of the array.
     ///
     /// # Errors
-    /// [`StreamReadError`] when it is an error or no response. Nothing more is to be read then.
+    /// [`StreamReadError`] if the event is an error or is malformed. Do not read further after an error.
     pub fn read(
         &mut self,
         kind: Option<&[u8]>,
@@ -52,7 +52,7 @@ impl GeminiStreamReader {
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), StreamReadError> {
         let data = data.trim_ascii();
-        // Servers that speak OpenAI's API, too, end this one's streams as they end those.
+        // Servers that also offer OpenAI's API end these streams with `[DONE]` too.
         if data.is_empty() || data == b"[DONE]" {
             return Ok(());
         }
@@ -80,10 +80,10 @@ impl GeminiStreamReader {
         Ok(())
     }
 
-    /// The stream's body ended.
+    /// Handles the end of the stream's body.
     ///
     /// # Errors
-    /// [`StreamReadError::Truncated`] when the answer is not whole.
+    /// [`StreamReadError::Truncated`] if the response is incomplete.
     pub fn close(&mut self, events: &mut Vec<ChatEvent>) -> Result<(), StreamReadError> {
         if !self.is_complete() {
             return Err(StreamReadError::Truncated);
@@ -99,12 +99,12 @@ impl GeminiStreamReader {
         Ok(())
     }
 
-    /// Whether a choice of this index has begun.
+    /// Whether the choice with this index has started.
     pub(crate) fn is_open(&self, index: u32) -> bool {
         self.choices.contains_key(&index)
     }
 
-    /// Whether the answer is whole so far: every choice said why it ended.
+    /// Whether every choice so far has a finish reason.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         !self.choices.is_empty() && self.choices.values().all(|choice| choice.reason.is_some())
@@ -148,7 +148,7 @@ impl GeminiChoiceState {
                 self.close(events);
             }
             PartUpdate::FunctionCall(call) => self.call(call, events),
-            // No stream of another API carries media, and none asks for them.
+            // Streams of other APIs neither carry nor request media.
             PartUpdate::Media(_media) => self.close(events),
         }
     }

@@ -1,4 +1,4 @@
-//! Whole answers, read from a target and written to a caller.
+//! Reads non-streaming responses from upstreams and writes them for clients.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +10,19 @@ use super::{finish, logprobs, media, parts, usage};
 use crate::canon::{ChatChoice, ChatResponse, ContentPart, ReportedUsage, StopReason, ToolCall};
 use crate::openai::BadResponseError;
 
-/// What a caller is told where the target did not say it.
+/// Values to use in the client's response when the upstream omits them.
 #[derive(Clone, Copy, Debug)]
 pub struct GeminiResponseDefaults<'a> {
-    /// Names the answer.
+    /// The response id.
     pub id: &'a str,
-    /// The model, as the caller named it.
+    /// The model name that the client requested.
     pub model: &'a str,
 }
 
-/// Reads a target's answer. A prompt that was held back is an answer without words, ended by the filter.
+/// Parses an upstream response. A blocked prompt yields an empty response stopped by the content filter.
 ///
 /// # Errors
-/// [`BadResponseError`] when it is no answer.
+/// [`BadResponseError`] if the body is not a valid response.
 pub fn read_response(body: &[u8]) -> Result<ChatResponse, BadResponseError> {
     let payload: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
     if is_error(&payload) {
@@ -86,7 +86,7 @@ fn parts(steps: Vec<PartUpdate>, mut ids: ToolCallIdGenerator) -> Vec<ContentPar
     parts
 }
 
-/// Writes an answer for a caller.
+/// Writes a non-streaming response for a client.
 #[must_use]
 pub fn write_response(answer: &ChatResponse, stamp: &GeminiResponseDefaults<'_>) -> Vec<u8> {
     let ChatResponse { id, model, created: _, choices, usage, service_tier: _ } = answer;
@@ -97,7 +97,7 @@ pub fn write_response(answer: &ChatResponse, stamp: &GeminiResponseDefaults<'_>)
     response_object(candidates, usage.as_ref(), id, model).to_string().into_bytes()
 }
 
-/// A response of these candidates.
+/// Builds a response object from candidates.
 pub(super) fn response_object(
     candidates: Vec<Value>,
     used: Option<&ReportedUsage>,
@@ -122,7 +122,7 @@ fn candidate(index: u32, choice: &ChatChoice) -> Value {
     Value::Object(fields)
 }
 
-/// A candidate that says these parts. Clients look at the first part unasked, so that there is always one.
+/// Builds a candidate. Clients read the first part unconditionally, so there is always at least one.
 pub(super) fn content(index: u32, mut parts: Vec<Value>) -> Map<String, Value> {
     if parts.is_empty() {
         parts.push(parts::text(""));
@@ -133,7 +133,7 @@ pub(super) fn content(index: u32, mut parts: Vec<Value>) -> Map<String, Value> {
     fields
 }
 
-/// Adds why it ended. `malformed`: arguments of a call that could not be written.
+/// Adds the finish reason. `malformed` holds the arguments of a tool call that could not be written.
 pub(super) fn add_finish(
     fields: &mut Map<String, Value>,
     stop: Option<&StopReason>,
@@ -148,7 +148,7 @@ pub(super) fn add_finish(
     fields.extend(detail.map(|detail| ("finishMessage".to_owned(), detail.into())));
 }
 
-/// The parts, and the arguments of a call that are no JSON object.
+/// Returns the written parts, and the arguments of any tool call that are not a JSON object.
 fn written_parts(parts: &[ContentPart]) -> (Vec<Value>, Option<String>) {
     let (mut written_parts, mut malformed) = (Vec::new(), None);
     for part in parts {
@@ -166,7 +166,7 @@ fn written_parts(parts: &[ContentPart]) -> (Vec<Value>, Option<String>) {
                 }
             }
             ContentPart::Media(media) => written_parts.extend(media::write_output(media)),
-            // What only another provider can read, and what no model says.
+            // Encrypted reasoning is only readable by another provider, and models never produce tool results.
             ContentPart::EncryptedReasoning { .. } | ContentPart::ToolResult(_) => {}
         }
     }

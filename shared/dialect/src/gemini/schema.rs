@@ -1,7 +1,7 @@
-//! Schemas: JSON Schema, and the subset of `OpenAPI`'s that `parameters` and `responseSchema` take.
+//! Converts between JSON Schema and the `OpenAPI` subset that `parameters` and `responseSchema` accept.
 //!
-//! What the subset cannot say is left out and declared as a loss by its place; a schema that refers to itself is
-//! refused, because the subset has no references.
+//! Keywords that the subset lacks are dropped and reported by path. A recursive schema is rejected, because the subset
+//! has no references.
 
 mod read;
 
@@ -12,15 +12,15 @@ use crate::shape::MAX_DEPTH;
 
 pub(super) use read::from_subset;
 
-/// What may be written out of references, in values and in pieces of 64 letters of texts. A definition may be referred to
-/// many times, by others that are, too.
+/// Limit on the content inlined from references, counted in values and in 64-byte pieces of text. Nested references can
+/// otherwise expand exponentially.
 const MAX_INLINED_WEIGHT: usize = 65_536;
 
-/// Longest path that is told, and longest key in it, in letters: callers' keys are as long as they like.
+/// Length limits for a reported path and for each key in it, since clients can send arbitrarily long keys.
 const MAX_PATH_LEN: usize = 512;
 const MAX_KEY_CHARS: usize = 64;
 
-/// Keywords that both have.
+/// Keywords common to both forms.
 const SHARED_KEYWORDS: [&str; 15] = [
     "title",
     "description",
@@ -39,7 +39,7 @@ const SHARED_KEYWORDS: [&str; 15] = [
     "maxProperties",
 ];
 
-/// Keywords that say nothing of a value. Only properties that are named are made anyway.
+/// Keywords that do not constrain generated values. The model only generates named properties anyway.
 const IGNORED_KEYWORDS: [&str; 11] = [
     "$schema",
     "$id",
@@ -54,13 +54,13 @@ const IGNORED_KEYWORDS: [&str; 11] = [
     "strict",
 ];
 
-/// Formats that the subset takes; others are refused by some versions of the API.
+/// Formats that the subset accepts. Some API versions reject others.
 const FORMATS: [&str; 6] = ["date-time", "enum", "int32", "int64", "float", "double"];
 
-/// Writes JSON Schema as the subset. `place` is where it stands in the caller's body.
+/// Converts JSON Schema to the subset. `path` is the schema's location in the client's body.
 ///
 /// # Errors
-/// [`ConversionError`] where it refers to itself, to elsewhere, or grows too large.
+/// [`ConversionError`] if the schema is recursive, has an external reference, or grows too large.
 pub(super) fn to_subset(
     schema: &Value,
     path: &str,
@@ -79,9 +79,9 @@ pub(super) fn to_subset(
 struct SubsetWriter<'a> {
     root: &'a Value,
     losses: &'a mut LossReport,
-    /// References that are being written out.
+    /// References currently being inlined.
     reference_stack: Vec<&'a str>,
-    /// How deep the node stands that is being written, references written out.
+    /// Depth of the current node, with references inlined.
     depth: usize,
     remaining_weight: usize,
 }
@@ -100,7 +100,7 @@ impl<'a> SubsetWriter<'a> {
     fn fields(&mut self, schema: &'a Value, path: &str) -> Result<Map<String, Value>, ConversionError> {
         let Value::Object(fields) = schema else {
             if schema != &Value::Bool(true) {
-                self.losses.drop(path, "any value is taken");
+                self.losses.drop(path, "any value is accepted");
             }
             return Ok(Map::new());
         };
@@ -128,7 +128,7 @@ impl<'a> SubsetWriter<'a> {
         }
         let target = reference.strip_prefix('#').and_then(|pointer| self.root.pointer(pointer));
         let target = target
-            .ok_or_else(|| ConversionError::new(path, "refers to what is not in this schema; include it"))?;
+            .ok_or_else(|| ConversionError::new(path, "has a reference outside this schema; inline it"))?;
         self.remaining_weight =
             self.remaining_weight.checked_sub(weight(target)).ok_or_else(|| too_large(path))?;
         self.reference_stack.push(reference);
@@ -192,7 +192,7 @@ impl<'a> SubsetWriter<'a> {
         }
     }
 
-    /// Puts a field that something else may have given already.
+    /// Sets a field. A conflict with an existing value is reported as a loss.
     fn put(&mut self, out: &mut Map<String, Value>, name: &str, value: Value, path: String) {
         match out.get(name) {
             Some(other) if *other != value => self.losses.drop(path, ""),
@@ -229,7 +229,7 @@ impl<'a> SubsetWriter<'a> {
         }
     }
 
-    /// The subset lists texts only.
+    /// Writes `enum`, which the subset supports only for strings.
     fn values(&mut self, values: &[Value], path: String, out: &mut Map<String, Value>) {
         let texts: Vec<_> = values.iter().filter(|value| !value.is_null()).cloned().collect();
         if texts.len() < values.len() {
@@ -266,7 +266,7 @@ impl<'a> SubsetWriter<'a> {
         Ok(())
     }
 
-    /// All of several schemas become one.
+    /// Merges the schemas of an `allOf` into one.
     fn merge_all_of(
         &mut self,
         list: &'a [Value],
@@ -291,7 +291,7 @@ impl<'a> SubsetWriter<'a> {
     }
 }
 
-/// Where a member of a schema stands.
+/// Returns the path of a schema's field, within the length limits.
 fn child_path(path: &str, name: &str) -> String {
     if path.len() > MAX_PATH_LEN {
         return path.to_owned();
@@ -301,10 +301,10 @@ fn child_path(path: &str, name: &str) -> String {
 }
 
 fn too_large(path: &str) -> ConversionError {
-    ConversionError::new(path, "grows too large when its references are written out; make it smaller")
+    ConversionError::new(path, "is too large with its references inlined; make it smaller")
 }
 
-/// How much a copy of a value is.
+/// Returns the cost of copying a value, in the units of [`MAX_INLINED_WEIGHT`].
 fn weight(value: &Value) -> usize {
     let inside = match value {
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,
@@ -319,7 +319,7 @@ fn is_null(schema: &Value) -> bool {
     schema.get("type").is_some_and(|kind| kind == "null") || schema.get("const").is_some_and(Value::is_null)
 }
 
-/// The first whole number past a bound.
+/// Converts an exclusive integer bound to an inclusive one.
 fn inclusive_bound(bound: &Value, up: bool, fields: &Map<String, Value>) -> Option<Value> {
     let is_integer = match fields.get("type") {
         Some(Value::Array(kinds)) => kinds.iter().all(|kind| kind == "integer" || kind == "null"),
@@ -330,7 +330,7 @@ fn inclusive_bound(bound: &Value, up: bool, fields: &Map<String, Value>) -> Opti
     if up { bound.checked_add(1) } else { bound.checked_sub(1) }.map(Value::from)
 }
 
-/// The subset demands a type where JSON Schema does not.
+/// Infers `type`, which the subset requires and JSON Schema does not.
 fn infer_type(out: &mut Map<String, Value>) {
     if out.contains_key("type") || out.contains_key("anyOf") {
         return;

@@ -1,12 +1,12 @@
-//! What this API can say: as a target, and in the caller's words.
+//! Feature support of Gemini's API as an upstream, and its field paths as a client API.
 
 use crate::canon::ApiFeature;
 use crate::canon::FeatureSupport::{self, Changed, Dropped, Kept, Refused};
 
 const NO_PARAMETER: &str = "this API has no such parameter";
-const STORED_MEDIA: &str = "is known to its own provider only; send the bytes";
+const STORED_MEDIA: &str = "refers to a file stored at another provider; send the bytes inline";
 
-/// How a target that speaks this API carries a facet.
+/// Returns how an upstream of this API supports a feature.
 #[must_use]
 pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     match feature {
@@ -39,21 +39,21 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::JsonSchema
         | ApiFeature::Answers
         | ApiFeature::Logprobs => Kept,
-        ApiFeature::SystemMidway => Changed("joins the instructions before the conversation"),
-        ApiFeature::ToolStrict => Changed("holds for all tools at once, as the mode `VALIDATED`"),
-        ApiFeature::ToolResultMedia => Changed("beside the tool's result"),
+        ApiFeature::SystemMidway => Changed("moved to the system prompt"),
+        ApiFeature::ToolStrict => Changed("applies to all tools at once, as the mode `VALIDATED`"),
+        ApiFeature::ToolResultMedia => Changed("next to the tool result"),
         ApiFeature::Refusal => Changed("as text"),
         ApiFeature::ThinkingOff => {
-            Changed("as a budget of 0, or as the least level of models that take levels")
+            Changed("as a budget of 0, or as the lowest level for models that take levels")
         }
         ApiFeature::ThinkingEffort => {
             Changed("as a level, or as a number of tokens for models that take those")
         }
         ApiFeature::SpeakerName => Dropped("turns have no speaker's name"),
-        ApiFeature::ImageDetail => Dropped("the model looks as closely as it does by itself"),
-        ApiFeature::CacheMark => Dropped("the provider decides itself what it caches"),
+        ApiFeature::ImageDetail => Dropped("the model's default detail is used"),
+        ApiFeature::CacheMark => Dropped("the provider caches automatically"),
         ApiFeature::ParallelTools => Dropped("the model may call several tools in a turn"),
-        ApiFeature::SealedThought => Dropped("no other provider's model can read them"),
+        ApiFeature::SealedThought => Dropped("only the original provider can read it"),
         ApiFeature::MinP
         | ApiFeature::RepetitionPenalty
         | ApiFeature::LogitBias
@@ -64,7 +64,7 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     }
 }
 
-/// What a caller of this API calls a facet; empty: it cannot say it.
+/// Returns a feature's field path in a client's request; empty if this API has no such field.
 #[must_use]
 pub const fn field_path(feature: ApiFeature) -> &'static str {
     match feature {

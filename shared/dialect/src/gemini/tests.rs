@@ -1,4 +1,4 @@
-//! Inputs and right outputs of faults seen in real gateways, and what must hold for all.
+//! Regression cases from bugs seen in real gateways, and property tests.
 
 mod properties;
 mod requests;
@@ -18,7 +18,7 @@ fn read(body: &Value) -> Result<ChatCall, ConversionError> {
     read_call("m", false, body.to_string().as_bytes(), &mut LossReport::new(field_path))
 }
 
-/// What is written for a target, and the fields that were lost, in the words of a caller of this API.
+/// Returns the body written for an upstream, and the lost fields as paths of this API.
 fn written_with(call: &ChatCall, target: GeminiModelProfile) -> (Value, Vec<String>) {
     let mut losses = LossReport::new(field_path);
     let body = write_call(call, target, &mut losses).unwrap();
@@ -53,7 +53,7 @@ fn events_of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<ChatE
     Ok(events)
 }
 
-/// The same of a stream that is an array.
+/// Like `events_of`, for a stream framed as a JSON array.
 fn events_of_array<'a>(
     pieces: impl IntoIterator<Item = &'a [u8]>,
 ) -> Result<Vec<ChatEvent>, StreamReadError> {
@@ -88,7 +88,7 @@ fn gathered(events: Vec<ChatEvent>) -> ChatResponse {
     gather.response()
 }
 
-/// The bytes that a caller gets of these events.
+/// Returns the bytes that a client receives for these events.
 fn told(events: &[ChatEvent], framing: ResponseFraming) -> Vec<u8> {
     let mut writer = GeminiStreamWriter::new(&STAMP, framing);
     let mut out = Vec::new();

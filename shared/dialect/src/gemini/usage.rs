@@ -1,5 +1,5 @@
-//! What an answer used, as this API counts: thoughts beside the candidates, and results of built-in tools beside the
-//! prompt.
+//! Usage in this API's terms: reasoning is counted separately from the candidates, and built-in tool results separately
+//! from the prompt.
 
 use base::ServiceTier;
 use serde_json::{Map, Value, json};
@@ -7,13 +7,13 @@ use serde_json::{Map, Value, json};
 use crate::canon::ReportedUsage;
 use crate::extras::tier;
 
-/// No call uses so many tokens. A server that lost count would empty any budget.
+/// Exclusive bound on a token count. A faulty server's count would otherwise exhaust any budget.
 const MAX_PLAUSIBLE_TOKENS: u64 = 1_000_000_000;
 
-/// A count that is no whole number, or a senseless one.
+/// A count is not a non-negative integer, or is implausibly large.
 struct InvalidCountError;
 
-/// Reads a `usageMetadata`; `None` when it counts nothing, or something senselessly: a guess would be billed.
+/// Parses a `usageMetadata`. Returns `None` if it has no counts or an invalid one, since a guess would be billed.
 pub(crate) fn read(value: &Value) -> Option<ReportedUsage> {
     let fields = value.as_object()?;
     let counted = |name| count(fields, name).ok();
@@ -25,7 +25,7 @@ pub(crate) fn read(value: &Value) -> Option<ReportedUsage> {
     }
     let input = prompt.unwrap_or(0).saturating_add(tool_input);
     let output = candidates.unwrap_or(0).saturating_add(thoughts.unwrap_or(0));
-    // What the total holds beyond its parts was made, and is billed, too.
+    // Any excess of the total over its parts was generated, and is billed as output.
     let output = output.max(total.unwrap_or(0).saturating_sub(input));
     Some(ReportedUsage {
         input,
@@ -58,7 +58,7 @@ fn modality(fields: &Map<String, Value>, name: &str, modality: &str) -> Option<u
     matching.filter_map(|entry| entry.get("tokenCount")?.as_u64()).reduce(u64::saturating_add)
 }
 
-/// Writes a `usageMetadata`. What was written to a cache has no name here and is a part of the prompt.
+/// Writes a `usageMetadata`. Cache writes have no field here and count as part of the prompt.
 pub(super) fn write(usage: &ReportedUsage) -> Value {
     let ReportedUsage { input, cached, input_audio, output, thinking, output_audio, output_image, .. } =
         usage;
@@ -90,7 +90,7 @@ fn details(counts: &[(&str, Option<u64>)]) -> Option<Value> {
 mod tests {
     use super::*;
 
-    /// Case B077 and its twin.
+    /// Case B077 and its counterpart.
     #[test]
     fn b077_thoughts_are_a_part_of_what_was_made() {
         let plain = json!({"promptTokenCount": 20, "candidatesTokenCount": 30, "thoughtsTokenCount": 70,

@@ -1,4 +1,4 @@
-//! A canonical call as a request to a target.
+//! Writes a canonical call as an upstream request.
 
 mod config;
 mod contents;
@@ -10,10 +10,10 @@ use super::GeminiModelProfile;
 use super::support::feature_support;
 use crate::canon::{ApiFeature, ChatCall, ConversionError, LossReport};
 
-/// Writes a request. The model and whether to stream stand in its URL.
+/// Writes a request body. The model and the streaming mode go in the URL.
 ///
 /// # Errors
-/// [`ConversionError`] names what the API cannot express.
+/// [`ConversionError`] names the field that the API cannot express.
 pub fn write_call(
     call: &ChatCall,
     target: GeminiModelProfile,

@@ -1,7 +1,7 @@
-//! Canonical events as a caller's stream of responses.
+//! Writes canonical events as a client's stream of responses.
 //!
-//! A call of a tool is written when its arguments are whole: this API has no pieces of them. Reasons to end are held
-//! back until the end came, because nothing else says here that an answer is whole.
+//! A tool call is written once its arguments are complete, because this API has no argument deltas. Finish reasons are
+//! deferred to the end, because they are this API's only signal of completion.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +11,17 @@ use super::response::{GeminiResponseDefaults, add_finish, content, response_obje
 use super::{error_body, logprobs, parts};
 use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
 
-/// How responses are strung together.
+/// The framing of a streaming response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ResponseFraming {
-    /// As server-sent events, for `alt=sse`.
+    /// Server-sent events, for `alt=sse`.
     #[default]
     Sse,
-    /// As one JSON array, for all others.
+    /// A single JSON array, otherwise.
     Array,
 }
 
-/// Writes one stream.
+/// Writes canonical events to one client stream.
 #[derive(Debug)]
 pub struct GeminiStreamWriter {
     framing: ResponseFraming,
@@ -33,16 +33,16 @@ pub struct GeminiStreamWriter {
     choices: BTreeMap<u32, GeminiChoiceOutput>,
 }
 
-/// What a choice said so far.
+/// The output state of one choice.
 #[derive(Debug, Default)]
 struct GeminiChoiceOutput {
     open: BTreeMap<u32, GeminiOpenPart>,
     stop: Option<StopReason>,
-    /// Arguments of a call that are no JSON object.
+    /// Tool call arguments that are not a JSON object.
     malformed: Option<String>,
 }
 
-/// A part that is open.
+/// The state of an open part.
 #[derive(Debug)]
 enum GeminiOpenPart {
     Text,
@@ -50,7 +50,7 @@ enum GeminiOpenPart {
     PendingToolCall(PendingToolCall),
 }
 
-/// A call whose arguments are not whole yet.
+/// A tool call whose arguments are still incomplete.
 #[derive(Debug)]
 struct PendingToolCall {
     id: String,
@@ -60,7 +60,7 @@ struct PendingToolCall {
 }
 
 impl GeminiStreamWriter {
-    /// A writer for one stream.
+    /// Creates a writer for one stream.
     #[must_use]
     pub fn new(stamp: &GeminiResponseDefaults<'_>, framing: ResponseFraming) -> Self {
         Self {
@@ -73,7 +73,7 @@ impl GeminiStreamWriter {
         }
     }
 
-    /// Writes what an event says, as whole events or elements.
+    /// Writes a canonical event as complete SSE events or array elements.
     pub fn write(&mut self, event: &ChatEvent, out: &mut Vec<u8>) {
         match event {
             ChatEvent::Start { id, model, created: _ } => self.start(id, model),
@@ -88,7 +88,7 @@ impl GeminiStreamWriter {
         }
     }
 
-    /// Ends the stream in failure.
+    /// Ends the stream with an error.
     pub fn fail(&mut self, code: base::Code, message: &str, out: &mut Vec<u8>) {
         self.frame(&error_body(code, message, None, None), out);
         self.finish(out);
@@ -121,7 +121,7 @@ impl GeminiStreamWriter {
                     arguments: String::new(),
                 })
             }
-            // Only another provider could read them.
+            // Only another provider could read encrypted reasoning.
             PartStart::EncryptedReasoning(_data) => return,
         };
         state.open.insert(part, open);
@@ -187,12 +187,12 @@ impl GeminiStreamWriter {
     fn ping(&mut self, out: &mut Vec<u8>) {
         match self.framing {
             ResponseFraming::Sse => out.extend_from_slice(b": ping\n\n"),
-            // A blank between elements is a part of no value.
+            // Whitespace between elements is not part of any value.
             ResponseFraming::Array => out.push(b'\n'),
         }
     }
 
-    /// The last response tells why all choices ended, and what was used.
+    /// Writes the last response, with every choice's finish reason and the usage.
     fn end(&mut self, out: &mut Vec<u8>) {
         let mut candidates = Vec::new();
         for (choice, state) in &self.choices {

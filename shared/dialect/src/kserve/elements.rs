@@ -1,5 +1,5 @@
-//! A tensor's elements between their binary form, JSON, and the typed lists of gRPC. Nothing is clipped or wrapped: an element
-//! that its type cannot hold makes the whole `None`.
+//! Converts tensor elements between binary form, JSON and the typed lists of gRPC. Nothing is clamped or wrapped: an
+//! element out of range for its type makes the result `None`.
 
 use bytes::{Buf as _, BufMut as _};
 use half::{bf16, f16};
@@ -18,7 +18,7 @@ pub(super) fn count(datatype: Datatype, data: &[u8]) -> Option<usize> {
     }
 }
 
-/// Of valid JSON, flat or nested. Numbers are read from their digits, so that each is rounded once.
+/// Converts valid JSON, flat or nested. Numbers are parsed from their digits, so each is rounded only once.
 pub(super) fn from_json(datatype: Datatype, json: &str) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     if datatype == Bytes {
@@ -47,7 +47,7 @@ pub(super) fn from_contents(datatype: Datatype, contents: &TensorContents) -> Op
     Some(out)
 }
 
-/// A flat list; `None` for what JSON cannot hold: numbers that are not finite, and bytes that are no text.
+/// Writes a flat array; `None` for values that JSON cannot hold: non-finite numbers and non-UTF-8 bytes.
 pub(super) fn to_json(datatype: Datatype, data: &[u8]) -> Option<String> {
     let mut json = "[".to_owned();
     for element in split_elements(datatype, data) {
@@ -59,7 +59,7 @@ pub(super) fn to_json(datatype: Datatype, data: &[u8]) -> Option<String> {
     Some(json + "]")
 }
 
-/// Ends after the first element that is not whole.
+/// Iterates over the elements, ending after the first truncated one.
 fn split_elements(datatype: Datatype, mut data: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
     std::iter::from_fn(move || {
         data.first()?;

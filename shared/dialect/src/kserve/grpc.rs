@@ -1,4 +1,5 @@
-//! Messages as protocol buffers. Of two values of a field the later counts, so that a message is patched by appending to it.
+//! Encodes inference messages as protocol buffers. The last value of a field wins, so a message is patched by appending
+//! to it.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -7,16 +8,16 @@ use super::proto::{self, InferHeader, ModelInferRequest, ModelInferResponse, Mod
 use super::{InferDirection, InferMessage, InferTensor, MAX_TENSORS, datatype, elements, flag, split_name};
 use crate::canon::ConversionError;
 
-/// What the paths of the service's methods begin with.
+/// Path prefix of the service's methods.
 pub const SERVICE_PREFIX: &str = "/inference.GRPCInferenceService/";
 
-/// The media type of messages in their frames.
+/// The media type of gRPC-framed messages.
 pub const FRAMED_MEDIA_TYPE: &str = "application/grpc";
 
-/// The media type of one bare message.
+/// The media type of one unframed message.
 pub const UNFRAMED_MEDIA_TYPE: &str = "application/x-protobuf";
 
-/// Asks for a last response of a stream even where that has no tensors.
+/// Requests a final stream response even if it has no tensors.
 pub const EMPTY_FINAL_RESPONSE_PARAM: &str = "triton_enable_empty_final_response";
 
 /// Marks the last response to a request.
@@ -25,7 +26,7 @@ pub const FINAL_RESPONSE_PARAM: &str = "triton_final_response";
 /// Reads a message.
 ///
 /// # Errors
-/// [`ConversionError`] names the tensor at fault.
+/// [`ConversionError`] names the offending tensor.
 pub fn read(side: InferDirection, body: &Bytes) -> Result<InferMessage, ConversionError> {
     let ModelInferRequest { model, version, id, parameters, inputs, outputs: requested_outputs, raw } =
         match side {
@@ -46,7 +47,7 @@ pub fn read(side: InferDirection, body: &Bytes) -> Result<InferMessage, Conversi
     if !raw.is_empty() && raw.len() != inputs.len() {
         return Err(ConversionError::new(
             side.field(),
-            format!("are {}, and have {} raw contents; give each its own", inputs.len(), raw.len()),
+            format!("has {} tensors but {} raw contents; send one per tensor", inputs.len(), raw.len()),
         ));
     }
     let tensors = inputs
@@ -64,7 +65,7 @@ pub fn read(side: InferDirection, body: &Bytes) -> Result<InferMessage, Conversi
     .validate()
 }
 
-/// Writes a message in pieces, of which its tensors' data are some.
+/// Encodes a message as a list of buffers, which share the tensors' data.
 #[must_use]
 pub fn write(side: InferDirection, message: &InferMessage) -> Vec<Bytes> {
     let InferMessage { model, version, id, parameters, tensors, requested_outputs } =
@@ -98,7 +99,8 @@ pub fn write(side: InferDirection, message: &InferMessage) -> Vec<Bytes> {
     [head.encode_to_vec().into()].into_iter().chain(raw).collect()
 }
 
-/// What follows a request so that it asks the model `name`, and in a `stream` for its last response.
+/// Returns the bytes to append to a request to address it to the model `name` and, for a `stream`, to request a final
+/// response.
 #[must_use]
 pub fn model_override(name: &str, stream: bool) -> Bytes {
     let (model, version) = split_name(name);
@@ -109,7 +111,7 @@ pub fn model_override(name: &str, stream: bool) -> Bytes {
         .into()
 }
 
-/// The last message of a stream about the request `id`: its only `response`, or an `error`.
+/// Builds the final stream message for the request `id`: its only `response`, or an `error`.
 #[must_use]
 pub fn final_message(id: &str, response: &[u8], error: String) -> Bytes {
     let mark = InferHeader {
@@ -125,10 +127,11 @@ pub fn final_message(id: &str, response: &[u8], error: String) -> Bytes {
 /// Decodes any message of the service.
 ///
 /// # Errors
-/// [`ConversionError`] when it is none, or has more fields than any: two bytes of one become hundreds in memory.
+/// [`ConversionError`] if the message is invalid or has too many fields. A two-byte field can take hundreds of bytes in
+/// memory.
 pub fn decode<T: prost::Message + Default>(body: &Bytes) -> Result<T, ConversionError> {
     let bad = |_error| {
-        ConversionError::new("", "the message is none of this method's; send it as KServe V2 defines it")
+        ConversionError::new("", "the message is invalid for this method; send it as KServe V2 defines it")
     };
     let mut rest = body.as_ref();
     for _field in 0..4 * MAX_TENSORS {
@@ -152,7 +155,7 @@ impl InferHeader {
         flag(&self.parameters, name) == Some(true)
     }
 
-    /// The model as the mesh names it.
+    /// Returns the model name as the mesh writes it: `MODEL` or `MODEL:VERSION`.
     #[must_use]
     pub fn name(&self) -> String {
         super::join_name(self.model(), self.version())

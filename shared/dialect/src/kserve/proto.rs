@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::InferParameters;
 
-/// `ModelInferRequest`.
+/// An inference request.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ModelInferRequest {
     #[prost(string, tag = "1")]
@@ -26,7 +26,7 @@ pub struct ModelInferRequest {
     pub raw: Vec<Bytes>,
 }
 
-/// `ModelInferResponse`.
+/// An inference response.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ModelInferResponse {
     #[prost(string, tag = "1")]
@@ -43,7 +43,7 @@ pub struct ModelInferResponse {
     pub raw: Vec<Bytes>,
 }
 
-/// What requests and responses begin with. Put behind one, it replaces the fields that it has.
+/// The leading fields common to requests and responses. Appended to a message, it overrides the fields that it sets.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct InferHeader {
     #[prost(string, optional, tag = "1")]
@@ -56,7 +56,7 @@ pub struct InferHeader {
     pub parameters: InferParameters,
 }
 
-/// `ModelStreamInferResponse`, its [`ModelInferResponse`] still encoded.
+/// A stream response, with its [`ModelInferResponse`] still encoded.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ModelStreamInferResponse {
     #[prost(string, tag = "1")]
@@ -65,7 +65,7 @@ pub struct ModelStreamInferResponse {
     pub response: Bytes,
 }
 
-/// An input or an output; without its contents, its metadata.
+/// An input or output tensor, or its metadata if it has no contents.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ProtoTensor {
     #[prost(string, tag = "1")]
@@ -110,7 +110,7 @@ pub struct TensorContents {
     pub bytes: Vec<Bytes>,
 }
 
-/// The answer to whether a server or a model is live or ready.
+/// The response to a server or model liveness or readiness check.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct HealthResponse {
     #[prost(bool, tag = "1")]
@@ -143,7 +143,7 @@ pub struct ModelMetadata {
     pub outputs: Vec<ProtoTensor>,
 }
 
-/// `InferParameter`.
+/// A parameter of a message or tensor.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct InferParameter {
     #[prost(oneof = "Choice", tags = "1, 2, 3, 4, 5")]

@@ -1,4 +1,4 @@
-//! Messages as JSON, with or without tensors in binary behind it (Triton's binary tensor data extension).
+//! Encodes inference messages as JSON, optionally followed by binary tensors (Triton's binary tensor data extension).
 
 use std::collections::BTreeMap;
 
@@ -15,29 +15,30 @@ use crate::adapter::json::{list, object};
 use crate::canon::{ConversionError, LossReport};
 use crate::shape::{self, ShapeCheck};
 
-/// The header that says how many of a body's bytes are JSON.
+/// The header that gives the length of a body's JSON part in bytes.
 pub const JSON_LENGTH_HEADER: &str = "inference-header-content-length";
 
 const BINARY_SIZE_PARAM: &str = "binary_data_size";
 const BINARY_DATA_PARAM: &str = "binary_data";
 const BINARY_OUTPUT_PARAM: &str = "binary_data_output";
 
-/// A body.
+/// An encoded REST body.
 #[derive(Clone, Debug)]
 pub struct RestBody {
-    /// Its JSON, and tensors in binary.
+    /// The JSON, followed by any binary tensors.
     pub pieces: Vec<Bytes>,
-    /// The value of [`JSON_LENGTH_HEADER`], where tensors follow.
+    /// The value of [`JSON_LENGTH_HEADER`], if binary tensors follow.
     pub json_length: Option<usize>,
 }
 
-/// The members of one object, still as text.
+/// The fields of one object, still as JSON text.
 struct RawJsonObject<'a>(BTreeMap<String, &'a RawValue>);
 
-/// Reads a body; `json_length` is its header [`JSON_LENGTH_HEADER`]. What a [`InferMessage`] has no place for goes into `losses`.
+/// Parses a body; `json_length` is its [`JSON_LENGTH_HEADER`]. Fields that an [`InferMessage`] cannot hold are recorded
+/// in `losses`.
 ///
 /// # Errors
-/// [`ConversionError`] names the tensor or the header at fault.
+/// [`ConversionError`] names the offending tensor or header.
 pub fn read(
     side: InferDirection,
     body: &Bytes,
@@ -79,14 +80,14 @@ pub fn read(
     if !binary.is_empty() {
         return Err(ConversionError::new(
             BINARY_SIZE_PARAM,
-            format!("of all tensors leaves {} bytes of the body over", binary.len()),
+            format!("of all tensors leaves {} bytes of the body unused", binary.len()),
         ));
     }
     members.finish(losses);
     message.validate()
 }
 
-/// Writes a request; where its server knows `binary` tensors, those of both ways are such.
+/// Writes a request. If the server supports `binary` tensors, both inputs and outputs use that form.
 ///
 /// # Errors
 /// [`ConversionError`] names a tensor that JSON cannot hold.
@@ -123,7 +124,7 @@ pub fn write_response(response: &InferMessage, request: &InferMessage) -> Result
 }
 
 impl RestBody {
-    /// Its `Content-Type`.
+    /// Returns the `Content-Type`.
     #[must_use]
     pub const fn media_type(&self) -> &'static str {
         if self.json_length.is_some() { "application/octet-stream" } else { "application/json" }
@@ -131,7 +132,7 @@ impl RestBody {
 }
 
 impl InferMessage {
-    /// Without the parameters that choose among the forms of REST.
+    /// Removes the parameters that select between JSON and binary tensors in REST.
     pub(super) fn without_rest_params(mut self) -> Self {
         self.parameters.remove(BINARY_OUTPUT_PARAM);
         self.requested_outputs.iter_mut().for_each(|one| drop(one.parameters.remove(BINARY_DATA_PARAM)));
@@ -141,9 +142,9 @@ impl InferMessage {
 
 impl<'a> RawJsonObject<'a> {
     fn parse(json: &'a [u8]) -> Result<Self, String> {
-        serde_json::from_slice(json)
-            .map(Self)
-            .map_err(|error| format!("is no JSON object (line {}, column {})", error.line(), error.column()))
+        serde_json::from_slice(json).map(Self).map_err(|error| {
+            format!("is not a JSON object (line {}, column {})", error.line(), error.column())
+        })
     }
 
     fn take<T: Deserialize<'a>>(&mut self, name: &str) -> Result<Option<T>, String> {
@@ -176,7 +177,7 @@ impl<'a> RawJsonObject<'a> {
                     .or_else(|| n.as_f64().map(Choice::Double)),
                 Value::String(text) => Some(Choice::Text(text)),
                 Value::Array(_) | Value::Object(_) => {
-                    losses.drop(format!("parameters.{name}"), "sent as the text of its JSON");
+                    losses.drop(format!("parameters.{name}"), "sent as a JSON string");
                     Some(Choice::Text(value.to_string()))
                 }
             };
@@ -249,7 +250,8 @@ fn write(
     let (mut tensors, mut pieces) = (Vec::new(), Vec::new());
     for (at, tensor) in message.tensors.iter().enumerate() {
         let binary = is_binary(&tensor.name);
-        let why = "holds what JSON cannot (bytes that are no text, or numbers that are not finite); it needs the binary form";
+        let why =
+            "has values that JSON cannot hold (non-UTF-8 bytes or non-finite numbers); use binary tensors";
         tensors.push(write_tensor(tensor, binary).ok_or_else(|| side.tensor_error(at, why))?);
         pieces.extend(binary.then(|| tensor.data.clone()));
     }
@@ -300,7 +302,7 @@ fn write_parameters(parameters: &InferParameters) -> Value {
     }
 }
 
-/// An [`object`] and one more member, which is JSON already.
+/// Serializes an [`object`] with one more field whose value is already JSON.
 fn with_raw_field(object: &Value, name: &str, json: &str) -> String {
     let before =
         object.to_string().strip_suffix('}').map_or_else(|| "{".to_owned(), |members| format!("{members},"));

@@ -1,5 +1,5 @@
-//! Answers, events and errors by a mapping's pointers. A finish reason that the mapping does not list fails the answer: it may
-//! mean that the answer broke off.
+//! Reads responses, events and errors through a mapping's pointers. A finish reason that the mapping does not list
+//! fails the response, since it may indicate truncation.
 
 use std::sync::Arc;
 
@@ -12,18 +12,18 @@ use crate::canon::{EventBuilder, PartStart, ReportedUsage, StopReason};
 use crate::framing::eventstream::EventStreamMessage;
 use crate::openai::{StreamReadError, UpstreamError};
 
-/// Reads one stream.
+/// Reads the events of one upstream stream.
 #[derive(Debug)]
 pub(crate) struct MappedStreamReader {
     mapping: Arc<Mapping>,
-    /// Thoughts and text of the last event, where events repeat them; no longer than an event.
+    /// The reasoning and text of the last event, for cumulative streams. Bounded by the event size.
     previous: [String; 2],
     counts: MappedUsage,
-    /// Whether any event had a text, be it empty.
+    /// Whether any event had a text field, even an empty one.
     has_text: bool,
 }
 
-/// The latest of each; one event may tell the input, and another the output.
+/// The latest value of each count. Input and output may be reported in different events.
 #[derive(Debug, Default)]
 struct MappedUsage {
     input: Option<u64>,
@@ -61,7 +61,7 @@ impl MappedStreamReader {
         if word(&event, stream.skip.as_ref()).is_none_or(|skip| skip != "true") {
             for ((kind, text), before) in texts(&stream.event, &event)?.into_iter().zip(&mut self.previous) {
                 if stream.cumulative && !text.is_empty() {
-                    // What was handed on cannot be taken back.
+                    // Text that was already sent cannot be retracted.
                     builder.push_text(
                         kind,
                         text.strip_prefix(before.as_str()).ok_or(StreamReadError::Malformed)?,
@@ -77,7 +77,7 @@ impl MappedStreamReader {
         finish(&self.mapping, word(&event, stream.event.finish.as_ref()), self.has_text, builder)
     }
 
-    /// The stream's body ended in good order.
+    /// Handles a clean end of the stream's body.
     pub(crate) fn on_body_end(&self, builder: &mut EventBuilder) {
         if self.mapping.stream.as_ref().is_some_and(|stream| stream.ends_with_body) {
             end(self.has_text, builder);
@@ -115,7 +115,7 @@ pub(crate) fn read_response(
     finish(mapping, word(body, at.finish.as_ref()), has_text, builder)
 }
 
-/// The error that a body or an event tells of.
+/// Returns the error that a body or event reports.
 pub(crate) fn error(mapping: &Mapping, body: &Value) -> Option<UpstreamError> {
     let Some(at) = &mapping.error else { return embedded_error(body) };
     let message =
@@ -131,7 +131,7 @@ pub(crate) fn error(mapping: &Mapping, body: &Value) -> Option<UpstreamError> {
     })
 }
 
-/// The answer is whole, though it may not have said why; one without any text is none.
+/// Completes the response even without a finish reason. A response with no text field stays incomplete.
 fn end(has_text: bool, builder: &mut EventBuilder) {
     if has_text {
         builder.stop(StopReason::Other("unreported".to_owned()));
@@ -178,7 +178,7 @@ fn texts(at: &ResponsePointers, body: &Value) -> Result<[(PartStart, String); 2]
     Ok([(PartStart::Reasoning, text(at.reasoning.as_ref())?), (PartStart::Text, text(Some(&at.text))?)])
 }
 
-/// What stands there, as text; `None` for nothing, null and the empty string.
+/// Returns the value at `pointer` as text; `None` if it is absent, null or empty.
 fn word(body: &Value, pointer: Option<&String>) -> Option<String> {
     Some(as_text(body.pointer(pointer?)?.clone())).filter(|word| !word.is_empty())
 }

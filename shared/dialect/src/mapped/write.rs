@@ -1,5 +1,5 @@
-//! A canonical call in a mapping's templates. A string that is one placeholder becomes that value, of its type, or is left out
-//! where the call has none; in any other string, values stand as text.
+//! Writes a canonical call through a mapping's templates. A string that is a single placeholder becomes that value with
+//! its own type, or is omitted if the call has none. In any other string, values are interpolated as text.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +12,12 @@ use crate::canon::{
     ApiFeature, ChatCall, ChatRole, ContentPart, ConversionError, FeatureSupport, LossReport,
 };
 
-/// What becomes of a facet at such a target.
+/// Returns how an upstream of this API supports a feature.
 pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     use FeatureSupport::{Changed, Dropped, Kept, Refused};
     match feature {
         ApiFeature::SystemMidway | ApiFeature::ToolChoiceNone => Kept,
-        ApiFeature::Prefill => Changed("as a finished turn of the model"),
+        ApiFeature::Prefill => Changed("as a completed assistant message"),
         ApiFeature::FileText | ApiFeature::Refusal => Changed("as text"),
         ApiFeature::Stops
         | ApiFeature::Temperature
@@ -28,7 +28,7 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::FrequencyPenalty
         | ApiFeature::PresencePenalty
         | ApiFeature::RepetitionPenalty
-        | ApiFeature::User => Changed("sent where the mapping names it; else a loss is told"),
+        | ApiFeature::User => Changed("sent if the mapping uses it; otherwise reported as a loss"),
         ApiFeature::ImageBytes
         | ApiFeature::ImageUrl
         | ApiFeature::Audio
@@ -47,7 +47,7 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::JsonSchema
         | ApiFeature::Answers
         | ApiFeature::Logprobs => {
-            Refused("is not taken by this model's API; leave it out or ask a model that takes it")
+            Refused("is not supported by this model's API; remove it or use a model that supports it")
         }
         ApiFeature::SpeakerName
         | ApiFeature::ImageDetail
@@ -117,11 +117,11 @@ pub(crate) fn write_call(
     Ok(fill_template(&parse_template(&mapping.call)?, &value))
 }
 
-/// Writes a call that is no conversation from its `fields`, an object under OpenAI's names. Those that the mapping does not name
-/// are lost.
+/// Writes a non-chat call from `fields`, an object with OpenAI's field names. Fields that the mapping does not use are
+/// reported as losses.
 ///
 /// # Errors
-/// [`ConversionError`] where the answer would have another shape without one.
+/// [`ConversionError`] if dropping a field would change the shape of the response.
 pub fn write_fields(
     mapping: &Mapping,
     fields: &Value,
@@ -137,7 +137,7 @@ pub fn write_fields(
         match (name.as_str(), value.as_str()) {
             ("model" | "stream" | "stream_format", _) | ("response_format", Some("json")) => {}
             ("response_format" | "dimensions", _) => {
-                return Err(ConversionError::new(name, "cannot be chosen in this model's API; leave it out"));
+                return Err(ConversionError::new(name, "cannot be set in this model's API; remove it"));
             }
             _unused => losses.drop(name, "this API has no such parameter"),
         }
@@ -145,7 +145,8 @@ pub fn write_fields(
     Ok(fill_template(&parse_template(&mapping.call)?, &|name| fields.get(name).cloned().unwrap_or_default()))
 }
 
-/// The most bytes, and so tokens, that a mapping's own words add to a call of so many `messages`.
+/// Returns an upper bound on the bytes, and hence tokens, that a mapping's templates add to a call with this many
+/// `messages`.
 #[must_use]
 pub fn template_overhead_bytes(mapping: &Mapping, messages: usize) -> u64 {
     let role = mapping.roles.values().map(String::len).max().unwrap_or_default();
@@ -155,7 +156,7 @@ pub fn template_overhead_bytes(mapping: &Mapping, messages: usize) -> u64 {
 
 fn parse_template(template: &str) -> Result<Value, ConversionError> {
     serde_json::from_str(template).map_err(|_no_json| {
-        ConversionError::new("model", "has a mapping that cannot be read; its operator must look")
+        ConversionError::new("model", "has an invalid mapping; ask your administrator to fix it")
     })
 }
 
@@ -172,7 +173,7 @@ fn fill_template(template: &Value, value: &dyn Fn(&str) -> Value) -> Value {
     match template {
         Value::String(text) => template::sole_placeholder(text)
             .map_or_else(|| template::fill(text, |name| as_text(value(name))).into(), value),
-        // Positions mean something, as among the parameters of JSON-RPC: what is absent stays, as null.
+        // Positions matter, as in JSON-RPC parameters, so absent values stay as null.
         Value::Array(items) => items.iter().map(|item| fill_template(item, value)).collect(),
         Value::Object(members) => {
             let members = members.iter().map(|(name, member)| (name, fill_template(member, value)));
@@ -182,7 +183,7 @@ fn fill_template(template: &Value, value: &dyn Fn(&str) -> Value) -> Value {
     }
 }
 
-/// A string as it is, null as nothing, and all else as JSON.
+/// Returns a string unchanged, null as an empty string, and anything else as JSON.
 pub(super) fn as_text(value: Value) -> String {
     match value {
         Value::Null => String::new(),

@@ -1,7 +1,7 @@
-//! How long the sound in a call is at most: told by the bytes of uncompressed WAV, else bounded by a lowest bit rate.
+//! Bounds the duration of a call's audio: from the size of uncompressed WAV, or else from a minimum bit rate.
 //!
-//! A header that lies makes nothing shorter than its bytes can be: no rate beyond [`MAX_BYTES_PER_S`] is believed. Sound that is not in the
-//! call itself has no length.
+//! A forged header cannot shorten the bound arbitrarily, because rates are capped at [`MAX_BYTES_PER_S`]. Audio that is
+//! not inline has no known duration.
 
 use std::borrow::Cow;
 
@@ -9,33 +9,33 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 
-/// Bytes of sound a second that no recording has more of: eight channels of 32 bits at 192 kHz.
+/// The highest plausible data rate: eight channels of 32 bits at 192 kHz.
 const MAX_BYTES_PER_S: u64 = 192_000 * 8 * 4;
 
-/// Characters of base64 in which a header is looked for; a multiple of four.
+/// Number of base64 characters searched for a header; a multiple of four.
 const HEADER_BASE64_CHARS: usize = 4096;
 
-/// Providers bill whole seconds, some of them.
+/// Some providers bill whole seconds.
 const BILLING_UNIT_MS: u64 = 1_000;
 
-/// Samples as they are, in whole numbers or in floating point (RFC 2361).
+/// Format tags of integer and floating-point PCM (RFC 2361).
 const UNCOMPRESSED_FORMAT_TAGS: [u16; 2] = [1, 3];
 
-/// All sound of a call.
+/// Measurements of all audio in a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AudioInput {
-    /// Parts.
+    /// Number of audio parts.
     pub parts: usize,
-    /// Milliseconds of those whose length is known, each rounded up to a second.
+    /// Total duration of the parts whose duration is known, each rounded up to a second.
     known_ms: u64,
-    /// Parts whose length is not known, and their bytes.
+    /// The number and total bytes of the parts whose duration is unknown.
     compressed: (u64, u64),
-    /// Whether some of it is elsewhere, or in a form that is not known.
+    /// Whether some audio is not inline, or is in an unknown form.
     has_unknown: bool,
 }
 
 impl AudioInput {
-    /// One recording of so many `bytes`, by the first of them.
+    /// Measures one audio file of size `bytes` from its first bytes, `head`.
     #[must_use]
     pub fn from_file(head: &[u8], bytes: u64) -> Self {
         let one = Self { parts: 1, ..Self::default() };
@@ -45,8 +45,8 @@ impl AudioInput {
         }
     }
 
-    /// The most milliseconds of all of it, if none that does not tell its rate has fewer than 1000 times `least_kbps` bits a
-    /// second; `None`: its length is not known.
+    /// Returns an upper bound on the total duration, assuming at least `min_kbps` kbit/s for audio of unknown rate.
+    /// `None` if there is no bound.
     #[must_use]
     pub fn max_duration_ms(&self, min_kbps: Option<u32>) -> Option<u64> {
         if self.has_unknown {
@@ -86,7 +86,7 @@ struct Input<'a> {
     data: Cow<'a, str>,
 }
 
-/// The sound of one part.
+/// Measures one `input_audio` part.
 pub(super) fn measure_part(json: &str) -> AudioInput {
     let one = AudioInput { parts: 1, ..AudioInput::default() };
     let part = serde_json::from_str::<Part<'_>>(json);
@@ -103,7 +103,7 @@ fn is_base64(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(known)
 }
 
-/// Bytes a second of uncompressed WAV; `None`: it is something else.
+/// Returns the data rate of uncompressed WAV; `None` for other formats.
 fn bytes_per_s(bytes: &[u8]) -> Option<u64> {
     let mut rest = bytes.strip_prefix(b"RIFF")?.get(4..)?.strip_prefix(b"WAVE")?;
     loop {
@@ -118,7 +118,7 @@ fn bytes_per_s(bytes: &[u8]) -> Option<u64> {
     }
 }
 
-/// The lowest of what the format's numbers tell, as decoders differ in which they go by.
+/// Returns the lowest rate that the format's fields imply, since decoders differ in which they use.
 fn rate(format: &[u8]) -> Option<u64> {
     let short = |at: usize| Some(u16::from_le_bytes(*format.get(at..)?.first_chunk()?));
     let long = |at: usize| Some(u64::from(u32::from_le_bytes(*format.get(at..)?.first_chunk()?)));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     proptest! {
-        /// However a header lies, what it tells is never shorter than its bytes at the slowest rate that it names.
+        /// Whatever the header claims, the bound is never shorter than the bytes at the slowest rate that it names.
         #[test]
         fn sound_is_never_held_shorter_than_it_can_be(
             channels in 1u16..=8, rate in 1u32.., bits in proptest::sample::select(vec![8u16, 16, 24, 32]), samples in 0usize..20_000,

@@ -1,7 +1,7 @@
-//! Chat completions, to and from the canonical call, answer and stream.
+//! Converts chat completions to and from the canonical call, response and stream.
 //!
-//! Only calls whose target speaks another API come here, and those of other APIs whose target speaks this one. The written
-//! form is what compatible servers take: no field that only some of them know, but the ones the caller asked for.
+//! Used when client and upstream APIs differ and one of them is this API. Written requests suit all compatible servers:
+//! a field that only some support is included only if the client asked for it.
 
 mod finish;
 pub(super) mod read;

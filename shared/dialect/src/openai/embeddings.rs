@@ -1,7 +1,7 @@
-//! Embeddings, to and from the canonical call and vectors.
+//! Converts OpenAI embeddings to and from the canonical types.
 //!
-//! OpenAI's own clients ask for base64 unasked: it is little-endian floats of 32 bits. Targets are asked for numbers,
-//! which every compatible server gives; both are read.
+//! OpenAI's clients request base64 by default, which encodes little-endian 32-bit floats. Upstreams are asked for
+//! numbers, which every compatible server supports; both forms are read.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,7 +14,7 @@ use crate::canon::{
     ConversionError, EmbedInput, EmbeddingsCall, EmbeddingsResponse, LossReport, ObjectReader,
 };
 
-/// How a caller wants vectors written.
+/// The vector encoding that a client requested.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum VectorEncoding {
     /// As numbers.
@@ -27,7 +27,7 @@ pub enum VectorEncoding {
 /// Reads a request.
 ///
 /// # Errors
-/// [`ConversionError`] names the field that is no embeddings call.
+/// [`ConversionError`] names the invalid field.
 pub fn read_embeddings_call(
     body: &[u8],
     losses: &mut LossReport,
@@ -79,7 +79,7 @@ fn one_input(one: Value) -> Option<EmbedInput> {
     }
 }
 
-/// Writes a request to a target.
+/// Writes an upstream request.
 #[must_use]
 pub fn write_embeddings_call(embed: &EmbeddingsCall, losses: &mut LossReport) -> Vec<u8> {
     let EmbeddingsCall { model, inputs, dimensions, task, user } = embed;
@@ -127,10 +127,10 @@ enum EncodedVector {
     Text(String),
 }
 
-/// Reads a target's answer: in the order of the inputs, whatever order it has.
+/// Parses an upstream response and sorts the vectors into input order.
 ///
 /// # Errors
-/// [`BadResponseError`] when it is no answer.
+/// [`BadResponseError`] if the body is not a valid response.
 pub fn read_embeddings(body: &[u8]) -> Result<EmbeddingsResponse, BadResponseError> {
     let usage = check_embeddings(body)?;
     let mut reply: OpenaiEmbeddingsBody =
@@ -153,7 +153,7 @@ fn vector(encoded: EncodedVector) -> Option<Vec<f32>> {
     numbers.iter().all(|number| number.is_finite()).then_some(numbers)
 }
 
-/// Writes an answer for a caller. `model`: as the caller named it, where the target did not.
+/// Writes a response for a client. `model` is the requested name, used if the upstream gave none.
 #[must_use]
 pub fn write_embeddings(embeddings: &EmbeddingsResponse, encoding: VectorEncoding, model: &str) -> Vec<u8> {
     let EmbeddingsResponse { model: named, vectors, input_tokens } = embeddings;

@@ -1,26 +1,26 @@
-//! Errors in OpenAI's shape: read from upstreams, written to callers.
+//! Reads upstream errors and writes client errors in OpenAI's format.
 
 use base::Code;
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 
-/// What an upstream said of its own failure.
+/// An error reported by an upstream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UpstreamError {
-    /// Its words; the caller's own fault may be told in them.
+    /// The upstream's message, which may describe a mistake in the client's request.
     pub message: String,
-    /// Its `type`.
+    /// The `type` field.
     pub kind: String,
-    /// Its `code`, numbers included.
+    /// The `code` field, with numbers converted to text.
     pub code: String,
-    /// Its `code`, when that is an HTTP status: some servers put the status of a stream's failure there.
+    /// The `code` field if it is an HTTP status. Some servers report the status of a stream failure there.
     pub status: Option<u16>,
 }
 
 impl UpstreamError {
-    /// What it means, when it says more than an HTTP status does. Fields count before words, and words only where they
-    /// can mean one thing.
+    /// Classifies the error, if it is more specific than an HTTP status. Structured fields take precedence over the
+    /// message, which is matched only on unambiguous phrases.
     #[must_use]
     pub fn error_code(&self) -> Option<Code> {
         let named = [self.code.as_str(), self.kind.as_str()].into_iter().find_map(code_from_name);
@@ -38,7 +38,7 @@ fn code_from_name(name: &str) -> Option<Code> {
         "PERMISSION_DENIED" => Code::Forbidden,
         "UNAVAILABLE" => Code::ModelOverloaded,
         "DEADLINE_EXCEEDED" => Code::UpstreamTimeout,
-        // What the account may not do: no region, no billing.
+        // An account restriction, such as an unsupported region or missing billing.
         "FAILED_PRECONDITION" => Code::UpstreamError,
         "content_filter"
         | "content_policy_violation"
@@ -79,7 +79,7 @@ fn code_from_message(message: &str) -> Option<Code> {
     }
 }
 
-/// Reads an error body; `None` when it is not one. Takes OpenAI's shape and those of its look-alikes.
+/// Parses an error body in the format of OpenAI or a compatible server; `None` if it is not one.
 #[must_use]
 pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
     let root: Value = serde_json::from_slice(body).ok()?;
@@ -97,7 +97,7 @@ pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
         Some(Value::Number(number)) => number.to_string(),
         Some(_) | None => String::new(),
     };
-    // Azure says it one level further down.
+    // Azure nests the code one level deeper.
     let deeper = inner
         .pointer("/innererror/code")
         .and_then(Value::as_str)
@@ -121,17 +121,17 @@ struct OpenaiErrorDetail<'a> {
     code: &'static str,
 }
 
-/// An error body for the caller.
+/// Builds an error body for the client.
 #[must_use]
 pub fn error_body(code: Code, message: &str, param: Option<&str>) -> Bytes {
     let body = OpenaiErrorBody {
         error: OpenaiErrorDetail { message, r#type: kind(code), param, code: client_code(code) },
     };
-    // Texts only: writing them cannot fail.
+    // Serializing strings cannot fail.
     Bytes::from(serde_json::to_vec(&body).unwrap_or_default())
 }
 
-/// The event that ends a stream in failure. No `[DONE]` follows: it would say that the answer is whole.
+/// Builds the event that ends a failed stream. No `[DONE]` follows, because that would mark the response as complete.
 #[must_use]
 pub fn error_event(code: Code, message: &str) -> Bytes {
     let body = error_body(code, message, None);
@@ -149,7 +149,8 @@ pub(super) const fn kind(code: Code) -> &'static str {
     }
 }
 
-/// The code as OpenAI's clients know it, where they act on one: agents compact on this code only.
+/// Returns the code that OpenAI's clients recognize, where they act on one. Agents compact their context only on this
+/// code.
 pub(super) const fn client_code(code: Code) -> &'static str {
     match code {
         Code::ContextTooLong => "context_length_exceeded",

@@ -1,5 +1,5 @@
-//! Features of a call that cost beyond a plain answer: which it uses, and what is changed of its body where they are off. What
-//! cannot be left out without another call coming of it (a tool that must be called, images, sound) is only told.
+//! Detects the features of a call that cost more than a plain response, and edits the body to disable them. Features
+//! that cannot be removed without changing the call's meaning (a forced tool call, images, audio) are only reported.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::input_size::InputSize;
 use super::scan::{non_null, span};
 
-/// How many fields are read here, in the order of [`of`].
+/// The fields read here, in the order that [`detect`] expects.
 pub(super) const FIELDS: [&str; 10] = [
     "tools",
     "tool_choice",
@@ -24,45 +24,45 @@ pub(super) const FIELDS: [&str; 10] = [
     "audio",
 ];
 
-/// Efforts that are low, or less.
+/// Effort levels up to and including low.
 const LOW_EFFORTS: [&str; 3] = ["none", "minimal", "low"];
 
-/// What a call uses.
+/// The optional features that a call uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UsedFeatures {
     /// Tools, or functions.
     pub tools: bool,
-    /// One of them must be called.
+    /// A tool call is forced.
     pub needs_tool: bool,
-    /// More than one answer (`n`).
+    /// More than one choice (`n`).
     pub choices: bool,
     /// More reasoning than low effort.
     pub reasoning: bool,
     /// Images.
     pub images: bool,
-    /// Sound, in or out.
+    /// Audio input or output.
     pub audio: bool,
 }
 
-/// What to leave out of a body.
+/// The features to remove from a request body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DisabledFeatures {
-    /// Tools and functions, and how to choose among them.
+    /// Tools, functions and the tool choice.
     pub tools: bool,
-    /// Answers but one.
+    /// All choices but one.
     pub choices: bool,
     /// Reasoning beyond low effort.
     pub reasoning: bool,
 }
 
-/// Where that stands; offsets into the body.
+/// Byte ranges of the feature fields in the body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct FeatureSpans {
-    /// Values of the members that go with tools.
+    /// Values of the tool-related fields.
     tools: Vec<Range<usize>>,
     /// The value of `n`.
     choices: Option<Range<usize>>,
-    /// Values that ask for reasoning, and what takes their place.
+    /// Values that request reasoning, each with its replacement.
     reasoning: Vec<(Range<usize>, &'static str)>,
 }
 
@@ -75,7 +75,7 @@ struct ThinkingField<'a> {
     kind: Option<Cow<'a, str>>,
 }
 
-/// What a call with these fields uses, and where.
+/// Returns the features that these fields use, and their spans.
 pub(super) fn detect(
     body: &[u8],
     fields: [Option<&RawValue>; FIELDS.len()],
@@ -112,7 +112,7 @@ pub(super) fn detect(
 }
 
 impl FeatureSpans {
-    /// What to change of `body` so that this is off.
+    /// Returns the edits of `body` that disable the features in `off`.
     pub(super) fn edits(&self, body: &[u8], off: DisabledFeatures) -> Vec<BodyEdit> {
         let mut edits = Vec::new();
         if off.tools {
@@ -130,7 +130,7 @@ impl FeatureSpans {
     }
 }
 
-/// Whether a tool must be called: `required`, or one that is named.
+/// Whether the choice is `required` or names a tool.
 fn forces_tool_call(choice: &RawValue) -> bool {
     let named: Option<String> = serde_json::from_str(choice.get()).ok();
     choice.get().starts_with('{') || named.is_some_and(|word| word == "required")
@@ -151,8 +151,8 @@ fn includes_audio(modalities: &RawValue) -> bool {
     words.is_some_and(|words| words.iter().any(|word| word == "audio"))
 }
 
-/// The members of the top-level object that have these values, each with its key and one comma: what is left is an object
-/// again. The body is known to be one, so that what stands around a value is known, too.
+/// Extends each top-level value's span to include its key and one comma, so that removing the spans leaves a valid
+/// object. Relies on the body being a valid JSON object.
 fn field_spans(body: &[u8], values: &[Range<usize>]) -> Vec<Range<usize>> {
     let mut values: Vec<_> = values.to_vec();
     values.sort_by_key(|value| value.start);
@@ -169,7 +169,7 @@ fn field_spans(body: &[u8], values: &[Range<usize>]) -> Vec<Range<usize>> {
             Some(_) | None => field_spans.push(start..end),
         }
         if is_last && let Some(last) = field_spans.last_mut() {
-            // No comma follows that could go with it: the one before it goes.
+            // The last field has no trailing comma, so the preceding one is removed.
             let before = previous_non_space(body, last.start);
             last.start = if body.get(before) == Some(&b',') { before } else { last.start };
         }
@@ -177,7 +177,7 @@ fn field_spans(body: &[u8], values: &[Range<usize>]) -> Vec<Range<usize>> {
     field_spans
 }
 
-/// Where the key begins whose value is at `value`. None of the keys that we look for has a quote in it.
+/// Returns the offset of the key for the value at `value`. None of the keys of interest contains a quote.
 fn key_start(body: &[u8], value: usize) -> usize {
     let colon = previous_non_space(body, value);
     let closing = previous_non_space(body, colon);
@@ -185,13 +185,13 @@ fn key_start(body: &[u8], value: usize) -> usize {
     quote.unwrap_or(value)
 }
 
-/// The last byte before `at` that is no white space.
+/// Returns the offset of the last non-whitespace byte before `at`.
 fn previous_non_space(body: &[u8], at: usize) -> usize {
     let before = body.get(..at).unwrap_or_default();
     before.iter().rposition(|byte| !byte.is_ascii_whitespace()).unwrap_or(at)
 }
 
-/// The first byte from `at` on that is no white space.
+/// Returns the offset of the first non-whitespace byte at or after `at`.
 fn next_non_space(body: &[u8], at: usize) -> usize {
     let rest = body.get(at..).unwrap_or_default();
     at + rest.iter().position(|byte| !byte.is_ascii_whitespace()).unwrap_or(rest.len())
@@ -280,7 +280,7 @@ mod tests {
     }
 
     proptest! {
-        /// However members stand, the rest is an object with the same values, and nothing that is off is used.
+        /// For any field order, the result is an object with the other values unchanged and no disabled feature.
         #[test]
         fn what_is_left_is_the_rest(order in Just(vec![0, 1, 2, 3, 4, 5, 6, 7]).prop_shuffle(), gap in "[ \n]{0,2}", cap in proptest::option::of(1_u64..9)) {
             let field_spans = [

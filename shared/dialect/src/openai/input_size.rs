@@ -1,8 +1,8 @@
-//! What bounds a call's input tokens before anyone counted them.
+//! Bounds a call's input tokens without tokenizing it.
 //!
-//! A byte-level BPE never yields more tokens than bytes, and the JSON text of a message is longer than what it says
-//! plus what a chat template wraps around it. Media break that: an image by URL is a few bytes and many tokens. What bounds
-//! them is the model's to say; what says nothing has no bound.
+//! A byte-level BPE never yields more tokens than bytes, and a message's JSON is longer than its content plus what a
+//! chat template adds. Media are the exception: an image URL is a few bytes but many tokens. Their bounds come from the
+//! model's configuration; without one, the input is unbounded.
 
 use std::borrow::Cow;
 
@@ -21,7 +21,7 @@ const TEMPLATE_TOKENS: u64 = 256;
 /// Tokens that a template may add when tools are given, its explanation of how to call them.
 const TOOL_TEMPLATE_TOKENS: u64 = 1024;
 
-/// What bounds the input.
+/// Measurements of a request that bound its input tokens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InputSize {
     /// Length of the body in bytes.
@@ -32,49 +32,48 @@ pub struct InputSize {
     pub messages: usize,
     /// Image parts.
     pub images: usize,
-    /// Parts of sound.
+    /// Audio parts.
     pub audio: AudioInput,
     /// File parts.
     pub files: usize,
-    /// How many of the body's bytes all of these take.
+    /// Bytes of the body taken up by media parts.
     pub media_bytes: usize,
     /// Whether a message or a part asks to be cached for one hour.
     pub long_cache: bool,
     /// Whether tools are offered.
     pub tools: bool,
-    /// The part of the call that has no bound at any model, when one has none: parts that are not known, searches
-    /// at the provider.
+    /// A part of the call that has no bound at any model, such as an unknown content part or a provider-side search.
     pub unbounded: Option<&'static str>,
 }
 
-/// What a tokenizer counted of a body.
+/// The result of tokenizing part of a body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CountedInput {
-    /// Bytes of the body that are counted.
+    /// Bytes of the body that were tokenized.
     pub bytes: usize,
-    /// Tokens of them.
+    /// The token count of those bytes.
     pub tokens: Tokens,
-    /// Tokens that all other bytes may come to beyond their number, where the tokenizer rewrites texts before it cuts them.
+    /// Extra tokens, beyond one per byte, that the other bytes may yield if the tokenizer normalizes text first.
     pub expansion: Tokens,
 }
 
-/// What media come to at most at a model, where that is known.
+/// A model's upper bounds on media tokens, where known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MediaTokenBounds {
-    /// One image.
+    /// Per image.
     pub image: Option<Tokens>,
-    /// All sound of the call.
+    /// For all audio in the call.
     pub audio: Option<Tokens>,
-    /// One file.
+    /// Per file.
     pub file: Option<Tokens>,
 }
 
 impl InputSize {
-    /// The most input tokens that the call can have at a model: what was counted, and a token for each other byte, which is
-    /// more than the template puts around each message.
+    /// Returns an upper bound on the input tokens at a model: the counted tokens plus one per remaining byte, which
+    /// also covers the template around each message.
     ///
     /// # Errors
-    /// The part that has no bound.
+    /// The name of the part that has no bound.
     pub fn token_bound(
         &self,
         counted: CountedInput,
@@ -85,17 +84,17 @@ impl InputSize {
         }
         let media = self.media_token_bound(media)?;
         let rest = to_u64(self.bytes.saturating_sub(counted.bytes).saturating_sub(self.media_bytes));
-        // Templates print tool schemas indented, at most about twice as long as they came.
+        // Templates pretty-print tool schemas, which makes them at most about twice as long.
         let rest =
             if self.tools { rest.saturating_mul(2).saturating_add(TOOL_TEMPLATE_TOKENS) } else { rest };
         let counted = counted.tokens.saturating_add(counted.expansion);
         Ok(counted.saturating_add(media).saturating_add(Tokens(rest.saturating_add(TEMPLATE_TOKENS))))
     }
 
-    /// The most that all media come to.
+    /// Returns an upper bound on the tokens of all media.
     ///
     /// # Errors
-    /// The part that has no bound.
+    /// The name of the part that has no bound.
     pub fn media_token_bound(&self, bounds: MediaTokenBounds) -> Result<Tokens, &'static str> {
         let each = |parts: usize, bounds: Option<Tokens>| match (parts, bounds) {
             (0, _) => Some(0),
@@ -103,7 +102,7 @@ impl InputSize {
         };
         let images = each(self.images, bounds.image).ok_or("image_url")?;
         let files = each(self.files, bounds.file).ok_or("file")?;
-        // Of these the most of all is told.
+        // The audio bound already covers all audio parts.
         let audio = each(self.audio.parts.min(1), bounds.audio).ok_or("input_audio")?;
         Ok(Tokens(images.saturating_add(audio).saturating_add(files)))
     }
@@ -129,7 +128,7 @@ struct Part<'a> {
     cache_control: Option<&'a RawValue>,
 }
 
-/// Facts of a chat call with these `messages` in a body of `bytes` bytes.
+/// Measures a chat call with these `messages` in a body of `bytes` bytes.
 pub(super) fn measure_messages(bytes: usize, messages: &RawValue) -> Result<InputSize, BadRequestError> {
     if !messages.get().starts_with('[') {
         return Err(wrong_type("messages", "an array of messages", messages));

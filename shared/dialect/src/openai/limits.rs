@@ -1,19 +1,19 @@
-//! How OpenAI tells callers what a rate lets pass: `x-ratelimit-…`, for requests and for tokens.
+//! OpenAI's rate limit headers (`x-ratelimit-…`) for requests and tokens.
 
 use std::time::Duration;
 
-/// A rate as its caller is told of it.
+/// The state of a rate limit as reported to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RateLimitInfo {
-    /// What passes when nothing is used.
+    /// The full capacity.
     pub limit: u64,
-    /// What passes now.
+    /// The capacity available now.
     pub remaining: u64,
-    /// How long until nothing is used any more.
+    /// Time until the full capacity is available again.
     pub reset: Duration,
 }
 
-/// Names and values of the headers.
+/// Returns the header names and values.
 #[must_use]
 pub fn rate_headers(
     requests: Option<RateLimitInfo>,
@@ -30,7 +30,8 @@ pub fn rate_headers(
     headers(REQUEST_HEADERS, requests).chain(headers(TOKEN_HEADERS, tokens)).collect()
 }
 
-/// A time as OpenAI writes it: `0s`, `12ms`, `1s`, `6m0s`, `1h0m0s`. Rounded up: earlier would be too early.
+/// Formats a duration as OpenAI does: `0s`, `12ms`, `1s`, `6m0s`, `1h0m0s`. Rounds up so that clients do not retry too
+/// early.
 fn time(time: Duration) -> String {
     let ms = time.as_nanos().div_ceil(1_000_000);
     let s = ms.div_ceil(1_000);

@@ -1,4 +1,4 @@
-//! The list of models, as `GET /v1/models` answers it.
+//! The model list of `GET /v1/models` in OpenAI's format.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -6,11 +6,11 @@ use serde::Serialize;
 /// One model of the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedModel<'a> {
-    /// The name callers may ask for.
+    /// The name that clients request.
     pub id: &'a str,
-    /// Who offers it.
+    /// The value of `owned_by`.
     pub owner: &'a str,
-    /// When it was configured, in seconds since 1970.
+    /// The time when the model was configured, in Unix seconds.
     pub created: u64,
 }
 
@@ -28,7 +28,7 @@ struct ModelListBody<'a> {
     data: Vec<ModelEntryBody<'a>>,
 }
 
-/// The list's body.
+/// Writes the response body.
 #[must_use]
 pub fn models_list(models: &[ListedModel<'_>]) -> Bytes {
     let data = models
@@ -40,6 +40,6 @@ pub fn models_list(models: &[ListedModel<'_>]) -> Bytes {
             owned_by: model.owner,
         })
         .collect();
-    // Texts and numbers only: writing them cannot fail.
+    // Serializing strings and numbers cannot fail.
     Bytes::from(serde_json::to_vec(&ModelListBody { object: "list", data }).unwrap_or_default())
 }

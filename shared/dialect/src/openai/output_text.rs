@@ -1,4 +1,4 @@
-//! What a model has written in a stream: the texts of its chunks.
+//! Extracts the text that the model generated from stream events.
 
 use std::borrow::Cow;
 
@@ -16,7 +16,7 @@ struct Chunk<'a> {
 struct Choice<'a> {
     #[serde(borrow, default)]
     delta: Option<Delta<'a>>,
-    /// Of a completion.
+    /// Set by the legacy completions API.
     #[serde(borrow, default)]
     text: Option<Cow<'a, str>>,
 }
@@ -50,8 +50,8 @@ struct Function<'a> {
     arguments: Option<Cow<'a, str>>,
 }
 
-/// Hands every text in whole `events` to `take`, in order: what is said, thought and asked of tools. What cannot be read says
-/// nothing.
+/// Passes each generated text in complete `events` to `take`, in order: content, reasoning and tool calls. Unparsable
+/// events are skipped.
 pub fn for_each_output_text(events: &[u8], mut take: impl FnMut(&str)) {
     for line in read_event(events).data.lines() {
         let Ok(Chunk { choices }) = serde_json::from_slice(line) else { continue };

@@ -1,5 +1,6 @@
-//! Follows a session of OpenAI's Realtime API. Events pass as they came, but that the model cannot be changed, and that a budget holds for one
-//! response at a time: a caller's `response.create` waits while another response is asked for or under way.
+//! Tracks a session of OpenAI's Realtime API. Events pass through unchanged, with two exceptions: the model cannot be
+//! changed, and a client's `response.create` is queued while another response is pending or active, because a hold
+//! covers one response at a time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,32 +13,33 @@ use serde_json::{Map, Value, json};
 use super::{results, scan};
 use crate::canon::ConversionError;
 
-/// Most bytes of requests for responses that wait.
+/// Limit on the total size of queued `response.create` events.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
-/// One session.
+/// The state of one Realtime API session.
 #[derive(Debug)]
 pub struct RealtimeSession {
-    /// The `event_id` of each request for a response, which the caller cannot know: no other error is taken for its refusal.
+    /// The `event_id` put on each `response.create`. The client cannot guess it, so no other error is mistaken for that
+    /// request's rejection.
     request_marker: String,
     tokens_per_s: Option<u32>,
-    /// The caller's own id of the request that was sent and is not answered.
+    /// The client's own id for the request that was sent and not yet acknowledged.
     pending_request: Option<Value>,
-    /// Ids of responses under way.
+    /// Ids of active responses.
     active: Vec<String>,
     /// Ids of the items whose transcripts have begun and not ended.
     transcribing: BTreeSet<String>,
     queued: VecDeque<Bytes>,
 }
 
-/// An event of the server.
+/// A server event with its billing information.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeteredServerEvent {
-    /// For the caller.
+    /// The event to forward to the client.
     pub event: Bytes,
-    /// Whether it ends work that is billed.
+    /// Whether the event ends billable work.
     pub is_billed: bool,
-    /// What that used, where it says so.
+    /// The usage of that work, if reported.
     pub usage: Option<Usage>,
 }
 
@@ -53,7 +55,8 @@ struct RealtimeEvent<'a> {
 }
 
 impl RealtimeSession {
-    /// `drawn` is a number that the caller cannot guess; `tokens_per_s`: what a transcribed second counts as.
+    /// Creates a session. `random` must be unguessable by the client; `tokens_per_s` is the token count of one
+    /// transcribed second.
     #[must_use]
     pub fn new(random: u64, tokens_per_s: Option<u32>) -> Self {
         Self {
@@ -66,10 +69,10 @@ impl RealtimeSession {
         }
     }
 
-    /// An event of the caller: what goes to the server now. Ask for [`Self::next_request`] afterwards.
+    /// Handles a client event and returns what to send to the server now. Call [`Self::next_request`] afterwards.
     ///
     /// # Errors
-    /// [`ConversionError`] when it is no event, or too many wait; the session goes on without it.
+    /// [`ConversionError`] if the event is invalid or the queue is full. The session continues without the event.
     pub fn on_client_event(&mut self, event: Bytes) -> Result<Option<Bytes>, ConversionError> {
         let [kind] = scan::object(&event, &["type"]).map_err(|bad| ConversionError::new("", bad.message))?;
         let kind: String = kind
@@ -90,14 +93,14 @@ impl RealtimeSession {
         {
             return Err(ConversionError::new(
                 "response.create",
-                "cannot wait for its turn; send it again after `response.done`",
+                "cannot be queued; send it again after `response.done`",
             ));
         }
         self.queued.push_back(event);
         Ok(None)
     }
 
-    /// The request for a response whose turn it is.
+    /// Returns the next queued `response.create`, if the session is idle.
     pub fn next_request(&mut self) -> Option<Bytes> {
         if self.is_busy() {
             return None;
@@ -108,7 +111,7 @@ impl RealtimeSession {
         Some(Value::Object(event).to_string().into())
     }
 
-    /// An event of the server; `None` when it is none, and nothing more can be metered.
+    /// Handles a server event. Returns `None` if it is invalid, after which the session cannot be metered.
     pub fn on_server_event(&mut self, event: &Bytes) -> Option<MeteredServerEvent> {
         let RealtimeEvent { r#type, usage, response, item_id, .. } = serde_json::from_slice(event).ok()?;
         let (response, item) = (response.unwrap_or_default(), item_id.unwrap_or_default());
@@ -150,26 +153,27 @@ impl RealtimeSession {
         Some(metered)
     }
 
-    /// Whether a response is asked for or under way.
+    /// Whether a response is pending or active.
     #[must_use]
     pub const fn is_busy(&self) -> bool {
         self.pending_request.is_some() || !self.active.is_empty()
     }
 
-    /// Whether work is under way that is not billed yet: a response, or a transcript.
+    /// Whether a response or transcription is in progress and not yet billed.
     #[must_use]
     pub fn has_unbilled_work(&self) -> bool {
         self.is_busy() || !self.transcribing.is_empty()
     }
 
-    /// The event that ends the response under way, which then tells what it used.
+    /// Returns the event that cancels the active response, which then reports its usage.
     #[must_use]
     pub fn cancel(&self) -> Option<Bytes> {
         self.active.first().map(|id| json!({"type": "response.cancel", "response_id": id}).to_string().into())
     }
 }
 
-/// SDKs repeat the model in their settings. Another would be served at this one's price.
+/// Removes the model from a session update. SDKs repeat it there, and a different model would be served at this one's
+/// price.
 fn without_model(update: &[u8]) -> serde_json::Result<Bytes> {
     type Members = BTreeMap<String, Box<RawValue>>;
     let mut update: Members = serde_json::from_slice(update)?;
@@ -181,7 +185,7 @@ fn without_model(update: &[u8]) -> serde_json::Result<Bytes> {
     serde_json::to_vec(&update).map(Bytes::from)
 }
 
-/// An error of the gateway as an event.
+/// Builds an event for a gateway error.
 #[must_use]
 pub fn error(code: Code, message: &str) -> Bytes {
     [&br#"{"type":"error","#[..], &super::error_body(code, message, None).slice(1..)].concat().into()

@@ -1,4 +1,5 @@
-//! What a call asks, read from its body; and the body with a few values replaced, every other byte as it came.
+//! Scans a request body for the fields that the gateway needs, and patches a few values while preserving every other
+//! byte.
 
 mod operations;
 
@@ -42,13 +43,13 @@ const CHAT_FIELDS: &[&str; 22] = &[
 
 const EMBEDDINGS_FIELDS: &[&str; 2] = &["model", "input"];
 
-/// A body that cannot be served. `message` says what is wrong and how to mend it.
+/// A request body is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct BadRequestError {
-    /// The field at fault, when one is.
+    /// The offending field, if any.
     pub param: Option<&'static str>,
-    /// What is wrong and how to mend it, for the caller.
+    /// The problem and how to fix it, for the client.
     pub message: String,
 }
 
@@ -62,42 +63,42 @@ impl BadRequestError {
     }
 }
 
-/// What a call asks.
+/// The fields of a request that routing, limits and billing need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScannedRequest {
-    /// The model's name as the caller wrote it.
+    /// The model name as the client wrote it.
     pub model: String,
-    /// Whether the answer shall be an event stream.
+    /// Whether a streaming response is requested.
     pub stream: bool,
-    /// Whether the caller asked for usage in the stream.
+    /// Whether the client asked for usage in the stream.
     pub include_usage: bool,
-    /// The largest output cap that the caller gave, per choice.
+    /// The largest output cap that the client gave, per choice.
     pub cap: Option<Tokens>,
-    /// Answers asked for at once (`n`).
+    /// Number of choices requested (`n`).
     pub choices: u32,
-    /// Features it uses.
+    /// The features that the request uses.
     pub uses: UsedFeatures,
-    /// What bounds the input.
+    /// Measurements that bound the input tokens.
     pub facts: InputSize,
-    /// Fields that affect its price.
+    /// Fields that affect the price.
     pub priced: PricedFields,
     spans: PatchSpans,
 }
 
-/// Where the values stand that a [`RequestPatch`] replaces; offsets into the body.
+/// Byte ranges in the body of the values that a [`RequestPatch`] replaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct PatchSpans {
     /// Just after the object's opening brace.
     start: usize,
     model: Range<usize>,
     usage: UsageOptionSpan,
-    /// The values of `max_tokens` and `max_completion_tokens` to replace, and what they are where given.
+    /// The spans of `max_tokens` and `max_completion_tokens`, with their values if not null.
     caps: Vec<(Range<usize>, Option<Tokens>)>,
-    /// What features ask for.
+    /// The spans of the fields that enable optional features.
     features: features::FeatureSpans,
 }
 
-/// Where a request for usage goes.
+/// The position at which `include_usage` is written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum UsageOptionSpan {
     /// There are no `stream_options` yet.
@@ -105,20 +106,20 @@ enum UsageOptionSpan {
     Absent,
     /// In place of the whole value of `stream_options`.
     Options(Range<usize>),
-    /// As a first member among others.
+    /// As the first field of a non-empty `stream_options`.
     FirstField(usize),
     /// In place of the value of `include_usage`.
     Value(Range<usize>),
 }
 
-/// What to replace in a body.
+/// The changes to make to a request body.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestPatch<'a> {
     /// The model's name at the upstream.
     pub model: Option<&'a str>,
-    /// Ask for usage in the stream; nothing when the call does not stream.
+    /// Requests usage in the stream. Has no effect on a non-streaming call.
     pub include_usage: bool,
-    /// Lower every output cap to this; when there is none, put `max_tokens`, the name all compatible servers know.
+    /// Lowers every output cap to this. If there is none, adds `max_tokens`, which all compatible servers support.
     pub cap: Option<Tokens>,
     /// Features to leave out.
     pub off: DisabledFeatures,
@@ -127,7 +128,7 @@ pub struct RequestPatch<'a> {
 /// Reads a body of `POST /v1/chat/completions`.
 ///
 /// # Errors
-/// [`BadRequestError`] when the body is not JSON or a field that we read has the wrong type.
+/// [`BadRequestError`] if the body is not JSON, or a scanned field is missing or has the wrong type.
 pub fn scan_chat(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
     let ([n_predict, n_cmpl, best_of, fields @ ..], priced) =
         scan::object_and(body, CHAT_FIELDS, OPENAI_FIELDS)?;
@@ -178,14 +179,14 @@ pub fn scan_chat(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
 /// Reads a body of `POST /v1/embeddings`.
 ///
 /// # Errors
-/// [`BadRequestError`] when the body is not JSON or a field that we read has the wrong type.
+/// [`BadRequestError`] if the body is not JSON, or a scanned field is missing or has the wrong type.
 pub fn scan_embeddings(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
     let ([model, input], priced) = scan::object_and(body, EMBEDDINGS_FIELDS, OPENAI_FIELDS)?;
     let mut spans = PatchSpans { start: first_brace(body), ..PatchSpans::default() };
     let name = model_name(body, model, &mut spans)?;
-    let input = non_empty(input).ok_or_else(|| missing_field("input", "a text or an array of texts"))?;
+    let input = non_empty(input).ok_or_else(|| missing_field("input", "a string or an array of strings"))?;
     if !matches!(input.get().as_bytes().first(), Some(b'"' | b'[')) {
-        return Err(wrong_type("input", "a text, an array of texts or an array of token numbers", input));
+        return Err(wrong_type("input", "a string, an array of strings or an array of token ids", input));
     }
     Ok(ScannedRequest {
         model: name,
@@ -201,7 +202,7 @@ pub fn scan_embeddings(body: &Bytes) -> Result<ScannedRequest, BadRequestError> 
 }
 
 impl ScannedRequest {
-    /// The body with `patch` made; all other bytes are as they came. `body` is the one that was scanned.
+    /// Applies `patch` to `body`, which must be the scanned body. All other bytes are preserved.
     #[must_use]
     pub fn patch(&self, body: &Bytes, patch: &RequestPatch<'_>) -> Bytes {
         let mut edits: Vec<(Range<usize>, Cow<'static, str>)> = Vec::new();
@@ -256,15 +257,15 @@ pub(crate) fn apply_edits(body: &Bytes, edits: &[(Range<usize>, Cow<'static, str
     out.freeze()
 }
 
-/// Refuses fields that some servers obey in place of the one that bounds a call.
+/// Rejects fields that some servers obey instead of the one used to bound the call.
 fn reject_synonyms(fields: &[(&'static str, Option<&RawValue>, &str)]) -> Result<(), BadRequestError> {
     let found = fields.iter().find(|(_name, value, _instead)| non_null(*value).is_some());
     found.map_or(Ok(()), |(name, _value, instead)| {
-        Err(BadRequestError::field(name, format!("is not taken here; send `{instead}`")))
+        Err(BadRequestError::field(name, format!("is not supported; send `{instead}`")))
     })
 }
 
-/// An empty list would get an empty answer, which looks like a failure of the server.
+/// Treats an empty array as missing. It would get an empty response, which looks like a server failure.
 fn non_empty(value: Option<&RawValue>) -> Option<&RawValue> {
     non_null(value).filter(|raw| !super::response::is_empty_list(raw))
 }
@@ -289,10 +290,10 @@ fn model_name(
         if raw.get().starts_with('"') {
             BadRequestError::field(
                 "model",
-                "is no valid Unicode; send the model's name as GET /v1/models lists it".to_owned(),
+                "is not valid Unicode; send the model's name as GET /v1/models lists it".to_owned(),
             )
         } else {
-            wrong_type("model", "a text", raw)
+            wrong_type("model", "a string", raw)
         }
     })
 }
@@ -306,8 +307,7 @@ fn flag(param: &'static str, value: Option<&RawValue>) -> Result<bool, BadReques
     }
 }
 
-/// Whether the caller asked for usage. Options that are null or have no members are replaced whole, so that no comma
-/// has to match.
+/// Returns whether the client asked for usage. Null or empty options are replaced entirely, to avoid handling commas.
 fn stream_options(
     body: &[u8],
     value: Option<&RawValue>,
@@ -333,7 +333,7 @@ fn stream_options(
     flag("stream_options.include_usage", include)
 }
 
-/// Those of the two caps that the caller gave; a null is replaced only where there is no other.
+/// Returns the spans of the caps that the client gave. A null cap is replaced only if there is no numeric one.
 fn cap_spans(
     body: &[u8],
     both: [Option<&RawValue>; 2],
@@ -356,17 +356,18 @@ fn cap(param: &'static str, value: Option<&RawValue>) -> Result<Option<Tokens>, 
     }
 }
 
-/// `best_of`: answers that are written and billed, of which the best are told. Some servers take it in chats, too.
+/// Reads `best_of`: the number of choices generated and billed, of which the best are returned. Some servers accept it
+/// for chat too.
 fn read_best_of(best_of: Option<&RawValue>) -> Result<u32, BadRequestError> {
     choices(best_of)
-        .map_err(|_of_n| BadRequestError::field("best_of", "must be a whole number from 1".to_owned()))
+        .map_err(|_of_n| BadRequestError::field("best_of", "must be a positive integer".to_owned()))
 }
 
 fn choices(value: Option<&RawValue>) -> Result<u32, BadRequestError> {
     let Some(raw) = non_null(value) else { return Ok(1) };
     match serde_json::from_str::<u32>(raw.get()) {
         Ok(n) if n > 0 => Ok(n),
-        Ok(_) | Err(_) => Err(wrong_type("n", "a whole number from 1", raw)),
+        Ok(_) | Err(_) => Err(wrong_type("n", "a positive integer", raw)),
     }
 }
 
@@ -374,10 +375,10 @@ fn missing_field(param: &'static str, wanted: &str) -> BadRequestError {
     BadRequestError::field(param, format!("is missing; send {wanted}"))
 }
 
-/// Names the kind of what was sent, never its content: content does not belong in logs.
+/// Builds a type error. It names the JSON type but never the content, which must stay out of logs.
 pub(super) fn wrong_type(param: &'static str, wanted: &str, raw: &RawValue) -> BadRequestError {
     let got = match raw.get().as_bytes().first() {
-        Some(b'"') => "a text",
+        Some(b'"') => "a string",
         Some(b'{') => "an object",
         Some(b'[') => "an array",
         Some(b't' | b'f') => "true or false",

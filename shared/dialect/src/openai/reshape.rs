@@ -1,25 +1,25 @@
-//! Answers of the other kind than was asked for: servers that ignore `stream`, or mislabel what they send.
+//! Converts between streaming and non-streaming responses, for servers that ignore `stream` or mislabel their output.
 //!
-//! Only these answers are taken apart and put together again; all others pass as they came.
+//! Only these responses are rebuilt; all others pass through unchanged.
 
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
 use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
 
-/// Texts that come in pieces; any other text is repeated, not continued.
+/// String fields that arrive in fragments. Any other string is repeated, not continued.
 const INCREMENTAL_FIELDS: [&str; 7] =
     ["arguments", "content", "data", "reasoning", "reasoning_content", "refusal", "transcript"];
 
-/// Whether a body is an event stream, whatever it is labelled. Only its start is looked at, so that JSON which
-/// mentions events stays JSON.
+/// Whether a body is an event stream, regardless of its label. Only the start is examined, so JSON that mentions events
+/// is not mistaken for one.
 #[must_use]
 pub fn is_stream(body: &[u8]) -> bool {
     let body = body.trim_ascii_start();
     [&b"data:"[..], b"event:", b"id:", b"retry:", b":"].iter().any(|start| body.starts_with(start))
 }
 
-/// A stream of chat chunks as one answer; `None` when it holds none, is not whole, or holds an error.
+/// Merges a stream of chat chunks into one response; `None` if the stream is empty, incomplete or holds an error.
 #[must_use]
 pub fn stream_to_response(stream: &[u8]) -> Option<Bytes> {
     let mut payloads = Vec::new();
@@ -51,7 +51,7 @@ pub fn stream_to_response(stream: &[u8]) -> Option<Bytes> {
     serde_json::to_vec(&merged).ok().map(Bytes::from)
 }
 
-/// One answer as a stream of chat chunks, its usage only where it was asked for; `None` when it is none.
+/// Converts a response to a stream of chat chunks, with usage only if `with_usage`; `None` if the body is invalid.
 #[must_use]
 pub fn response_to_stream(body: &[u8], with_usage: bool) -> Option<Bytes> {
     let mut chunk: Value = serde_json::from_slice(body).ok()?;
@@ -69,7 +69,7 @@ pub fn response_to_stream(body: &[u8], with_usage: bool) -> Option<Bytes> {
     Some(stream.into())
 }
 
-/// Adds what a later piece says to what earlier ones said. Lists grow, their numbered members by their number.
+/// Merges a later chunk into the earlier ones. Arrays are extended, and elements with an `index` are merged by it.
 fn merge(key: &str, into: &mut Value, from: Value) {
     match (into, from) {
         (_value, Value::Null) => {}
@@ -141,7 +141,7 @@ mod tests {
         serde_json::from_slice(body).unwrap()
     }
 
-    /// Cases B029, B081 and B083: pieces of every choice come together, in order.
+    /// Cases B029, B081 and B083: the deltas of every choice are merged in order.
     #[test]
     fn b029_b081_b083_a_stream_becomes_one_answer() {
         let stream = br#"data: {"id":"c","object":"chat.completion.chunk","choices":[{"index":1,"delta":{"role":"assistant","content":"B"}},{"index":0,"delta":{"content":"A"},"logprobs":{"content":[{"token":"A"}]}}]}

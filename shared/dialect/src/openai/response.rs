@@ -1,4 +1,4 @@
-//! Whole answers: whether a 2xx holds an answer at all, and what it says it used. The bytes themselves pass untouched.
+//! Validates non-streaming 2xx responses and reads their usage. The bytes themselves pass through unchanged.
 
 use base::{Since, Tokens, Usage};
 use serde::Deserialize;
@@ -7,14 +7,14 @@ use serde_json::value::RawValue;
 use super::error::{UpstreamError, upstream_error};
 use crate::extras::tier;
 
-/// A 2xx that holds no answer.
+/// A 2xx response holds no valid result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadResponseError {
-    /// It holds an error.
+    /// The body holds an error.
     Error(UpstreamError),
-    /// It is not JSON, or not of this operation.
+    /// The body is not JSON, or does not match the operation.
     Malformed,
-    /// It holds nothing.
+    /// The result is missing or empty.
     Empty,
 }
 
@@ -42,10 +42,10 @@ struct Choice<'a> {
     finish_reason: Option<&'a RawValue>,
 }
 
-/// Checks an answer to a chat call and reads its usage.
+/// Validates a chat response and reads its usage.
 ///
 /// # Errors
-/// [`BadResponseError`] when it is no answer. An empty text that says why it ended is one.
+/// [`BadResponseError`] if the body is not a valid response. Empty text with a finish reason is valid.
 pub fn check_chat(body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
     let reply = read(body)?;
     let choices: Vec<Choice<'_>> = match reply.choices {
@@ -60,10 +60,10 @@ pub fn check_chat(body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
     if choices.iter().any(is_valid) { Ok(usage) } else { Err(BadResponseError::Empty) }
 }
 
-/// Checks an answer to an embeddings call and reads its usage.
+/// Validates an embeddings response and reads its usage.
 ///
 /// # Errors
-/// [`BadResponseError`] when it is no answer.
+/// [`BadResponseError`] if the body is not a valid response.
 pub fn check_embeddings(body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
     let reply = read(body)?;
     match reply.data {
@@ -110,7 +110,7 @@ pub(super) fn is_empty_list(raw: &RawValue) -> bool {
     inside.is_some_and(|inside| inside.trim_ascii().is_empty())
 }
 
-/// No call uses so many tokens. Servers that lost count report -1 as an unsigned number, which would empty any budget.
+/// Exclusive bound on a token count. Faulty servers report -1 as an unsigned number, which would exhaust any budget.
 pub(crate) const MAX_PLAUSIBLE_TOKENS: u64 = 1_000_000_000;
 
 #[derive(Deserialize)]
@@ -129,8 +129,8 @@ struct RawUsage<'a> {
     prompt_cache_hit_tokens: Option<&'a RawValue>,
 }
 
-/// Parts of a count, as OpenAI's details name them, and what compatible servers add. They are parts: `prompt_tokens` and
-/// `completion_tokens` hold them already.
+/// The breakdown of a count, with OpenAI's fields and those of compatible servers. `prompt_tokens` and
+/// `completion_tokens` already include these.
 #[derive(Default, Deserialize)]
 struct TokenDetails<'a> {
     #[serde(borrow, default)]
@@ -149,14 +149,14 @@ struct TokenDetails<'a> {
 }
 
 impl<'a> TokenDetails<'a> {
-    /// Details that cannot be read say nothing.
+    /// Unparsable details are treated as absent.
     fn read(raw: Option<&'a RawValue>) -> Self {
         raw.and_then(|raw| serde_json::from_str(raw.get()).ok()).unwrap_or_default()
     }
 }
 
-/// Reads a `usage` object. A count that is no whole number, or a senseless one, makes the whole unknown: a guess would be
-/// billed. A part is never larger than what it is part of.
+/// Parses a `usage` object. A non-integer or implausible count makes the usage unknown, since a guess would be billed.
+/// Each part is clamped to its total.
 pub(super) fn usage(raw: &RawValue) -> Option<Usage> {
     let raw: RawUsage<'_> = serde_json::from_str(raw.get()).ok()?;
     let input = count(raw.prompt_tokens)?;
@@ -182,7 +182,7 @@ pub(super) fn usage(raw: &RawValue) -> Option<Usage> {
     })
 }
 
-/// `usage` with the tier that the `service_tier` beside it names.
+/// Returns `usage` with the tier named by the response's `service_tier`.
 pub(super) fn with_service_tier(usage: Usage, service_tier: Option<&RawValue>) -> Usage {
     let word = service_tier.and_then(|raw| serde_json::from_str::<&str>(raw.get()).ok());
     Usage { service_tier: Since(word.and_then(tier::parse_served_tier)), ..usage }
@@ -205,7 +205,7 @@ mod tests {
         check_chat(body.as_bytes()).unwrap()
     }
 
-    /// Case B090 and its legal twin.
+    /// Case B090 and its valid counterpart.
     #[test]
     fn b090_a_success_without_an_answer_is_none() {
         let bad = |body: &str| check_chat(body.as_bytes()).unwrap_err();

@@ -1,7 +1,8 @@
-//! The Responses API as callers speak it, to and from the canonical call, answer and stream. No target is spoken to in it.
+//! Converts the client-facing Responses API to and from the canonical call, response and stream. The upstream side is
+//! in `target`.
 //!
-//! Nothing is stored: every call brings its whole conversation, and what refers to stored state is refused by name. Shapes are
-//! those of `openai.types.responses` in OpenAI's Python SDK 3.75.
+//! Nothing is stored: every call carries its whole conversation, and fields that refer to stored state are rejected by
+//! name. The shapes follow `openai.types.responses` in OpenAI's Python SDK 3.75.
 
 mod echo;
 mod field;

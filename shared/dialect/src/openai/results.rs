@@ -1,5 +1,5 @@
-//! Whole answers of operations other than chat and embeddings: whether a 2xx holds one, and what it says it used. The bytes
-//! themselves pass untouched.
+//! Validates non-streaming 2xx responses of operations other than chat and embeddings, and reads their usage. The bytes
+//! themselves pass through unchanged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +16,12 @@ use super::response::{self, BadResponseError, MAX_PLAUSIBLE_TOKENS, is_empty_lis
 use super::upstream_error;
 use crate::adapter::json::{count, object, text};
 
-/// Checks an answer of this `media_type` and reads its usage; a second of sound that it reports is `tokens_per_s` of input.
+/// Validates a response of this `media_type` and reads its usage. Each reported second of audio counts as
+/// `tokens_per_s` input tokens.
 ///
 /// # Errors
-/// [`BadResponseError`] when it is no answer. An empty transcript is one: the recording may be silent. So is an empty ranking.
+/// [`BadResponseError`] if the body is not a valid response. An empty transcript is valid, since the audio may be
+/// silent, and so is an empty ranking.
 pub fn check(
     operation: Operation,
     media_type: &str,
@@ -49,13 +51,13 @@ pub fn check(
     Ok(member("usage").and_then(|raw| usage(raw, tokens_per_s)))
 }
 
-/// Whether a body of this type may be a recording.
+/// Whether a body of this media type may be audio.
 #[must_use]
 pub fn may_be_audio(media_type: &str) -> bool {
     !media_type.starts_with("text/") && !media_type.contains("json")
 }
 
-/// A whole answer as the stream that was asked for and not given.
+/// Converts a non-streaming response to the stream that the client requested.
 #[must_use]
 pub fn response_to_stream(operation: Operation, body: &[u8], with_usage: bool) -> Bytes {
     let mut response: Value = serde_json::from_slice(body).ok().filter(Value::is_object).unwrap_or_default();
@@ -98,7 +100,7 @@ pub fn response_to_stream(operation: Operation, body: &[u8], with_usage: bool) -
         .into()
 }
 
-/// Reads a `usage` in any of its shapes: that of chats, that of newer operations, a total alone, or a duration.
+/// Parses a `usage` in any of its forms: that of chat, that of newer operations, a total only, or a duration.
 pub(super) fn usage(raw: &RawValue, tokens_per_s: Option<u32>) -> Option<Usage> {
     let reported: Value = raw.get().parse().ok()?;
     if reported.get("prompt_tokens").is_some() {
@@ -120,7 +122,7 @@ pub(super) fn usage(raw: &RawValue, tokens_per_s: Option<u32>) -> Option<Usage> 
             .find_map(|spelling| tokens(&format!("/{side}_{spelling}_details/{name}")))
             .unwrap_or_default()
     };
-    // Sound that was read from a cache is among the cached tokens.
+    // Audio read from the cache is already counted in the cached tokens.
     let audio_tokens =
         part("input", "audio_tokens").0.saturating_sub(part("input", "cached_tokens_details/audio_tokens").0);
     Some(Usage {

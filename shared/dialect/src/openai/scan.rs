@@ -1,4 +1,4 @@
-//! Finds the fields we read in a JSON object, without building it. The whole text is validated; nothing recurses.
+//! Finds selected fields in a JSON object without building a tree. The whole text is validated, without recursion.
 
 use std::fmt;
 use std::ops::Range;
@@ -9,13 +9,13 @@ use serde_json::value::RawValue;
 use super::BadRequestError;
 use crate::shape::{self, ShapeCheck};
 
-/// The values of the fields asked for, in the order asked; `None`: absent. A null is a value.
+/// The values of the requested fields, in request order. `None` means absent; null is a value.
 pub(crate) type ScannedFields<'a, const N: usize> = [Option<&'a RawValue>; N];
 
 /// Reads a request body's top-level `names`.
 ///
 /// # Errors
-/// [`BadRequestError`] when the body is not one JSON object, nests too deep, or repeats one of the fields.
+/// [`BadRequestError`] if the body is not one JSON object, nests too deeply, or repeats one of the fields.
 pub(crate) fn object<'a, const N: usize>(
     body: &'a [u8],
     names: &'static [&'static str; N],
@@ -23,7 +23,7 @@ pub(crate) fn object<'a, const N: usize>(
     object_and(body, names, &[]).map(|(fields, [])| fields)
 }
 
-/// As [`object`], and reads `more` names in the same pass.
+/// Like [`object`], but also reads the `more` names in the same pass.
 pub(crate) fn object_and<'a, const N: usize, const M: usize>(
     body: &'a [u8],
     names: &'static [&'static str; N],
@@ -45,7 +45,7 @@ pub(crate) fn object_and<'a, const N: usize, const M: usize>(
         .map_err(|error| BadRequestError::body(format!("the body is not valid JSON: {error}")))
 }
 
-/// Reads `names` of the object that `text` is. The outer error is a field given twice.
+/// Reads `names` from the JSON object in `text`. The outer error is a duplicate field.
 pub(super) fn fields<'a, const N: usize>(
     text: &'a str,
     names: &'static [&'static str; N],
@@ -66,7 +66,7 @@ fn fields_and<'a, const N: usize, const M: usize>(
     match found {
         Ok(ScanResult { repeated: Some(name), .. }) => Err(BadRequestError::field(
             name,
-            "is given more than once, or with other capitals; send it once".to_owned(),
+            "is given more than once, or in a different letter case; send it once".to_owned(),
         )),
         Ok(ScanResult { values, more, .. }) => Ok(Ok((values, more))),
         Err(error) => Ok(Err(error)),
@@ -78,7 +78,7 @@ pub(crate) fn non_null(value: Option<&RawValue>) -> Option<&RawValue> {
     value.filter(|raw| raw.get() != "null")
 }
 
-/// Where `part`, a piece of `whole`, stands in it.
+/// Returns the byte range of `part`, which must be a slice of `whole`.
 pub(crate) fn span(whole: &[u8], part: &RawValue) -> Range<usize> {
     let start = part.get().as_ptr().addr().saturating_sub(whole.as_ptr().addr());
     start..start.saturating_add(part.get().len())
@@ -117,8 +117,8 @@ impl<'de, const N: usize, const M: usize> Visitor<'de> for TopLevelVisitor<N, M>
     }
 }
 
-/// Tells which of the fields a key is; unescapes it first, so that no spelling of a key slips by. Also whether it is spelt exactly so:
-/// servers written in Go take any capitals, and two letters beyond ASCII for `s` and `k`.
+/// Matches a key against the field names after unescaping it, so that no spelling slips through. Also reports whether
+/// the match is exact: servers written in Go ignore case and accept two non-ASCII letters for `s` and `k`.
 struct KeyMatcher {
     names: &'static [&'static str],
     more: &'static [&'static str],

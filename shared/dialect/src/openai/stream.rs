@@ -1,7 +1,8 @@
-//! Follows an event stream of chat chunks: what each event is, what the whole used, and whether it ended well.
+//! Meters an event stream of chat chunks: classifies each event, records the usage and checks that the stream ends
+//! properly.
 //!
-//! Most chunks carry a piece of text and nothing else; they are looked at with three substring searches and parsed
-//! never. A quote within a JSON text is escaped, so that `"usage"` with both quotes bare is a key or a whole value.
+//! Most chunks carry only text; they get three substring searches and are never parsed. Quotes inside JSON strings are
+//! escaped, so `"usage"` with both quotes unescaped is a key or a whole value.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -26,18 +27,18 @@ static FINISH: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"fini
 const DONE: &[u8] = b"[DONE]";
 const DONE_EVENT: &[u8] = b"data: [DONE]\n\n";
 
-/// What is wrong with a stream.
+/// An upstream's stream failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamReadError {
     /// The upstream sent an error as an event.
     Error(UpstreamError),
-    /// An event that is not JSON, the stream broke off within one, or its end mark came before any choice.
+    /// An event is not JSON, the stream ended inside an event, or the end marker came before any choice.
     Malformed,
-    /// It ended before the answer did.
+    /// The stream ended before the response was complete.
     Truncated,
 }
 
-/// Follows one stream.
+/// Meters one stream of chat chunks.
 #[derive(Debug)]
 pub struct ChatChunkMeter {
     hide_usage: bool,
@@ -62,7 +63,7 @@ struct Chunk<'a> {
     service_tier: Option<&'a RawValue>,
 }
 
-/// A member that is there, be it null.
+/// Deserializes a field as `Some` even if it is null.
 fn deserialize_present<'de: 'a, 'a, D: Deserializer<'de>>(
     member: D,
 ) -> Result<Option<&'a RawValue>, D::Error> {
@@ -70,43 +71,43 @@ fn deserialize_present<'de: 'a, 'a, D: Deserializer<'de>>(
 }
 
 impl ChatChunkMeter {
-    /// A meter for one stream; `hide_usage` when the caller did not ask for usage and we did.
+    /// Creates a meter. Set `hide_usage` if the gateway requested usage and the client did not.
     #[must_use]
     pub const fn new(hide_usage: bool) -> Self {
         Self { hide_usage, usage: None, started: false, finished: false, done: false, fault: None }
     }
 
-    /// What the upstream reported so far; the latest report counts.
+    /// Returns the upstream's latest usage report.
     #[must_use]
     pub const fn usage(&self) -> Option<Usage> {
         self.usage
     }
 
-    /// Whether the answer began: a chunk with a choice came.
+    /// Whether a chunk with a choice was received.
     #[must_use]
     pub const fn started(&self) -> bool {
         self.started
     }
 
-    /// Whether the answer is whole: a finish reason or the end mark came. Nothing else proves it.
+    /// Whether the response is complete. Only a finish reason or the end marker proves that.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.started && (self.finished || self.done)
     }
 
-    /// Whether the end mark came.
+    /// Whether the end marker was received.
     #[must_use]
     pub const fn done(&self) -> bool {
         self.done
     }
 
-    /// Why the stream was stopped.
+    /// Returns the error that stopped the stream.
     #[must_use]
     pub const fn fault(&self) -> Option<&StreamReadError> {
         self.fault.as_ref()
     }
 
-    /// Looks at one whole event.
+    /// Inspects one complete event and decides whether to forward it.
     pub fn inspect(&mut self, event: &[u8]) -> EventAction {
         if self.done {
             return EventAction::Drop;
@@ -119,8 +120,8 @@ impl ChatChunkMeter {
         }
     }
 
-    /// Looks at what was left when the stream ended: the last event may lack its blank line. Gives what the caller
-    /// still gets: that event, and the end mark where the upstream left it out.
+    /// Inspects the bytes left at the end of the stream, since the last event may lack its blank line. Returns what the
+    /// client still needs: that event, and the end marker if the upstream omitted it.
     pub fn close(&mut self, rest: &[u8]) -> Option<Bytes> {
         let mut last = Vec::new();
         if !rest.trim_ascii().is_empty() && !self.done {
@@ -169,8 +170,8 @@ impl ChatChunkMeter {
         EventAction::Keep
     }
 
-    /// Whether a `usage` member may hold a report, or anything else that the caller did not ask for; null says that
-    /// usage comes later.
+    /// Whether a `usage` field may hold a report, or must be hidden from the client. A null means that usage comes
+    /// later.
     fn usage_matters(&self, payload: &[u8]) -> bool {
         values(&USAGE, payload).any(|value| self.hide_usage || value.starts_with(b"{"))
     }
@@ -197,8 +198,8 @@ impl ChatChunkMeter {
         }
     }
 
-    /// Several `data` lines are one payload. Some servers forget the blank line between two events; their payloads,
-    /// each whole, are sent on as the events they were meant to be.
+    /// Handles an event with several `data` lines, which normally form one payload. Some servers omit the blank line
+    /// between events; if each line is a complete payload, they are forwarded as separate events.
     fn inspect_lines(&mut self, lines: &[&[u8]], error: bool) -> EventAction {
         let joined = lines.join(&b'\n');
         if is_json(&joined) {
@@ -238,12 +239,12 @@ fn has_choice(payload: &[u8]) -> bool {
     lists.any(|list| list.trim_ascii_start().starts_with(b"{"))
 }
 
-/// Whether some choice says why it ended. An empty text is no reason.
+/// Whether some choice has a non-empty finish reason.
 fn finish_reason(payload: &[u8]) -> bool {
     values(&FINISH, payload).any(|value| value.starts_with(b"\"") && !value.starts_with(b"\"\""))
 }
 
-/// What follows each occurrence of the key that `finder` looks for.
+/// Returns the bytes after each occurrence of the key that `finder` matches.
 fn values<'a>(finder: &'a Finder<'_>, payload: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
     finder.find_iter(payload).filter_map(|at| {
         let rest = payload.get(at + finder.needle().len()..)?.trim_ascii_start();
@@ -251,7 +252,7 @@ fn values<'a>(finder: &'a Finder<'_>, payload: &'a [u8]) -> impl Iterator<Item =
     })
 }
 
-/// The usage chunk with the `choices` that strict clients want to see.
+/// Adds the empty `choices` that strict clients expect in a usage chunk.
 fn with_choices(payload: &[u8]) -> Bytes {
     let members = payload.get(1..).unwrap_or_default();
     event(&[&b"{\"choices\":[],"[..], members].concat())
@@ -269,7 +270,7 @@ fn event(payload: &[u8]) -> Bytes {
     event.into()
 }
 
-/// The chunk without its `usage`, whose value stands at `value`; every other byte as it came.
+/// Removes `usage`, whose value is at `value`, from the chunk. Every other byte is preserved.
 fn without_usage(payload: &[u8], value: Range<usize>) -> Bytes {
     let before = payload.get(..value.start).unwrap_or_default().trim_ascii_end();
     let after = payload.get(value.end..).unwrap_or_default();
@@ -279,13 +280,13 @@ fn without_usage(payload: &[u8], value: Range<usize>) -> Bytes {
             Some(others) => [others, &[], after],
             None => [before, &[], after.trim_ascii_start().strip_prefix(b",").unwrap_or(after)],
         },
-        // The key is spelt with escapes: it stays, without its value.
+        // The key contains escapes, so it is kept and its value becomes null.
         None => [before, b"null", after],
     };
     event(&parts.concat())
 }
 
-/// Whether whole events end with `[DONE]`, after which a stream says nothing more.
+/// Whether these complete events end with `[DONE]`, the last event of a stream.
 #[must_use]
 pub fn ends_with_done(events: &[u8]) -> bool {
     crate::framing::sse::ends_event(events) && events.trim_ascii_end().ends_with(b"data: [DONE]")

@@ -1,31 +1,31 @@
-//! The texts of a call that a tokenizer can count, as the model gets them.
+//! Extracts the texts of a call that a tokenizer can count, as the model receives them.
 //!
-//! Only what is certainly one text to the model is told: what people, the model and instructions said, and inputs of
-//! embeddings, unescaped. All else of a body (roles, names, calls of tools and their results, schemas) a template puts into
-//! words that are not known here; its bytes bound it.
+//! Only strings that certainly reach the model as one text are returned, unescaped: user, assistant and system content,
+//! and embedding inputs. Everything else (roles, names, tool calls and results, schemas) is rendered by an unknown
+//! template, so it is bounded by its size in bytes.
 
 use std::borrow::Cow;
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-/// What a call says to its model.
+/// The model input of a call, split by how it can be counted.
 #[derive(Clone, Debug, Default)]
 pub struct InputTexts<'a> {
     /// Contents, in order.
     pub contents: Vec<InputText<'a>>,
-    /// JSON that the model gets in words that are not known: tools that are offered, calls of tools, and their results.
+    /// JSON that an unknown template renders: tool definitions, tool calls and their results.
     pub templated_json: Vec<&'a str>,
-    /// Tokens that were given as numbers.
+    /// Number of tokens given as ids.
     pub token_ids: usize,
 }
 
-/// One text.
+/// One countable text.
 #[derive(Clone, Debug)]
 pub struct InputText<'a> {
-    /// What it says.
+    /// The unescaped text.
     pub text: Cow<'a, str>,
-    /// The JSON in the body that says it, quotes included; never shorter than the text.
+    /// The JSON string in the body, including quotes. Never shorter than the text.
     pub raw: &'a str,
 }
 
@@ -65,7 +65,7 @@ struct Inputs<'a> {
     documents: Option<&'a RawValue>,
 }
 
-/// Texts of a body of `POST /v1/chat/completions`. What cannot be read is left out.
+/// Extracts the texts of a `POST /v1/chat/completions` body. Unparsable content is skipped.
 #[must_use]
 pub fn chat_texts(body: &[u8]) -> InputTexts<'_> {
     let mut texts = InputTexts::default();
@@ -86,7 +86,7 @@ pub fn chat_texts(body: &[u8]) -> InputTexts<'_> {
     texts
 }
 
-/// Texts of a call of any other operation. What cannot be read is left out.
+/// Extracts the texts of any other operation's body. Unparsable content is skipped.
 #[must_use]
 pub fn input_texts(body: &[u8]) -> InputTexts<'_> {
     let mut texts = InputTexts::default();
@@ -101,7 +101,7 @@ pub fn input_texts(body: &[u8]) -> InputTexts<'_> {
 }
 
 impl<'a> InputTexts<'a> {
-    /// A text, a token, or a list of tokens.
+    /// Adds a string, a token id or an array of token ids.
     fn input(&mut self, input: &'a RawValue) {
         match input.get().as_bytes().first() {
             Some(b'"') => self.contents.extend(parse_text(input)),
@@ -115,7 +115,7 @@ impl<'a> InputTexts<'a> {
     }
 }
 
-/// Reads a JSON text, from the body itself where nothing in it is escaped.
+/// Parses a JSON string, borrowing from the body if it has no escapes.
 fn parse_text(raw: &RawValue) -> Option<InputText<'_>> {
     #[derive(Deserialize)]
     struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
@@ -123,7 +123,8 @@ fn parse_text(raw: &RawValue) -> Option<InputText<'_>> {
     Some(InputText { text, raw: raw.get() })
 }
 
-/// The contents of a chat up to its user's first, as JSON: what all turns of one conversation begin with, and others do not.
+/// Returns the JSON contents up to and including the first user message. All calls of one conversation share this
+/// prefix, and other conversations do not.
 #[must_use]
 pub fn conversation_prefix(body: &[u8]) -> Vec<&str> {
     let messages = serde_json::from_slice::<Chat<'_>>(body).map(|chat| chat.messages).unwrap_or_default();

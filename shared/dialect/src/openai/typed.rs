@@ -1,5 +1,5 @@
-//! Follows the streams of transcripts, speech and images, whose events say their `type`. Only the last type of each, or the end
-//! mark of servers that stream transcripts as chunks, proves an answer whole.
+//! Meters transcription, speech and image streams, whose events have a `type`. A response is complete only after its
+//! final event type, or after the end marker on servers that stream transcripts as chunks.
 
 use base::Usage;
 use bytes::Bytes;
@@ -57,7 +57,7 @@ impl TypedEventMeter {
     }
 }
 
-/// Whether it is the last event of such a stream.
+/// Whether `event` is the final event of such a stream.
 pub(crate) fn is_final_event(event: &[u8]) -> bool {
     let mut meter = TypedEventMeter::default();
     meter.inspect(event) == EventAction::Keep && meter.done

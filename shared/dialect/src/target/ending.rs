@@ -1,4 +1,4 @@
-//! Whether the last events of a stream say why its answer ended, of which nothing else is known.
+//! Decides from a stream's last events alone whether the response finished.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -22,17 +22,17 @@ struct Delta<'a> {
 }
 
 impl UpstreamApi {
-    /// Whether whole events, the last that came of a stream, say why the answer ended.
+    /// Whether these complete events, the last received of a stream, show that the response finished.
     #[must_use]
     pub fn has_stop_reason(self, events: &Bytes) -> bool {
         let (mut meter, mut ended) = (UpstreamStreamMeter::new(self, false), false);
         let inspect = |event: &[u8]| match self {
-            // Most of these events mean nothing without those before them.
+            // Most of Anthropic's events cannot be read without the preceding ones.
             Self::Anthropic => {
                 ended |= is_anthropic_stop(event);
                 EventAction::Drop
             }
-            // The node that followed the whole stream lets the end mark pass only after a choice.
+            // The node that metered the whole stream forwards the end marker only after a choice.
             Self::Openai if is_end_marker(event) || crate::openai::typed::is_final_event(event) => {
                 ended = true;
                 EventAction::Drop

@@ -1,5 +1,5 @@
-//! Most events of a stream add text to what is open and say nothing else. A meter counts their bytes and builds nothing; any
-//! event of another shape is left to its reader.
+//! Fast path for metering. Most events only append text to an open part, so their bytes are counted without building
+//! canonical events. Any other event goes to the full reader.
 
 use std::borrow::Cow;
 
@@ -11,10 +11,10 @@ use super::UpstreamStreamReader;
 use crate::canon::{ChatEvent, UsageTracker};
 use crate::gemini;
 
-/// What the events came to since the last that was read.
+/// Totals of the events counted since the last fully parsed one.
 #[derive(Debug, Default)]
 pub(super) struct TextFastPath {
-    /// The latest report of usage, unread: Gemini's API has one in each event.
+    /// The latest usage report, unparsed. Gemini's API has one in every event.
     report: String,
     /// Bytes written up to that report, and after it.
     written: [u64; 2],
@@ -63,7 +63,7 @@ struct Content<'a> {
 }
 
 impl TextFastPath {
-    /// Whether the event is such a one; it is counted then.
+    /// Counts the event if it only appends text, and returns whether it did.
     pub(super) fn try_count(&mut self, reader: &UpstreamStreamReader, payload: &[u8]) -> bool {
         let Some((Text { text }, report)) =
             str::from_utf8(payload).ok().and_then(|payload| parse_text_event(reader, payload))
@@ -79,7 +79,7 @@ impl TextFastPath {
         true
     }
 
-    /// `tally` with what was taken.
+    /// Returns `tracker` updated with the counted events.
     pub(super) fn apply_to(&self, mut tracker: UsageTracker) -> UsageTracker {
         let [before, after] = self.written;
         tracker.add_bytes(before);

@@ -1,4 +1,4 @@
-//! Follows a target's stream: what each event is, what the whole used, and whether it ended well.
+//! Meters an upstream's stream: classifies each event, records the usage and checks that the stream ends properly.
 
 use base::Usage;
 use bytes::Bytes;
@@ -9,13 +9,13 @@ use crate::canon::{ChatEvent, UsageTracker};
 use crate::framing::sse::{EventAction, SseData, read_event};
 use crate::openai::{self, StreamReadError, typed};
 
-/// The event that ends Anthropic's streams, where a server left it out.
+/// The final event of Anthropic's streams, added if a server omits it.
 const MESSAGE_STOP: &[u8] = b"event: message_stop\ndata: {\"type\":\"message_stop\"}\n\n";
 
-/// The end mark of chat completions, with which some servers end every stream.
+/// The end marker of chat completions, which some servers append to every stream.
 pub(super) const DONE: &[u8] = b"[DONE]";
 
-/// Follows one stream.
+/// Meters one upstream stream.
 #[derive(Debug)]
 pub struct UpstreamStreamMeter(MeterKind);
 
@@ -23,16 +23,16 @@ pub struct UpstreamStreamMeter(MeterKind);
 enum MeterKind {
     /// Most chat chunks are never parsed.
     Openai(openai::ChatChunkMeter),
-    /// Others are read.
+    /// Anthropic and Gemini streams, which are parsed.
     Other(Box<ParsingMeter>),
-    /// Of operations that write no choices.
+    /// Streams of operations without choices.
     Typed(typed::TypedEventMeter),
 }
 
 #[derive(Debug)]
 struct ParsingMeter {
     reader: UpstreamStreamReader,
-    /// Of the event that is read; kept for its room.
+    /// Events from the current payload. Reused to avoid allocation.
     events: Vec<ChatEvent>,
     tracker: UsageTracker,
     fast_path: TextFastPath,
@@ -42,7 +42,8 @@ struct ParsingMeter {
 }
 
 impl UpstreamStreamMeter {
-    /// A meter for one stream; `hide_usage` when the caller did not ask for usage and we did, where it is asked for.
+    /// Creates a meter. Set `hide_usage` if the gateway requested usage and the client did not, in APIs where it is
+    /// optional.
     #[must_use]
     pub fn new(target: UpstreamApi, hide_usage: bool) -> Self {
         Self(match target {
@@ -53,14 +54,15 @@ impl UpstreamStreamMeter {
         })
     }
 
-    /// A meter for a stream of a transcript, speech or images; a second of sound that it reports is `tokens_per_s` of input.
+    /// Creates a meter for a transcription, speech or image stream. Each reported second of audio counts as
+    /// `tokens_per_s` input tokens.
     #[must_use]
     pub fn typed(tokens_per_s: Option<u32>) -> Self {
         Self(MeterKind::Typed(typed::TypedEventMeter { tokens_per_s, ..typed::TypedEventMeter::default() }))
     }
 
-    /// What the upstream reported so far; the latest report counts. In APIs that report before the end, an answer that
-    /// is not whole has a token more for each byte written since.
+    /// Returns the upstream's latest usage report. In APIs that report before the end, an incomplete response is
+    /// charged one more token per byte written since.
     #[must_use]
     pub fn usage(&self) -> Option<Usage> {
         match &self.0 {
@@ -81,7 +83,7 @@ impl UpstreamStreamMeter {
         }
     }
 
-    /// Whether the answer began; comments, pings and chunks without a choice do not begin it.
+    /// Whether the response has started. Comments, pings and chunks without a choice do not count.
     #[must_use]
     pub fn started(&self) -> bool {
         match &self.0 {
@@ -91,7 +93,7 @@ impl UpstreamStreamMeter {
         }
     }
 
-    /// Whether the answer is whole: it said why it ended, or the end mark came. Nothing else proves it.
+    /// Whether the response is complete. Only a stop reason or the end marker proves that.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         match &self.0 {
@@ -101,7 +103,7 @@ impl UpstreamStreamMeter {
         }
     }
 
-    /// Whether the end mark came.
+    /// Whether the end marker was received.
     #[must_use]
     pub fn done(&self) -> bool {
         match &self.0 {
@@ -111,7 +113,7 @@ impl UpstreamStreamMeter {
         }
     }
 
-    /// Why the stream was stopped.
+    /// Returns the error that stopped the stream.
     #[must_use]
     pub fn fault(&self) -> Option<&StreamReadError> {
         match &self.0 {
@@ -121,7 +123,7 @@ impl UpstreamStreamMeter {
         }
     }
 
-    /// Looks at one whole event.
+    /// Inspects one complete event and decides whether to forward it.
     pub fn inspect(&mut self, event: &[u8]) -> EventAction {
         match &mut self.0 {
             MeterKind::Openai(meter) => meter.inspect(event),
@@ -130,8 +132,8 @@ impl UpstreamStreamMeter {
         }
     }
 
-    /// Looks at what was left when the stream ended: the last event may lack its blank line. Gives what the caller still
-    /// gets: that event, and the end mark where the upstream left it out.
+    /// Inspects the bytes left at the end of the stream, since the last event may lack its blank line. Returns what the
+    /// client still needs: that event, and the end marker if the upstream omitted it.
     pub fn close(&mut self, rest: &[u8]) -> Option<Bytes> {
         match &mut self.0 {
             MeterKind::Openai(meter) => meter.close(rest),
@@ -161,7 +163,7 @@ impl ParsingMeter {
         }
         let event = read_event(event);
         match event.data {
-            // Google's own clients take a comment for a response.
+            // Google's clients treat a comment as a response.
             SseData::Absent if matches!(self.reader, UpstreamStreamReader::Gemini(_)) => EventAction::Drop,
             SseData::Absent => EventAction::Keep,
             SseData::One(payload) => self.take(event.kind, payload),

@@ -1,23 +1,23 @@
-//! A target's stream as canonical events, whichever API it speaks.
+//! Reads an upstream's stream as canonical events, for any upstream API.
 
 use super::UpstreamApi;
 use crate::canon::ChatEvent;
 use crate::openai::StreamReadError;
 use crate::{anthropic, gemini, openai};
 
-/// Reads one stream.
+/// Reads the events of one upstream stream.
 #[derive(Debug)]
 pub enum UpstreamStreamReader {
-    /// Of OpenAI's chat chunks.
+    /// Reads OpenAI's chat chunks.
     Openai(openai::chat::OpenaiStreamReader),
-    /// Of Anthropic's events.
+    /// Reads Anthropic's events.
     Anthropic(anthropic::AnthropicStreamReader),
-    /// Of Gemini's responses.
+    /// Reads Gemini's responses.
     Gemini(gemini::GeminiStreamReader),
 }
 
 impl UpstreamStreamReader {
-    /// Of a stream of `target`.
+    /// Creates a reader for a stream of `target`.
     #[must_use]
     pub fn new(target: UpstreamApi) -> Self {
         match target {
@@ -27,10 +27,10 @@ impl UpstreamStreamReader {
         }
     }
 
-    /// Reads the payload of one event; `kind` is its type outside of the payload.
+    /// Reads one event's payload; `kind` is the SSE event type.
     ///
     /// # Errors
-    /// [`StreamReadError`] when it is an error, or none of the API's. Nothing more is to be read then.
+    /// [`StreamReadError`] if the event is an error or is malformed. Do not read further after an error.
     pub fn read(
         &mut self,
         kind: Option<&[u8]>,
@@ -44,10 +44,10 @@ impl UpstreamStreamReader {
         }
     }
 
-    /// The stream's body ended.
+    /// Handles the end of the stream's body.
     ///
     /// # Errors
-    /// [`StreamReadError::Truncated`] when the answer is not whole.
+    /// [`StreamReadError::Truncated`] if the response is incomplete.
     pub fn close(&mut self, events: &mut Vec<ChatEvent>) -> Result<(), StreamReadError> {
         match self {
             Self::Openai(reader) => reader.close(events),
@@ -56,7 +56,7 @@ impl UpstreamStreamReader {
         }
     }
 
-    /// Whether the answer is whole so far: it said why it ended, or its end mark came.
+    /// Whether a stop reason or the end marker was received.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         match self {

@@ -1,4 +1,4 @@
-//! Answers of the other kind than was asked for, by way of the canonical answer and stream.
+//! Converts between streaming and non-streaming responses of one API, through the canonical types.
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -10,17 +10,17 @@ use crate::openai::{BadResponseError, StreamReadError};
 use crate::{anthropic, gemini, openai};
 
 impl UpstreamApi {
-    /// Whether a body is a stream, whatever it is labelled.
+    /// Whether a body is a stream, regardless of its label.
     #[must_use]
     pub fn is_stream(self, body: &[u8]) -> bool {
-        // A server that does not know `alt=sse` strings its responses together as a JSON array.
+        // A server that does not support `alt=sse` streams its responses as a JSON array.
         openai::is_stream(body) || (self == Self::Gemini && body.trim_ascii_start().starts_with(b"["))
     }
 
-    /// A stream as one answer of the same API.
+    /// Merges a stream into one response of the same API.
     ///
     /// # Errors
-    /// [`BadResponseError`] when it holds none, is not whole, or holds an error.
+    /// [`BadResponseError`] if the stream is empty, incomplete or holds an error.
     pub fn stream_to_response(self, stream: &[u8]) -> Result<Bytes, BadResponseError> {
         match self {
             Self::Openai => openai::stream_to_response(stream).ok_or(BadResponseError::Malformed),
@@ -35,7 +35,8 @@ impl UpstreamApi {
         }
     }
 
-    /// One answer as a stream of the same API, its usage only where it was asked for, if it can be; `None` when it is none.
+    /// Converts a response to a stream of the same API; `None` if the body is invalid. Where usage is optional, it is
+    /// included only if `with_usage`.
     #[must_use]
     pub fn response_to_stream(self, body: &[u8], with_usage: bool) -> Option<Bytes> {
         let mut out = Vec::new();

@@ -1,4 +1,4 @@
-//! What each target's stream and answer come to, in its own API.
+//! Tests of metering and reshaping each upstream API's streams and responses.
 
 use base::{Tokens, Usage};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ fn billed(cached: u64, written: u64) -> Usage {
     }
 }
 
-/// What a meter makes of a stream in pieces: it, and what goes on.
+/// Meters a stream that arrives in pieces. Returns the meter and the forwarded text.
 fn follow(target: UpstreamApi, pieces: &[&str]) -> (UpstreamStreamMeter, String) {
     let (mut meter, mut splitter, mut on) =
         (UpstreamStreamMeter::new(target, true), SseSplitter::new(1 << 20), Vec::new());

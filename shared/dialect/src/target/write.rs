@@ -1,4 +1,4 @@
-//! A canonical call as a request to a target, and what is guessed of its model from the model's name.
+//! Writes a canonical call as an upstream request, inferring the model's profile from its name.
 
 use super::UpstreamApi;
 use crate::canon::{ChatCall, ConversionError, EmbeddingsCall, LossReport};
@@ -6,10 +6,10 @@ use crate::openai::chat::CapField;
 use crate::{anthropic, gemini, openai};
 
 impl UpstreamApi {
-    /// Writes a conversation. `most`: the most tokens that the model answers with, for a call that says nothing of it.
+    /// Writes a chat request. `max_output` is the model's output token limit, used if the call has none.
     ///
     /// # Errors
-    /// [`ConversionError`] names what the API cannot express.
+    /// [`ConversionError`] names the field that the API cannot express.
     pub fn write_call(
         self,
         call: &ChatCall,
@@ -32,10 +32,10 @@ impl UpstreamApi {
         }
     }
 
-    /// Writes texts to be embedded.
+    /// Writes an embeddings request.
     ///
     /// # Errors
-    /// [`ConversionError`] names what the API cannot express; Anthropic's has no embeddings.
+    /// [`ConversionError`] names the field that the API cannot express. Anthropic's API has no embeddings.
     pub fn write_embeddings_call(
         self,
         embed: &EmbeddingsCall,
@@ -43,9 +43,10 @@ impl UpstreamApi {
     ) -> Result<Vec<u8>, ConversionError> {
         match self {
             Self::Openai => Ok(openai::write_embeddings_call(embed, losses)),
-            Self::Anthropic => {
-                Err(ConversionError::new("model", "speaks an API without embeddings; name one that embeds"))
-            }
+            Self::Anthropic => Err(ConversionError::new(
+                "model",
+                "uses an API without embeddings; choose an embedding model",
+            )),
             Self::Gemini => gemini::write_embeddings_call(embed, losses),
         }
     }

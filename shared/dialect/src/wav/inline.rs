@@ -1,4 +1,5 @@
-//! Recordings within a conversation. Every API carries one as a JSON string of base64, so that they are found without knowing which.
+//! Checks and converts audio inside a chat request. Every API carries it as a base64 JSON string, so it is found
+//! without knowing the API.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,16 +9,16 @@ use wire::catalog::schema::WavSpec;
 
 use super::{BadAudioError, is_wav, plan_conversion};
 
-/// A string that begins with `RIFF`.
+/// The start of a JSON string whose base64 content begins with `RIFF`.
 const BASE64_RIFF_PREFIX: &[u8] = b"\"UklGR";
 
-/// Most bytes of converted samples in one body: widening multiplies them.
+/// Limit on the converted samples in one body, since widening multiplies their size.
 const MAX_CONVERTED_BYTES: u64 = 24 << 20;
 
-/// Checks each WAV file in `json`, and converts it to what is `wanted`. All other bytes stay.
+/// Checks each WAV file in `json` and converts it to the `wanted` format. All other bytes are preserved.
 ///
 /// # Errors
-/// [`BadAudioError`], also when something is wanted and fewer than `recordings` are WAV.
+/// [`BadAudioError`] for a bad file, or if a format is wanted and fewer than `recordings` files are WAV.
 pub fn convert_inline_audio(
     json: &Bytes,
     recordings: usize,
@@ -50,7 +51,7 @@ pub fn convert_inline_audio(
     })
 }
 
-/// The WAV file in the string that opens at `start`, and where that closes.
+/// Decodes the WAV file in the string that opens at `start`. Returns the offset of the closing quote, and the file.
 fn decode_wav_string(json: &[u8], start: usize) -> Option<(usize, Vec<u8>)> {
     let end = start + 1 + memchr(b'"', json.get(start + 1..)?)?;
     let text: String = serde_json::from_slice(json.get(start..=end)?).ok()?;

@@ -1,11 +1,12 @@
-//! One sample as a level from -1 to 1, and back. Whole numbers are scaled by a power of two, so that widening loses nothing.
+//! Converts one sample to and from a level between -1 and 1. Integers are scaled by a power of two, so widening is
+//! lossless.
 
 #![expect(clippy::cast_possible_truncation, reason = "levels are clamped to their format's range first")]
 
 use bytes::{Buf as _, BufMut as _};
 use wire::catalog::schema::SampleFormat;
 
-/// In bytes.
+/// Returns the sample size in bytes.
 pub(super) const fn width(sample: SampleFormat) -> u16 {
     match sample {
         SampleFormat::U8 => 1,
@@ -16,7 +17,7 @@ pub(super) const fn width(sample: SampleFormat) -> u16 {
     }
 }
 
-/// As `ffmpeg` names it.
+/// Returns the `ffmpeg` codec name.
 pub(super) const fn codec(sample: SampleFormat) -> &'static str {
     match sample {
         SampleFormat::U8 => "pcm_u8",
@@ -28,7 +29,7 @@ pub(super) const fn codec(sample: SampleFormat) -> &'static str {
     }
 }
 
-/// `bytes` are as many as its [`width`].
+/// `bytes` must have the sample's [`width`].
 pub(super) fn read(sample: SampleFormat, mut bytes: &[u8]) -> f64 {
     match sample {
         SampleFormat::U8 => f64::from(bytes.get_u8()) / full_scale(sample) - 1.0,

@@ -1,5 +1,5 @@
-//! The Messages API by example: what is asked, answered and streamed there, and what becomes of it on its way through the
-//! canonical call, answer and stream.
+//! Fixture tests of the Messages API: requests, responses and streams, and their round trip through the canonical
+//! types.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
@@ -27,13 +27,13 @@ const CALLS: [(&str, &str); 4] = [
 
 const COUNTS: [(&str, &str); 1] = [fixture!("count.json")];
 
-/// An answer, the same as a stream of a target, and as it is streamed to a caller.
+/// Each entry: a response, the same as an upstream stream, and the stream that a client receives.
 const ANSWERS: [[(&str, &str); 3]; 2] = [
     [fixture!("answer-sequence.json"), fixture!("stream-sequence.sse"), fixture!("told-sequence.sse")],
     [fixture!("answer-tools.json"), fixture!("stream-tools.sse"), fixture!("told-tools.sse")],
 ];
 
-/// A stream that ends in failure, and what the caller gets of it.
+/// Each entry: a stream that ends in an error, and what the client receives.
 const FAILURES: [[(&str, &str); 2]; 1] =
     [[fixture!("stream-overloaded.sse"), fixture!("told-overloaded.sse")]];
 
@@ -117,7 +117,7 @@ fn written(events: &[ChatEvent], fails: bool) -> String {
     String::from_utf8(out).unwrap()
 }
 
-/// The events of a stream that arrives in pieces, and the fault that ended it.
+/// Returns the events of a stream that arrives in pieces, and the error that ended it.
 fn followed<const N: usize>(pieces: [&[u8]; N]) -> (Vec<ChatEvent>, Option<StreamReadError>) {
     let (mut reader, mut events, mut fault) = (AnthropicStreamReader::default(), Vec::new(), None);
     let mut splitter = SseSplitter::new(1 << 20);

@@ -1,4 +1,4 @@
-//! The page on dialects says what the code does.
+//! Checks that the documented feature support table matches the code.
 
 #[test]
 fn the_page_holds_the_table_of_fidelity_as_it_is() {

@@ -1,4 +1,4 @@
-//! Fixtures of Gemini's API: what was read, and what is written of it. Each file of the folder is used here.
+//! Fixture tests of Gemini's API: inputs and their expected outputs. Every file in the fixture folder is used here.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
@@ -40,7 +40,7 @@ fn fixture(name: &str) -> &'static str {
     FIXTURES.iter().find(|(known, _text)| *known == name).unwrap().1
 }
 
-/// Those that are read, without their ending.
+/// Returns the input fixtures with this suffix, with the suffix removed from their names.
 fn inputs(ending: &str) -> Vec<(&'static str, &'static str)> {
     let read = FIXTURES.iter().filter_map(|(name, text)| Some((name.strip_suffix(ending)?, *text)));
     read.collect()

@@ -1,5 +1,5 @@
-//! Framings, media and tensors: what they must come to, and harnesses that replay `corpus.txt` and then damage it. `cargo test` runs
-//! each harness for a second; `BOLERO_RANDOM_TEST_TIME_MS` says for how long else.
+//! Tests of framings, media and tensors, with fuzz harnesses that replay `corpus.txt` and then mutate it. `cargo test`
+//! runs each harness for a second; `BOLERO_RANDOM_TEST_TIME_MS` overrides that.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
@@ -237,7 +237,7 @@ fn events_that_are_only_skimmed_count_all_the_same() {
     }
 }
 
-/// A case is an input of the corpus with runs of bytes replaced by others of it, or by a drawn one.
+/// A case is a corpus input with byte runs replaced by others from the same input, or by a random byte.
 fn fuzz(harness: impl Fn(&Bytes) + std::panic::RefUnwindSafe) {
     let corpus = corpus();
     corpus.iter().for_each(&harness);

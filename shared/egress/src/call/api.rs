@@ -1,5 +1,4 @@
-//! What differs among the APIs that upstreams speak: where a call goes, how we make ourselves known, and whose headers
-//! they know.
+//! Differences between upstream APIs: request paths, authentication headers and API-specific headers.
 
 use std::borrow::Cow;
 
@@ -11,19 +10,19 @@ use wire::catalog::{Dialect, Operation, Transport};
 
 use crate::Upstream;
 
-/// The header of a bearer token, and what stands before the token.
+/// The header name and value prefix of a bearer token.
 pub(crate) const BEARER: (&str, &str) = ("authorization", "Bearer ");
 
 const ANTHROPIC_VERSION: HeaderName = HeaderName::from_static("anthropic-version");
 
-/// The one version of Anthropic's API that there is (<https://docs.anthropic.com/en/api/versioning>, read 2026-12-01).
+/// The only version of Anthropic's API (<https://docs.anthropic.com/en/api/versioning>, read 2026-12-01).
 const API_VERSION: HeaderValue = HeaderValue::from_static("2023-06-01");
 
-/// Whose headers begin so.
+/// Header prefixes that belong to one API.
 const DIALECT_HEADER_PREFIXES: [(&str, Dialect); 2] =
     [("openai-", Dialect::Openai), ("anthropic-", Dialect::Anthropic)];
 
-/// In which API the conversations, embeddings and errors of a dialect are handed on.
+/// Returns the API format in which a dialect's chat responses, embeddings and errors are passed on.
 #[must_use]
 pub const fn target_of(dialect: Dialect) -> UpstreamApi {
     match dialect {
@@ -42,7 +41,7 @@ pub const fn target_of(dialect: Dialect) -> UpstreamApi {
     }
 }
 
-/// Where a call goes, behind the root of the upstream's API; `None` where the API has no such operation.
+/// Returns the request path relative to the upstream's base URL, or `None` if the API lacks the operation.
 pub(crate) fn path(call: &CallHead, upstream: &Upstream) -> Option<Cow<'static, str>> {
     let (overrides, model) = (&upstream.request, &upstream.upstream_model);
     let streams = upstream.streams(call);
@@ -61,7 +60,7 @@ pub(crate) fn path(call: &CallHead, upstream: &Upstream) -> Option<Cow<'static, 
 
 fn default_path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
     let of_model = |method: &str| {
-        // Models of one's own have a collection of their own.
+        // Custom models already name their collection.
         let collection = if model.contains('/') { "" } else { "models/" };
         format!("/v1beta/{collection}{}:{method}", encode_path(model)).into()
     };
@@ -95,7 +94,7 @@ fn default_path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
     })
 }
 
-/// A name as it may stand in a path, its slashes too.
+/// Percent-encodes a name for use in a path. Slashes are preserved.
 fn encode_path(name: &str) -> String {
     let mut path = String::with_capacity(name.len());
     for byte in name.bytes() {
@@ -109,7 +108,7 @@ fn encode_path(name: &str) -> String {
     path
 }
 
-/// The header in which an API takes its key, and what stands before the key.
+/// Returns the header name and value prefix with which an API expects its key.
 pub(crate) const fn key_header(dialect: Dialect) -> (&'static str, &'static str) {
     match dialect {
         Dialect::Anthropic => ("x-api-key", ""),
@@ -118,14 +117,13 @@ pub(crate) const fn key_header(dialect: Dialect) -> (&'static str, &'static str)
     }
 }
 
-/// Puts the headers that an API demands.
 pub(crate) fn add_required_headers(dialect: Dialect, headers: &mut HeaderMap) {
     if dialect == Dialect::Anthropic {
         headers.entry(ANTHROPIC_VERSION).or_insert(API_VERSION);
     }
 }
 
-/// Whether a header is none of another API's own.
+/// Returns false for a header that is specific to another API.
 pub(crate) fn accepts_header(dialect: Dialect, header: &str) -> bool {
     DIALECT_HEADER_PREFIXES.iter().all(|(prefix, owner)| *owner == dialect || !header.starts_with(prefix))
 }

@@ -1,4 +1,4 @@
-//! An event stream from an upstream to its caller: whole events on, usage taken, failures kept out.
+//! Reads an upstream's server-sent event stream: yields complete events, extracts usage and filters out errors.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -14,22 +14,22 @@ use upstream::{FailureVerdict, HealthSignal, UpstreamFault, classify_fault, clas
 
 use crate::call::source::BodySource;
 
-/// How long the connection may take to end after the end mark; then it is not kept.
+/// How long to wait for the end of the body after the end marker. After that the connection is not reused.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Most pieces that wait for the first choice. Azure sends one, with the results of its prompt filters.
+/// Maximum chunks buffered before the first choice. Azure sends one, with its prompt filter results.
 const MAX_EARLY_CHUNKS: usize = 4;
 
-/// A stream under way or ended.
+/// An upstream event stream, in progress or ended.
 #[derive(Debug)]
 pub(crate) struct UpstreamEvents {
-    /// Gone when the stream has ended.
+    /// `None` once the stream has ended.
     source: Option<BodySource>,
-    /// Where the upstream's API is an adapted one.
+    /// Set if the upstream's API needs an adapter.
     transcoder: Option<Box<StreamTranscoder>>,
     splitter: SseSplitter,
     meter: UpstreamStreamMeter,
-    /// Whole events not handed on yet: those of one read, and chunks that came before the answer began.
+    /// Complete events not yet yielded: those of one read, and chunks that arrived before the first choice.
     pending: VecDeque<Bytes>,
     failed: Option<FailureVerdict>,
     first_byte: Option<Mono>,
@@ -53,11 +53,11 @@ impl UpstreamEvents {
         }
     }
 
-    /// Reads until the answer begins, so that a failure before is one that another instance may mend. Comments until
-    /// then say nothing and are dropped; the first few chunks without a choice wait.
+    /// Reads until the response starts, so that an earlier failure can be retried on another instance. Comments before
+    /// that point are dropped, and the first few chunks without a choice are buffered.
     ///
     /// # Errors
-    /// Why it does not begin.
+    /// The verdict on a stream that failed before it started.
     pub(crate) fn poll_started(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailureVerdict>> {
         loop {
             if let Some(verdict) = self.failed.take() {
@@ -78,7 +78,7 @@ impl UpstreamEvents {
         }
     }
 
-    /// The next whole events; `None` at the end, good or not.
+    /// Polls the next complete events. Returns `None` at the end, whether the stream succeeded or failed.
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         loop {
             if let Some(events) = self.pending.pop_front() {
@@ -91,19 +91,19 @@ impl UpstreamEvents {
         }
     }
 
-    /// The next whole events that were read already.
+    /// Takes events that were already read, without polling the upstream.
     pub(crate) fn take_buffered(&mut self) -> Option<Bytes> {
         self.pending.pop_front()
     }
 
-    /// When the first bytes came.
+    /// When the first body bytes arrived.
     pub(crate) const fn first_byte(&self) -> Option<Mono> {
         self.first_byte
     }
 
-    /// What was reported so far.
+    /// The usage reported so far.
     pub(crate) fn usage(&self) -> Option<Usage> {
-        // The last report of an answer that is whole may still be on its way.
+        // The final report of a complete response may still be in transit.
         let unfinished = self.transcoder.as_ref().filter(|_transcoder| !self.is_complete());
         self.meter.usage().or_else(|| unfinished?.usage())
     }
@@ -116,17 +116,17 @@ impl UpstreamEvents {
         }
     }
 
-    /// Whether no usage can follow: the end mark came, or the stream ended.
+    /// Whether the usage is final: the end marker arrived or the stream ended.
     pub(crate) fn is_final(&self) -> bool {
         self.source.is_none() || self.meter.done()
     }
 
-    /// Whether the answer is whole.
+    /// Whether the response finished without a failure.
     pub(crate) fn is_complete(&self) -> bool {
         self.meter.is_complete() && self.failed.is_none()
     }
 
-    /// Whether it ended, and why when not well.
+    /// The stream's result, or `None` while it is open.
     pub(crate) fn ended(&self) -> Option<Result<(), Code>> {
         match self.failed {
             Some(verdict) => Some(Err(verdict.code)),
@@ -134,7 +134,7 @@ impl UpstreamEvents {
         }
     }
 
-    /// What the upstream said when it sent an error as an event.
+    /// The message of an error that the upstream sent as an event.
     pub(crate) fn error_message(&self) -> Option<&str> {
         match self.fault() {
             Some(StreamReadError::Error(error)) => Some(&error.message),
@@ -156,7 +156,7 @@ impl UpstreamEvents {
                 self.process(&chunks.unwrap_or(read));
             }
             Ok(None) => self.close(true),
-            // What breaks after the answer is whole breaks nothing.
+            // A transport error after the complete response is harmless.
             Err(_elapsed) if self.meter.is_complete() => self.close(false),
             Err(UpstreamFault::Cut | UpstreamFault::Aborted) if !self.meter.started() => {
                 self.fail(classify_fault(UpstreamFault::Closed))
@@ -223,13 +223,13 @@ impl UpstreamEvents {
     }
 }
 
-/// Comments have no data, and pings have a name.
+/// Whether `events` is a data chunk. Comments have no data, and pings have an event name.
 fn has_chunk(events: &[u8]) -> bool {
     let read = read_event(events);
     read.kind.is_none() && !matches!(read.data, SseData::Absent)
 }
 
-/// What an error sent as an event means: as if it had come as a status, 500 when it names none.
+/// Classifies a stream fault. An error event is treated like its HTTP status, or like 500 if it has none.
 pub(crate) fn classify_fault(fault: &StreamReadError) -> FailureVerdict {
     match fault {
         StreamReadError::Malformed => classify_fault(UpstreamFault::Malformed),

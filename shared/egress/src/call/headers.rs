@@ -1,10 +1,10 @@
-//! Which headers cross. To the upstream only those on a list: a list of forbidden ones always forgets one more name that
-//! carries a key (case B112). To the caller all but those that belong to the upstream's connection or origin.
+//! Header filtering. Request headers use an allowlist, because a denylist would miss some header that carries a key
+//! (case B112). Response headers all pass, except those about the upstream's connection or origin.
 
 use http::HeaderName;
 use http::header::{CONNECTION, HeaderMap};
 
-/// Headers of a caller that an upstream may see. None of them carries a credential.
+/// Client headers that are forwarded to upstreams. None carries a credential.
 const TO_UPSTREAM: [&str; 11] = [
     "accept",
     "accept-language",
@@ -19,10 +19,11 @@ const TO_UPSTREAM: [&str; 11] = [
     "x-request-id",
 ];
 
-/// Prefix of what OpenAI's and Anthropic's clients tell about themselves: language, version, retry count.
+/// Prefix of the metadata headers of OpenAI's and Anthropic's SDKs: language, version, retry count.
 const SDK_METADATA_PREFIX: &str = "x-stainless-";
 
-/// Headers of an upstream that no caller sees: they describe its connection, its origin or its body before our reading.
+/// Upstream headers that are never forwarded. They describe the upstream's connection, its origin or the body before
+/// processing.
 const NOT_TO_CALLER: [&str; 22] = [
     "alt-svc",
     "clear-site-data",
@@ -48,24 +49,24 @@ const NOT_TO_CALLER: [&str; 22] = [
     "www-authenticate",
 ];
 
-/// Prefixes of an origin's rules for other origins, and of what is left of the limits of its key; ours are our own.
+/// Prefixes of CORS, transport and provider rate limit headers, and of the headers that only the gateway may set.
 const STRIPPED_PREFIXES: [&str; 6] =
     ["access-control-", "grpc-", "sec-websocket-", "x-portolan-", "x-ratelimit-", "anthropic-ratelimit-"];
 
-/// Whether an upstream may see the caller's header `name` (in lower case).
+/// Whether the client header `name` (lower case) is forwarded to upstreams.
 #[must_use]
 pub fn passes_to_upstream(name: &str) -> bool {
     TO_UPSTREAM.contains(&name) || name.starts_with(SDK_METADATA_PREFIX)
 }
 
-/// The caller's headers that an upstream may see, as a call carries them.
+/// Returns the client headers that are forwarded to upstreams, in wire format.
 #[must_use]
 pub fn for_upstream(headers: &HeaderMap) -> Vec<(String, Vec<u8>)> {
     let passing = headers.iter().filter(|(name, _value)| passes_to_upstream(name.as_str()));
     passing.map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec())).collect()
 }
 
-/// Removes from an upstream's answer what its caller must not see.
+/// Removes the response headers that the client must not see.
 pub(crate) fn for_caller(headers: &mut HeaderMap) {
     let nominated: Vec<HeaderName> = headers
         .get_all(CONNECTION)

@@ -1,4 +1,5 @@
-//! An answer that flows and is no event stream: a recording, or the messages of gRPC or of a session. One piece is held at a time.
+//! Streamed responses other than event streams: audio, gRPC messages and realtime sessions. One chunk is buffered at a
+//! time.
 
 use std::task::{Context, Poll, ready};
 
@@ -12,7 +13,7 @@ use crate::call::events;
 use crate::call::source::BodySource;
 use crate::transport::websocket::Uplink;
 
-/// An answer's pieces, transcoded where its API is an adapted one.
+/// Reads a response body, and transcodes it if the upstream's API needs an adapter.
 #[derive(Debug)]
 pub(crate) struct BodyReader {
     pub(crate) source: BodySource,
@@ -20,17 +21,17 @@ pub(crate) struct BodyReader {
     ended: bool,
 }
 
-/// Why there are no more.
+/// A response body ended prematurely.
 #[derive(Debug)]
 pub(crate) enum BodyReadError {
     Transport(UpstreamFault),
     Content(StreamReadError),
 }
 
-/// Such an answer under way or ended.
+/// A streamed response without server-sent events, in progress or ended.
 #[derive(Debug)]
 pub(crate) struct OpaqueStream {
-    /// Read to know that it is an answer, and not handed on yet.
+    /// The first chunk, read to validate the response and not yet yielded.
     first: Option<Bytes>,
     reader: Option<BodyReader>,
     pub(crate) ended: Option<Result<(), Code>>,
@@ -43,7 +44,7 @@ impl BodyReader {
         Self { source, transcoder, ended: false }
     }
 
-    /// More bytes; `None` once the answer is whole.
+    /// Polls the next chunk. Returns `None` once the response is complete.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BodyReadError>> {
         let Some(transcoder) = &mut self.transcoder else {
             return self.source.poll(cx).map_err(BodyReadError::Transport);

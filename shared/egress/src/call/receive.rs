@@ -1,4 +1,4 @@
-//! An attempt from the head of its answer on, as far as it takes to know whether that is one.
+//! The receiving half of an attempt: reads enough of the response to decide whether it is valid.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const JSON: &str = "application/json";
 const BINARY: &str = "application/octet-stream";
 
 impl UpstreamAttempt<'_> {
-    /// Reads an answer that came as a success, and labels it as what is handed on.
+    /// Reads a response with a success status and sets the content type that the client will see.
     pub(super) async fn read_content(
         &self,
         mut source: BodySource,
@@ -90,7 +90,7 @@ impl UpstreamAttempt<'_> {
         }))
     }
 
-    /// With the names that an adapted API's answer is given.
+    /// Calls `make` with the id, creation time and model name for an adapted response.
     fn with_stamp<T>(&self, upstream: &Upstream, make: impl FnOnce(&OpenaiResponseDefaults<'_>) -> T) -> T {
         let (id, created) =
             (format!("chatcmpl-{}", self.call.request), self.shared.host.wall().as_millis() / 1_000);
@@ -170,7 +170,8 @@ impl UpstreamAttempt<'_> {
         Ok(ResponseContent::Buffered(body, usage))
     }
 
-    /// A whole answer as OpenAI's API gives it, where its own is an adapted one; and checked against its model's schema.
+    /// Converts a non-streaming response of an adapted API to OpenAI's format, and validates it against the model's
+    /// schema.
     fn adapt_and_validate(&self, instance: &UpstreamInstance, body: Bytes) -> Result<Bytes, ExchangeError> {
         let (upstream, operation) = (&instance.spec, self.call.operation);
         let body = decode_msgpack(upstream, body);
@@ -191,7 +192,8 @@ impl UpstreamAttempt<'_> {
         Ok(converted)
     }
 
-    /// Whether the body is an answer. One of the other kind than was asked for is made into that kind.
+    /// Checks that the body is a valid response. Converts between streaming and non-streaming form if the upstream sent
+    /// the wrong one.
     fn check_body(
         &self,
         upstream: &Upstream,
@@ -237,7 +239,7 @@ impl UpstreamAttempt<'_> {
         }
     }
 
-    /// A success that holds no answer.
+    /// Classifies a response that has a success status but no valid content.
     fn bad_response_error(&self, bad: BadResponseError, body: &[u8]) -> ExchangeError {
         let error = match bad {
             BadResponseError::Malformed => return ExchangeError::from_fault(UpstreamFault::Malformed),
@@ -257,7 +259,7 @@ impl UpstreamAttempt<'_> {
         }
     }
 
-    /// Reads an answer that came as a failure.
+    /// Reads and classifies a response with an error status.
     pub(super) async fn read_error_response(
         &self,
         source: BodySource,
@@ -323,7 +325,7 @@ impl UpstreamAttempt<'_> {
     }
 }
 
-/// Tensors are read only where their model declares what they are.
+/// Parses the tensors only if the model declares its outputs.
 fn check_tensors(upstream: &Upstream, headers: &HeaderMap, body: &Bytes) -> Result<(), ExchangeError> {
     let (declared, is_grpc) = (&upstream.schema.outputs, upstream.dialect.is_grpc());
     if !is_grpc && memchr::memmem::find(body, b"\"outputs\"").is_none() {
@@ -343,18 +345,19 @@ fn check_tensors(upstream: &Upstream, headers: &HeaderMap, body: &Bytes) -> Resu
         .map_err(|unfit| schema_mismatch(unfit.to_string()))
 }
 
-/// A caller's input may be the cause, and so the instance stays in.
+/// The client's input may be the cause, so the instance's health is not affected.
 fn schema_mismatch(place: String) -> ExchangeError {
     ExchangeError {
         upstream_message: place.into(),
         ..ExchangeError::without_health_signal(
             Code::UpstreamInvalid,
-            "the model's answer is not what its schema declares",
+            "the model's response does not match its schema",
         )
     }
 }
 
-/// Other transports unpack each message as it comes. What is no MessagePack may be a proxy's JSON.
+/// Decodes an HTTP body; other transports decode each message on arrival. A body that is not `MessagePack` is returned
+/// unchanged, as it may be a proxy's JSON.
 fn decode_msgpack(upstream: &Upstream, body: Bytes) -> Bytes {
     if upstream.uses_msgpack() && upstream.origin.transport() == Transport::Http {
         msgpack::to_json(&body).unwrap_or(body)

@@ -1,4 +1,4 @@
-//! A call as an upstream sees it: the caller's body, those of its headers that may pass, and the credential of one of our keys.
+//! Builds the upstream request head: path, allowed client headers, trace context and authentication.
 
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
@@ -18,8 +18,8 @@ pub(crate) struct Recipient<'a> {
     pub(crate) auth: Option<&'a RequestAuth>,
 }
 
-/// The head of the request, made within `span` if this node traces it; `absolute` where the target carries scheme and host. `None`
-/// when the origin cannot stand in one, or the upstream's API has no such operation.
+/// Builds the request head, under `span` if this node traces the call. With `absolute`, the target includes scheme and
+/// host. Returns `None` if no valid request can be formed or the upstream's API lacks the operation.
 pub(crate) fn build(
     host: &Host,
     Recipient { upstream, auth }: Recipient<'_>,
@@ -42,7 +42,7 @@ pub(crate) fn build(
     }
     copy_client_headers(call, headers);
     headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
-    // We read what passes; an upstream that compresses all the same is refused.
+    // Responses are parsed in transit. A compressed response is rejected.
     headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     if upstream.uses_msgpack() {
         headers.extend(
@@ -75,7 +75,7 @@ pub(crate) fn build(
     Some(request)
 }
 
-/// The forwarding node chose the headers by the same list; a node that did not is not trusted to have.
+/// Applies the allowlist again instead of trusting the forwarding node to have done so.
 fn copy_client_headers(call: &CallHead, headers: &mut HeaderMap) {
     for (name, value) in &call.headers {
         if headers::passes_to_upstream(name)

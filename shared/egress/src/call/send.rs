@@ -1,4 +1,4 @@
-//! An attempt up to the head of its answer, over whichever transport.
+//! The sending half of an attempt: sends the request over any transport and waits for the response headers.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -24,7 +24,7 @@ use crate::transport::websocket::{self, Message};
 use crate::transport::{grpc, tcp_zmq};
 use crate::{Credential, Payload, Upstream, UpstreamTls};
 
-/// What is sent, to whom, and as who.
+/// A request body with its destination and authentication.
 #[derive(Clone, Copy)]
 struct OutgoingRequest<'a> {
     permit: &'a InstancePermit,
@@ -33,8 +33,8 @@ struct OutgoingRequest<'a> {
 }
 
 impl UpstreamAttempt<'_> {
-    /// Sends the request with what makes us known, and tells when its last byte went. An access token may have been revoked: one
-    /// that is refused is replaced, once.
+    /// Sends the authenticated request, and also returns when its last byte was sent. A rejected access token may have
+    /// been revoked, so it is refreshed and the request is re-sent once.
     pub(super) async fn send_authenticated(
         &self,
         permit: &InstancePermit,
@@ -63,7 +63,7 @@ impl UpstreamAttempt<'_> {
         }
     }
 
-    /// The body as the instance takes it, checked against its model's schema.
+    /// Converts the body to the instance's format and validates it against the model's schema.
     async fn prepare_body(&self, permit: &InstancePermit) -> Result<Payload, ExchangeError> {
         let (upstream, operation) = (&permit.instance().spec, self.call.operation);
         let is_json = upstream.adapter.is_some() || (operation.uses_sse() && !operation.is_multipart());
@@ -86,7 +86,7 @@ impl UpstreamAttempt<'_> {
         let invalid = |why: &dyn std::fmt::Display| {
             ExchangeError::without_health_signal(
                 Code::InvalidRequest,
-                format!("the call is not what the model takes, {why}"),
+                format!("the request does not match the model's input format, {why}"),
             )
         };
         validator
@@ -97,7 +97,7 @@ impl UpstreamAttempt<'_> {
                 .map_err(|why| invalid(&why));
         }
         if upstream.uses_msgpack() {
-            body = msgpack::from_json(&body).ok_or_else(|| invalid(&"as it nests too deep"))?;
+            body = msgpack::from_json(&body).ok_or_else(|| invalid(&"because it is nested too deeply"))?;
         }
         Ok(body.into())
     }
@@ -107,7 +107,7 @@ impl UpstreamAttempt<'_> {
         let too_large = || {
             ExchangeError::without_health_signal(
                 Code::BodyTooLarge,
-                format!("this model takes bodies of at most {} bytes", options.max_request),
+                format!("this model accepts bodies of at most {} bytes", options.max_request),
             )
         };
         let size = usize::try_from(self.body.size())
@@ -135,16 +135,16 @@ impl UpstreamAttempt<'_> {
             )
             .await;
         let proof =
-            proof.unwrap_or_else(|_elapsed| Err(AccessTokenError::unavailable("the call's time ran out")));
+            proof.unwrap_or_else(|_elapsed| Err(AccessTokenError::unavailable("the request timed out")));
         proof.map(Some).map_err(|why| {
             let (provider, key) = (&permit.instance().spec.name, permit.key().map(Name::as_str));
-            tracing::warn!(%provider, key, %why, "a call cannot be authenticated");
+            tracing::warn!(%provider, key, %why, "failed to authenticate to the upstream");
             ExchangeError::from_token_error(&why)
         })
     }
 
-    /// Sends the request and waits for the answer's head. It is sent again within the same attempt only when a reused
-    /// connection provably did not process it. Any other request may have been worked on, and billed.
+    /// Sends the request and waits for the response headers. Re-sends it within the attempt only if a reused connection
+    /// provably did not process it; any other request may have been processed and billed.
     async fn send(
         &self,
         outgoing: OutgoingRequest<'_>,
@@ -193,11 +193,11 @@ impl UpstreamAttempt<'_> {
                     instance.note_stale_connection(self.now());
                     return Err(ExchangeError::stale_connection());
                 }
-                // Servers hang up on an upload that is too large for them, and are none the worse for it.
+                // Healthy servers close the connection when an upload is too large for them.
                 Err(_gone) if unsent > 0 => {
                     return Err(ExchangeError::without_health_signal(
                         Code::UpstreamError,
-                        "the model's server closed the connection during the upload; it may take less",
+                        "the model's server closed the connection during the upload; the body may be too large",
                     ));
                 }
                 Err(error) => return Err(ExchangeError::from_fault(error.fault)),
@@ -224,7 +224,7 @@ impl UpstreamAttempt<'_> {
         Box::pin(answer).await.map_err(|fault| SendError { fault, closed: false, unprocessed: false })
     }
 
-    /// The same on a connection that serves this call alone.
+    /// Like `send`, on a dedicated connection.
     async fn send_unpooled(
         &self,
         outgoing: OutgoingRequest<'_>,
@@ -304,7 +304,7 @@ impl UpstreamAttempt<'_> {
             .ok_or(UpstreamFault::Malformed)
     }
 
-    /// The time for a first byte counts from when the request was begun, or from the last progress of its upload.
+    /// The first-byte timeout runs from the start of the request, or from the upload's last progress.
     async fn with_first_byte_timeout<T>(
         &self,
         mut work: Pin<&mut impl Future<Output = T>>,

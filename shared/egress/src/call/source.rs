@@ -1,4 +1,4 @@
-//! An answer's bytes as they come, under the call's limits of time.
+//! Reads response bytes under the call's first-byte, idle and total timeouts.
 
 use std::fmt;
 use std::pin::Pin;
@@ -18,13 +18,13 @@ use wire::catalog::{Timeouts, Transport};
 use crate::pool::instance::{InstancePermit, KeepAliveOptions};
 use crate::transport::connection::UpstreamConnection;
 
-/// How long after its finish reason a stream of messages may report its usage.
+/// How long a message stream may take to report usage after its finish reason.
 const FINAL_USAGE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The limits of an attempt, as instants where they are known.
+/// The timeouts of an attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AttemptTimeouts {
-    /// End of the whole call.
+    /// The deadline of the whole call.
     pub(crate) deadline: Mono,
     pub(crate) connect: Duration,
     pub(crate) first_byte: Duration,
@@ -43,8 +43,8 @@ impl AttemptTimeouts {
     }
 }
 
-/// One timer for all phases of a call. It is set anew only when it must ring earlier: a stream that moves costs a look
-/// at the clock per piece, not a timer.
+/// One timer for all phases of a call. It is reset only when it must fire earlier, so an active stream costs one clock
+/// read per chunk and no timer update.
 pub(crate) struct DeadlineTimer {
     host: Host,
     sleep: Option<Pin<Box<Sleep>>>,
@@ -60,7 +60,7 @@ impl DeadlineTimer {
         &self.host
     }
 
-    /// Ready when `due` is past.
+    /// Ready once `due` has passed.
     pub(crate) fn poll_deadline(&mut self, due: Mono, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             let host = &self.host;
@@ -75,7 +75,7 @@ impl DeadlineTimer {
             if self.host.now() >= due {
                 return Poll::Ready(());
             }
-            // It rang for an earlier limit that has moved on since; a clock a little behind the timer's waits on too.
+            // The timer fired for a deadline that has since moved, or the clock lags slightly behind the timer.
             let remaining = due.since(self.host.now()).max(Duration::from_millis(1));
             sleep.set(self.host.sleep(remaining));
             self.armed_for = due;
@@ -83,10 +83,10 @@ impl DeadlineTimer {
     }
 }
 
-/// Where an answer's bytes come from.
+/// The transport-level body of a response.
 pub(crate) enum RawBody {
     Http(UpstreamConnection, Incoming),
-    /// Another transport's messages, made into the body that HTTP would have.
+    /// Messages of another transport, converted to the equivalent HTTP body.
     Messages(Lock<BoxStream<'static, Result<Bytes, UpstreamFault>>>),
 }
 
@@ -112,7 +112,7 @@ impl RawBody {
     }
 }
 
-/// An answer's body on its connection.
+/// A response body with its connection, permit and timeouts.
 pub(crate) struct BodySource {
     feed: RawBody,
     pub(crate) permit: InstancePermit,
@@ -120,9 +120,9 @@ pub(crate) struct BodySource {
     timeouts: AttemptTimeouts,
     keep_alive: KeepAliveOptions,
     sent: Mono,
-    /// When the first bytes came.
+    /// When the first bytes arrived.
     first: Option<Mono>,
-    /// When the last did.
+    /// When the latest bytes arrived.
     last: Option<Mono>,
 }
 
@@ -132,7 +132,7 @@ impl fmt::Debug for BodySource {
     }
 }
 
-/// What a source is made of.
+/// The arguments of [`BodySource::new`].
 pub(crate) struct BodySourceParts {
     pub(crate) feed: RawBody,
     pub(crate) permit: InstancePermit,
@@ -148,17 +148,16 @@ impl BodySource {
         Self { feed, permit, timer, timeouts, keep_alive, sent, first: None, last: None }
     }
 
-    /// The host's time.
     pub(crate) fn now(&self) -> Mono {
         self.timer.host.now()
     }
 
-    /// When the body's first bytes came.
+    /// When the first body bytes arrived.
     pub(crate) const fn first_byte(&self) -> Option<Mono> {
         self.first
     }
 
-    /// More bytes; `None` at the end in good order.
+    /// Polls the next chunk. Returns `None` at a clean end.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, UpstreamFault>> {
         loop {
             match self.feed.poll(cx) {
@@ -183,19 +182,18 @@ impl BodySource {
         Poll::Ready(Err(if limit < self.timeouts.deadline { fault } else { UpstreamFault::Deadline }))
     }
 
-    /// From now on the end is awaited this long only.
     pub(crate) const fn set_idle_timeout(&mut self, within: Duration) {
         self.timeouts.idle = within;
     }
 
-    /// The answer said why it ended. A socket may stay open for ever after that: only a last report of usage is awaited.
+    /// A message socket may stay open forever after the finish reason, so wait only briefly for a final usage report.
     pub(crate) fn on_finish_reason(&mut self) {
         if self.permit.instance().spec.origin.transport() != Transport::Http {
             self.timeouts.idle = self.timeouts.idle.min(FINAL_USAGE_TIMEOUT);
         }
     }
 
-    /// Keeps the connection of an answer that was read to its end, and gives the place back.
+    /// Returns the connection to the pool after a fully read response, and releases the slot.
     pub(crate) fn finish(self) {
         if let RawBody::Http(connection, _read) = self.feed {
             self.permit.instance().return_connection(connection, self.timer.host.now(), self.keep_alive);

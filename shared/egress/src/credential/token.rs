@@ -1,4 +1,5 @@
-//! A credential's access token: asked for once however many calls wait, and renewed aside from them before it runs out.
+//! Access token cache. Concurrent calls share one fetch (single-flight), and a token is renewed in the background
+//! before it expires.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,35 +18,35 @@ use wire::catalog::Auth;
 use super::CredentialInner;
 use crate::{Origin, UpstreamTls, fetch};
 
-/// How long a token endpoint may take, and how many bytes it may say.
+/// Timeout and response size limit for the token endpoint.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 
-/// For how long a failure stands for the next answers, so that an endpoint in trouble is not asked with every call.
+/// How long a failure is cached, so that a struggling endpoint does not get a request for every call.
 const FAILURE_TTL: Duration = Duration::from_secs(2);
 
-/// Why a credential proves nothing now.
+/// A credential could not be resolved for a request.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum AccessTokenError {
     #[error("the credential {0}")]
     InvalidCredential(#[from] CredentialFormatError),
-    #[error("the token endpoint refuses the credential: {0} {1}")]
+    #[error("the token endpoint rejected the credential: {0} {1}")]
     Rejected(u16, &'static str),
-    #[error("the token endpoint gives no token: {0}")]
+    #[error("failed to get an access token: {0}")]
     Unavailable(String),
 }
 
 #[derive(Default)]
 pub(super) struct TokenCache {
     state: Lock<CacheState>,
-    /// Held while a token is asked for.
+    /// Held while a token is being fetched.
     fetch_lock: Arc<Mutex<()>>,
 }
 
 #[derive(Default)]
 struct CacheState {
     token: Option<AccessToken>,
-    /// The last failure, and until when it stands.
+    /// The last failure and when it expires.
     failed: Option<(AccessTokenError, Mono)>,
 }
 
@@ -57,7 +58,7 @@ struct AccessToken {
 }
 
 impl AccessTokenError {
-    /// An endpoint that is away says nothing about the key.
+    /// An unavailable token endpoint does not count against the key.
     pub(crate) const fn verdict(&self) -> FailureVerdict {
         match self {
             Self::InvalidCredential(_) | Self::Rejected(..) => FailureVerdict {
@@ -75,12 +76,12 @@ impl AccessTokenError {
 }
 
 impl TokenCache {
-    /// Forgets `refused`, and no token that has replaced it.
+    /// Discards `refused`, unless a newer token has already replaced it.
     pub(super) fn discard(&self, refused: &Arc<str>) {
         self.state.lock().token.take_if(|token| Arc::ptr_eq(&token.value, refused));
     }
 
-    /// What a call gets without anybody asking.
+    /// Returns the cached token or the cached failure, if either is still valid.
     fn cached(&self, now: Mono) -> Option<Result<Arc<str>, AccessTokenError>> {
         let state = self.state.lock();
         let token = state.token.as_ref().filter(|token| now < token.expires_at);
@@ -99,7 +100,7 @@ impl CacheState {
     }
 }
 
-/// A token that holds. It is asked for in a task of its own, which a caller that leaves does not end.
+/// Returns a valid token. The fetch runs in its own task, so cancelling a call does not abort it.
 pub(super) async fn get(
     credential: &Arc<CredentialInner>,
     host: &Host,
@@ -124,11 +125,14 @@ pub(super) async fn get(
     let guard = Arc::clone(&cache.fetch_lock).lock_owned().await;
     match cache.cached(host.now()) {
         Some(known) => known,
-        None => renewal(guard).await.map_err(|_gone| AccessTokenError::unavailable("this node stops"))?,
+        None => renewal(guard)
+            .await
+            .map_err(|_gone| AccessTokenError::unavailable("this node is shutting down"))?,
     }
 }
 
-/// A token's life counts from before it was asked for. It is renewed after three quarters of it, and not sent in the last twentieth.
+/// Fetches and caches a token. Its lifetime counts from the start of the request. It is renewed after 75% of the
+/// lifetime and not used after 95%.
 async fn renew(
     credential: &CredentialInner,
     host: &Host,
@@ -136,7 +140,8 @@ async fn renew(
 ) -> Result<Arc<str>, AccessTokenError> {
     let requested_at = host.now();
     let issued = host.timeout(FETCH_TIMEOUT, issue(credential, host, tls)).await;
-    match issued.unwrap_or_else(|_elapsed| Err(AccessTokenError::unavailable("it did not answer in time"))) {
+    match issued.unwrap_or_else(|_elapsed| Err(AccessTokenError::unavailable("the token endpoint timed out")))
+    {
         Ok((value, lifetime)) => {
             let token = AccessToken {
                 value: value.into(),
@@ -147,7 +152,7 @@ async fn renew(
             Ok(token.value)
         }
         Err(why) => {
-            tracing::warn!(%why, "no access token for a provider");
+            tracing::warn!(%why, "failed to get an access token for a provider");
             credential.token.state.lock().failed = Some((why.clone(), host.now() + FAILURE_TTL));
             Err(why)
         }
@@ -170,20 +175,21 @@ async fn issue(
             };
             (url, TokenRequest::jwt_bearer(&signed))
         }
-        _without_tokens => return Err(AccessTokenError::unavailable("the scheme has none")),
+        _without_tokens => return Err(AccessTokenError::unavailable("the scheme does not use tokens")),
     };
     let (origin, request) =
-        request(url, grant).ok_or_else(|| AccessTokenError::unavailable("its URL cannot be used"))?;
+        request(url, grant).ok_or_else(|| AccessTokenError::unavailable("the token URL is invalid"))?;
     let response = fetch(host, tls, &origin, request, MAX_RESPONSE_BYTES)
         .await
         .map_err(AccessTokenError::unavailable)?;
     match response.status().as_u16() {
-        200..300 => oauth2::token(response.body())
-            .ok_or_else(|| AccessTokenError::unavailable("its answer holds no bearer token")),
+        200..300 => oauth2::token(response.body()).ok_or_else(|| {
+            AccessTokenError::unavailable("the token endpoint's response has no bearer token")
+        }),
         status @ (400 | 401 | 403) => {
             Err(AccessTokenError::Rejected(status, oauth2::error(response.body()).unwrap_or_default()))
         }
-        status => Err(AccessTokenError::unavailable(format_args!("it answers {status}"))),
+        status => Err(AccessTokenError::unavailable(format_args!("the token endpoint returned {status}"))),
     }
 }
 

@@ -1,11 +1,11 @@
-//! How many bytes of bodies a node holds at once: a bound on memory that no number of callers passes.
+//! A memory budget for the bodies that a node buffers. It bounds memory regardless of the number of clients.
 //!
-//! Bytes are taken before they are stored, and given back when the last who holds the body drops it. Bodies that grow
-//! large leave an eighth of the room to small ones, so that a few who send much do not shut everyone out.
+//! Bytes are reserved before they are stored and released when the last clone of the body is dropped. An eighth of the
+//! budget is set aside for small bodies, so that a few large uploads cannot lock everyone out.
 //!
-//! A tenant's share is a dynamic threshold (Choudhury and Hahne, 1998): it may hold three quarters of what the other
-//! tenants leave, so that some room always remains. Its first body may use all that is free. A room counts other units
-//! than bytes just as well.
+//! A tenant's share is a dynamic threshold (Choudhury and Hahne, 1998): it may use three quarters of what the other
+//! tenants leave, so some budget always remains. Its first body may use all that is free. The budget also works for
+//! units other than bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,28 +15,28 @@ use base::TenantName;
 use bytes::Bytes;
 use runtime::Lock;
 
-/// Up to this size a body may use the share that larger ones leave free. Most calls are smaller.
+/// Bodies up to this size may use the reserve. Most requests are smaller.
 const SMALL_BODY_BYTES: usize = 64 * 1024;
 
-/// The part of the room that only small bodies use.
+/// The budget divided by this is reserved for small bodies.
 const SMALL_RESERVE_DIVISOR: usize = 8;
 
-/// A tenant holds at most this many times what remains free.
+/// A tenant may use at most this multiple of the free budget.
 const TENANT_PER_FREE: usize = 3;
 
-/// Idle tenants are forgotten when the table has doubled, and has at least this many.
+/// Idle tenants are pruned when the table has doubled and has at least this many entries.
 const MIN_TENANTS_TO_PRUNE: usize = 1_024;
 
-/// There is no room for more bytes now.
+/// The memory budget is exhausted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no more bodies can be held at once")]
+#[error("the memory budget for bodies is exhausted")]
 pub struct MemoryFullError;
 
-/// Room for bodies. Cheap to clone; all clones are the same room.
+/// A limit on buffered bytes. Cheap to clone; clones share the budget.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
     inner: Arc<BudgetInner>,
-    /// Bytes that the tenant holds, in a tenant's share.
+    /// The tenant's reserved bytes, if this handle is scoped to a tenant.
     tenant: Option<Arc<AtomicUsize>>,
 }
 
@@ -50,19 +50,19 @@ struct BudgetInner {
 #[derive(Debug, Default)]
 struct TenantUsage {
     held: BTreeMap<TenantName, Arc<AtomicUsize>>,
-    /// Their number after idle ones were last forgotten.
+    /// Number of tenants after the last pruning.
     active: usize,
 }
 
 impl MemoryBudget {
-    /// Room for `limit` bytes.
+    /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
         let space = BudgetInner { limit, held: AtomicUsize::new(0), tenants: Lock::default() };
         Self { inner: Arc::new(space), tenant: None }
     }
 
-    /// The same room, of which `tenant` gets no more than its share.
+    /// Returns a handle to the same budget that limits `tenant` to its share.
     #[must_use]
     pub fn for_tenant(&self, tenant: &TenantName) -> Self {
         let mut tenants = self.inner.tenants.lock();
@@ -70,22 +70,22 @@ impl MemoryBudget {
         Self { inner: Arc::clone(&self.inner), tenant: Some(held) }
     }
 
-    /// Takes `amount` of the room until the result is dropped.
+    /// Reserves `amount` until the result is dropped.
     ///
     /// # Errors
-    /// [`MemoryFullError`] when it does not fit.
+    /// [`MemoryFullError`] if it does not fit.
     pub fn reserve(&self, amount: usize) -> Result<BodyBuffer, MemoryFullError> {
         let mut taken = self.buffer();
         taken.reserve(amount).map(|()| taken)
     }
 
-    /// Bytes held now.
+    /// Bytes currently reserved.
     #[must_use]
     pub fn used(&self) -> usize {
         self.inner.held.load(Ordering::Relaxed)
     }
 
-    /// A body of which nothing has arrived.
+    /// Creates an empty buffer that is charged to this budget.
     #[must_use]
     pub fn buffer(&self) -> BodyBuffer {
         let reservation = MemoryReservation { budget: self.clone(), bytes: 0 };
@@ -103,7 +103,7 @@ impl TenantUsage {
     }
 }
 
-/// Bytes taken of a room; given back on drop.
+/// Bytes reserved from a budget, released on drop.
 #[derive(Debug)]
 struct MemoryReservation {
     budget: MemoryBudget,
@@ -111,7 +111,7 @@ struct MemoryReservation {
 }
 
 impl MemoryReservation {
-    /// Takes what is missing to `total`.
+    /// Grows the reservation to `total` bytes.
     fn grow_to(&mut self, total: usize) -> Result<(), MemoryFullError> {
         let Some(more) = total.checked_sub(self.bytes).filter(|more| *more > 0) else { return Ok(()) };
         let grown = |held| self.used_after_growth(held, total);
@@ -124,7 +124,7 @@ impl MemoryReservation {
         Ok(())
     }
 
-    /// The room's `held` bytes after this has grown to `total`; `None` when it may not.
+    /// Returns the budget's usage after growing this reservation to `total`, or `None` if that is not allowed.
     fn used_after_growth(&self, held: usize, total: usize) -> Option<usize> {
         let limit = self.budget.inner.limit;
         let ceiling = if total <= SMALL_BODY_BYTES { limit } else { limit - limit / SMALL_RESERVE_DIVISOR };
@@ -132,7 +132,7 @@ impl MemoryReservation {
         let free = ceiling.checked_sub(held)?;
         let of_tenant = self.budget.tenant.as_ref().map_or(0, |tenant| tenant.load(Ordering::Relaxed));
         let other_bodies = of_tenant.saturating_sub(self.bytes);
-        // One more than is free, so that a room of very few places can be filled.
+        // Add one, so that a very small budget can be used in full.
         let share = free.saturating_add(1).saturating_mul(TENANT_PER_FREE);
         (other_bodies == 0 || other_bodies.saturating_add(total) <= share).then_some(held)
     }
@@ -147,21 +147,21 @@ impl Drop for MemoryReservation {
     }
 }
 
-/// A body as it arrives, piece by piece. Most are one piece: it is kept as it is.
+/// Collects the chunks of a body under a memory budget. A single chunk, the common case, is not copied.
 #[derive(Debug)]
 pub struct BodyBuffer {
     reservation: MemoryReservation,
     first: Bytes,
     joined: Vec<u8>,
-    /// Its length as its sender announced it; the buffer is not grown ahead beyond that.
+    /// The length that the sender announced. The buffer is not pre-allocated beyond it.
     announced: usize,
 }
 
 impl BodyBuffer {
-    /// Checks that a body of this length fits now. No room is taken for bytes that may never come.
+    /// Checks that a body of this length would fit now. Reserves nothing, because the bytes may never arrive.
     ///
     /// # Errors
-    /// [`MemoryFullError`] when it does not fit.
+    /// [`MemoryFullError`] if it does not fit.
     pub fn announce(&mut self, len: usize) -> Result<(), MemoryFullError> {
         self.announced = len;
         self.reservation
@@ -170,30 +170,30 @@ impl BodyBuffer {
             .ok_or(MemoryFullError)
     }
 
-    /// Takes room for `len` bytes in all.
+    /// Reserves `len` bytes in total.
     ///
     /// # Errors
-    /// [`MemoryFullError`] when there is none.
+    /// [`MemoryFullError`] if they do not fit.
     pub fn reserve(&mut self, len: usize) -> Result<(), MemoryFullError> {
         self.reservation.grow_to(len)
     }
 
-    /// Bytes that arrived.
+    /// Bytes received so far.
     #[must_use]
     pub fn len(&self) -> usize {
         self.first.len().max(self.joined.len())
     }
 
-    /// Whether nothing arrived.
+    /// Whether no bytes were received.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Adds a piece.
+    /// Appends a chunk.
     ///
     /// # Errors
-    /// [`MemoryFullError`] when there is no room for it; what arrived before stays.
+    /// [`MemoryFullError`] if the chunk does not fit. Earlier chunks are kept.
     pub fn push(&mut self, chunk: Bytes) -> Result<(), MemoryFullError> {
         let len = self.len().saturating_add(chunk.len());
         if self.is_empty() {
@@ -202,7 +202,7 @@ impl BodyBuffer {
             return Ok(());
         }
         if len > self.joined.capacity() {
-            // Doubled, so that a body of many pieces is copied few times; exact, when that is too much.
+            // Double the capacity to limit copying. Fall back to the exact size if the budget does not allow that.
             self.reservation
                 .grow_to(len.max(self.announced.min(self.len() * 2)))
                 .or_else(|MemoryFullError| self.reservation.grow_to(len))?;
@@ -215,7 +215,7 @@ impl BodyBuffer {
         Ok(())
     }
 
-    /// The body; its room is given back when the last clone of it is dropped.
+    /// Returns the body. Its reservation is released when the last clone is dropped.
     #[must_use]
     pub fn finish(self) -> Bytes {
         let Self { reservation, first, joined, .. } = self;
@@ -228,7 +228,7 @@ impl BodyBuffer {
     }
 }
 
-/// A body and the room that it takes.
+/// A body together with its reservation.
 struct ReservedBytes {
     bytes: Bytes,
     _reservation: MemoryReservation,

@@ -1,4 +1,5 @@
-//! How far a call came whose caller left before an answer began, so that nobody pays for what no upstream can have seen.
+//! The progress of a call that was cancelled before its response started, so that a request no upstream received is not
+//! billed.
 
 use std::time::Duration;
 
@@ -11,24 +12,24 @@ use wire::ledger::Outcome;
 
 use crate::UpstreamBody;
 
-/// How long the other node has to send the tail of a call that was left: its wait for usage, and a round trip. The
-/// caller's hold waits for so long.
+/// How long the peer has to send the tail of a cancelled call: its wait for usage plus a round trip. The call's hold
+/// stays open that long.
 pub(crate) const TAIL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How far a call came, for whoever drops its future.
+/// How far a call got, reported to the code that dropped its future.
 #[derive(Debug)]
 pub enum CallProgress {
-    /// So far, at this node.
+    /// The tail is known locally.
     Known(CallTail),
-    /// The other node says in a moment.
+    /// The serving node will report the tail shortly.
     Pending(Box<PendingTail>),
-    /// An answer had begun; [`UpstreamBody::cancel`] gives its tail.
+    /// The response had started. [`UpstreamBody::cancel`] returns its tail.
     Responding(Box<UpstreamBody>),
-    /// Nobody says: an upstream may have begun to work.
+    /// There is no report. An upstream may have started processing.
     Unknown,
 }
 
-/// A call that was given up while another node had it. That node says how far it came; dropped, it is not listened to.
+/// The tail that another node will send for a cancelled call. Dropping this stops waiting for it.
 #[derive(Debug)]
 pub struct PendingTail {
     host: Host,
@@ -36,7 +37,7 @@ pub struct PendingTail {
 }
 
 impl CallProgress {
-    /// No upstream can have seen anything of the call.
+    /// The progress of a call that cannot have reached any upstream.
     #[must_use]
     pub const fn not_started() -> Self {
         Self::Known(cancelled_tail(false, Vec::new()))
@@ -48,20 +49,20 @@ impl PendingTail {
         Self { host, receiver }
     }
 
-    /// What the other node says; `None` when it does not within [`TAIL_TIMEOUT`], as one of an older release.
+    /// Waits for the tail. Returns `None` if the peer sends none within [`TAIL_TIMEOUT`], as older releases do.
     pub async fn wait(mut self) -> Option<CallTail> {
         let received = self.host.timeout(TAIL_TIMEOUT, read_tail(&mut self.receiver)).await;
-        // It may have ended before it heard that its caller left.
+        // The call may have finished there before the cancellation arrived.
         Some(CallTail { outcome: Outcome::CallerGone, code: Some(Code::CallerGone), ..received.ok()?? })
     }
 }
 
-/// The tail of a call whose caller left.
+/// Builds the tail of a call whose client disconnected.
 pub(crate) const fn cancelled_tail(reached_upstream: bool, hops: Vec<Hop>) -> CallTail {
     CallTail::without_usage(Outcome::CallerGone, Some(Code::CallerGone), reached_upstream, hops)
 }
 
-/// The last frame of a call; what comes before it is no longer wanted.
+/// Discards frames up to the tail.
 async fn read_tail(receiver: &mut FrameReceiver) -> Option<CallTail> {
     loop {
         let frame = receiver.recv().await.ok()??;

@@ -1,9 +1,9 @@
-//! Calls that wait for something that others have: in `upstream`'s order, never more than a bound, and gone from the line
-//! when their caller is.
+//! A bounded async queue of calls that wait for a shared resource, in the order of [`upstream::WeightedFairQueue`]. A
+//! call is removed when its client disconnects.
 //!
-//! What comes free is handed to the call that is next, not announced: whoever is gone by then drops it, and with that it
-//! is handed on, as long as dropping it leads to [`FairQueue::dispatch`]. So none is lost between two calls, and none is taken out
-//! of turn.
+//! A freed resource is handed directly to the next call instead of being announced. If that call is gone, the resource
+//! is dropped and passes to the one after it, provided that dropping it triggers [`FairQueue::dispatch`]. No resource
+//! is lost between two calls, and no call jumps the queue.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,12 +13,12 @@ use telemetry::metrics::QueueMetrics;
 use tokio::sync::oneshot;
 use upstream::{QueueEntryId, QueueFullError, QueueLimits, QueueRequest, ResourceId, WeightedFairQueue};
 
-/// A line of calls, each with a `T` that says what it waits for; they are served with an `S`.
+/// A fair queue of calls. `T` describes what a call waits for, and `S` is the resource that it receives.
 #[derive(Debug)]
 pub struct FairQueue<T, S> {
     host: Host,
     metrics: QueueMetrics,
-    /// How many wait: calls look at it before they take what is free.
+    /// Number of queued calls. New calls check it without the lock before they take a free resource.
     waiting: AtomicUsize,
     state: Lock<QueueState<T, S>>,
 }
@@ -26,7 +26,7 @@ pub struct FairQueue<T, S> {
 #[derive(Debug)]
 struct QueueState<T, S> {
     queue: WeightedFairQueue<QueuedCall<T, S>>,
-    /// When somebody looks again; past, or [`Mono::FAR`], when nobody will.
+    /// Time of the next scheduled dispatch. In the past, or [`Mono::FAR`], if none is scheduled.
     next_wakeup: Mono,
 }
 
@@ -36,48 +36,49 @@ struct QueuedCall<T, S> {
     sender: oneshot::Sender<S>,
 }
 
-/// Why a call is not served now.
+/// The reason why a call cannot be served yet.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NotReady {
-    /// When it might be, though nothing ends before; `None`: when something ends.
+    /// When the call may be served even if no other call ends. `None` if it must wait for one to end.
     pub retry_at: Option<Mono>,
-    /// What it lacks.
+    /// The resource that the call waits for.
     pub resource: ResourceId,
 }
 
-/// How waiting ended.
+/// The result of waiting in a [`FairQueue`].
 #[derive(Debug)]
 pub enum WaitResult<S> {
-    /// It was the call's turn.
+    /// The call received its resource.
     Served(S),
-    /// It was not in time.
+    /// The call's deadline passed.
     TimedOut,
-    /// Too many wait already; this one did not.
+    /// The queue was full, so the call did not wait.
     QueueFull(QueueFullError),
 }
 
-/// A place in the line. Dropping it leaves the line.
+/// Removes a call from the queue on drop.
 struct QueueGuard<'a, T, S> {
     queue: &'a FairQueue<T, S>,
     id: QueueEntryId,
 }
 
 impl<T, S> FairQueue<T, S> {
-    /// Nobody waits.
+    /// Creates an empty queue.
     #[must_use]
     pub const fn new(host: Host, limits: QueueLimits, metrics: QueueMetrics) -> Self {
         let state = Lock::new(QueueState { queue: WeightedFairQueue::new(limits), next_wakeup: Mono::FAR });
         Self { host, metrics, waiting: AtomicUsize::new(0), state }
     }
 
-    /// Whether nobody waits, so that a new call may take what is free at once.
+    /// Whether no call is queued, so that a new call may take a free resource directly.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.waiting.load(Ordering::SeqCst) == 0
     }
 
-    /// Waits until it is this call's turn. `serve` is called once it is in line, and must lead to [`FairQueue::dispatch`]: what came
-    /// free before is nobody else's to hand over. Cancel safe: dropped, the call leaves the line.
+    /// Waits for this call's turn. `dispatch` runs once the call is queued and must trigger [`FairQueue::dispatch`],
+    /// because nothing else hands over a resource that was freed just before. Cancel safe: dropping the future dequeues
+    /// the call.
     pub async fn wait(&self, waiter: QueueRequest, request: T, dispatch: impl FnOnce()) -> WaitResult<S> {
         let (priority, until, now) = (waiter.priority, waiter.until, self.host.now());
         let (sender, receiver) = oneshot::channel();
@@ -98,8 +99,8 @@ impl<T, S> FairQueue<T, S> {
         }
     }
 
-    /// Hands what `offer` gives to those whose turn it is, until it gives nothing more. Where it gives nothing, it says what is
-    /// lacked and may say when it might: the earliest such instant comes back, unless somebody looks again by then anyway.
+    /// Serves queued calls in order until `try_acquire` succeeds for none. On failure it names the missing resource and
+    /// optionally a retry time. Returns the earliest retry time, unless a dispatch is already scheduled by then.
     pub fn dispatch(&self, mut try_acquire: impl FnMut(&T, Mono) -> Result<S, NotReady>) -> Option<Mono> {
         while !self.is_empty() {
             let now = self.host.now();
@@ -116,7 +117,7 @@ impl<T, S> FairQueue<T, S> {
                 state.next_wakeup = due;
                 return Some(due);
             };
-            // Whoever is gone drops what was handed to it, which comes here again.
+            // Unlock first: if the call is gone, dropping its resource re-enters this function.
             drop(state);
             drop(served.item.sender.send(served.granted));
         }

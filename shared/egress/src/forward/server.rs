@@ -1,4 +1,4 @@
-//! A call from another node, over the mesh: the serving end.
+//! The server side of a call that another node forwarded over the mesh.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -15,18 +15,19 @@ use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::spans::ServerSpan;
 use crate::{CallError, Egress, EgressOptions, Payload, UpstreamBody, UpstreamResponse};
 
-/// When a node that leaves is replaced, nobody here knows; its neighbours take calls at once.
+/// Retry hint. It is short because other nodes can serve at once, and this node cannot know when it will be replaced.
 const RETRY_AFTER_MS: u32 = 1_000;
 
-/// Takes data that arrives while its call is served: a large body, or what is said in a session.
+/// Receives data that arrives while the call is being served: a large body, or the client's messages in a realtime
+/// session.
 type InboundSender = mpsc::Sender<Bytes>;
 
-/// Serves one call, forwarded over `connection`, from this node's upstreams. The caller's reset, at any moment, cancels
-/// the upstream's work; no upstream is asked for a caller who has given this node up.
-/// A call that was reset still gets its tail, in case its sender listens.
+/// Serves one call, forwarded over `connection`, from this node's upstreams. A stream reset by the caller cancels the
+/// upstream request at any point, and no upstream is contacted once the caller has timed this node out. A reset call
+/// still gets its tail, in case the caller is still reading.
 ///
 /// # Errors
-/// [`MeshError`] when the other node broke the protocol or is gone; the call is cancelled.
+/// [`MeshError`] if the peer violated the protocol or disconnected. The call is cancelled.
 pub async fn serve_forwarded(
     egress: &Egress,
     connection: &MeshConnection,
@@ -57,7 +58,7 @@ async fn serve(
         Err(error) => return tail_after_reset(error, CallProgress::not_started()),
     };
     let stopped = sender.stopped();
-    // Looked at before each step of the call: after a standstill nothing else tells.
+    // Checked before each step of the call: after a process stall, nothing else reveals that the caller timed out.
     let given_up = poll_fn(|_cx| connection.check_alive().map_or_else(Poll::Ready, |()| Poll::Pending));
     let mut progress = CallProgress::not_started();
     let exchange = tokio::select! {
@@ -76,17 +77,17 @@ async fn serve(
     }
 }
 
-/// Refuses one forwarded call because this node is leaving: nothing of it was served, and its sender goes elsewhere.
+/// Rejects a forwarded call because this node is draining. Nothing was served, so the sender can retry elsewhere.
 ///
 /// # Errors
-/// [`MeshError`] when the other node is gone.
+/// [`MeshError`] if the peer disconnected.
 pub async fn reject_draining(mut sender: FrameSender) -> Result<(), MeshError> {
-    let message = "The node that serves the model is leaving. Send the call again in a moment.";
+    let message = "The node that serves the model is shutting down. Retry the request shortly.";
     let tail = send_failure(&mut sender, rejection(Code::Draining, message, Some(RETRY_AFTER_MS))).await?;
     close(&mut sender, &tail).await
 }
 
-/// The call's body, or why it is not taken.
+/// Reads the request body, or returns the reason to reject it.
 async fn body(
     receiver: &mut FrameReceiver,
     options: &EgressOptions,
@@ -97,13 +98,13 @@ async fn body(
         let frame = receiver.recv().await?.ok_or(MeshError::Reset)?;
         match frame.kind {
             FrameKind::DATA if body.len().saturating_add(frame.payload.len()) > options.max_request => {
-                let message = "the body is larger than the serving node takes";
+                let message = "the request body exceeds the serving node's size limit";
                 return Ok(Err(rejection(Code::BodyTooLarge, message, None)));
             }
             FrameKind::DATA => {
                 if body.push(frame.payload).is_err() {
                     let message =
-                        "the node that serves the model holds as many calls as it can; try again shortly";
+                        "the node that serves the model has no memory for more requests; try again shortly";
                     return Ok(Err(rejection(Code::ModelOverloaded, message, Some(RETRY_AFTER_MS))));
                 }
             }
@@ -117,8 +118,8 @@ async fn body(
     }
 }
 
-/// Waits until the caller gives the call up, and hands its data to `inlet` as that takes it. An end in good order is none. Cancel
-/// safe.
+/// Waits until the caller cancels the call, and meanwhile passes its data to `inbound` with backpressure. A clean end
+/// of the stream is not a cancellation. Cancel safe.
 async fn wait_for_reset(receiver: &mut FrameReceiver, inbound: Option<&InboundSender>) -> MeshError {
     loop {
         let permit = match inbound {
@@ -131,7 +132,7 @@ async fn wait_for_reset(receiver: &mut FrameReceiver, inbound: Option<&InboundSe
                     permit.send(frame.payload);
                 }
             }
-            // A newer caller may say more; nothing of it cancels.
+            // A newer caller may send other frames. None of them cancels the call.
             Ok(Some(_frame)) => {}
             Ok(None) => std::future::pending().await,
             Err(error) => return error,
@@ -139,7 +140,7 @@ async fn wait_for_reset(receiver: &mut FrameReceiver, inbound: Option<&InboundSe
     }
 }
 
-/// How far a call came whose caller reset it before an answer began.
+/// Returns the tail of a call that its caller reset before the response started.
 fn tail_after_reset(error: MeshError, progress: CallProgress) -> Result<CallTail, MeshError> {
     match (error, progress) {
         (MeshError::Reset, CallProgress::Known(tail)) => Ok(tail),
@@ -174,13 +175,13 @@ async fn relay_response(
             item = body.next() => item,
         };
         let Some(item) = item else { break };
-        // A caller that reads slowly holds the upstream back here.
+        // A slow reader applies backpressure to the upstream here.
         let mut sending = std::pin::pin!(sender.send_data(item));
         tokio::select! {
             biased;
             error = &mut gone => {
                 let tail = cancel(body, error).await?;
-                // The tail cannot follow half a frame.
+                // The partly written frame must be completed before the tail.
                 return sending.await.map(|()| tail);
             }
             sent = &mut sending => sent?,
@@ -190,7 +191,7 @@ async fn relay_response(
     Ok(body.tail())
 }
 
-/// Ends an answer whose caller is gone. One that only reset its own direction waits for the tail.
+/// Cancels a response whose caller is gone. A caller that reset only its sending direction still waits for the tail.
 async fn cancel(body: UpstreamBody, error: MeshError) -> Result<CallTail, MeshError> {
     if matches!(error, MeshError::Reset) { Ok(body.cancel(|_unsent| {}).await) } else { Err(error) }
 }
@@ -201,12 +202,13 @@ async fn send_failure(sender: &mut FrameSender, failed: CallError) -> Result<Cal
     Ok(failed.tail)
 }
 
-/// Tells what upstreams said to failed attempts, if any did.
+/// Sends the upstream error messages of failed attempts, if there are any.
 async fn send_notes(sender: &mut FrameSender, notes: &[AttemptNote]) -> Result<(), MeshError> {
     if notes.is_empty() { Ok(()) } else { sender.send(FrameKind::NOTES, notes).await }
 }
 
-/// A call is over when its sender has all of it: a node that drains closes its connections then, with whatever they still hold.
+/// Sends the tail and waits until the peer has received everything. A draining node closes its connections when its
+/// calls end, which discards unsent data.
 async fn close(sender: &mut FrameSender, tail: &CallTail) -> Result<(), MeshError> {
     sender.send(FrameKind::TAIL, tail).await?;
     sender.finish()?;
@@ -214,7 +216,7 @@ async fn close(sender: &mut FrameSender, tail: &CallTail) -> Result<(), MeshErro
     Ok(())
 }
 
-/// A refusal before any upstream was asked.
+/// Builds a failure for a call that reached no upstream.
 fn rejection(code: Code, message: &str, retry_after_ms: Option<u32>) -> CallError {
     let failure =
         CallFailure { code, message: message.to_owned(), upstream_status: None, body: None, retry_after_ms };

@@ -1,7 +1,7 @@
-//! The instances of one model: which takes a call, and which are healthy.
+//! Instance selection among the upstreams of one model.
 //!
-//! Limits and keys say which may take it. Of those, one that is out and due for a probe goes first, since the call is tried elsewhere
-//! when it fails; else [`ReplicaBalancer`] chooses.
+//! Limits and provider keys determine which instances are eligible. An ejected instance that is due for a probe goes
+//! first, because the call is retried elsewhere if it fails. Otherwise [`ReplicaBalancer`] chooses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,22 +17,22 @@ use crate::pool::provider::ProviderAccount;
 use crate::pool::waiting::{SlotQueue, SlotRequest};
 use crate::pool::{EgressState, SlotResult};
 
-/// Sessions whose replica is remembered, for each model with a known speed.
+/// Size of the session affinity table of each model with a known speed.
 const MAX_AFFINITY_SESSIONS: usize = 4_096;
-/// What callers are told to wait for a human.
+/// Retry hint for a latched instance, which only an operator can return to service.
 const LATCHED_RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// A model's instances, and who waits for them.
+/// A model's instances and the queue of calls that wait for them.
 #[derive(Debug)]
 pub(crate) struct InstanceGroup {
     pub(crate) instances: Vec<Arc<UpstreamInstance>>,
     pub(crate) queue: Arc<SlotQueue>,
-    /// Locked before an instance's state, never after.
+    /// Lock order: before an instance's state, never after.
     pub(crate) replicas: Arc<Lock<ReplicaBalancer>>,
 }
 
 impl InstanceGroup {
-    /// No instances yet; what is known of those of `before` stays known.
+    /// Creates an empty group that inherits the balancer state and the queue of `before`.
     pub(crate) fn new(
         before: Option<&Self>,
         serving: &ServingPolicy,
@@ -61,7 +61,7 @@ impl InstanceGroup {
         }
     }
 
-    /// A server that was not here before. One that `joins` others starts slowly.
+    /// Registers a new instance. One that `joins` existing instances goes through slow start.
     pub(crate) fn add_instance(
         &self,
         spec: Upstream,
@@ -77,7 +77,8 @@ impl InstanceGroup {
         UpstreamInstance::new(spec, account, Arc::clone(&self.replicas), index)
     }
 
-    /// A place for a call; `None` when a key was gone by the time it was taken. `turn` moves on with each call.
+    /// Acquires a slot for a call. Returns `None` if a key became unavailable concurrently. `rotation` advances with
+    /// each call and breaks ties.
     pub(crate) fn acquire(
         &self,
         shared: &Arc<EgressState>,

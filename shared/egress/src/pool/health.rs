@@ -1,5 +1,6 @@
-//! What is done for instances beside calls: outliers are removed, idle and failed ones are asked for an inference of one token (RES-5),
-//! their metrics are read, and their load is told to whoever steers. Each has one probe and one reading at a time.
+//! Active health checks and load reporting. Idle and failed instances are probed with a one-token inference (RES-5),
+//! outliers are ejected, metrics are scraped, and the load is reported for region steering. Each instance has at most
+//! one probe and one scrape in progress.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,32 +22,31 @@ use crate::pool::waiting::{SlotRequest, TriedTargets};
 use crate::pool::{EgressState, SlotResult};
 use crate::{Egress, Upstream, fetch};
 
-/// Between two readings of metrics, and how long one may take.
+/// The interval and timeout of metrics scrapes.
 const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
-/// Longest page of metrics, in bytes.
+/// Maximum size of a metrics page.
 const MAX_METRICS_BYTES: usize = 4 << 20;
 
-/// The smallest call of a model, in its servers' dialect.
+/// A health check: the smallest valid request for a model, in its servers' dialect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthProbe {
-    /// What it does.
     pub operation: Operation,
-    /// What is sent.
+    /// The request body.
     pub body: Bytes,
-    /// The model's.
+    /// The model's timeouts.
     pub timeouts: Timeouts,
 }
 
-/// How a model's instances are.
+/// The load and outages of one model's instances.
 #[derive(Clone, Debug)]
 pub struct PoolLoad {
-    /// Of those that take calls.
+    /// The load of the instances in service.
     pub occupancy: Occupancy,
-    /// Those that do not.
+    /// The instances that are out of service.
     pub outages: Vec<ReplicaOutage>,
 }
 
-/// What is under way for one instance; it ends when this is dropped.
+/// The probe and scrape tasks of one instance, aborted on drop.
 #[derive(Debug, Default)]
 pub(crate) struct HealthCheckTasks {
     probe: Option<Task<()>>,
@@ -61,7 +61,8 @@ impl Drop for HealthCheckTasks {
 }
 
 impl Egress {
-    /// How every model's instances are. `foreign` tells by [`replica_key`] what other edges have in flight, which counts from now on.
+    /// Returns the load of every model. `remote_load` gives the other edges' in-flight work by [`replica_key`], which
+    /// load balancing uses from now on.
     #[must_use]
     pub fn loads(&self, remote_load: impl Fn(u64) -> (u32, Duration)) -> BTreeMap<ModelName, PoolLoad> {
         let now = self.shared.host.now();
@@ -73,7 +74,8 @@ impl Egress {
             .collect()
     }
 
-    /// This node's calls and their unread input, by [`replica_key`]: of every instance, and of those that are gone and still have calls.
+    /// Returns this node's in-flight calls and prefill backlog by [`replica_key`], including removed instances that
+    /// still have calls.
     #[must_use]
     pub fn in_flight(&self) -> BTreeMap<u64, (u32, Duration)> {
         let mut all = BTreeMap::new();
@@ -92,10 +94,10 @@ impl Egress {
         all
     }
 
-    /// Has a server that gets no calls yet answer its probe; one without a probe must take a connection.
+    /// Runs the health check of a server that is not yet in service. A server without one must accept a connection.
     ///
     /// # Errors
-    /// Why it did not, in words for operators.
+    /// A description of the failure, for operators.
     pub async fn verify(&self, spec: Upstream) -> Result<(), String> {
         let (shared, now) = (&self.shared, self.shared.host.now());
         let mut group = InstanceGroup::new(None, &spec.serving, || shared.new_queue());
@@ -103,12 +105,12 @@ impl Egress {
         group.instances.push(Arc::clone(&instance));
         let Some(probe) = &instance.spec.probe else {
             let connected = instance.connect(&shared.host, shared.options.tls.as_ref()).await;
-            return connected.map(drop).map_err(|_fault| "it takes no connection".to_owned());
+            return connected.map(drop).map_err(|_fault| "cannot connect to the server".to_owned());
         };
         let call = probe_head(&instance.spec, probe);
         match group.acquire(shared, SlotRequest::new(&call, &TriedTargets::default()), 0, now) {
             Some(SlotResult::Acquired(permit)) => shared.send_probe(permit, &call, probe.body.clone()).await,
-            Some(_) | None => Err("it has no place for a call".to_owned()),
+            Some(_) | None => Err("the server has no capacity for a request".to_owned()),
         }
     }
 }
@@ -127,7 +129,7 @@ impl InstanceGroup {
                 continue;
             };
             let reason = breaker.tripped().map(|trip| trip.as_str().to_owned());
-            // Without a probe of our own, only a call can bring it back: calls must be asked for.
+            // Without a health check only a client's call can close the breaker, so advertise capacity to attract one.
             if reason.is_some()
                 && member.spec.probe.is_none()
                 && now >= breaker.next_probe()
@@ -179,7 +181,8 @@ impl EgressState {
         let ticket = replicas.probe(member.index(), Tokens(1), now)?;
         let (shared, mut call, body) =
             (Arc::clone(self), probe_head(&member.spec, probe), probe.body.clone());
-        // An idle server may have to load its model first; at a busy one callers wait for the verdict.
+        // An idle server may need to load its model first. At a busy one, clients are waiting for the result, so
+        // shorten the timeout.
         if member.outstanding() > 0 {
             call.timeouts.first_byte_ms =
                 call.timeouts.first_byte_ms.min(member.spec.serving.slow_ms.saturating_mul(3));
@@ -196,7 +199,7 @@ impl EgressState {
         permit.mark_probe();
         Some(self.host.spawn("egress-probe", async move {
             if let Err(why) = shared.send_probe(permit, &call, body).await {
-                tracing::debug!(model = %call.model, why, "a probe failed");
+                tracing::debug!(model = %call.model, why, "health check failed");
             }
         }))
     }
@@ -248,7 +251,7 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         serve_at: spec.at,
         stream: false,
         hide_usage: false,
-        // A deadline is the caller's fault, so a limit that is the server's must come first.
+        // A passed deadline does not count against the server, so the other timeouts must expire first.
         timeouts: Timeouts {
             total_ms: connect_ms.saturating_add(first_byte_ms).saturating_add(idle_ms),
             ..probe.timeouts

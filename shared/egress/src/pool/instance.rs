@@ -1,5 +1,5 @@
-//! One instance of a model at run time: its state under `upstream`'s rules, its kept connections, and the guard that
-//! gives a call's place back.
+//! Runtime state of one upstream instance: its limits, its connection pool, and the permit that releases a call's slot
+//! and feeds the circuit breaker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,24 +21,24 @@ use crate::pool::waiting::{SlotQueue, SlotRequest};
 use crate::transport::connection::UpstreamConnection;
 use crate::{Credential, Origin, Upstream, UpstreamTls};
 
-/// After a failed dial ahead of need, the next waits this long.
+/// Delay after a failed attempt to pre-warm a connection.
 const PREWARM_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Bound of a dial ahead of need.
+/// Connect timeout for pre-warming.
 const PREWARM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One instance.
+/// One server of one model.
 #[derive(Debug)]
 pub(crate) struct UpstreamInstance {
     pub(crate) spec: Upstream,
     pub(crate) validators: SchemaValidators,
-    /// Whose keys its calls are made with, if it has any.
+    /// The provider account, if the instance uses keys.
     account: Option<Arc<ProviderAccount>>,
-    /// Shared with the instance as it was before a change of its configuration: calls begun then still count.
+    /// Survives configuration changes, so that calls that started earlier still count.
     runtime: Arc<InstanceRuntime>,
 }
 
-/// Of the JSON Schemas that its model declares; central takes none that does not compile.
+/// The compiled JSON Schemas of the model. Central rejects schemas that do not compile.
 #[derive(Debug)]
 pub(crate) struct SchemaValidators {
     pub(crate) request: Option<SchemaValidator>,
@@ -58,16 +58,16 @@ struct InstanceRuntime {
     state: Lock<upstream::InstanceLimiter>,
     pool: Lock<ConnectionPool>,
     replicas: Arc<Lock<ReplicaBalancer>>,
-    /// Its number among those.
+    /// The instance's index in `replicas`.
     index: usize,
     health_checks: Lock<HealthCheckTasks>,
 }
 
-/// Connections at rest, the one used last at the end.
+/// Idle connections, most recently used last.
 #[derive(Default)]
 struct ConnectionPool {
     idle: Vec<UpstreamConnection>,
-    /// A dial ahead of need is under way, or failed a moment ago.
+    /// Earliest time of the next pre-warm. Moved ahead while one is in progress and after a failure.
     not_before: Mono,
     /// When a reused connection last closed under a request.
     stale_at: Option<Mono>,
@@ -79,14 +79,14 @@ impl std::fmt::Debug for ConnectionPool {
     }
 }
 
-/// How connections are kept.
+/// Connection pool settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeepAliveOptions {
-    /// Patience with an idle connection whose peer announced none.
+    /// Applies if the peer announces no idle timeout.
     pub(crate) idle_timeout: Duration,
-    /// Most idle connections.
+    /// Maximum idle connections.
     pub(crate) max_idle: usize,
-    /// Idle connections held ready.
+    /// Idle connections kept open in advance.
     pub(crate) min_idle: usize,
 }
 
@@ -112,26 +112,26 @@ impl UpstreamInstance {
         }
     }
 
-    /// Whether calls under `spec` may go on over this instance's connections and state.
+    /// Whether `spec` is unchanged, so that the instance can be kept as it is.
     pub(crate) fn is_same(&self, spec: &Upstream) -> bool {
         self.spec == *spec
     }
 
-    /// The instance under a new `spec` for the same server: its state goes on, its connections too.
+    /// Returns the instance with a new `spec` for the same server. State and connections carry over.
     pub(crate) fn with_spec(&self, spec: Upstream, account: Option<Arc<ProviderAccount>>, now: Mono) -> Self {
         self.runtime.state.lock().set_limits(&spec.limits, now);
         Self { validators: SchemaValidators::of(&spec), spec, account, runtime: Arc::clone(&self.runtime) }
     }
 
-    /// Whether `spec` is for the same server.
+    /// Whether the instance has this origin.
     pub(crate) fn is_at(&self, origin: &Origin) -> bool {
         self.spec.origin == *origin
     }
 
-    /// What it can do for a call; `None`: nothing, with any key that did not fail it.
+    /// Returns whether the instance can serve a call now, or `None` if the call has already failed with every key.
     ///
     /// # Errors
-    /// [`Blocked`]: its provider keeps every key away.
+    /// [`KeyBlock`] if every key is rate-limited or suspended.
     pub(crate) fn availability(
         &self,
         request: SlotRequest<'_>,
@@ -169,14 +169,14 @@ impl UpstreamInstance {
         self.runtime.replicas.lock().report_load(self.index(), server_load, now);
     }
 
-    /// It is configured no more.
+    /// Takes the instance out of service after its removal from the configuration.
     pub(crate) fn retire(&self) {
         self.runtime.replicas.lock().remove(self.index());
         let ended = std::mem::take(&mut *self.runtime.health_checks.lock());
         drop(ended);
     }
 
-    /// What its limits and keys give a call.
+    /// Acquires a slot under the instance's limits, and a key if it uses keys.
     fn admit(&self, request: SlotRequest<'_>, now: Mono) -> Option<(InstanceTicket, Option<KeyPermit>)> {
         let mut ticket = self.runtime.state.lock().acquire(request.call.tokens, now)?;
         let Some(account) = &self.account else { return Some((ticket, None)) };
@@ -198,7 +198,7 @@ impl UpstreamInstance {
         self.runtime.pool.lock().idle.len()
     }
 
-    /// A kept connection that its peer has not closed. The most recently used first, so that the others may age.
+    /// Takes a usable connection from the pool. The most recently used goes first, so that surplus ones expire.
     pub(crate) fn reuse(&self, now: Mono, keep_alive: KeepAliveOptions) -> Option<UpstreamConnection> {
         let mut pool = self.runtime.pool.lock();
         while let Some(mut connection) = pool.idle.pop() {
@@ -217,21 +217,22 @@ impl UpstreamInstance {
         self.runtime.pool.lock().stale_at = Some(now);
     }
 
-    /// Whether that happened so recently that a retry should dial: the other idle connections may be closing too.
+    /// Whether a connection went stale so recently that a retry should dial: the other idle connections may be closing
+    /// too.
     pub(crate) fn had_stale_connection(&self, now: Mono) -> bool {
         /// Longer than a retry's back-off and the round trip to its edge.
         const RECENT: Duration = Duration::from_secs(3);
         self.runtime.pool.lock().stale_at.is_some_and(|at| now.since(at) < RECENT)
     }
 
-    /// Takes back a connection whose answer was read to its end.
+    /// Returns a connection to the pool after its response was fully read.
     pub(crate) fn return_connection(
         &self,
         mut connection: UpstreamConnection,
         now: Mono,
         keep_alive: KeepAliveOptions,
     ) {
-        // A shared one never left.
+        // A multiplexed connection never left the pool.
         if connection.is_shared() || !connection.release(now) {
             return;
         }
@@ -241,14 +242,14 @@ impl UpstreamInstance {
         }
     }
 
-    /// Lets other calls share a new connection, where its protocol can.
+    /// Adds a new connection to the pool if it is multiplexed.
     pub(crate) fn offer_shared(&self, connection: &UpstreamConnection) {
         if let Some(shared) = connection.share() {
             self.runtime.pool.lock().idle.push(shared);
         }
     }
 
-    /// Closes kept connections that ended or aged; true when another should be dialled ahead of need.
+    /// Drops closed and expired connections. Returns true if another should be pre-warmed.
     pub(crate) fn sweep(&self, now: Mono, keep_alive: KeepAliveOptions) -> bool {
         let healthy = self.is_in_service();
         let mut pool = self.runtime.pool.lock();
@@ -263,7 +264,7 @@ impl UpstreamInstance {
         needs_prewarm
     }
 
-    /// Dials ahead of need.
+    /// Opens an idle connection in advance.
     pub(crate) async fn prewarm(&self, host: &Host, tls: Option<&UpstreamTls>) {
         match self.dial(host, tls, PREWARM_TIMEOUT).await {
             Ok(mut connection) => {
@@ -274,13 +275,13 @@ impl UpstreamInstance {
                 pool.not_before = now;
             }
             Err(_fault) => {
-                tracing::debug!(upstream = %self.spec.name, model = %self.spec.model, "cannot connect ahead of need");
+                tracing::debug!(upstream = %self.spec.name, model = %self.spec.model, "failed to pre-warm a connection");
                 self.runtime.pool.lock().not_before = host.now() + PREWARM_RETRY_DELAY;
             }
         }
     }
 
-    /// A new connection, within `limit`.
+    /// Opens an HTTP connection within `limit`.
     pub(crate) async fn dial(
         &self,
         host: &Host,
@@ -295,7 +296,7 @@ impl UpstreamInstance {
         host.timeout(limit, dial).await.unwrap_or(Err(UpstreamFault::Connect))
     }
 
-    /// A new byte stream, and whether TLS agreed on HTTP/2.
+    /// Opens a byte stream. The flag is whether ALPN selected HTTP/2.
     pub(crate) async fn connect(
         &self,
         host: &Host,
@@ -310,14 +311,14 @@ impl UpstreamInstance {
             return Ok((stream, false));
         }
         tls.ok_or(UpstreamFault::Connect)?.handshake(stream, origin.host()).await.map_err(|error| {
-            tracing::debug!(upstream = %self.spec.name, %error, "cannot secure the connection");
+            tracing::debug!(upstream = %self.spec.name, %error, "TLS handshake failed");
             UpstreamFault::Connect
         })
     }
 }
 
-/// A call's place at an instance. Dropping it gives the place back; unless told otherwise it says nothing about the
-/// instance, as when the caller left.
+/// A call's slot on an instance, released on drop. Unless `set_health` was called, as after a client disconnect, the
+/// call does not affect the instance's health.
 #[derive(Debug)]
 pub(crate) struct InstancePermit {
     instance: Arc<UpstreamInstance>,
@@ -326,17 +327,17 @@ pub(crate) struct InstancePermit {
     ticket: InstanceTicket,
     key: Option<KeyPermit>,
     health: HealthSignal,
-    /// Until it is dropped.
+    /// `Some` until drop.
     replica_ticket: Option<ReplicaTicket>,
     started: Mono,
     is_prompt: bool,
     is_probe: bool,
     tenant: TenantName,
-    /// Whether the server may have seen it.
+    /// Whether the server may have received the request.
     is_sent: bool,
-    /// Whether its breaker has heard of an answer.
+    /// Whether the response was already recorded in the circuit breaker.
     has_response: bool,
-    /// When the first token of a whole answer was written, as far as that can be told.
+    /// Estimated time to first token of a non-streaming response.
     first_token: Duration,
 }
 
@@ -347,7 +348,7 @@ pub(crate) struct ChosenSeat<'a> {
 }
 
 impl InstancePermit {
-    /// Takes a place; `None` when the offer changed since it was made.
+    /// Acquires a slot. Returns `None` if availability changed since it was checked.
     pub(crate) fn acquire(
         instance: &Arc<UpstreamInstance>,
         ChosenSeat { replicas, mut replica_ticket }: ChosenSeat<'_>,
@@ -383,12 +384,12 @@ impl InstancePermit {
         })
     }
 
-    /// The call is our own. A server that finds fault with it is alive all the same.
+    /// Marks the call as a health check. A server that rejects it as invalid still counts as alive.
     pub(crate) const fn mark_probe(&mut self) {
         self.is_probe = true;
     }
 
-    /// The server may have seen the call: what goes wrong from here on may be the call's doing.
+    /// Notes that the server may have received the request, so the request itself may be the cause of later failures.
     pub(crate) const fn mark_sent(&mut self) {
         self.is_sent = true;
     }
@@ -418,7 +419,8 @@ impl InstancePermit {
         }
     }
 
-    /// Where a probe can settle it, one is asked for: about errors that only one tenant gets, and about calls that were left waiting.
+    /// Defers ambiguous outcomes to a health check, if the instance has one: errors that only one tenant gets, and slow
+    /// calls that their clients abandoned.
     fn filter_outcome(
         &self,
         outcome: Option<BreakerOutcome>,
@@ -447,12 +449,13 @@ impl InstancePermit {
         outcome
     }
 
-    /// Tells the breaker how the call ended, and gives the seat back.
+    /// Records the call's outcome in the circuit breaker and releases the replica ticket.
     fn release_replica(&mut self, health: HealthSignal, now: Mono) -> Option<()> {
         let mut replica_ticket = self.replica_ticket.take()?;
         let mut replicas = self.instance.runtime.replicas.lock();
         let outcome = self.filter_outcome(self.outcome(health, now), &mut replicas, now);
-        // Errors may repeat a caller's words, so those alone do not take the last replica from others.
+        // An error may echo client input, so one error alone must not eject the last replica while it serves other
+        // tenants.
         let is_broken = health == HealthSignal::Broken
             && (replicas.has_alternative(now) || !replicas.tenant_failures.serves_others(&self.tenant, now));
         let breaker = replicas.breaker(replica_ticket.replica())?;
@@ -465,7 +468,7 @@ impl InstancePermit {
         replicas.end(replica_ticket);
         let why = replicas.breaker(self.instance.index())?.tripped().filter(|_| was_in_service)?.as_str();
         drop(replicas);
-        tracing::warn!(upstream = %self.instance.spec.name, model = %self.instance.spec.model, why, "instance is out");
+        tracing::warn!(upstream = %self.instance.spec.name, model = %self.instance.spec.model, why, "circuit breaker opened");
         Some(())
     }
 
@@ -473,17 +476,17 @@ impl InstancePermit {
         &self.instance
     }
 
-    /// The name of the key that the call is made with.
+    /// The name of the provider key used.
     pub(crate) fn key(&self) -> Option<&Name> {
         self.key.as_ref().map(KeyPermit::name)
     }
 
-    /// What makes the call known to its upstream.
+    /// The credential to authenticate with: the key's, or else the replica's.
     pub(crate) fn credential(&self) -> Option<&Credential> {
         self.key.as_ref().map(KeyPermit::credential).or(self.instance.spec.credential.as_ref())
     }
 
-    /// The head of an answer is here: its headers may tell the server's load, and what is left of the key's limits.
+    /// Reads the server's load and the key's remaining quota from the response headers.
     pub(crate) fn observe_headers(&mut self, headers: &mut HeaderMap) {
         if let Some(load) = headers.remove("endpoint-load-metrics") {
             self.instance.report_load(
@@ -498,7 +501,7 @@ impl InstancePermit {
         }
     }
 
-    /// An answer begins: the instance is healthy, whatever becomes of the answer's rest.
+    /// Records that the response started. This counts as a success for the circuit breaker.
     pub(crate) fn record_response(&mut self, now: Mono) {
         let outcome = self.success_outcome(now);
         if let Some(replica_ticket) = &mut self.replica_ticket {
@@ -510,7 +513,7 @@ impl InstancePermit {
         }
     }
 
-    /// What the call used, where that is known: what it was thought to use at most counts until then.
+    /// Replaces the call's reserved token estimate with its actual usage, if known.
     pub(crate) fn settle(&mut self, usage: Option<Usage>) {
         let elapsed = self.shared.host.now().since(self.started);
         self.first_token = ModelSpeed::from_measured(self.instance.spec.serving.speed)
@@ -524,7 +527,7 @@ impl InstancePermit {
         }
     }
 
-    /// What the call's end says about the instance, or about the key.
+    /// Sets the health signal that is recorded for the instance or the key on drop.
     pub(crate) const fn set_health(&mut self, health: HealthSignal) {
         self.health = health;
     }
@@ -547,7 +550,7 @@ impl Drop for InstancePermit {
     }
 }
 
-/// A number to spread waits with; the low digits of a nanosecond clock serve (splitmix64).
+/// Derives a pseudo-random number for jitter from the nanosecond clock (splitmix64).
 pub(crate) const fn jitter(now: Mono) -> u64 {
     let mixed = now.as_nanos().wrapping_add(0x9E37_79B9_7F4A_7C15);
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -555,17 +558,15 @@ pub(crate) const fn jitter(now: Mono) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// What an operator may know of an instance.
+/// The status of an instance, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceStatus {
-    /// Its model.
     pub model: base::ModelName,
-    /// Its name.
     pub name: Name,
-    /// Whether calls are given to it.
+    /// Whether the instance is in service.
     pub serving: bool,
-    /// Calls it serves.
+    /// Calls in flight.
     pub outstanding: u32,
-    /// Connections at rest.
+    /// Idle connections.
     pub idle: usize,
 }

@@ -1,4 +1,5 @@
-//! An account at a provider at run time: its keys under `upstream`'s rules, shared by all models that it serves.
+//! Runtime state of a provider account: its API keys, shared by all of its models. [`upstream::KeyPool`] selects and
+//! suspends the keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,32 +15,32 @@ use upstream::{
 use crate::Credential;
 use crate::pool::waiting::SlotQueue;
 
-/// A key of a provider.
+/// An API key of a provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpstreamKey {
-    /// Its name, its share and what it takes.
+    /// The key's name, weight and limits.
     pub settings: KeySettings,
-    /// What makes us known to the provider.
+    /// The secret and its authentication scheme.
     pub credential: Credential,
 }
 
-/// One account, as it is configured.
+/// A provider account under one version of the configuration.
 #[derive(Debug)]
 pub(crate) struct ProviderAccount {
     name: Name,
     keys: Vec<UpstreamKey>,
-    /// Shared with the account as it was before a change of its configuration: calls begun then still count.
+    /// Survives configuration changes, so that calls that started earlier still count.
     shared: Arc<AccountState>,
 }
 
 #[derive(Debug)]
 struct AccountState {
     state: Lock<KeyPool>,
-    /// Who waits for a place at one of the account's models: a key that comes free may serve any of them.
+    /// The queues of the account's models. A key that becomes available may serve any of them.
     queues: Lock<Vec<Arc<SlotQueue>>>,
 }
 
-/// A call's place at a key; it [ends](Self::end) with the call's place at the instance.
+/// A call's slot on a key. It is [released](Self::end) together with the call's slot on the instance.
 #[derive(Debug)]
 pub(crate) struct KeyPermit {
     account: Arc<ProviderAccount>,
@@ -47,37 +48,34 @@ pub(crate) struct KeyPermit {
     credential: Credential,
 }
 
-/// What an operator may know of a key.
+/// The status of a key, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeySummary {
-    /// Whose it is.
     pub provider: Name,
-    /// Its name.
     pub key: Name,
-    /// Its share of calls, against the provider's other keys.
+    /// The key's share of calls, relative to the provider's other keys.
     pub weight: u32,
-    /// Calls it serves.
+    /// Calls in flight.
     pub outstanding: u32,
-    /// The provider refused it: how long until a call probes it, zero when one is due.
+    /// Set after the provider rejected the key: time until the next probe, zero if one is due.
     pub suspended: Option<Duration>,
-    /// The provider asked it to wait: how long.
+    /// Set after the provider rate-limited the key: remaining cooldown.
     pub rate_limited: Option<Duration>,
-    /// What is known of it for single models.
+    /// Per-model status.
     pub models: Vec<KeyModelSummary>,
 }
 
-/// What an operator may know of a key for one model.
+/// The status of a key for one model, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyModelSummary {
-    /// The model.
     pub model: ModelName,
-    /// The provider refused it to the key: how long until a call probes it, zero when one is due.
+    /// Set after the provider denied this model to the key: time until the next probe, zero if one is due.
     pub suspended: Option<Duration>,
-    /// Nothing is left of a limit: for how long.
+    /// Set while a provider quota is exhausted: time until it resets.
     pub exhausted: Option<Duration>,
-    /// Calls that are left, as the provider said last.
+    /// Remaining requests, as last reported by the provider.
     pub requests: Option<u64>,
-    /// Tokens that are left, as the provider said last.
+    /// Remaining tokens, as last reported by the provider.
     pub tokens: Option<u64>,
 }
 
@@ -88,19 +86,18 @@ impl ProviderAccount {
         Self { name: name.clone(), keys: keys.to_vec(), shared: Arc::new(run) }
     }
 
-    /// Whether it has these keys.
     pub(crate) fn has_keys(&self, keys: &[UpstreamKey]) -> bool {
         self.keys == keys
     }
 
-    /// The same account with other keys, or the same ones under other terms.
+    /// Returns the account with new keys or new key settings. Runtime state carries over.
     pub(crate) fn with_keys(&self, keys: &[UpstreamKey], now: Mono) -> Self {
         let credential = |keys: &[UpstreamKey], name: &Name| {
             keys.iter().find(|key| key.settings.name == *name).map(|key| key.credential.clone())
         };
         let is_new = |name: &Name| credential(&self.keys, name) != credential(keys, name);
         self.shared.state.lock().reconfigure(&terms(keys), is_new, now);
-        // A credential that stays keeps its access token.
+        // An unchanged credential keeps its cached access token.
         let reuse_credential = |key: &UpstreamKey| {
             let old = self.keys.iter().find(|old| old.credential == key.credential);
             UpstreamKey { settings: key.settings.clone(), credential: old.unwrap_or(key).credential.clone() }
@@ -112,7 +109,7 @@ impl ProviderAccount {
         }
     }
 
-    /// From now on these are the lines before its models.
+    /// Replaces the list of queues to wake when a key becomes available.
     pub(crate) fn set_queues(&self, queues: Vec<Arc<SlotQueue>>) {
         *self.shared.queues.lock() = queues;
     }
@@ -125,7 +122,7 @@ impl ProviderAccount {
         self.shared.state.lock().availability(call, tried, now)
     }
 
-    /// A place at a key; `None` when the offer changed since it was made.
+    /// Acquires a slot on a key. Returns `None` if availability changed since it was checked.
     pub(crate) fn acquire(
         self: &Arc<Self>,
         call: KeyRequest<'_>,
@@ -136,7 +133,7 @@ impl ProviderAccount {
         let mut state = self.shared.state.lock();
         let ticket = state.acquire(call, tried, now, random)?;
         let Some(key) = self.keys.iter().find(|key| key.settings.name == *ticket.name()) else {
-            // The account was renewed since: whoever takes from it as it is now finds the key.
+            // The account was reconfigured concurrently. A retry on the current version finds the key.
             state.end(&ticket, HealthSignal::Unknown, now, random);
             return None;
         };
@@ -178,7 +175,7 @@ impl KeyPermit {
         &self.account
     }
 
-    /// The provider said what is left of the key's limits.
+    /// Records the remaining quota that the provider reported for the key.
     pub(crate) fn update_quota(&self, quota: &ProviderQuota, now: Mono, metrics: &KeyMetrics) {
         let cooldown = self.account.shared.state.lock().update_quota(&self.ticket, quota, now);
         self.count_cooldown(cooldown, metrics);
@@ -204,7 +201,7 @@ impl KeyPermit {
         self.account.shared.state.lock().settle(&mut self.ticket, tokens.0);
     }
 
-    /// The call ended.
+    /// Releases the slot and updates the key's health and metrics.
     pub(crate) fn end(&self, health: HealthSignal, now: Mono, random: u64, metrics: &KeyMetrics) {
         let cooldown = self.account.shared.state.lock().end(&self.ticket, health, now, random);
         self.count_cooldown(cooldown, metrics);
@@ -212,12 +209,14 @@ impl KeyPermit {
         let (provider, key, model) = (&self.account.name, self.name(), self.ticket.model());
         match health {
             HealthSignal::AuthRejected => {
-                tracing::warn!(%provider, %key, "the provider refuses a key; it is suspended")
+                tracing::warn!(%provider, %key, "the provider rejected an API key; suspending the key")
             }
             HealthSignal::ModelForbidden | HealthSignal::ModelMissing => {
-                tracing::warn!(%provider, %key, %model, "the provider refuses a model to a key; it is suspended for that");
+                tracing::warn!(%provider, %key, %model, "the provider denied a model to a key; suspending the key for that model");
             }
-            HealthSignal::RateLimited(wait) => tracing::debug!(%provider, %key, ?wait, "a key was limited"),
+            HealthSignal::RateLimited(wait) => {
+                tracing::debug!(%provider, %key, ?wait, "the provider rate-limited a key")
+            }
             HealthSignal::Good
             | HealthSignal::Unknown
             | HealthSignal::Failed

@@ -1,4 +1,4 @@
-//! Calls that wait for a place while every instance of a model is full.
+//! Queueing for a slot while every instance of a model is at capacity.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,25 +11,25 @@ use crate::forward::queue::{FairQueue, NotReady, WaitResult};
 use crate::pool::instance::UpstreamInstance;
 use crate::pool::{EgressState, SlotResult};
 
-/// The line before one model's instances.
+/// The queue for one model's instances.
 pub(crate) type SlotQueue = FairQueue<QueuedSlotRequest, SlotResult>;
 
-/// What a call wants of a model's instances.
+/// A call's request for a slot on one of its model's instances.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SlotRequest<'a> {
     pub(crate) call: &'a CallHead,
     pub(crate) tried: &'a TriedTargets,
 }
 
-/// What failed a call so far.
+/// The instances and keys with which a call has already failed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TriedTargets {
     pub(crate) instances: Vec<Arc<UpstreamInstance>>,
-    /// Names of keys, by the upstream's.
+    /// Key names by upstream name.
     pub(crate) keys: BTreeMap<Name, Vec<Name>>,
 }
 
-/// The same, while it waits.
+/// An owned [`SlotRequest`], stored while the call is queued.
 #[derive(Debug)]
 pub(crate) struct QueuedSlotRequest {
     call: CallHead,
@@ -48,7 +48,6 @@ impl<'a> SlotRequest<'a> {
             && !self.tried.contains(instance)
     }
 
-    /// What it wants of a key.
     pub(crate) const fn key_request(self) -> KeyRequest<'a> {
         KeyRequest { model: &self.call.model, tokens: self.call.tokens }
     }
@@ -59,7 +58,7 @@ impl TriedTargets {
         self.instances.iter().any(|used| Arc::ptr_eq(used, instance))
     }
 
-    /// Keys of an upstream that failed the call.
+    /// The keys of `upstream` with which the call has failed.
     pub(crate) fn keys_of(&self, upstream: &Name) -> &[Name] {
         self.keys.get(upstream).map_or(&[], Vec::as_slice)
     }
@@ -72,7 +71,7 @@ impl QueuedSlotRequest {
 }
 
 impl EgressState {
-    /// A place for `call` as soon as it is its turn, within `until`; refused at once when the line is full.
+    /// Queues `call` for a slot until the deadline `until`. Fails at once if the queue is full.
     pub(crate) async fn wait_for_slot(
         self: &Arc<Self>,
         call: &CallHead,
@@ -90,10 +89,10 @@ impl EgressState {
         }
     }
 
-    /// Hands places that are free to the calls whose turn it is, and again when rates let the first of the others pass.
+    /// Hands free slots to queued calls, and schedules another dispatch for when a rate limit next admits one.
     pub(crate) fn dispatch_queue(self: &Arc<Self>, queue: &Arc<SlotQueue>) {
         let retry_at = queue.dispatch(|waiting, now| match self.acquire_now(waiting.as_request(), now) {
-            // All wait for the same model.
+            // All calls in this queue wait for the same model.
             SlotResult::Full { until } => Err(NotReady { retry_at: until, resource: ResourceId::default() }),
             decided => Ok(decided),
         });

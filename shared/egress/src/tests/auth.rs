@@ -1,4 +1,4 @@
-//! Schemes of authentication: where credentials go and where they do not, and the life of access tokens.
+//! Authentication schemes: where credentials are sent, that they do not leak, and the access token lifecycle.
 
 use wire::catalog::{ClientAuth, Oauth2};
 
@@ -48,7 +48,7 @@ async fn a_secret_that_the_upstream_repeats_reaches_nobody() {
 async fn one_token_serves_all_calls_and_is_renewed_without_any_waiting() {
     let AuthFixture { host, issuer, model, egress } =
         AuthFixture::start(|nth| vec![Step::Wait(secs(1)), token(nth)], |_nth| ok(ANSWER)).await;
-    // The call that made it ask leaves.
+    // The call that triggered the fetch is cancelled.
     assert!(host.timeout(secs(1) / 2, ask(&egress, false)).await.is_err());
     let calls = tokio::join!(Box::pin(ask(&egress, false)), Box::pin(ask(&egress, false)));
     assert!(calls.0.is_ok() && calls.1.is_ok());
@@ -151,7 +151,7 @@ fn token(nth: usize) -> Step {
     ok(&format!(r#"{{"access_token":"token-{nth}","token_type":"Bearer","expires_in":100}}"#))
 }
 
-/// The number of each request's token.
+/// The serial number of each request's token.
 fn tokens(model: &FakeUpstream) -> String {
     model.requests().iter().map(|request| &request.split_once("Bearer token-").unwrap().1[..1]).collect()
 }

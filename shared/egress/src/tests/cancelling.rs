@@ -1,4 +1,4 @@
-//! A caller that leaves takes its call with it, whatever phase that is in.
+//! A client disconnect cancels the call in every phase.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use super::*;
 
-/// Case B106, before the answer's head.
+/// Case B106, before the response headers.
 #[tokio::test(start_paused = true)]
 async fn b106_leaving_before_the_answer_closes_the_connection() {
     let net = network::MemoryNetwork::new();
@@ -21,7 +21,7 @@ async fn b106_leaving_before_the_answer_closes_the_connection() {
     assert!(egress.instances()[0].serving);
 }
 
-/// The attempts before it and the one in progress, so that whoever drops the call can tell of them.
+/// The progress report includes the earlier attempts and the one in progress.
 #[tokio::test(start_paused = true)]
 async fn leaving_puts_what_was_tried_into_the_callers_hands() {
     let net = network::MemoryNetwork::new();
@@ -84,7 +84,7 @@ async fn leaving_mid_stream_closes_the_connection() {
     assert_eq!((egress.instances()[0].outstanding, egress.instances()[0].serving), (0, true));
 }
 
-/// Case B109: the usage that follows the finish is awaited for a moment.
+/// Case B109: the usage that follows the finish reason is awaited briefly.
 #[tokio::test(start_paused = true)]
 async fn b109_leaving_after_the_finish_is_no_failure() {
     let late = Step::Wait(Duration::from_millis(200));

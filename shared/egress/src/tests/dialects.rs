@@ -74,7 +74,7 @@ async fn ask_in(egress: &Egress, head: CallHead) -> CallResult {
     egress.serve(head, Bytes::from_static(ASKED.as_bytes()).into(), None).await
 }
 
-/// What a call comes to whose first instance does `steps` and whose second is healthy.
+/// The result of a call whose first instance runs `steps` and whose second is healthy.
 async fn first_does(dialect: Dialect, steps: Vec<Step>, streams: bool) -> CallResult {
     let net = network::MemoryNetwork::new();
     let bad = FakeUpstream::start(&net, move |_request| steps.clone()).await;
@@ -259,7 +259,7 @@ async fn an_answer_of_the_other_kind_is_made_into_the_one_asked_for() {
     }
 }
 
-/// The node that sent the call knows another configuration than this one.
+/// The forwarding node has a different configuration from this one.
 #[tokio::test(start_paused = true)]
 async fn a_call_in_another_api_than_the_upstreams_asks_none() {
     let net = network::MemoryNetwork::new();
@@ -269,12 +269,12 @@ async fn a_call_in_another_api_than_the_upstreams_asks_none() {
     assert_eq!((failed.failure.code, fake.requests().len()), (Code::NoTarget, 0));
 }
 
-/// The other node's tail did not come yet; what came tells whether the answer is whole.
+/// The peer's tail has not arrived yet, so the received events decide whether the response is complete.
 #[tokio::test]
 async fn a_caller_who_leaves_a_forwarded_stream_after_its_end_has_all_of_it() {
     let host = Host::real();
     for dialect in BOTH {
-        // All but the mark that follows the reason, where there is one.
+        // All events except the end marker after the finish reason, if the API has one.
         let all = &events(dialect)[..if dialect == Dialect::Anthropic { 5 } else { 2 }];
         for (sends, outcome) in [(all.len() - 1, Outcome::CallerGone), (all.len(), Outcome::Complete)] {
             let mut steps = vec![sent(STREAM)];

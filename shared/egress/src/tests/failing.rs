@@ -1,4 +1,4 @@
-//! What counts as a failure before an answer begins, and where the call goes then.
+//! Classification and retry of failures before the response starts.
 
 use super::*;
 
@@ -13,7 +13,7 @@ async fn first_does(steps: Vec<Step>, stream: bool) -> (CallResult, Egress) {
     (ask(&egress, stream).await, egress)
 }
 
-/// Cases B090 and B014, and every other way to answer without an answer.
+/// Cases B090 and B014, and every other kind of invalid response.
 #[tokio::test(start_paused = true)]
 async fn b014_b090_an_answer_that_is_none_moves_the_call_on() {
     let gzip = "content-encoding: gzip\r\n";
@@ -78,7 +78,7 @@ async fn a_chunk_before_the_first_choice_waits_for_it() {
     assert_eq!(read(exchange.unwrap()).await.0, events.concat());
 }
 
-/// Cases B098 and B091: the caller's mistake is the caller's to see, and no other instance is asked.
+/// Cases B098 and B091: a client error is returned to the client and not retried.
 #[tokio::test(start_paused = true)]
 async fn b091_b098_a_mistake_of_the_caller_is_told_and_not_tried_again() {
     let said = r#"{"error":{"message":"tool `f` has no schema","type":"invalid_request_error"}}"#;
@@ -102,7 +102,7 @@ async fn b089_a_full_context_keeps_the_upstreams_words() {
     assert!(failure.message.contains("1500 tokens"));
 }
 
-/// Case B086: the shortest wait that any of them asked for.
+/// Case B086: the shortest delay that any upstream requested.
 #[tokio::test(start_paused = true)]
 async fn b086_a_wait_that_upstreams_ask_for_is_told() {
     let net = network::MemoryNetwork::new();
@@ -119,7 +119,7 @@ async fn b086_a_wait_that_upstreams_ask_for_is_told() {
     assert_eq!((first.requests().len(), second.requests().len()), (1, 1));
 }
 
-/// Case B101: refused and unanswered connections cool an instance too.
+/// Case B101: refused and timed-out connections also trip the circuit breaker.
 #[tokio::test(start_paused = true)]
 async fn b101_an_instance_that_takes_no_connection_goes_out() {
     let net = network::MemoryNetwork::new();
@@ -176,7 +176,7 @@ async fn a_head_alone_gives_an_upstream_no_more_time() {
     assert_eq!(net.host().now().since(begun).as_millis() / 10, 70);
 }
 
-/// Case B095: the attempts of one call have one bound.
+/// Case B095: one limit covers all attempts of a call.
 #[tokio::test(start_paused = true)]
 async fn b095_each_instance_is_tried_once_within_the_bound() {
     let net = network::MemoryNetwork::new();

@@ -1,4 +1,4 @@
-//! How connections are kept, and that no call meets one that its peer closed.
+//! Connection pooling: no call is sent on a connection that the peer has closed.
 
 use super::*;
 
@@ -62,7 +62,7 @@ async fn a_request_that_a_provider_may_have_worked_on_is_not_sent_again_unseen()
     assert_eq!(read(ask(2).await.unwrap()).await.0, ANSWER, "the provider is not taken out");
 }
 
-/// llama.cpp closes after 5 s at rest or 100 calls, and says so.
+/// llama.cpp closes a connection after 5 s idle or 100 requests, and announces that in `Keep-Alive`.
 #[tokio::test(start_paused = true)]
 async fn what_the_peer_says_about_keeping_is_heeded() {
     let answer = |says: &'static str| move |_request| vec![with_status("200 OK", says, ANSWER)];

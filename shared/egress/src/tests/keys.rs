@@ -1,9 +1,9 @@
-//! The keys of a provider: which is asked, and what becomes of one that is refused or limited.
+//! Provider keys: selection, suspension and rate limiting.
 
 use super::*;
 use crate::pool::provider::KeySummary;
 
-/// A provider that refuses `sk-revoked`, limits `sk-limited` for 7 s, and answers the others.
+/// A provider that rejects `sk-revoked`, rate-limits `sk-limited` for 7 s and serves other keys.
 async fn provider(net: &network::MemoryNetwork) -> FakeUpstream {
     FakeUpstream::reading(net, |request| {
         vec![if request.contains("Bearer sk-revoked\r\n") {
@@ -29,7 +29,7 @@ fn keyed(net: &network::MemoryNetwork, fake: &FakeUpstream, keys: &[UpstreamKey]
     egress
 }
 
-/// Which keys a call was made with, and how that went.
+/// The key and result of each attempt.
 fn made_with(tail: &CallTail) -> Vec<(&str, Result<u16, Code>)> {
     tail.hops.iter().map(|hop| (hop.key.as_ref().unwrap().as_str(), hop.result)).collect()
 }
@@ -38,7 +38,7 @@ fn state<'a>(states: &'a [KeySummary], key: &str) -> &'a KeySummary {
     states.iter().find(|state| state.key.as_str() == key).unwrap()
 }
 
-/// Case B126: another key is no retry of the same one.
+/// Case B126: failing over to another key does not count as a retry.
 #[tokio::test(start_paused = true)]
 async fn b126_a_call_goes_on_with_another_key_and_later_ones_leave_the_refused_alone() {
     let net = network::MemoryNetwork::new();
@@ -140,8 +140,8 @@ async fn a_keys_limits_are_of_all_models_and_whoever_waits_for_another_model_is_
     assert!(net.host().now().since(begun) < Duration::from_millis(100));
 }
 
-/// A provider that limits `sk-slow` without a time, forbids it and `sk-narrow` the model `broken`, and says of `sk-spent` that
-/// nothing is left for a minute, of `sk-short` that it is for 300 ms.
+/// A provider that rate-limits `sk-slow` without `Retry-After`, denies the model `broken` to it and to `sk-narrow`, and
+/// reports an exhausted quota for a minute for `sk-spent` and for 300 ms for `sk-short`.
 async fn limiting(net: &network::MemoryNetwork) -> FakeUpstream {
     FakeUpstream::reading(net, |request| {
         let says = |remaining: &str, reset: &str| {
@@ -207,7 +207,7 @@ async fn a_forbidden_model_suspends_the_key_for_that_model_alone() {
     assert!(narrow.suspended.is_none() && broken.suspended.is_some(), "{narrow:?}");
 }
 
-/// What the provider says of its limits is heeded, and is not the caller's.
+/// The provider's rate limit headers are obeyed, and are not forwarded to the client.
 #[tokio::test(start_paused = true)]
 async fn a_key_with_nothing_left_is_not_asked_before_its_limit_is_whole_again() {
     let net = network::MemoryNetwork::new();

@@ -31,12 +31,12 @@ async fn connected(host: &Host, fake: &FakeUpstream) -> (MeshConnection, Egress)
     (reached(host, &serving).await, serving)
 }
 
-/// A connection to a node that serves what `serving` has.
+/// A connection to a node that serves the upstreams of `serving`.
 pub(super) async fn reached(host: &Host, serving: &Egress) -> MeshConnection {
     reached_on(host, host, serving).await
 }
 
-/// The same where the serving node has a host of its own.
+/// Like `reached`, with a separate host for the serving node.
 async fn reached_on(host: &Host, far: &Host, serving: &Egress) -> MeshConnection {
     let [near, far] = pair(host, far);
     let at = far.local_addr().unwrap();
@@ -118,14 +118,14 @@ async fn what_was_asked_while_the_node_stood_still_is_not_served() {
         let exchange = forward(&host, &connection, false).await;
         assert_eq!(exchange.is_ok(), served, "{stood_still_ms} ms");
     }
-    assert!(connection.closed().await.to_string().contains("stood still"));
+    assert!(connection.closed().await.to_string().contains("stalled"));
     assert_eq!(fake.requests().len(), 1);
 
     let again = reached_on(&host, &far, &serving).await;
     assert!(forward(&host, &again, false).await.is_ok(), "a new connection is none that waited");
 }
 
-/// A clock that leaps, as it looks to a process that stood still.
+/// A clock that jumps, as seen by a process that was paused.
 #[derive(Debug)]
 struct JumpingClock {
     clock: Arc<dyn HostClock>,
@@ -238,13 +238,13 @@ async fn the_other_node_says_how_far_a_call_came_that_was_left_in_its_line_or_be
         assert_eq!((tail.reached_upstream, hops(&tail)), (false, Vec::new()));
         assert!(line.is_empty());
     }
-    // The place is free: an upstream has the next call, which then is left.
+    // The slot is free, so the next call reaches an upstream before it is cancelled.
     let working = asked_of(leave(&host, &connection, 60_000, || asked(2)).await);
     let tail = working.wait().await.expect("it says so");
     assert_eq!((tail.reached_upstream, hops(&tail)), (true, vec![("a", Err(Code::CallerGone))]));
     host.timeout(Duration::from_secs(1), fake.left()).await.unwrap();
 
-    // The same of a call that may not wait.
+    // Likewise for a call that may not queue.
     let unqueued = asked_of(leave(&host, &connection, 0, || asked(3)).await);
     assert!(unqueued.wait().await.expect("it says so").reached_upstream);
 }
@@ -268,7 +268,7 @@ async fn a_node_that_says_nothing_leaves_it_open_how_far_a_call_came() {
     let heard = async { asked_of(leaving.await).wait().await };
     assert_eq!(tokio::join!(older, heard).1, None);
 
-    // Reset before all of it was read: it says that nothing of it was served.
+    // Reset before the whole request was read: the tail reports that no upstream was reached.
     let (sender, mut receiver) = connection.open(StreamPurpose::Call).await.unwrap();
     let (_opening, answering, reading) = other.accept_stream().await.unwrap();
     drop(sender);
@@ -278,7 +278,7 @@ async fn a_node_that_says_nothing_leaves_it_open_how_far_a_call_came() {
     assert_eq!((tail.outcome, tail.reached_upstream), (Outcome::CallerGone, false));
 }
 
-/// What is heard of a forwarded call that may wait for `place_ms` and is left once `then` holds.
+/// The progress of a forwarded call that may queue for `place_ms` and is cancelled once `then` holds.
 async fn leave(
     host: &Host,
     connection: &MeshConnection,

@@ -1,4 +1,4 @@
-//! A network in memory, and servers on it that follow a script.
+//! An in-memory network with scripted servers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use runtime::{BoxFuture, ByteStream, Host, HostNetwork, HostParts, Lock, StreamL
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{Mutex, mpsc, watch};
 
-/// What a socket's buffer holds.
+/// Socket buffer size in bytes.
 const BUFFER: usize = 8 * 1024;
 
 /// Hosts on one network.
@@ -21,7 +21,7 @@ pub(super) struct MemoryNetwork {
     host: Host,
 }
 
-/// The network as its host has it.
+/// One host's view of the network.
 #[derive(Clone, Debug)]
 struct MemoryNet {
     shared: Arc<Shared>,
@@ -105,7 +105,7 @@ impl StreamListener for Port {
     }
 }
 
-/// What a server does after it read a request.
+/// An action of a server after it has read a request.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     /// Sends bytes.
@@ -151,7 +151,7 @@ impl FakeUpstream {
         Self::start_with(host, Arc::new(move |number, _request: &str| script(number))).await
     }
 
-    /// One whose steps follow what the request says.
+    /// Starts a server whose steps depend on the request.
     pub(super) async fn reading(
         net: &MemoryNetwork,
         script: impl Fn(&str) -> Vec<Step> + Send + Sync + 'static,

@@ -1,10 +1,10 @@
-//! An instance that went out is asked again by one call at a time, and comes back.
+//! An ejected instance is probed by one call at a time, and returns to service.
 
 use runtime::Lock;
 
 use super::*;
 
-/// A sick instance `a` and a healthy one `b`.
+/// A failing instance `a` and a healthy instance `b`.
 struct Pair {
     host: Host,
     sick: FakeUpstream,
@@ -37,7 +37,7 @@ impl Pair {
         self.sick.requests().len()
     }
 
-    /// So many calls at once; how many of them were answered within a moment.
+    /// Sends `number` concurrent calls and returns how many got a prompt response.
     async fn calls(&self, number: usize) -> usize {
         let calls: Vec<_> = (0..number)
             .map(|_call| {
@@ -103,7 +103,7 @@ async fn a_caller_that_leaves_while_it_finds_out_lets_the_next_find_out() {
     assert_eq!((pair.calls(1).await, pair.asked(), pair.serving()), (1, 5, true));
 }
 
-/// One server that does what the test says, and is probed.
+/// A server with a health check, whose behaviour the test controls.
 async fn probed() -> (Host, FakeUpstream, Egress, Arc<Lock<Vec<Step>>>) {
     let (net, does) = (network::MemoryNetwork::new(), Arc::new(Lock::new(vec![ok(ANSWER)])));
     let shown = Arc::clone(&does);

@@ -1,4 +1,4 @@
-//! Upstreams behind TLS, over HTTP/2 where they agree to it.
+//! Upstreams behind TLS, with HTTP/2 if ALPN selects it.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,7 +19,7 @@ use crate::UpstreamTls;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// A server behind TLS that agrees to one protocol.
+/// A TLS server that negotiates one protocol.
 struct TlsServer {
     url: String,
     authority: String,
@@ -80,13 +80,13 @@ async fn resetting(host: &Host, protocol: &str, version: Version, reason: Option
     TlsServer { url, authority: authority.certificate, connections }
 }
 
-/// Asks a server twice; how many connections that took, or why it failed.
+/// Sends two calls. Returns the number of connections used, or the error.
 async fn ask_twice(server: &TlsServer, host: &Host, trusted: &str) -> Result<usize, Code> {
     hops_of_two(server, host, trusted).await?;
     Ok(server.connections.load(Ordering::SeqCst))
 }
 
-/// Asks a server twice; how many hops the two calls recorded.
+/// Sends two calls. Returns the number of hops recorded.
 async fn hops_of_two(server: &TlsServer, host: &Host, trusted: &str) -> Result<usize, Code> {
     let tls = Some(UpstreamTls::with_authorities(trusted.as_bytes()).unwrap());
     let egress = Egress::new(host, EgressOptions { tls, ..options() });

@@ -1,4 +1,4 @@
-//! Event streams after they began.
+//! Event streams after the response has started.
 
 use super::*;
 
@@ -40,7 +40,7 @@ async fn events_come_whole_however_they_were_cut() {
     }
 }
 
-/// Cases B016 and B093: what broke off is said to have, and nobody else continues it.
+/// Cases B016 and B093: a truncated stream is reported as such, and is not continued elsewhere.
 #[tokio::test(start_paused = true)]
 async fn b016_b093_a_broken_stream_ends_cut_and_is_not_tried_elsewhere() {
     let error = "data: {\"error\":{\"message\":\"secret path /models/x\",\"code\":500}}\n\n";
@@ -60,7 +60,7 @@ async fn b016_b093_a_broken_stream_ends_cut_and_is_not_tried_elsewhere() {
     }
 }
 
-/// Case B017, and an upstream that says the end and then dawdles.
+/// Case B017, and an upstream that sends the end marker and then stalls.
 #[tokio::test(start_paused = true)]
 async fn b017_an_answer_that_is_whole_ends_well() {
     for steps in [
@@ -76,7 +76,7 @@ async fn b017_an_answer_that_is_whole_ends_well() {
     }
 }
 
-/// Case B110: only silence cuts a long stream.
+/// Case B110: only the idle timeout cuts a long stream.
 #[tokio::test(start_paused = true)]
 async fn b110_a_slow_healthy_stream_completes() {
     let mut steps: Vec<_> =

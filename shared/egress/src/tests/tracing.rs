@@ -1,4 +1,4 @@
-//! Each attempt at an upstream is one span below the call's, and its upstream is told that span.
+//! Each upstream attempt is a child span of the call, and is propagated to the upstream.
 
 use prometheus_client::metrics::counter::Counter;
 use telemetry::trace::{FinishedSpan, SpanRole, TraceContext, Tracer};
@@ -50,7 +50,7 @@ async fn a_caller_that_leaves_ends_the_span_once() {
     }
 }
 
-/// No span of ours may be named that nobody can find.
+/// A node must not propagate the id of a span that it does not export.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_does_not_trace_a_call_passes_on_what_it_got() {
     let net = network::MemoryNetwork::new();

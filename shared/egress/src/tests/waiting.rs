@@ -1,10 +1,10 @@
-//! Calls that wait for a place.
+//! Queueing for an instance slot.
 
 use upstream::QueueLimits;
 
 use super::*;
 
-/// A model with one place, held.
+/// A model whose only slot is occupied.
 async fn held(net: &network::MemoryNetwork, most_waiting: usize) -> (FakeUpstream, Egress, UpstreamResponse) {
     let fake = FakeUpstream::start(net, |_request| vec![sent(STREAM), chunk(TEXT), Step::Hang]).await;
     let egress = Egress::new(
@@ -23,7 +23,7 @@ async fn held(net: &network::MemoryNetwork, most_waiting: usize) -> (FakeUpstrea
     (fake, egress, held)
 }
 
-/// A call that may wait; it is in line once this returns.
+/// Starts a call that may queue. It is queued when this returns.
 async fn waits(
     net: &network::MemoryNetwork,
     egress: &Egress,
@@ -45,7 +45,7 @@ async fn who_came_first_is_first_and_a_new_call_takes_no_place_before_them() {
     let second = waits(&net, &egress, 60_000).await;
 
     drop(held);
-    // The place is free, and not for this one.
+    // The slot is free, but belongs to the queued call.
     let refused = ask(&egress, true).await.unwrap_err();
     assert_eq!(refused.failure.code, Code::ModelOverloaded);
     let served = first.await.unwrap().unwrap();
@@ -82,7 +82,7 @@ async fn who_leaves_the_line_holds_nobody_up() {
     drop(stayer.await.unwrap().unwrap());
     assert!(net.host().now().since(begun) < Duration::from_millis(10));
 
-    // Whoever was told of a place and left before taking it passes it on.
+    // A call that is cancelled after it was handed a slot passes the slot on.
     let held = ask(&egress, true).await.unwrap();
     let leaver = waits(&net, &egress, 60_000).await.abort_on_drop();
     let stayer = waits(&net, &egress, 60_000).await;
@@ -129,11 +129,11 @@ async fn an_instance_over_its_rate_is_passed_over_and_else_waited_for_until_the_
         FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await,
     );
     let egress = Egress::new(&net.host(), options());
-    // A call is one of 100 tokens at most, and turns out as one of 11.
+    // Each call reserves 100 tokens and uses 11.
     let limits =
         UpstreamLimits { requests_per_min: Some(2), tokens_per_min: Some(150), ..UpstreamLimits::default() };
     egress.install(vec![Upstream { limits, ..upstream("a", &slow) }, upstream("b", &other)]);
-    // The rate lets the call pass between two looks at what is kept.
+    // The rate limit admits the call between two pool sweeps.
     net.host().sleep(Duration::from_millis(137)).await;
     for _call in 0..6 {
         read(ask(&egress, false).await.unwrap()).await;
@@ -153,7 +153,7 @@ async fn an_instance_over_its_rate_is_passed_over_and_else_waited_for_until_the_
     assert!(waited < Duration::from_millis(wait.into()) + Duration::from_millis(10), "{waited:?}");
 }
 
-/// A call that waits and, when it is served, says so and ends; dropped before, it leaves the line.
+/// Starts a queued call that records when it is served. Dropping it earlier dequeues it.
 async fn passes_by(
     net: &network::MemoryNetwork,
     egress: &Egress,
@@ -198,7 +198,7 @@ async fn tenants_take_turns_and_batch_work_yields() {
     assert_eq!(*served.lock(), ["f1", "m1", "m2", "m3", "batch"]);
 }
 
-/// Every way in which six calls stay, leave before a place comes free, or leave once it was handed to them.
+/// Covers every combination of six calls that stay, cancel before a slot is free, or cancel after being handed one.
 #[tokio::test(start_paused = true)]
 async fn no_place_is_lost_however_calls_leave() {
     for pattern in 0..3usize.pow(6) {
@@ -221,7 +221,7 @@ async fn no_place_is_lost_however_calls_leave() {
             }
         }
         drop(early);
-        // Nobody who waits runs between the hand-over and its leaving.
+        // No queued call runs between the hand-over and its cancellation.
         drop(held);
         drop(late);
         net.host().sleep(Duration::from_millis(50)).await;

@@ -1,5 +1,5 @@
-//! One connection to an upstream. HTTP/1.1 is driven by whoever holds it, in the same task; HTTP/2, which several calls
-//! share, by a task of its own.
+//! An HTTP connection to an upstream. The task that owns an HTTP/1.1 connection drives it. An HTTP/2 connection is
+//! shared between calls and driven by its own task.
 
 use std::error::Error as _;
 use std::future::{Future, poll_fn};
@@ -19,55 +19,53 @@ use upstream::UpstreamFault;
 
 use crate::payload::OutgoingBody;
 
-/// Bound of an answer's headers, and of what is read ahead, in bytes. Real providers send 2 to 4 KiB.
+/// Limit in bytes for response headers and for read-ahead. Real providers send 2 to 4 KiB of headers.
 const MAX_BUFFER: usize = 64 * 1024;
 
-/// Flow-control window of an HTTP/2 stream in bytes: what a slow caller lets an upstream send ahead.
+/// HTTP/2 stream flow-control window in bytes: how far an upstream can send ahead of a slow client.
 const STREAM_WINDOW: u32 = 256 * 1024;
 
-/// Kept back from a peer's idle timeout, for the way there and its clock.
+/// Subtracted from the peer's idle timeout, to allow for network delay and clock differences.
 const IDLE_MARGIN: Duration = Duration::from_secs(1);
 
 type Driver = http1::Connection<TokioIo<ByteStream>, OutgoingBody>;
 
-/// A connection.
+/// An HTTP/1.1 or HTTP/2 connection.
 pub(crate) enum UpstreamConnection {
-    /// HTTP/1.1, held by one call at a time.
+    /// Used by one call at a time.
     Http1(Box<Http1Connection>),
-    /// HTTP/2; a handle that other calls have clones of.
+    /// A handle that concurrent calls clone.
     Http2(http2::SendRequest<OutgoingBody>),
 }
 
-/// An HTTP/1.1 connection.
 pub(crate) struct Http1Connection {
     sender: http1::SendRequest<OutgoingBody>,
-    /// Gone when the connection has ended.
+    /// `None` once the connection has closed.
     driver: Option<Driver>,
     calls: u32,
     keep_alive: KeepAliveHint,
     idle_since: Mono,
 }
 
-/// What the peer said about keeping the connection.
+/// The limits from the peer's `Keep-Alive` header.
 #[derive(Clone, Copy)]
 struct KeepAliveHint {
     idle: Option<Duration>,
     max_calls: Option<u32>,
 }
 
-/// A request that got no answer.
+/// A request failed without a response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SendError {
-    /// What happened.
     pub(crate) fault: UpstreamFault,
-    /// Whether the connection just turned out to be closed, as a kept one may.
+    /// Whether the connection was simply found closed, as a pooled one can be.
     pub(crate) closed: bool,
     /// Whether the server provably did not process the request.
     pub(crate) unprocessed: bool,
 }
 
 impl UpstreamConnection {
-    /// Speaks HTTP on `stream`.
+    /// Performs the HTTP handshake on `stream`.
     pub(crate) async fn open(host: &Host, stream: ByteStream, h2: bool) -> Result<Self, UpstreamFault> {
         let io = TokioIo::new(stream);
         if h2 {
@@ -77,7 +75,7 @@ impl UpstreamConnection {
                 .handshake(io)
                 .await
                 .map_err(|_error| UpstreamFault::Connect)?;
-            // The driver ends by itself when the last handle is gone.
+            // The driver exits when the last handle is dropped.
             drop(host.spawn("egress-h2", async move { drop(driver.await) }));
             return Ok(Self::Http2(sender));
         }
@@ -96,12 +94,12 @@ impl UpstreamConnection {
         })))
     }
 
-    /// Whether several calls may use it at once.
+    /// Whether several calls can use the connection concurrently.
     pub(crate) const fn is_shared(&self) -> bool {
         matches!(self, Self::Http2(_))
     }
 
-    /// Another handle, where several calls may have one.
+    /// Returns another handle if the connection is multiplexed.
     pub(crate) fn share(&self) -> Option<Self> {
         match self {
             Self::Http1(_) => None,
@@ -109,7 +107,7 @@ impl UpstreamConnection {
         }
     }
 
-    /// Sends a request and waits for the head of its answer. Limits of time are the caller's.
+    /// Sends a request and waits for the response headers. The caller enforces timeouts.
     pub(crate) async fn send(
         &mut self,
         request: Request<OutgoingBody>,
@@ -127,13 +125,13 @@ impl UpstreamConnection {
         }
     }
 
-    /// The next frame of an answer's body.
+    /// Polls the next frame of a response body.
     pub(crate) fn poll_frame(
         &mut self,
         body: &mut Incoming,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        // Asked first, so that the driver knows that more is wanted; and again for what the driver then read.
+        // Poll the body first to signal demand to the driver, then again for the data that the driver read.
         if let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) {
             return Poll::Ready(frame);
         }
@@ -146,7 +144,7 @@ impl UpstreamConnection {
         }
     }
 
-    /// Puts it to rest after an answer that was read to its end; false when it cannot serve again.
+    /// Marks the connection idle after a fully read response. Returns false if it cannot be reused.
     pub(crate) fn release(&mut self, now: Mono) -> bool {
         match self {
             Self::Http2(_) => true,
@@ -157,8 +155,7 @@ impl UpstreamConnection {
         }
     }
 
-    /// Whether it can serve a call now: the peer has not closed it, and did not announce to by now. `idle` is the
-    /// patience with peers that announce nothing.
+    /// Whether the connection is open and within the peer's idle timeout. `idle` applies to peers that announce none.
     pub(crate) fn is_usable(&mut self, now: Mono, idle: Duration) -> bool {
         match self {
             Self::Http2(sender) => sender.is_ready(),
@@ -170,7 +167,6 @@ impl UpstreamConnection {
         }
     }
 
-    /// Begins to count its rest.
     pub(crate) fn mark_idle(&mut self, now: Mono) {
         if let Self::Http1(conn) = self {
             conn.idle_since = now;
@@ -193,7 +189,7 @@ impl Http1Connection {
         poll_driver(&mut self.driver, cx);
     }
 
-    /// Looks at the socket: an idle connection has nothing to read unless the peer closed it.
+    /// Polls the socket. An idle connection is readable only if the peer closed it.
     fn is_alive(&mut self) -> bool {
         self.drive(&mut Context::from_waker(Waker::noop()));
         self.driver.is_some() && self.sender.is_ready()
@@ -226,7 +222,7 @@ fn classify_send_error(failed: &TrySendError<Request<OutgoingBody>>) -> SendErro
     let error = failed.error();
     let malformed = error.is_parse() || error.is_parse_status() || error.is_parse_too_large();
     let fault = if malformed { UpstreamFault::Malformed } else { UpstreamFault::Closed };
-    // hyper returns a request of which it wrote nothing.
+    // hyper returns the request if none of it was written.
     SendError { fault, closed: !malformed, unprocessed: failed.message().is_some() || is_refused(error) }
 }
 
@@ -239,7 +235,7 @@ fn is_refused(error: &hyper::Error) -> bool {
     })
 }
 
-/// Runs HTTP/2's tasks on the host.
+/// Spawns hyper's HTTP/2 tasks on the host.
 #[derive(Clone)]
 struct HostExecutor(Host);
 

@@ -1,4 +1,5 @@
-//! One request on a connection of its own, its answer read whole: for what is no model, such as a database that takes rows.
+//! A one-shot HTTP client: one request on a new connection, with a buffered response. It is used for servers other than
+//! models, such as a database.
 
 use std::future::poll_fn;
 use std::io;
@@ -11,31 +12,31 @@ use runtime::Host;
 use crate::transport::connection::UpstreamConnection;
 use crate::{Origin, UpstreamTls};
 
-/// Why there is no answer. Only what could not be connected to has surely not heard the request.
+/// A [`fetch`] failed. The server is known not to have received the request only if connecting failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// Nobody took the connection.
+    /// The TCP connection failed.
     #[error("cannot connect: {0}")]
     Connect(#[source] io::Error),
-    /// The server took the connection, and there is no TLS with it: it speaks none, or its certificate is not trusted.
-    #[error("no TLS with it: {0}")]
+    /// The TLS handshake failed: the server does not speak TLS, or its certificate is not trusted.
+    #[error("TLS handshake failed: {0}")]
     Tls(#[source] io::Error),
-    /// The connection broke off, or what came was no HTTP.
-    #[error("the connection broke off before the answer was whole")]
+    /// The connection closed early, or the response was not HTTP.
+    #[error("the connection closed before the response was complete")]
     Broken,
-    /// The answer is longer than asked for.
-    #[error("the answer has more than {0} bytes")]
+    /// The response exceeds the size limit.
+    #[error("the response has more than {0} bytes")]
     TooLong(usize),
-    /// The path is none.
-    #[error("{0:?} cannot be asked for")]
+    /// The path is not a valid request target.
+    #[error("{0:?} is not a valid request path")]
     InvalidPath(String),
 }
 
-/// Sends `request`, whose target is a path below `origin`, and reads the answer, at most `longest` bytes. Limits of time are the
-/// caller's: dropped, it closes the connection.
+/// Sends `request`, whose URI is a path under `origin`, and reads a response of at most `max_bytes`. The caller
+/// enforces timeouts; dropping the future closes the connection.
 ///
 /// # Errors
-/// [`FetchError`].
+/// See [`FetchError`].
 pub async fn fetch(
     host: &Host,
     tls: Option<&UpstreamTls>,

@@ -1,5 +1,5 @@
-//! KServe's gRPC service as an upstream, made into what HTTP would have answered: a failure before the first message becomes a
-//! status, and one after it breaks the body off. Each call has a stream of its own, whose reset cancels it.
+//! KServe gRPC upstreams, presented as HTTP responses. A failure before the first message becomes an HTTP status, and a
+//! later one truncates the body. Each call has its own stream, and resetting it cancels the call.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,20 +29,20 @@ struct GrpcResponses {
     incoming: Incoming,
     splitter: PrefixedSplitter,
     schema: Arc<ModelSchema>,
-    /// Whether a mapping reads them.
+    /// Whether a mapping converts the responses.
     is_mapped: bool,
     is_finished: bool,
 }
 
 enum GrpcError {
     Transport(UpstreamFault),
-    /// Of the call.
+    /// The gRPC status of the call.
     Status(Status),
-    /// Of the request, within a stream; it has no code.
+    /// An error message inside a streamed response. It has no status code.
     InStream(String),
 }
 
-/// The request that a mapping wrote as JSON.
+/// Converts the JSON request that a mapping produced to protobuf.
 pub(crate) fn request_from_json(
     json: &Bytes,
     upstream: &Upstream,
@@ -56,7 +56,7 @@ pub(crate) fn request_from_json(
     ))
 }
 
-/// Makes a request one of gRPC, for which so much time is `left`, and gives its body.
+/// Sets the gRPC request headers, with `remaining` as the timeout, and returns the length-prefixed body.
 pub(crate) fn frame(headers: &mut HeaderMap, message: &Payload, remaining: Duration) -> Payload {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(FRAMED_MEDIA_TYPE));
     headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -66,7 +66,7 @@ pub(crate) fn frame(headers: &mut HeaderMap, message: &Payload, remaining: Durat
     Payload::concat([Bytes::from(LengthPrefix::Grpc.encode(message.size())).into(), message.clone()])
 }
 
-/// Waits for the first message, and where there is only one, for the trailers. `limit` bounds a message in bytes.
+/// Waits for the first message and, in a unary call, for the trailers. `limit` is the maximum message size in bytes.
 pub(crate) async fn read_response(
     response: Response<Incoming>,
     upstream: &Upstream,
@@ -90,7 +90,7 @@ pub(crate) async fn read_response(
         None if streams => responses.read_streaming().await,
         None => responses.read_unary().await,
     };
-    // What follows the first line is a trace of the server's code.
+    // Lines after the first are the server's stack trace.
     let error = |text: &str| {
         RawBody::from_bytes(
             serde_json::json!({"error": text.lines().next().unwrap_or_default()}).to_string().into(),
@@ -145,7 +145,7 @@ impl GrpcResponses {
         Ok(RawBody::from_stream(stream::iter([Ok(first)]).chain(rest)))
     }
 
-    /// Only the mark of the last response proves a stream whole.
+    /// The stream is complete only once a response has the final flag.
     async fn next(&mut self) -> Result<Bytes, GrpcError> {
         let message = self.message().await?.ok_or(GrpcError::Transport(UpstreamFault::Cut))?;
         let ModelStreamInferResponse { error, response } = grpc::decode(&message).map_err(malformed)?;
@@ -161,7 +161,7 @@ impl GrpcResponses {
         Ok(lines::line(response.to_json_by_name().ok_or_else(|| malformed(()))?.as_bytes()))
     }
 
-    /// `None` when the trailers say that all is well.
+    /// Returns the next message, or `None` when the trailers report success.
     async fn message(&mut self) -> Result<Option<Bytes>, GrpcError> {
         loop {
             if let Some(frame) = self.splitter.pop().map_err(malformed)? {
@@ -186,7 +186,8 @@ fn malformed<T>(_why: T) -> GrpcError {
     GrpcError::Transport(UpstreamFault::Malformed)
 }
 
-/// As `google/rpc/code.proto` has it, but that no code blames the caller which a server may give for its own state.
+/// Follows `google/rpc/code.proto`, except that codes which a server may return for its own state never blame the
+/// client.
 const fn http_status(code: Code) -> StatusCode {
     match code {
         Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => StatusCode::BAD_REQUEST,

@@ -1,4 +1,4 @@
-//! Where an upstream is.
+//! Parsing and use of an upstream's base URL.
 
 use std::str::FromStr;
 
@@ -6,7 +6,7 @@ use http::HeaderValue;
 use http::uri::{Authority, Scheme, Uri};
 use wire::catalog::Transport;
 
-/// Root of an upstream's API: scheme, host, port, and a path prefix that may be empty.
+/// The base URL of an upstream's API: scheme, host, port and an optional path prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     transport: Transport,
@@ -18,9 +18,9 @@ pub struct Origin {
     prefix: String,
 }
 
-/// A text that is not an upstream's URL.
+/// A string is not a valid upstream URL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("is not the URL of an upstream: {why}; expected such as https://models.example:8000")]
+#[error("is not a valid upstream URL: {why}; expected a URL such as https://models.example:8000")]
 pub struct ParseOriginError {
     why: &'static str,
 }
@@ -33,9 +33,9 @@ impl FromStr for Origin {
         let parts = uri.into_parts();
         let (transport, tls) = Transport::from_url(text)
             .ok_or(ParseOriginError { why: "it must begin with http:// or https://" })?;
-        let authority = parts.authority.ok_or(ParseOriginError { why: "it names no host" })?;
+        let authority = parts.authority.ok_or(ParseOriginError { why: "it has no host" })?;
         if authority.as_str().contains('@') {
-            return Err(ParseOriginError { why: "it may not hold a user name or password" });
+            return Err(ParseOriginError { why: "it must not contain a user name or password" });
         }
         let path = parts.path_and_query.as_ref();
         if path.is_some_and(|path| path.query().is_some()) {
@@ -44,32 +44,32 @@ impl FromStr for Origin {
         let host = authority.host().trim_matches(['[', ']']).to_owned();
         let port = authority.port_u16().unwrap_or(if tls { 443 } else { 80 });
         let host_header = HeaderValue::from_str(authority.as_str())
-            .map_err(|_bad| ParseOriginError { why: "its host is no header value" })?;
+            .map_err(|_bad| ParseOriginError { why: "its host is not a valid header value" })?;
         let prefix = path.map_or("", |path| path.path()).trim_end_matches('/').to_owned();
         Ok(Self { transport, tls, host, port, authority, host_header, prefix })
     }
 }
 
 impl Origin {
-    /// What carries its calls.
+    /// The transport that the URL's scheme selects.
     #[must_use]
     pub const fn transport(&self) -> Transport {
         self.transport
     }
 
-    /// Whether it speaks TLS.
+    /// Whether the scheme uses TLS.
     #[must_use]
     pub const fn is_tls(&self) -> bool {
         self.tls
     }
 
-    /// Its host, without brackets.
+    /// The host, without IPv6 brackets.
     #[must_use]
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// Its port.
+    /// The explicit port, or the scheme's default.
     #[must_use]
     pub const fn port(&self) -> u16 {
         self.port
@@ -79,7 +79,7 @@ impl Origin {
         &self.host_header
     }
 
-    /// The root of the same host over HTTP, at another port if one is given.
+    /// Returns the HTTP root URL of the same host, optionally with another port.
     pub(crate) fn root(&self, port: Option<u16>) -> Option<Self> {
         format!(
             "{}://{}:{}",
@@ -91,7 +91,7 @@ impl Origin {
         .ok()
     }
 
-    /// The request target of `path`: with scheme and host where HTTP/2 wants them.
+    /// Builds the request target for `path`. If `absolute`, it includes scheme and host, as HTTP/2 requires.
     pub(crate) fn target(&self, path: &str, absolute: bool) -> Option<Uri> {
         let target = format!("{}{path}", self.prefix);
         if !absolute {

@@ -1,4 +1,4 @@
-//! Transports that know messages and no requests: TCP with lengths, and ZeroMQ. A call has its connection to itself.
+//! Message-based transports: length-prefixed TCP and ZeroMQ. Each call has a dedicated connection.
 
 use bytes::Bytes;
 use dialect::MAX_EVENT;
@@ -12,7 +12,8 @@ use upstream::UpstreamFault;
 
 use crate::call::source::RawBody;
 
-/// The start of a greeting of ZMTP 3.0 without security; zeros fill it to 64 bytes (ZeroMQ RFC 23).
+/// The start of a ZMTP 3.0 greeting with the NULL security mechanism, zero-padded to 64 bytes when sent (ZeroMQ RFC
+/// 23).
 const GREETING: &[u8] = b"\xff\0\0\0\0\0\0\0\0\x7f\x03\0NULL";
 const READY: &[u8] = b"\x04\x19\x05READY\x0bSocket-Type\0\0\0\x03REQ";
 const MORE: u8 = 1;
@@ -24,7 +25,7 @@ struct FramedStream {
     buffer: Vec<u8>,
 }
 
-/// Messages as a body of JSON: the first alone, or of a stream each as a line.
+/// Converts messages to a JSON body: only the first message, or one line per message when streaming.
 pub(crate) fn feed(
     messages: impl Stream<Item = Result<Bytes, UpstreamFault>> + Send + 'static,
     is_msgpack: bool,
@@ -37,7 +38,7 @@ pub(crate) fn feed(
     }))
 }
 
-/// Sends one message, and gives those that come back.
+/// Sends one message and returns the stream of response messages.
 pub(crate) async fn tcp(
     stream: ByteStream,
     message: &[u8],
@@ -49,7 +50,7 @@ pub(crate) async fn tcp(
     }))
 }
 
-/// Asks as a REQ socket (ZeroMQ RFC 28), and gives the parts of the reply as one.
+/// Sends a request as a REQ socket (ZeroMQ RFC 28) and returns the reply's parts, concatenated.
 pub(crate) async fn zmq(stream: ByteStream, message: &[u8]) -> Result<Bytes, UpstreamFault> {
     let (mut framed, mut greeting) = (FramedStream::new(stream, LengthPrefix::Zmtp), [0; 64]);
     framed.write(&[GREETING, &[0; 48]].concat()).await?;
@@ -90,7 +91,7 @@ impl FramedStream {
         self.stream.write_all(bytes).await.map_err(|_error| UpstreamFault::Closed)
     }
 
-    /// `None` when the peer closed between two frames.
+    /// Reads a frame. Returns `None` if the peer closed the connection between frames.
     async fn read(&mut self) -> Result<Option<PrefixedFrame>, UpstreamFault> {
         loop {
             if let Some(frame) = self.splitter.pop().map_err(|_too_long| UpstreamFault::Malformed)? {

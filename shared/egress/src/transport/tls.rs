@@ -1,4 +1,4 @@
-//! TLS towards upstreams: the public authorities, and those an operator adds.
+//! TLS to upstreams, trusting the public CAs and any that an operator adds.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,30 +10,30 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio_rustls::TlsConnector;
 
-/// Whom to trust among upstreams that speak TLS. Cheap to clone.
+/// The TLS client configuration for upstreams. Cheap to clone.
 #[derive(Clone)]
 pub struct UpstreamTls {
     config: Arc<ClientConfig>,
 }
 
-/// Authorities that cannot be used.
+/// The CA certificates for upstreams are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the authorities for upstreams cannot be used: {0}")]
+#[error("invalid CA certificates for upstreams: {0}")]
 pub struct TlsConfigError(String);
 
 impl UpstreamTls {
-    /// Trusts the public authorities.
+    /// Trusts the public CAs.
     ///
     /// # Errors
-    /// [`TlsConfigError`] when the library refuses its own defaults.
+    /// [`TlsConfigError`] if rustls rejects its default protocol versions.
     pub fn public() -> Result<Self, TlsConfigError> {
         Self::with_authorities(b"")
     }
 
-    /// Trusts the public authorities and the certificates in `pem`.
+    /// Trusts the public CAs and the certificates in `pem`.
     ///
     /// # Errors
-    /// [`TlsConfigError`] when `pem` holds something else.
+    /// [`TlsConfigError`] if `pem` contains an invalid certificate.
     pub fn with_authorities(pem: &[u8]) -> Result<Self, TlsConfigError> {
         let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
         for certificate in CertificateDer::pem_slice_iter(pem) {
@@ -49,14 +49,14 @@ impl UpstreamTls {
         Ok(Self { config: Arc::new(config) })
     }
 
-    /// The same, offering no HTTP/2.
+    /// Returns a configuration that does not offer HTTP/2.
     pub(crate) fn http1_only(&self) -> Self {
         let mut config = (*self.config).clone();
         config.alpn_protocols.retain(|protocol| protocol != b"h2");
         Self { config: Arc::new(config) }
     }
 
-    /// Secures `stream` with the server `host`; also tells whether HTTP/2 was agreed.
+    /// Performs the TLS handshake with `host`. The flag is whether ALPN selected HTTP/2.
     pub(crate) async fn handshake(
         &self,
         stream: ByteStream,

@@ -1,4 +1,5 @@
-//! The WebSocket protocol (RFC 6455): what both ends of the gateway share, and the client's side. Keys of handshakes are drawn from the host.
+//! WebSocket (RFC 6455): the client side, and helpers shared with the gateway's server side. Handshake keys come from
+//! the host's entropy.
 
 use std::time::Duration;
 
@@ -28,30 +29,30 @@ use upstream::UpstreamFault;
 use crate::call::MAX_ERROR_BODY;
 use crate::call::source::RawBody;
 
-/// How long a peer has to take our closing frame.
+/// Timeout for sending the close frame.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An open WebSocket.
 pub type UpgradedSocket = WebSocketStream<TokioIo<Upgraded>>;
 
-/// Takes what a caller says in a session: one message a line, cut anywhere.
+/// Carries a client's session messages upstream: one message per line, in arbitrary chunks.
 pub type Uplink = mpsc::Sender<Bytes>;
 
-/// The `Sec-WebSocket-Accept` that answers a key (§4.2.2).
+/// Computes `Sec-WebSocket-Accept` for a handshake key (§4.2.2).
 #[must_use]
 pub fn accept_key(key: &[u8]) -> String {
     STANDARD
         .encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"].concat()))
 }
 
-/// Speaks the protocol on a connection whose handshake is done; `limit` bounds a message in bytes.
+/// Wraps an upgraded connection. `limit` is the maximum message size in bytes.
 pub async fn socket(upgraded: Upgraded, role: Role, limit: usize) -> UpgradedSocket {
     let config = WebSocketConfig::default()
         .read_buffer_size(8 * 1024)
         .write_buffer_size(0)
         .max_message_size(Some(limit))
         .max_frame_size(Some(limit));
-    // Pongs that a peer asks for and never reads must not pile up.
+    // Bound the write buffer, so that pongs to a peer that never reads cannot accumulate.
     WebSocketStream::from_raw_socket(
         TokioIo::new(upgraded),
         role,
@@ -60,7 +61,7 @@ pub async fn socket(upgraded: Upgraded, role: Role, limit: usize) -> UpgradedSoc
     .await
 }
 
-/// Shakes hands: a socket, or the server's refusal.
+/// Performs the client handshake. Returns the socket, or the server's error response.
 pub(crate) async fn open(
     host: &Host,
     stream: ByteStream,
@@ -93,8 +94,8 @@ pub(crate) async fn open(
     Ok(Ok(socket(hyper::upgrade::on(response).await.map_err(closed)?, Role::Client, MAX_EVENT).await))
 }
 
-/// Sends `first` and whatever the uplink takes, for as long as the server's messages are read. Only a normal closure is an end in
-/// good order.
+/// Sends `first` and then the uplink's messages, for as long as the returned stream is alive. Only a normal closure
+/// ends that stream without an error.
 pub(crate) fn start_session(
     host: &Host,
     socket: UpgradedSocket,
@@ -118,7 +119,7 @@ pub(crate) fn start_session(
     (uplink, messages)
 }
 
-/// A message of text, unless the bytes are none.
+/// Builds a text message, or a binary one if the bytes are not UTF-8.
 #[must_use]
 pub fn text(bytes: Bytes) -> Message {
     bytes.clone().try_into().map_or(Message::Binary(bytes), Message::Text)

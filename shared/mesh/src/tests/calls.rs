@@ -1,4 +1,5 @@
-//! Streams: bodies arrive whole, liars are cut off, a reset cancels, a slow reader slows its own sender only.
+//! Streams: bodies arrive intact, oversized frames close the connection, a reset cancels, and a slow reader slows only
+//! its own sender.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -74,7 +75,7 @@ async fn an_unknown_frame_is_skipped_unless_it_must_be_understood() {
 
     send.send_frame(FrameKind(0x8fff), Bytes::new()).await.unwrap();
     assert_eq!(there.recv().await, Err(MeshError::UnknownKind(FrameKind(0x8fff))));
-    assert!(near.closed().await.to_string().contains("must be understood"));
+    assert!(near.closed().await.to_string().contains("unknown mandatory frame kind"));
 }
 
 #[tokio::test]
@@ -121,7 +122,7 @@ async fn a_reader_that_stalls_holds_up_its_own_sender_and_nobody_else() {
         send.finish().unwrap();
     });
 
-    // Four hundred round trips of another stream later the sender has long used up its window.
+    // After 400 round trips on another stream, the sender has certainly exhausted its window.
     let ((mut ping, mut pong), (mut back, mut echo)) = stream(&near, &far).await;
     for turn in 0..400_u32 {
         ping.send(FrameKind::RPC_REQUEST, &turn).await.unwrap();

@@ -1,4 +1,4 @@
-//! Kept links: one dial for many, patience after a failure, a fresh dial after a death.
+//! Persistent links: shared dials, backoff after a failure, and redialling a dead connection.
 
 #![expect(clippy::disallowed_methods, reason = "a test that waits for the operating system to free a port")]
 
@@ -179,7 +179,7 @@ async fn a_restarted_node_tells_its_peers_at_once_that_its_earlier_life_is_over(
     };
     let connection =
         edge.connect(at, &ExpectedPeer::role(Role::Central), ConnectionPurpose::Calls).await.unwrap();
-    // Its tasks vanish without a word, as by SIGKILL: none runs any more when the endpoint goes.
+    // Simulates SIGKILL: all tasks stop before the endpoint is dropped, so the peer is not notified.
     tokio::task::spawn_blocking(move || drop(first)).await.unwrap();
     drop(before);
 
@@ -195,7 +195,7 @@ async fn a_restarted_node_tells_its_peers_at_once_that_its_earlier_life_is_over(
     second.shutdown_background();
 }
 
-/// The first life's socket closes a moment after its tasks ended.
+/// Retries the bind, because the old socket closes shortly after its tasks end.
 async fn bind_again(bind: &impl Fn(SocketAddr) -> MeshEndpoint, at: SocketAddr) -> MeshEndpoint {
     while std::net::UdpSocket::bind(at).is_err() {
         tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! Each check refuses, and both sides say which one it was, in one line each.
+//! Each peer check rejects, and both sides log one line that names it.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -129,7 +129,7 @@ async fn by_both(from: &MeshEndpoint, to: &MeshEndpoint, role: Role) -> (PeerChe
     refusal(from, to, &ExpectedPeer::role(role), ConnectionPurpose::Calls).await
 }
 
-/// Dials, finds itself refused, and checks that each side wrote one warning with the check that failed.
+/// Dials, expects a rejection, and checks that each side logged one warning with the failed check.
 async fn refusal(
     from: &MeshEndpoint,
     to: &MeshEndpoint,
@@ -137,8 +137,8 @@ async fn refusal(
     purpose: ConnectionPurpose,
 ) -> (PeerCheck, Side) {
     let warnings = Warnings::default();
-    // While there is only one subscriber, tracing asks the thread that first reaches a warning whether anybody listens, and
-    // remembers the answer; that may be another test's thread. With two it asks them.
+    // With a single subscriber, tracing caches a callsite's interest from the first thread that reaches it, which may
+    // belong to another test. With two, it asks the subscribers.
     let _second = tracing::Dispatch::new(Warnings::default());
     let listening = tracing::subscriber::set_default(warnings.clone());
     let error = from.connect(to.local_addr().unwrap(), expect, purpose).await.unwrap_err();
@@ -147,7 +147,7 @@ async fn refusal(
         MeshError::RefusedByPeer { check: Some(check), .. } => (check, Side::Acceptor),
         other => panic!("{other}"),
     };
-    // The acceptor's task runs on this thread too: let it come to its end.
+    // The acceptor's task also runs on this thread, so let it finish.
     let host = Host::real();
     let began = host.now();
     while warnings.0.lock().len() < 2 && host.now().since(began).as_secs() < 30 {

@@ -1,4 +1,4 @@
-//! Credentials change under a running node.
+//! Certificate rotation on a running node.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Files of the operating system. Every call but [`File::write_now`] runs on the blocking pool.
+//! The operating system's file system. Every call except [`DiskFile::write_now`] runs on the blocking pool.
 
 use std::fs;
 use std::io;
@@ -167,7 +167,7 @@ impl DiskFile for SystemFile {
     }
 }
 
-/// Claims blocks; where the file system cannot, zeros are written beyond the present end.
+/// Allocates blocks with `fallocate`, or appends zeros if the file system does not support that.
 fn preallocate(file: &fs::File, len: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
     use rustix::io::Errno;
@@ -217,7 +217,7 @@ fn blocking<'a, T: Send + 'static>(
     Box::pin(async move {
         match tokio::task::spawn_blocking(work).await {
             Ok(result) => result,
-            Err(_ended) => Err(io::Error::other("the blocking pool ended")),
+            Err(_ended) => Err(io::Error::other("the blocking pool has shut down")),
         }
     })
 }

@@ -1,4 +1,4 @@
-//! Log lines on their way out. A thread of their own writes them, so that a full pipe or a stalled disk holds up no call.
+//! The log queue. A dedicated thread writes the lines, so a full pipe or a stalled disk blocks no call.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -9,26 +9,27 @@ use std::time::Duration;
 use tracing::Metadata;
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Bytes that may wait; further lines are dropped and counted.
+/// Further lines are dropped and counted.
 const MAX_QUEUED_BYTES: usize = 8 << 20;
 
-/// The target of lines that tell what operators did. They have as much room again, and are written before the operator is answered.
+/// The log target for operator actions. Its lines may use twice the queue limit, and are written before the operator
+/// gets a response.
 const AUDIT_TARGET: &str = "audit";
 
-/// How long an audit line is waited for; it stays in the queue after that.
+/// How long to wait for an audit line to be written. It stays queued afterwards.
 const AUDIT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// How long a process that ends waits for its last lines.
+/// How long an exiting process waits for queued lines.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The lines that wait. Cheap to clone.
+/// A bounded queue of log lines. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct LogQueue {
     entries: Sender<LogQueueItem>,
     counters: Arc<QueueCounters>,
 }
 
-/// Takes one whole line with each write.
+/// Queues one complete line per write.
 #[derive(Debug)]
 pub(super) struct LineWriter<'a> {
     queue: &'a LogQueue,
@@ -38,7 +39,7 @@ pub(super) struct LineWriter<'a> {
 #[derive(Debug)]
 enum LogQueueItem {
     Line(Vec<u8>),
-    /// Dropped when all before it are written.
+    /// Dropped once all earlier lines are written.
     FlushMarker(#[expect(dead_code, reason = "its drop is the message")] Sender<()>),
 }
 
@@ -49,7 +50,8 @@ struct QueueCounters {
 }
 
 impl LogQueue {
-    /// A queue before `out`. When it has run empty after lines were dropped, `tell` hears how many.
+    /// Starts the thread that writes to `out`. When the queue empties after lines were dropped, it calls
+    /// `report_dropped` with their count.
     #[expect(
         clippy::disallowed_methods,
         reason = "logs begin before a host and outlive it, and this thread may block for ever"
@@ -66,14 +68,14 @@ impl LogQueue {
         Ok(Self { entries, counters })
     }
 
-    /// Takes the last line, even when there is no room.
+    /// Queues a final line, even if the queue is full.
     pub(super) fn put_last(&self, text: &str) {
         let line = format!("{text}\n").into_bytes();
         self.counters.waiting.fetch_add(line.len(), Ordering::Relaxed);
         drop(self.entries.send(LogQueueItem::Line(line)));
     }
 
-    /// Waits until what is in the queue was written, for [`DRAIN_TIMEOUT`] at most.
+    /// Waits up to [`DRAIN_TIMEOUT`] for the queued lines to be written.
     pub(super) fn drain(&self) {
         self.wait(DRAIN_TIMEOUT);
     }
@@ -124,7 +126,7 @@ fn write(
 ) {
     for entry in entries {
         let LogQueueItem::Line(line) = entry else { continue };
-        // There is nowhere to say that logs cannot be written.
+        // A failure to write logs cannot be reported anywhere.
         drop(out.write_all(&line));
         if counters.waiting.fetch_sub(line.len(), Ordering::Relaxed) == line.len() {
             match counters.dropped.swap(0, Ordering::Relaxed) {
@@ -145,7 +147,7 @@ mod tests {
     fn lines_that_nobody_reads_wait_within_a_bound_and_the_rest_are_counted() {
         let ((mut reader, writer), (report_dropped, told)) = (io::pipe().unwrap(), mpsc::channel());
         let queue = LogQueue::start(writer, move |dropped| report_dropped.send(dropped).unwrap()).unwrap();
-        // Each is more than a pipe holds.
+        // Each line is larger than a pipe's buffer.
         let line = |letter| vec![letter; MAX_QUEUED_BYTES / 4];
         for letter in *b"abcdefg" {
             queue.make_writer().write_all(&line(letter)).unwrap();

@@ -18,7 +18,7 @@ use crate::names;
 
 type Labels = [(&'static str, String); 1];
 
-/// Everything a central node counts. Cheap to clone.
+/// All metrics of a central node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct CentralMetrics {
     exporter: MetricsExporter,
@@ -29,11 +29,11 @@ pub struct CentralMetrics {
     budget_debt: Family<Labels, Gauge>,
     budget_stranded: Family<Labels, Gauge>,
     proposal: Histogram,
-    /// What is counted of credit that central asks back.
+    /// Credit recalls.
     pub recalls: RecallMetrics,
-    /// The plan for regions.
+    /// The region plan.
     pub plan: PlanMetrics,
-    /// What is counted of providers' keys.
+    /// Provider keys.
     pub keys: KeyMetrics,
     /// Raft term.
     pub term: Gauge,
@@ -43,33 +43,33 @@ pub struct CentralMetrics {
     pub committed: Gauge,
     /// Index of the last applied entry.
     pub applied: Gauge,
-    /// Entries not purged.
+    /// Log entries that are not purged.
     pub log_entries: Gauge,
-    /// Edges attached.
+    /// Connected edges.
     pub sessions: Gauge,
     /// Receipts applied.
     pub receipts_applied: Counter,
-    /// Last log entry that the usage store knows of.
+    /// The last log index known to the usage store.
     pub usage_head: Gauge,
     /// Log entries whose receipts the usage store lacks.
     pub usage_missing: Gauge,
-    /// Receipts that wait for the usage store.
+    /// Receipts queued for the usage store.
     pub usage_waiting: Gauge,
     /// 1 while the usage store cannot write.
     pub usage_failing: Gauge,
     /// Receipts written to the usage store.
     pub usage_written: Counter,
-    /// Receipts that wait for the server outside.
+    /// Receipts not yet exported to `ClickHouseConfig`.
     pub clickhouse_behind: Gauge,
-    /// 1 while it takes none.
+    /// 1 while the export fails.
     pub clickhouse_failing: Gauge,
-    /// Receipts that it took.
+    /// Receipts exported.
     pub clickhouse_shipped: Counter,
-    /// Log entries whose receipts were forgotten before.
+    /// Log entries whose receipts were deleted before they were exported.
     pub clickhouse_lost: Counter,
     /// Version of the configuration.
     pub epoch: Gauge,
-    /// Spans lost because the collector was slower than the calls.
+    /// Spans dropped because the collector could not keep up.
     pub spans_dropped: Counter,
 }
 
@@ -80,7 +80,7 @@ impl Default for CentralMetrics {
 }
 
 impl CentralMetrics {
-    /// Metrics at zero.
+    /// Creates and registers all metrics.
     #[must_use]
     pub fn new() -> Self {
         let mut metrics = Self {
@@ -148,23 +148,23 @@ impl CentralMetrics {
         metrics
     }
 
-    /// What a scraper reads.
+    /// The exporter that serves scrapes.
     #[must_use]
     pub const fn exporter(&self) -> &MetricsExporter {
         &self.exporter
     }
 
-    /// A proposal was applied `after` it was made.
+    /// Records the time from a proposal to its application.
     pub fn record_proposal(&self, after: Duration) {
         self.proposal.observe(after.as_secs_f64());
     }
 
-    /// The round trip to a node was measured.
+    /// Sets the round-trip time to a node.
     pub fn set_link_rtt(&self, node: &Name, rtt: Duration) {
         self.link_rtt.get_or_create(&[("node", node.as_str().to_owned())]).set(rtt.as_secs_f64());
     }
 
-    /// A budget's open window as it stands.
+    /// Sets the gauges of a budget's current window.
     pub fn set_budget(&self, budget: &Name, levels: &BudgetLevels) {
         let labels = [("budget", budget.as_str().to_owned())];
         for (gauge, level) in [
@@ -178,7 +178,7 @@ impl CentralMetrics {
         }
     }
 
-    /// A budget is gone.
+    /// Removes the gauges of a deleted budget.
     pub fn remove_budget(&self, budget: &Name) {
         let labels = [("budget", budget.as_str().to_owned())];
         for gauge in [
@@ -193,17 +193,15 @@ impl CentralMetrics {
     }
 }
 
-/// A budget's open window, in its unit.
+/// The amounts of a budget's current window, in the budget's unit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BudgetLevels {
-    /// What may be spent.
     pub limit: Amount,
-    /// All that counts as spent.
     pub spent: Amount,
-    /// Granted and not returned.
+    /// Granted to edges and not returned.
     pub granted: Amount,
-    /// What calls cost beyond their holds.
+    /// The cost of calls in excess of their holds.
     pub debt: Amount,
-    /// Left by lives of edges that ended without a last word, or written off.
+    /// Credit left with edge incarnations that ended without a final report, or written off.
     pub stranded: Amount,
 }

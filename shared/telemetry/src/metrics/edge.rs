@@ -19,11 +19,11 @@ use crate::names;
 type Labels<const N: usize> = [(&'static str, String); N];
 type SecondsFamily = Family<Labels<1>, Histogram, fn() -> Histogram>;
 
-/// Around one: 0.85 and 1.15 are where a mean is told as off.
+/// Buckets around 1. A mean outside 0.85 to 1.15 is reported as deviating.
 const RATIOS: fn() -> Histogram =
     || Histogram::new([0.5, 0.7, 0.85, 0.9, 0.95, 0.98, 1.02, 1.05, 1.1, 1.15, 1.3, 1.5, 2.0]);
 
-/// Stands for the model where there is none; no model can have that name.
+/// The model label for calls without a model. It is not a valid model name.
 const NO_MODEL: &str = "(none)";
 
 const OUTCOMES: [(Outcome, &str); 5] = [
@@ -48,7 +48,7 @@ pub enum AttemptPath {
 }
 
 impl AttemptPath {
-    /// The path as labels and records spell it.
+    /// The path's name in labels and records.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -60,7 +60,7 @@ impl AttemptPath {
     }
 }
 
-/// Everything an edge counts. Cheap to clone.
+/// All metrics of an edge. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct EdgeMetrics {
     exporter: MetricsExporter,
@@ -88,13 +88,13 @@ pub struct EdgeMetrics {
     connections: Family<Labels<1>, Gauge>,
     queue_depth: Family<Labels<2>, Gauge>,
     queue_wait: Family<Labels<2>, Histogram, fn() -> Histogram>,
-    /// What is counted of credit that central asks back.
+    /// Credit recalls.
     pub recalls: RecallMetrics,
-    /// What is counted of places and of DNS.
+    /// Geolocation and DNS.
     pub geo: GeoMetrics,
-    /// Keys of providers that the edge calls itself.
+    /// Keys of providers that the edge calls directly.
     pub keys: super::KeyMetrics,
-    /// The choice of regions.
+    /// Region selection.
     pub steering: SteeringMetrics,
     /// Calls in progress.
     pub in_flight: Gauge,
@@ -102,13 +102,13 @@ pub struct EdgeMetrics {
     pub streams: Gauge,
     /// Holds dropped without a settlement.
     pub unsettled_drops: Counter,
-    /// Call records lost.
+    /// Call records dropped.
     pub records_dropped: Counter,
-    /// Spans lost.
+    /// Spans dropped.
     pub spans_dropped: Counter,
-    /// Model servers taken out.
+    /// Model servers ejected after failures.
     pub instances_ejected: Gauge,
-    /// Tokenizers that models name and that are not at hand.
+    /// Tokenizers that models reference and this node lacks.
     pub tokenizers_missing: Gauge,
     /// Receipts not yet applied by central.
     pub spool_pending: Gauge,
@@ -125,7 +125,7 @@ impl Default for EdgeMetrics {
 }
 
 impl EdgeMetrics {
-    /// Metrics at zero.
+    /// Creates and registers all metrics.
     #[must_use]
     pub fn new() -> Self {
         let rejections = Family::<Labels<1>, Counter>::default();
@@ -226,7 +226,7 @@ impl EdgeMetrics {
         register(registry, names::CONFIG_AGE_SECONDS, &self.config_age);
     }
 
-    /// What a scraper reads.
+    /// The exporter that serves scrapes.
     #[must_use]
     pub const fn exporter(&self) -> &MetricsExporter {
         &self.exporter
@@ -238,7 +238,7 @@ impl EdgeMetrics {
         self.model_by_name(model.as_str(), operation)
     }
 
-    /// Handles for calls that came to no model that is configured.
+    /// Handles for calls that resolved to no configured model.
     #[must_use]
     pub fn no_model(&self, operation: Operation) -> ModelMetrics {
         self.model_by_name(NO_MODEL, operation)
@@ -297,24 +297,24 @@ impl EdgeMetrics {
         }
     }
 
-    /// Something became of a call with an idempotency key; `event` is from a closed list.
+    /// Counts an idempotency event. `event` is from a closed list.
     pub fn idempotency(&self, event: &'static str) {
         self.idempotency.get_or_create(&[("event", event.to_owned())]).inc();
     }
 
-    /// A call was answered with an error of ours.
+    /// Counts an error response that the gateway generated.
     pub fn record_rejection(&self, code: Code) {
         if let Some((_, counter)) = self.rejections.iter().find(|(known, _)| *known == code) {
             counter.inc();
         }
     }
 
-    /// A limit or a budget of `level` refused a call for want of `what`; both from closed lists.
+    /// Counts a call rejected by a limit or budget at `level` for lack of `what`. Both are from closed lists.
     pub fn record_refusal(&self, level: &'static str, what: &'static str) {
         self.refusals.get_or_create(&[("level", level.to_owned()), ("what", what.to_owned())]).inc();
     }
 
-    /// An attempt ended; `result` is `ok` or a code.
+    /// Counts a finished attempt under `ok` or its error code.
     pub fn record_attempt(&self, path: AttemptPath, result: Result<(), Code>) {
         let result = match result {
             Ok(()) => "ok",
@@ -325,24 +325,24 @@ impl EdgeMetrics {
             .inc();
     }
 
-    /// A failed attempt may have cost something at its upstream.
+    /// Counts a failed attempt that its upstream may bill.
     pub fn overhead(&self, path: AttemptPath) {
         self.overhead.get_or_create(&[("path", path.as_str().to_owned())]).inc();
     }
 
-    /// A call waited for credit.
+    /// Counts a call that waited for credit.
     pub fn record_credit_wait(&self, granted: bool) {
         let result = if granted { "granted" } else { "refused" };
         self.lease_waits.get_or_create(&[("result", result.to_owned())]).inc();
     }
 
-    /// The gauge of connections open over one HTTP version (`1.1`, `2`, `3`).
+    /// The gauge of open connections for one HTTP version (`1.1`, `2`, `3`).
     #[must_use]
     pub fn connections(&self, version: &'static str) -> Gauge {
         self.connections.get_or_create_owned(&[("version", version.to_owned())])
     }
 
-    /// What is counted of calls that wait for `what`: `server` or `limit`.
+    /// The metrics of the queue named `what`: `server` or `limit`.
     #[must_use]
     pub fn queue(&self, what: &'static str) -> QueueMetrics {
         let labels =
@@ -353,13 +353,13 @@ impl EdgeMetrics {
         }
     }
 
-    /// The round trip to a node was measured.
+    /// Sets the round-trip time to a node.
     pub fn set_link_rtt(&self, node: &Name, rtt: Duration) {
         self.link_rtt.get_or_create(&[("node", node.as_str().to_owned())]).set(rtt.as_secs_f64());
     }
 }
 
-/// Handles of one model and operation.
+/// Metric handles of one model and operation.
 #[derive(Clone, Debug)]
 pub struct ModelMetrics {
     calls: [(Outcome, Counter); 5],
@@ -375,15 +375,15 @@ pub struct ModelMetrics {
 }
 
 impl ModelMetrics {
-    /// A call that was thought to have `likely` input tokens was billed `billed`, more than none; `deviates`: the model's
-    /// mean is off.
+    /// Records the ratio of `estimated` to `billed` input tokens; `billed` must be positive. `deviates` is whether the
+    /// model's mean ratio is out of range.
     #[expect(clippy::cast_precision_loss, reason = "no call has 2^53 tokens")]
     pub fn record_input_estimate(&self, estimated: Tokens, billed: Tokens, deviates: bool) {
         self.input_ratio.observe(estimated.0 as f64 / billed.0 as f64);
         self.input_deviates.set(deviates.into());
     }
 
-    /// A call ended.
+    /// Records a finished call and its latencies.
     pub fn record_end(
         &self,
         outcome: Outcome,
@@ -401,12 +401,12 @@ impl ModelMetrics {
         }
     }
 
-    /// A call was refused, or left by its caller, before its first attempt: it says nothing of the model's times.
+    /// Counts a call that was rejected or cancelled before its first attempt. No latency is recorded.
     pub fn record_refusal(&self, outcome: Outcome) {
         count(&self.calls, outcome);
     }
 
-    /// A call was settled.
+    /// Records the tokens and cost of a settled call.
     pub fn record_settlement(&self, usage: Usage, cost: NanoUsd) {
         self.input.inc_by(usage.input.0);
         self.cached.inc_by(usage.cached_input.0);
@@ -415,7 +415,7 @@ impl ModelMetrics {
     }
 }
 
-/// Handles of one tenant.
+/// Metric handles of one tenant.
 #[derive(Clone, Debug)]
 pub struct TenantMetrics {
     calls: [(Outcome, Counter); 5],
@@ -424,12 +424,12 @@ pub struct TenantMetrics {
 }
 
 impl TenantMetrics {
-    /// A call was refused, or left by its caller, before it was admitted.
+    /// Counts a call that was rejected or cancelled before admission.
     pub fn record_refusal(&self, outcome: Outcome) {
         count(&self.calls, outcome);
     }
 
-    /// A call ended and was settled.
+    /// Records a finished and settled call.
     pub fn record_end(&self, outcome: Outcome, usage: Usage, cost: NanoUsd) {
         count(&self.calls, outcome);
         self.tokens.inc_by(usage.input.0.saturating_add(usage.output.0));
@@ -446,7 +446,7 @@ pub struct BudgetGauges {
 }
 
 impl BudgetGauges {
-    /// The lease as it stands.
+    /// Sets the lease's current amounts.
     pub fn set(&self, granted: Amount, spent: Amount, held: Amount) {
         self.granted.set(signed(granted));
         self.spent.set(signed(spent));

@@ -1,4 +1,4 @@
-//! What is counted of where callers are, and of an edge as a name server.
+//! Metrics of client geolocation and of the edge's DNS server.
 
 use std::sync::atomic::AtomicU64;
 
@@ -12,12 +12,12 @@ use crate::names;
 
 type By<M> = Family<[(&'static str, String); 1], M>;
 
-/// Places and DNS. Cheap to clone.
+/// Geolocation and DNS metrics. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct GeoMetrics {
-    /// Whether the files on disk are refused.
+    /// 1 while the files on disk are rejected.
     pub refused: Gauge,
-    /// Queries beyond their network's rate.
+    /// Queries over their network's rate limit.
     pub limited: Counter,
     connections: By<Counter>,
     queries: By<Counter>,
@@ -35,18 +35,18 @@ impl GeoMetrics {
         register(registry, names::DNS_EDGE_SHED, &self.shed);
     }
 
-    /// A caller connected from a country, which is two letters of a database.
+    /// Counts a client connection. `country` is a two-letter code from a database.
     pub fn record_connection(&self, country: Option<&str>) {
         self.connections.get_or_create(&[("country", country.unwrap_or("unknown").to_owned())]).inc();
     }
 
-    /// Queries with an outcome, from a closed list.
+    /// The counter of queries with `outcome`, which is from a closed list.
     #[must_use]
     pub fn queries(&self, outcome: &'static str) -> Counter {
         self.queries.get_or_create(&[("outcome", outcome.to_owned())]).clone()
     }
 
-    /// How an edge of the zone stands.
+    /// Sets the health and shed ratio of an edge in the zone.
     pub fn set_edge_state(&self, edge: &str, is_up: bool, shed_per_mille: u16) {
         let labels = [("edge", edge.to_owned())];
         self.up.get_or_create(&labels).set(is_up.into());

@@ -1,4 +1,4 @@
-//! What is counted of providers' keys. Names of providers and keys come from the configuration, the rest from closed lists.
+//! Metrics of provider keys. Provider and key names come from the configuration, and other labels from closed lists.
 
 use base::Name;
 use prometheus_client::metrics::counter::Counter;
@@ -11,7 +11,7 @@ use crate::names;
 
 type Labels<const N: usize> = [(&'static str, String); N];
 
-/// Handles of all keys. Cheap to clone.
+/// Metric handles of all provider keys. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct KeyMetrics {
     calls: Family<Labels<3>, Counter>,
@@ -20,44 +20,44 @@ pub struct KeyMetrics {
     remaining: Family<Labels<3>, Gauge>,
 }
 
-/// How a call ended that was made with a key.
+/// The result of a call made with a provider key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyResult {
-    /// It was served.
+    /// The call succeeded.
     Served,
-    /// The key was limited.
+    /// The provider rate-limited the key.
     Limited,
-    /// The key was refused.
+    /// The provider rejected the key.
     Refused,
-    /// The model was refused to the key.
+    /// The provider denied the model to the key.
     ModelRefused,
     /// The provider failed.
     Failed,
-    /// Its caller left or was at fault.
+    /// The client disconnected or the request was invalid.
     Other,
 }
 
-/// Why a key is left alone.
+/// The reason why a key was taken out of rotation, as a metric label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyCooldownLabel {
-    /// It was limited.
+    /// The provider rate-limited the key.
     RateLimited,
-    /// Nothing is left of a limit.
+    /// A provider quota is exhausted.
     QuotaExhausted,
-    /// It was refused.
+    /// The provider rejected the key.
     Suspended,
-    /// A model was refused to it.
+    /// The provider denied one model to the key.
     SuspendedForModel,
 }
 
-/// How a key is.
+/// The gauge values of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyLevels {
-    /// Whether it serves any model.
+    /// Whether the key serves any model.
     pub serving: bool,
-    /// Calls left, of the model with the fewest.
+    /// The lowest remaining request quota of any model.
     pub requests: Option<u64>,
-    /// Tokens left, of the model with the fewest.
+    /// The lowest remaining token quota of any model.
     pub tokens: Option<u64>,
 }
 
@@ -69,7 +69,7 @@ impl KeyMetrics {
         register(registry, names::KEY_QUOTA_REMAINING, &self.remaining);
     }
 
-    /// A call ended.
+    /// Counts a finished call.
     pub fn record_call(&self, provider: &Name, key: &Name, result: KeyResult) {
         let result = match result {
             KeyResult::Served => "served",
@@ -82,7 +82,7 @@ impl KeyMetrics {
         self.calls.get_or_create(&key_labels_with(provider, key, "result", result)).inc();
     }
 
-    /// A key is left alone from now on.
+    /// Counts the start of a key's cooldown.
     pub fn cooldowns(&self, provider: &Name, key: &Name, why: KeyCooldownLabel) {
         let why = match why {
             KeyCooldownLabel::RateLimited => "paced",
@@ -93,7 +93,7 @@ impl KeyMetrics {
         self.cooldowns.get_or_create(&key_labels_with(provider, key, "why", why)).inc();
     }
 
-    /// A key as it stands. What is left of a limit shows while that is known.
+    /// Sets a key's gauges. A remaining quota is exported only while it is known.
     pub fn set(&self, provider: &Name, key: &Name, levels: KeyLevels) {
         self.serving.get_or_create(&key_labels(provider, key)).set(i64::from(levels.serving));
         for (unit, left) in [("requests", levels.requests), ("tokens", levels.tokens)] {
@@ -106,7 +106,7 @@ impl KeyMetrics {
         }
     }
 
-    /// A key is gone.
+    /// Removes the gauges of a deleted key.
     pub fn remove(&self, provider: &Name, key: &Name) {
         self.serving.remove(&key_labels(provider, key));
         for unit in ["requests", "tokens"] {

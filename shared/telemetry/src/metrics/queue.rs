@@ -1,4 +1,4 @@
-//! What is counted of calls that wait.
+//! Queue depth and wait time metrics.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use prometheus_client::metrics::histogram::Histogram;
 
 use super::SECONDS;
 
-/// Handles of one kind of queue. Cheap to clone.
+/// Metric handles of one kind of queue. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct QueueMetrics {
     pub(super) depth: [Gauge; 2],
@@ -16,26 +16,26 @@ pub struct QueueMetrics {
 }
 
 impl Default for QueueMetrics {
-    /// Counted, and shown nowhere.
+    /// Creates handles that are not registered for export.
     fn default() -> Self {
         Self { depth: Default::default(), wait: [SECONDS(), SECONDS()] }
     }
 }
 
-/// A call that waits; it is counted until this is dropped.
+/// Counts a call in the queue depth until dropped.
 #[derive(Debug)]
 #[must_use]
 pub struct QueueDepthGuard(Gauge);
 
 impl QueueMetrics {
-    /// A call waits.
+    /// Counts a call as queued until the guard is dropped.
     pub fn enter(&self, priority: Priority) -> QueueDepthGuard {
         let depth = for_priority(&self.depth, priority);
         depth.inc();
         QueueDepthGuard(depth.clone())
     }
 
-    /// It was a call's turn after so long.
+    /// Records how long a served call waited.
     pub fn record_wait(&self, priority: Priority, time: Duration) {
         for_priority(&self.wait, priority).observe(time.as_secs_f64());
     }

@@ -1,4 +1,4 @@
-//! What is counted of credit that central asks back, at the node that asks and at the edge that gives.
+//! Metrics of credit recalls, both at the central node that requests them and at the edge that returns credit.
 
 use base::{Amount, Unit};
 use prometheus_client::metrics::counter::Counter;
@@ -8,7 +8,7 @@ use prometheus_client::registry::Registry;
 use super::register;
 use crate::names;
 
-/// Recalls by the level of their budgets. Cheap to clone.
+/// Recall counters by budget level. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct RecallMetrics {
     times: Family<[(&'static str, &'static str); 1], Counter>,
@@ -21,7 +21,7 @@ impl RecallMetrics {
         register(registry, names::LEASE_RECALLED, &self.credit);
     }
 
-    /// Of a budget of `level`, from a closed list, credit was asked back some `times`, and so much came.
+    /// Records `times` recalls that returned `credit`. `level` is from a closed list.
     pub fn record_recalls(&self, (level, unit): (&'static str, Unit), times: u64, credit: Amount) {
         if times > 0 {
             self.times.get_or_create(&[("level", level)]).inc_by(times);

@@ -1,4 +1,4 @@
-//! What is counted of scheduling across regions. Sites are at most 64, models as many as are configured.
+//! Metrics of routing across regions. There are at most 64 sites, and only configured models.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -10,7 +10,7 @@ use crate::names;
 
 type By<const N: usize, M> = Family<[(&'static str, String); N], M>;
 
-/// At an edge. Cheap to clone.
+/// An edge's region steering metrics. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct SteeringMetrics {
     attempts: By<2, Counter>,
@@ -27,13 +27,13 @@ impl SteeringMetrics {
         register(registry, names::FALLBACKS, &self.fallbacks);
     }
 
-    /// Attempts at a site for a reason.
+    /// The counter of attempts at `site` for `reason`.
     #[must_use]
     pub fn attempts(&self, site: String, reason: &'static str) -> Counter {
         self.attempts.get_or_create(&[("site", site), ("reason", reason.to_owned())]).clone()
     }
 
-    /// The site and status of every model at every site, in place of those before.
+    /// Replaces the model counts, given one site and status for each model at each site.
     pub fn set_site_models(&self, models: impl IntoIterator<Item = (String, &'static str)>) {
         self.models.clear();
         for (site, status) in models {
@@ -41,18 +41,18 @@ impl SteeringMetrics {
         }
     }
 
-    /// A call moved.
+    /// Counts a call that was hedged, re-sent or rerouted.
     pub fn record_move(&self, why: &'static str) {
         self.moves.get_or_create(&[("why", why.to_owned())]).inc();
     }
 
-    /// A call whose targets all failed was answered otherwise.
+    /// Counts a call that a fallback served after all its targets failed.
     pub fn record_fallback(&self, to: &'static str) {
         self.fallbacks.get_or_create(&[("to", to.to_owned())]).inc();
     }
 }
 
-/// At central. Cheap to clone.
+/// Central's region plan metrics. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct PlanMetrics {
     down: By<1, Gauge>,
@@ -65,7 +65,7 @@ impl PlanMetrics {
         register(registry, names::HEADROOM, &self.headroom);
     }
 
-    /// Each site's verdict, and each model's headroom now and after a loss, in place of those before.
+    /// Replaces each site's down state, and each model's headroom now and after the loss of a site.
     pub fn set_plan(
         &self,
         sites: impl Iterator<Item = (String, bool)>,

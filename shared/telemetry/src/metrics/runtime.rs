@@ -1,4 +1,4 @@
-//! What the runtime holds, read when a scraper asks.
+//! Async runtime metrics, read at scrape time.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::names;
 
-/// The tasks of the runtime that the scraper's request runs on.
+/// Reports the live tasks of the runtime that serves the scrape.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TaskCountCollector;
 

@@ -1,43 +1,43 @@
-//! One attempt as operators read it, in a record and in the debug header: with the stable codes that callers get, not with
-//! the names that nodes use among themselves.
+//! An attempt as shown in call records and the debug header, with the public error codes instead of the internal wire
+//! names.
 
 use base::{Code, Usage};
 use serde::{Serialize, Serializer};
 use wire::call::{AttemptNote, Hop};
 
-/// One attempt at one upstream, or at a node of which nothing was heard about its upstreams. Times are microseconds
-/// since the attempt began.
+/// One attempt at an upstream, or at a node that reported nothing about its upstreams. Times are microseconds since the
+/// attempt started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct AttemptRecord {
-    /// The node that tried.
+    /// The node that made the attempt.
     pub node: String,
-    /// The replica, the provider or the node that was asked.
+    /// The replica, provider or node that was called.
     pub upstream: String,
-    /// The name of the provider's key that it was asked with.
+    /// The name of the provider key used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider_key: Option<String>,
-    /// The HTTP status that the upstream answered with, when it is known.
+    /// The upstream's HTTP status, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
-    /// Why it came to nothing, when it did.
+    /// The error code, if the attempt failed.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "stable")]
     pub code: Option<Code>,
-    /// What the upstream said to a failed attempt, at most 300 characters, without what looks like a secret.
+    /// The upstream's error message, redacted and cut to 300 characters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// The usage that the upstream reported for a failed attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<Usage>,
-    /// Until a connection was in hand.
+    /// Time until a connection was available.
     pub connected_us: u32,
-    /// Until the first byte of the body; absent when none came.
+    /// Time until the first body byte. Absent if none arrived.
     pub first_byte_us: Option<u32>,
-    /// Until it ended.
+    /// Time until the attempt ended.
     pub total_us: u32,
 }
 
 impl AttemptRecord {
-    /// An attempt with what its upstream said.
+    /// Builds the record from a hop and the upstream's error note.
     #[must_use]
     pub fn new(hop: &Hop, note: Option<&AttemptNote>) -> Self {
         let message = note.map(|note| note.message.as_str()).filter(|message| !message.is_empty());
@@ -55,17 +55,17 @@ impl AttemptRecord {
         }
     }
 
-    /// The same for callers who debug: an upstream's words are for operators.
+    /// Removes the upstream's message, which is for operators only, for the client's debug header.
     #[must_use]
     pub fn without_message(self) -> Self {
         Self { message: None, ..self }
     }
 }
 
-/// A code as callers get it.
+/// Serializes an error code by its public name.
 ///
 /// # Errors
-/// The serializer's.
+/// The serializer's error.
 #[expect(clippy::ref_option, reason = "serde hands fields over by reference")]
 pub(super) fn stable<S: Serializer>(code: &Option<Code>, serializer: S) -> Result<S::Ok, S::Error> {
     code.map(Code::as_str).serialize(serializer)

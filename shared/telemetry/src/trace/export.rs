@@ -1,4 +1,4 @@
-//! Spans on their way to the collector: gathered, put on wall time, sent in batches. Nothing of this is on a call's path.
+//! The background span exporter: converts spans to wall-clock time and sends them in batches, off the request path.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,11 +13,10 @@ use tokio::sync::mpsc;
 
 use super::{FinishedSpan, SpanRole};
 
-/// Spans sent at once.
+/// Maximum spans per export.
 const MAX_BATCH: usize = 512;
-/// How long spans gather before they are sent.
+/// How long spans accumulate before an export.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
-/// The wall clock's step.
 const WALL_CLOCK_RESOLUTION: Duration = Duration::from_millis(1);
 
 pub(super) async fn run(
@@ -43,7 +42,7 @@ pub(super) async fn run(
             Err(error) => {
                 dropped.inc_by(lost as u64);
                 if !failing {
-                    tracing::warn!(%error, "traces cannot be sent; they are dropped until the collector answers");
+                    tracing::warn!(%error, "failed to export traces; dropping spans until the collector responds");
                 }
                 failing = true;
             }
@@ -59,8 +58,8 @@ async fn next(spans: &mut mpsc::Receiver<FinishedSpan>, stop: &StopToken) -> Opt
     }
 }
 
-/// Wall time of monotonic instants. One reading serves as long as it agrees with the wall clock, so that spans of one
-/// node keep their order and their distances to the microsecond.
+/// Converts monotonic instants to wall time. One reading is reused while it agrees with the wall clock, so a node's
+/// spans keep their order and spacing to the microsecond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct WallClockAnchor {
     at: Mono,
@@ -72,7 +71,7 @@ impl WallClockAnchor {
         Self { at: now, wall: Duration::from_millis(wall.as_millis()) }
     }
 
-    /// This reading, or a new one where the wall clock went another way since.
+    /// Returns this anchor, or a new one if the wall clock has drifted or jumped.
     fn resynced(self, now: Mono, wall: WallMs) -> Self {
         let fresh = Self::read(now, wall);
         if self.since_epoch(now).abs_diff(fresh.wall) <= WALL_CLOCK_RESOLUTION { self } else { fresh }

@@ -24,7 +24,7 @@ fn an_estimate_is_near_the_count_whatever_the_script() {
     }
 }
 
-/// Bytes by four, which is what is often done, is not near enough.
+/// The common rule of four bytes per token is not accurate enough.
 #[test]
 fn a_plain_ratio_of_bytes_would_fail_on_the_same_texts() {
     let fails = TEXTS.iter().filter(|(_name, text)| {
@@ -41,7 +41,7 @@ fn nothing_has_no_tokens() {
 }
 
 proptest! {
-    /// A stream's pieces estimate to what its whole does, and more of a text never to less.
+    /// Estimating in pieces equals estimating the whole text, and adding text never lowers the estimate.
     #[test]
     fn pieces_estimate_as_their_whole(text in "[a-zA-Z0-9 ,.\n{}\"ß漢字かなжα😀]{0,120}", at in 0usize..200) {
         let at = (0..=at.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);

@@ -6,10 +6,10 @@ use serde_json::json;
 use super::*;
 use crate::{Tokenizer, TokenizerId};
 
-/// A byte-level BPE of 295 tokens. Its file wants texts cut to four tokens and filled up to sixteen.
+/// A byte-level BPE of 295 tokens. Its file asks for truncation to four tokens and padding to sixteen.
 const TINY: &str = include_str!("../../fixtures/tiny.json");
 
-/// As Hugging Face's own library for Python, tokenizers 0.23.3, counts them, with another engine for expressions.
+/// The expected counts come from Hugging Face's Python library, tokenizers 0.23.3, which uses another regex engine.
 #[test]
 fn counts_are_those_of_the_reference() {
     for (text, count) in [
@@ -84,7 +84,7 @@ fn a_file_is_its_digest() {
     assert_ne!(of([1; 32]), of([2; 32]));
 }
 
-/// A stranger's text of one kind of character has as many tokens as it has, and takes no longer for it.
+/// A long run of one character class, as untrusted input may have, is counted correctly and without slowdown.
 #[test]
 fn long_runs_are_counted() {
     for (piece, pieces, count) in
@@ -102,7 +102,7 @@ fn what_panics_is_not_counted() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// What holds rest on where a text is not counted.
+    /// Holds rely on this bound when a text is not counted.
     #[test]
     fn no_text_has_more_tokens_than_its_bytes_may_come_to(text in "\\PC{0,200}") {
         let tiny = tiny();

@@ -52,7 +52,7 @@ fn two_minutes_of_failure_latch_it_until_a_human_resets_it() {
     assert!(breaker.traffic_share(at(900_000)) > 0.0);
 }
 
-/// Case B099: a probe that was cancelled, got a 400, or hangs holds nothing up.
+/// Case B099: a probe that is cancelled, gets a 400 or hangs does not block later probes.
 #[test]
 fn b099_a_probe_without_a_verdict_frees_its_slot() {
     let mut breaker = CircuitBreaker::new(BreakerOptions::default(), at(0));
@@ -75,7 +75,7 @@ fn a_burst_of_errors_takes_out_only_what_has_a_stand_in() {
 }
 
 proptest! {
-    /// Whatever was lost or came late before, and however many probes overtake the one that is answered.
+    /// Holds regardless of lost or late outcomes, and of how many probes overtake the successful one.
     #[test]
     fn half_open_is_never_stuck(steps in prop::collection::vec((0..5usize, 0..3_000u64, any::<u64>()), 0..60), takes in 0..60u64) {
         let (mut breaker, mut now, mut passes) = (CircuitBreaker::new(BreakerOptions::default(), at(0)), 0, Vec::new());

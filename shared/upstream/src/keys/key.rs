@@ -1,4 +1,4 @@
-//! One key: what it can do for a call, and what the ends of calls say of it.
+//! The state of one provider key: its availability, and how call outcomes change it.
 
 use base::{ModelName, Mono};
 
@@ -14,36 +14,36 @@ use crate::{HealthSignal, ProviderQuota};
 #[derive(Clone, Debug)]
 pub(super) struct PooledKey {
     pub(super) settings: KeySettings,
-    /// Turns it is owed, in units of one over the sum of weights.
+    /// The running counter of smooth weighted round-robin.
     pub(super) current_weight: i64,
     rates: UpstreamRates,
     outstanding: u32,
-    /// Calls up to this one were another key's of the same name.
+    /// Calls up to this serial number used an earlier key with the same name.
     pub(super) created_serial: u64,
     known: KeyHealth,
 }
 
-/// What is known of its credential.
+/// The observed health of a key's credential.
 #[derive(Clone, Debug)]
 struct KeyHealth {
-    /// Left alone until then.
+    /// End of the rate limit cooldown.
     cooldown_until: Mono,
     state: CredentialState,
     streak: RateLimitStreak,
-    /// It was refused for a model since it last served any.
+    /// Whether a model was denied since the key last served a call.
     model_denied: bool,
     models: ModelStates,
 }
 
-/// Limits without a time, in a row.
+/// Consecutive rate limit responses without `Retry-After`.
 #[derive(Clone, Copy, Debug)]
 struct RateLimitStreak {
     rounds: u32,
-    /// Calls up to this one began before the last of them, and say nothing more.
+    /// Calls up to this serial number started before the latest such response, and are ignored.
     after: u64,
 }
 
-/// What one key can do.
+/// Whether one key can accept a call.
 pub(super) enum KeyReadiness {
     Probe,
     Serve,
@@ -51,14 +51,14 @@ pub(super) enum KeyReadiness {
     Blocked(KeyBlock),
 }
 
-/// The end of a call.
+/// The outcome of a call, with its context.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CallEnd<'a> {
     pub(super) ticket: &'a KeyTicket,
     pub(super) health: HealthSignal,
     pub(super) now: Mono,
     pub(super) random: u64,
-    /// The last call that was made with any key.
+    /// The serial number of the latest call on any key.
     pub(super) last_serial: u64,
 }
 
@@ -113,7 +113,7 @@ impl PooledKey {
         }
     }
 
-    /// The call `serial` is made with it. Says when its tokens come free.
+    /// Charges call `serial` to the key. Returns when its tokens are replenished.
     pub(super) fn acquire(&mut self, serial: u64, call: KeyRequest<'_>, now: Mono, random: u64) -> Mono {
         self.outstanding = self.outstanding.saturating_add(1);
         let known = &mut self.known;
@@ -126,7 +126,7 @@ impl PooledKey {
         self.rates.settle(ticket.tokens, tokens, ticket.replenished_at);
     }
 
-    /// Whether nothing is left from now on.
+    /// Returns whether this report newly exhausts a quota.
     pub(super) fn update_quota(&mut self, model: &ModelName, quota: &ProviderQuota, now: Mono) -> bool {
         let exhausted = |known: &KeyHealth| {
             known.models.get(model).and_then(|model_state| model_state.exhausted_until(0, now)).is_some()
@@ -136,14 +136,14 @@ impl PooledKey {
         !before && exhausted(&self.known)
     }
 
-    /// An answer of the call `serial` began.
+    /// Records that the response to the ticket's call started.
     pub(super) fn record_response(&mut self, ticket: &KeyTicket) {
         self.known.record_success(ticket);
         self.known.state = self.known.state.on_response(ticket.serial);
         self.known.models.change(&ticket.model, |state| state.on_response(ticket.serial));
     }
 
-    /// Whether it is left alone from now on.
+    /// Releases a slot. Returns the cause if this starts a cooldown.
     pub(super) fn end(&mut self, end: CallEnd<'_>) -> Option<CooldownCause> {
         self.outstanding = self.outstanding.saturating_sub(1);
         let (model, now) = (&end.ticket.model, end.now);
@@ -188,7 +188,7 @@ impl KeyHealth {
         }
     }
 
-    /// Until when it is away, and why, the weightiest first.
+    /// The end time of each kind of cooldown, most severe first.
     fn cooldowns(&self, model: &ModelName) -> [(CooldownCause, Mono); 3] {
         let until = |state: CredentialState| state.suspended().unwrap_or(Mono::ZERO);
         let model_state = self.models.get(model).map_or(Mono::ZERO, |model_state| until(model_state.state));
@@ -199,7 +199,6 @@ impl KeyHealth {
         ]
     }
 
-    /// The key served a call.
     const fn record_success(&mut self, ticket: &KeyTicket) {
         self.model_denied = false;
         if ticket.serial > self.streak.after {
@@ -230,14 +229,14 @@ impl KeyHealth {
             }
             HealthSignal::ModelForbidden => {
                 of_model = HealthSignal::AuthRejected;
-                // Of a model that was refused before it tells nothing new about others.
+                // A repeated denial of the same model is no evidence about other models.
                 let first = !self.models.is_denied(&ticket.model);
                 let again = first && std::mem::replace(&mut self.model_denied, true);
                 if again { HealthSignal::AuthRejected } else { HealthSignal::Unknown }
             }
             HealthSignal::ModelMissing => {
                 of_model = HealthSignal::AuthRejected;
-                // Who says so knows the key.
+                // The provider accepted the credential in order to give this response.
                 HealthSignal::Good
             }
             HealthSignal::AuthRejected => {

@@ -1,5 +1,4 @@
-//! What is known of a key for one model: whether its provider lets it have the model, and what it said to be left of the
-//! key's limits there.
+//! Per-model state of a key: whether the provider allows the model, and the remaining quota that it reported.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +7,14 @@ use base::{ModelName, Mono};
 use super::state::CredentialState;
 use crate::{ProviderQuota, QuotaRemainder};
 
-/// Models of which something is known; of more, nothing is kept. Names come from the configuration, which has seldom as many.
+/// Maximum models tracked per key. The names come from the configuration, which seldom has this many.
 const MAX_MODELS: usize = 1_024;
 
-/// By model; one that is not here serves.
+/// State by model. A model without an entry is available.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ModelStates(BTreeMap<ModelName, KeyModelState>);
 
-/// What is known for one model.
+/// The state of a key for one model.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeyModelState {
     pub(super) state: CredentialState,
@@ -25,7 +24,7 @@ pub(super) struct KeyModelState {
     output: Option<QuotaWindow>,
 }
 
-/// What is left of one limit, until it is whole again.
+/// The remainder of one quota, valid until it resets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct QuotaWindow {
     pub(super) remaining: u64,
@@ -41,7 +40,7 @@ impl ModelStates {
         self.0.iter()
     }
 
-    /// Changes the state, if there is one.
+    /// Updates the model's state if it has an entry.
     pub(super) fn change(
         &mut self,
         model: &ModelName,
@@ -52,12 +51,12 @@ impl ModelStates {
         }
     }
 
-    /// Whether the key is refused for the model, as far as is known.
+    /// Whether the key is suspended or being probed for the model.
     pub(super) fn is_denied(&self, model: &ModelName) -> bool {
         self.get(model).is_some_and(|entry| entry.state != CredentialState::Accepted)
     }
 
-    /// Makes room to know something of a model.
+    /// Returns the model's entry, creating it if needed. Returns `None` if the table is full even after pruning.
     pub(super) fn get_or_insert(&mut self, model: &ModelName, now: Mono) -> Option<&mut KeyModelState> {
         if self.0.len() >= MAX_MODELS && !self.0.contains_key(model) {
             self.0.retain(|_model, entry| entry.has_data(now));
@@ -74,7 +73,7 @@ impl ModelStates {
         }))
     }
 
-    /// The provider said what is left.
+    /// Records the quota that the provider reported.
     pub(super) fn update_quota(&mut self, model: &ModelName, quota: &ProviderQuota, now: Mono) {
         if *quota == ProviderQuota::default() {
             return;
@@ -96,8 +95,8 @@ impl ModelStates {
 }
 
 impl KeyModelState {
-    /// Until when the key is left alone for a call of so many tokens: it has used up what it may, or the call needs more
-    /// than is left. How a call's tokens split into input and output is not known here.
+    /// Returns the reset time if a quota is exhausted or too low for a call of `tokens`. The call's split into input
+    /// and output tokens is not known here.
     pub(super) fn exhausted_until(&self, tokens: u64, now: Mono) -> Option<Mono> {
         let needs = [(self.requests, 1), (self.tokens, tokens.max(1)), (self.input, 1), (self.output, 1)];
         let short =

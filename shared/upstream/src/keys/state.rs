@@ -1,4 +1,4 @@
-//! Whether a provider takes a key's credential, at all or for one model.
+//! The suspension state machine of a key's credential, overall or for one model.
 
 use base::Mono;
 
@@ -7,16 +7,16 @@ use crate::HealthSignal;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CredentialState {
-    /// As far as is known, it does.
+    /// The provider accepts the credential, as far as is known.
     Accepted,
-    /// It refused it.
+    /// The provider rejected the credential.
     Suspended { until: Mono, round: u32 },
-    /// A call finds out; another may once this one is `stale`.
+    /// One call is probing. Another may start after `stale`.
     Probing { serial: u64, stale: Mono, round: u32 },
 }
 
 impl CredentialState {
-    /// Until when no call may be made.
+    /// The time until which no call may use the credential.
     pub(super) const fn suspended(self) -> Option<Mono> {
         match self {
             Self::Accepted => None,
@@ -24,7 +24,7 @@ impl CredentialState {
         }
     }
 
-    /// The call `serial` is made.
+    /// Transition when call `serial` starts.
     pub(super) fn on_call_start(self, serial: u64, now: Mono, random: u64) -> Self {
         match self {
             Self::Accepted => Self::Accepted,
@@ -34,19 +34,19 @@ impl CredentialState {
         }
     }
 
-    /// An answer of the call `serial` began.
+    /// Transition when the response to call `serial` starts.
     pub(super) fn on_response(self, serial: u64) -> Self {
         self.on_call_end(serial, HealthSignal::Good, Mono::ZERO, 0)
     }
 
-    /// The call `serial` showed this. What calls show that began before a suspension says nothing about its end.
+    /// Transition when call `serial` ends. Calls that started before a suspension cannot lift it.
     pub(super) fn on_call_end(self, serial: u64, health: HealthSignal, now: Mono, random: u64) -> Self {
         let suspended =
             |round| Self::Suspended { until: now + SUSPENSION_BACKOFF.delay(round, random), round };
         match (self, health) {
             (Self::Accepted, HealthSignal::AuthRejected) => suspended(0),
             (Self::Probing { serial: probe, round, .. }, health) if probe == serial => match health {
-                // A provider that limits a key knows it.
+                // A rate limit response proves that the credential is valid.
                 HealthSignal::Good | HealthSignal::RateLimited(_) => Self::Accepted,
                 HealthSignal::AuthRejected => suspended(round.saturating_add(1)),
                 HealthSignal::Unknown

@@ -26,17 +26,17 @@ fn model(name: &str) -> ModelName {
     name.parse().unwrap()
 }
 
-/// What they can do for a call of model `m`.
+/// The availability for a call of model `m`.
 fn offer(keys: &KeyPool, tokens: u64, tried: &[Name], now: Mono) -> KeyAvailability {
     keys.availability(KeyRequest { model: &model("m"), tokens }, tried, now)
 }
 
-/// Takes a call of model `m`.
+/// Acquires a key for a call of model `m`.
 fn take(keys: &mut KeyPool, tokens: u64, tried: &[Name], now: Mono, random: u64) -> Option<KeyTicket> {
     keys.acquire(KeyRequest { model: &model("m"), tokens }, tried, now, random)
 }
 
-/// One call of a model that ends as told; the key that it was made with.
+/// Runs one call of a model that ends with `health`, and returns the key used.
 fn call_of(of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> String {
     let ticket = keys.acquire(KeyRequest { model: &model(of), tokens: 0 }, &[], now, 0).unwrap();
     keys.end(&ticket, health, now, 0);
@@ -47,7 +47,7 @@ fn two() -> KeyPool {
     KeyPool::new(&terms(&[("a", 1), ("b", 1)]))
 }
 
-/// One call that ends as told; the key that it was made with.
+/// Runs one call that ends with `health`, and returns the key used.
 fn call(keys: &mut KeyPool, now: Mono, health: HealthSignal) -> String {
     call_of("m", keys, now, health)
 }
@@ -118,7 +118,7 @@ fn a_limit_without_a_time_slows_its_key_twice_as_long_each_time_until_it_serves(
     let mut keys = KeyPool::new(&terms(&[("a", 1)]));
     let paced =
         |ms| KeyAvailability::Blocked(KeyBlock { until: at(ms), reason: KeyBlockReason::RateLimited });
-    // Calls that were under way together are limited together.
+    // Concurrent calls that are rate-limited count as one backoff round.
     let tickets: Vec<_> = (0..4).map(|_call| take(&mut keys, 0, &[], at(0), 0).unwrap()).collect();
     for ticket in &tickets {
         keys.end(ticket, HealthSignal::RateLimited(None), at(0), 0);
@@ -129,7 +129,7 @@ fn a_limit_without_a_time_slows_its_key_twice_as_long_each_time_until_it_serves(
     let late = take(&mut keys, 0, &[], at(3_000), 0).unwrap();
     call(&mut keys, at(3_000), HealthSignal::RateLimited(None));
     assert_eq!(offer(&keys, 0, &[], at(3_000)), paced(7_000));
-    // One that began before says nothing about what came after.
+    // A call that started earlier does not reset the backoff.
     keys.end(&late, HealthSignal::Good, at(3_001), 0);
     call(&mut keys, at(7_000), HealthSignal::RateLimited(None));
     assert_eq!(offer(&keys, 0, &[], at(7_000)), paced(15_000));
@@ -182,7 +182,7 @@ fn two_models_forbidden_in_a_row_suspend_a_key_for_all_and_a_success_between_the
     assert_eq!(away(&keys), None);
     call_of("n", &mut keys, at(0), HealthSignal::ModelForbidden);
     assert_eq!(away(&keys), Some(at(10_000)));
-    // A model that was refused before tells nothing new: the next call finds out.
+    // A repeated denial of the same model is no new evidence; the next call decides.
     call_of("m", &mut keys, at(10_000), HealthSignal::ModelForbidden);
     call_of("p", &mut keys, at(10_000), HealthSignal::Good);
     assert_eq!(away(&keys), None);
@@ -265,7 +265,7 @@ fn what_is_known_of_models_is_bounded() {
         keys.end(&ticket, HealthSignal::Good, at(number), 0);
         assert!(keys.status(at(0))[0].models.len() <= 1_024);
     }
-    // What is past made room for what is not.
+    // Expired entries were pruned to make room.
     assert!(keys.status(at(3_000))[0].models.iter().any(|of| of.model == model("m2000")));
 }
 
@@ -296,7 +296,7 @@ fn a_key_that_went_and_came_back_owes_nothing_to_its_old_calls() {
 }
 
 proptest! {
-    /// However many keys and whichever weights, each serves its share of any number of calls, within one turn of each key.
+    /// For any keys and weights, each key serves its share of calls, to within one round.
     #[test]
     fn shares_follow_weights(weights in proptest::collection::vec(1u32..20, 1..6), calls in 1u32..400) {
         let names = ["a", "b", "c", "d", "e"];
@@ -313,8 +313,8 @@ proptest! {
         }
     }
 
-    /// Whatever happens: no key that is kept away is used but as a probe, one that can serve is found, no key has more calls
-    /// than it may, and after the longest wait every key serves again.
+    /// Invariants: a blocked key is used only as a probe, an available key is always found, no key exceeds its
+    /// concurrency limit, and every key recovers after the longest cooldown.
     #[test]
     fn no_key_serves_that_may_not_and_each_comes_back(
         steps in proptest::collection::vec((0u64..30_000, 0u8..12, any::<u64>()), 0..80),

@@ -1,4 +1,4 @@
-//! Who is next, against a plain list that is searched whole each time.
+//! Compares the serving order with a reference model that scans a plain list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ fn batch_yields_until_it_has_aged_and_then_takes_its_turn() {
     queue.enqueue(waiter("b", 1), "third", at(3)).unwrap();
     let next = queue.next(at(10_000), |_what| Ok::<_, ResourceId>(())).unwrap();
     assert_eq!((next.item, next.priority), ("second", Priority::Interactive));
-    // Its tenant's turn is before that of the one served last.
+    // Its tenant's tag is lower than that of the call served last.
     let next = queue.next(at(10_000), |_what| Ok::<_, ResourceId>(())).unwrap();
     assert_eq!((next.item, next.priority, next.waited), ("batch", Priority::Batch, Duration::from_secs(10)));
     assert_eq!(served(&mut queue, at(10_000)), Some("third"));
@@ -87,7 +87,7 @@ fn who_is_served_with_what_others_cannot_use_leaves_their_shares_as_they_are() {
 }
 
 proptest! {
-    /// The list: of all that wait and can be served, the least by class, tag, tenant and arrival.
+    /// The reference picks the smallest servable call by class, tag, tenant and arrival.
     #[test]
     fn it_serves_whom_the_plain_list_says(steps in proptest::collection::vec(step(), 1..200)) {
         let (mut queue, mut list, mut now) = (WeightedFairQueue::new(BOUNDS), ReferenceQueue::default(), at(0));
@@ -126,7 +126,8 @@ proptest! {
         }
     }
 
-    /// Tenants that keep waiting get what their weights say, within a call each, whatever others come and go.
+    /// Backlogged tenants are served in proportion to their weights, to within one call each, regardless of other
+    /// traffic.
     #[test]
     fn shares_follow_weights(
         weights in proptest::collection::vec(1u32..20, 2..5), others in proptest::collection::vec(0u8..4, 40..300),
@@ -155,7 +156,7 @@ proptest! {
         }
     }
 
-    /// However much comes before it, a batch call is served once it has aged and each tenant had its share of turns.
+    /// Under any load, a batch call is served once it has aged and each tenant has had its share.
     #[test]
     fn nobody_waits_for_ever(weight in 1u32..10, rivals in proptest::collection::vec(1u32..10, 1..5)) {
         let mut queue = WeightedFairQueue::new(QueueLimits { total: 100, per_tenant: 20, ..BOUNDS });
@@ -215,14 +216,14 @@ struct ReferenceEntry {
     what: u32,
 }
 
-/// What a call is told to lack that cannot be served.
+/// The resource that an unservable call waits for.
 fn lack_of(what: u32) -> ResourceId {
     ResourceId(u64::from(what % 3))
 }
 
 impl ReferenceQueue {
     fn join(&mut self, waiter: QueueRequest, turn: QueueEntryId, since: Mono) {
-        // The last weight that a tenant was told of counts.
+        // A tenant's most recent weight applies.
         for one in self.waiting.iter_mut().filter(|one| one.waiter.tenant == waiter.tenant) {
             one.waiter.weight = waiter.weight;
         }
@@ -269,7 +270,7 @@ impl ReferenceQueue {
         of(self.tags.get(&(lack, one.waiter.tenant.clone()))).max(of(self.clocks.get(&lack)))
     }
 
-    /// What nobody lacks is forgotten.
+    /// Prunes resources without waiters.
     fn rest(&mut self) {
         let lacked: BTreeSet<_> = self.waiting.iter().map(|one| one.waiter.resource).collect();
         self.clocks.retain(|lack, _clocks| lacked.contains(lack));

@@ -1,14 +1,14 @@
-//! Which replica is removed for being slow (RES-1).
+//! Outlier detection: ejects a replica that is slow (RES-1).
 //!
-//! A slow replica still serves, and removing it loads the others. So at most a third are out, and none is removed
-//! when most are slow: that is overload.
+//! A slow replica still serves, and ejecting it adds load to the others. So at most a third are ejected, and none is
+//! when most are slow, which indicates overload.
 
 use base::Mono;
 
 use super::ReplicaState;
 use crate::{OutcomeWindow, TripReason};
 
-/// Outcomes in its window before a replica is compared with its peers.
+/// Outcomes required in a replica's window before it is compared with its peers.
 const MIN_SAMPLES: u64 = 5;
 
 pub(super) fn find(members: &[ReplicaState], now: Mono) -> Option<(usize, TripReason)> {
@@ -22,7 +22,7 @@ pub(super) fn find(members: &[ReplicaState], now: Mono) -> Option<(usize, TripRe
     let peers = || serving().filter(|(other, _)| *other != index).map(|(_, member)| member);
     let mean = peers().map(|peer| peer.slowdown).sum::<f64>() / (count - 1) as f64;
     let variance = peers().map(|peer| (peer.slowdown - mean).powi(2)).sum::<f64>() / (count - 1) as f64;
-    // Peers that are much alike must not make an outlier of a small difference.
+    // Floor the deviation, so that near-identical peers do not turn a small difference into an outlier.
     let deviation = variance.sqrt().max(mean / 2.0);
     let window = worst.breaker.window();
     if worst.slowdown > (mean + 3.0 * deviation).max(1.5)

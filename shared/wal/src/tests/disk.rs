@@ -1,4 +1,4 @@
-//! A disk in memory that keeps synced and unsynced bytes apart, and can crash, fill up, fail and rot.
+//! An in-memory disk that separates synced from unsynced bytes, and can crash, fill up, fail and corrupt data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use runtime::{BoxFuture, Disk, DiskFile, DiskLock, Host, Lock, OpenMode};
 use tokio::sync::Notify;
 
-/// Sectors persist or not, each on its own.
+/// In a crash, each sector persists or is lost independently.
 const SECTOR: usize = 64;
 
 #[derive(Clone, Debug, Default)]
@@ -50,7 +50,7 @@ impl Inode {
     }
 }
 
-/// A small generator for choices that a crash makes.
+/// A small random generator for crash outcomes.
 fn draw(state: &mut u64) -> bool {
     *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     *state >> 63 == 1
@@ -63,7 +63,7 @@ impl MemDisk {
         Host::from_parts(parts)
     }
 
-    /// Power is lost: unsynced sectors and names stay or go, as `seed` draws.
+    /// Simulates power loss: `seed` decides which unsynced sectors and directory entries survive.
     pub(super) fn crash(&self, mut seed: u64) {
         let mut inner = self.0.inner.lock();
         for inode in &mut inner.inodes {
@@ -92,7 +92,7 @@ impl MemDisk {
         inner.fail_syncs = false;
     }
 
-    /// Every change after `ops` more never returns.
+    /// After `ops` more mutations, every further one hangs.
     pub(super) fn halt_after(&self, ops: u32) {
         let mut inner = self.0.inner.lock();
         inner.halt_after = Some(inner.ops + ops);
@@ -110,7 +110,7 @@ impl MemDisk {
         self.0.inner.lock().fail_syncs = true;
     }
 
-    /// A disk of its own with the same contents.
+    /// An independent disk with the same contents.
     pub(super) fn copy(&self) -> Self {
         let copy = Self::default();
         *copy.0.inner.lock() = self.0.inner.lock().clone();

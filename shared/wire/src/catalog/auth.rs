@@ -1,36 +1,33 @@
-//! How a credential makes us known to a provider. No secret is here: edges hold this, too.
+//! Authentication schemes of providers. These types contain no secrets, because every edge holds them.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A scheme of authentication.
+/// The scheme by which a credential is presented to an upstream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Auth {
-    /// In the header that the provider's dialect has for it.
+    /// The standard header of the provider's dialect.
     #[default]
     Dialect,
-    /// As a bearer token (RFC 6750 §2.1).
+    /// A bearer token (RFC 6750 §2.1).
     Bearer,
-    /// In a header.
+    /// A custom header.
     Header {
-        /// Its name, in lower case.
+        /// In lower case.
         name: String,
-        /// What stands before the credential.
+        /// Prepended to the credential.
         prefix: String,
     },
-    /// In the query.
-    Query {
-        /// The parameter's name.
-        name: String,
-    },
-    /// By an access token for client credentials.
+    /// A query parameter.
+    Query { name: String },
+    /// An access token from the client credentials grant.
     Oauth2(Oauth2),
-    /// By a signature of each request.
+    /// An HMAC signature of each request.
     Hmac(Hmac),
-    /// By AWS Signature Version 4.
+    /// AWS Signature Version 4.
     Sigv4(Sigv4),
-    /// By a token that we sign.
+    /// A token signed by the gateway.
     Jwt(Jwt),
 }
 
@@ -41,7 +38,6 @@ pub struct Oauth2 {
     pub token_url: String,
     /// Further parameters of the grant, such as `scope` and `audience`.
     pub params: BTreeMap<String, String>,
-    /// Where the credential goes.
     pub client_auth: ClientAuth,
 }
 
@@ -49,24 +45,24 @@ pub struct Oauth2 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientAuth {
-    /// By HTTP Basic.
+    /// HTTP Basic authentication.
     Basic,
-    /// In the body.
+    /// Parameters in the request body.
     Post,
 }
 
-/// HMAC-SHA256 of a text about the request. The credential is the secret, or `KEY_ID:SECRET` where a template names `key_id`.
+/// An HMAC-SHA256 signature of the request. The credential is the secret, or `KEY_ID:SECRET` if a template uses
+/// `key_id`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hmac {
-    /// Template of what is signed.
+    /// Template of the string to sign.
     pub sign: String,
     /// Templates of the headers that carry the signature, by their names in lower case.
     pub headers: BTreeMap<String, String>,
-    /// How the signature is written.
     pub encoding: SignatureEncoding,
 }
 
-/// Bytes as text (RFC 4648).
+/// The text encoding of a signature (RFC 4648).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SignatureEncoding {
@@ -88,15 +84,14 @@ pub struct Sigv4 {
 /// A JSON Web Token (RFC 7519).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Jwt {
-    /// How it is signed.
     pub algorithm: JwtAlgorithm,
     /// The `kid` of its header.
     pub key_id: Option<String>,
-    /// Its claims beside `iat`, `exp` and `jti`.
+    /// Claims other than `iat`, `exp` and `jti`.
     pub claims: BTreeMap<String, String>,
-    /// For how many seconds it holds.
     pub lifetime_s: u32,
-    /// Where it is exchanged for an access token (RFC 7523 §2.1); `None`: it is the bearer token itself.
+    /// The endpoint that exchanges the JWT for an access token (RFC 7523 §2.1). With `None`, the JWT is the bearer
+    /// token.
     pub token_url: Option<String>,
 }
 

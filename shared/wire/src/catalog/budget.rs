@@ -6,30 +6,30 @@ use serde::{Deserialize, Serialize};
 use super::{CreditPolicy, Threshold};
 use crate::calendar::BudgetTimeZone;
 
-/// Whose calls a budget pays for.
+/// The calls that a budget pays for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BudgetScope {
-    /// All of a tenant's.
+    /// All calls of a tenant.
     Tenant(TenantName),
-    /// One application's.
+    /// All calls of one application.
     App(TenantName, Name),
-    /// One key's.
+    /// All calls of one key.
     Key(Name),
-    /// A tenant's that name this scenario.
+    /// A tenant's calls that name this scenario.
     Scenario(TenantName, Name),
-    /// Those that this model, or a model of this group, answers; of one tenant or of all.
+    /// Calls served by this model or by a model of this group, of one tenant or of all.
     Model(Option<TenantName>, ModelName),
-    /// Every attempt that this provider may bill, answered or not, whoever calls.
+    /// Every attempt that this provider may bill, successful or not, from any caller.
     Provider(Name),
-    /// A tenant's, or one of its applications', each end user's from an account of their own.
+    /// The calls of a tenant or one of its applications, with a separate account per end user.
     EachUser(TenantName, Option<Name>),
-    /// Only the attempts that this provider may bill although they gave no answer.
+    /// Only the failed attempts that this provider may still bill.
     Overhead(Name),
 }
 
 impl BudgetScope {
-    /// Its level, as metrics and records spell it.
+    /// The scope's level in metrics and records.
     #[must_use]
     pub const fn level(&self) -> &'static str {
         match self {
@@ -44,7 +44,7 @@ impl BudgetScope {
     }
 }
 
-/// The span after which a budget starts anew.
+/// The period after which a budget resets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Window {
@@ -58,48 +58,40 @@ pub enum Window {
     Total,
     /// Each minute.
     Minute,
-    /// Never: what was spent comes free again as time passes, so that no span of this length spends more than the limit.
-    Rolling {
-        /// How long the span is.
-        seconds: u32,
-    },
+    /// A sliding window: the budget refills continuously, and no span of this length spends more than the limit.
+    Rolling { seconds: u32 },
 }
 
-/// What becomes of calls that a budget's credit does not cover.
+/// The handling of calls that a budget's credit does not cover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BudgetMode {
-    /// They wait a moment, and are refused: never overspent.
+    /// Calls wait briefly for credit and are then rejected, so holds never exceed the limit.
     #[default]
     Strict,
-    /// They are made and counted beside the credit; what is spent decides by [`Threshold`]s.
+    /// Calls proceed and are counted separately from the credit. [`Threshold`]s act on the amount spent.
     Soft {
-        /// The most that calls of one edge may need together without credit while it hears nothing of central.
+        /// The maximum that one edge's calls may need without credit while central is unreachable.
         overdraft: Amount,
     },
 }
 
-/// A budget.
+/// A spending limit on a set of calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Budget {
-    /// Given by central, never reused.
+    /// Assigned by central, never reused.
     pub id: BudgetId,
-    /// Its name.
     pub name: Name,
-    /// Whose calls it pays for.
     pub scope: BudgetScope,
-    /// What it counts.
     pub unit: Unit,
-    /// When it starts anew.
     pub window: Window,
-    /// Where its days and months begin at midnight.
+    /// The time zone in which days and months start.
     pub zone: BudgetTimeZone,
-    /// What may be spent in one window.
+    /// Maximum spending per window.
     pub limit: Amount,
-    /// What becomes of calls that its credit does not cover.
     pub mode: BudgetMode,
-    /// What happens before the limit is reached, and at it, in ascending order.
+    /// Actions taken as spending approaches or reaches the limit, in ascending order.
     pub thresholds: Vec<Threshold>,
-    /// How long an edge should be able to spend without central, in milliseconds; longer strands more.
+    /// The time for which an edge should be able to spend without central. A longer horizon strands more credit.
     pub horizon_ms: u32,
     /// Queueing, lowered output caps and standing credit.
     #[serde(default)]
@@ -119,7 +111,7 @@ impl Budget {
         self.window.at(at, &self.zone)
     }
 
-    /// The first instant behind `window`; `None` when it never ends.
+    /// The first instant after `window`; `None` if it never ends.
     #[must_use]
     pub fn window_end(&self, window: WindowId) -> Option<WallMs> {
         self.window.end(window, &self.zone)

@@ -1,17 +1,17 @@
-//! The API that an upstream speaks: what it is sent, and what its answers are read as.
+//! Dialects: the upstream APIs that requests are written in and responses are parsed as.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Operation, Transport};
 
-/// The API an upstream speaks.
+/// The API of an upstream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Dialect {
     /// OpenAI's HTTP API and its many compatible servers.
     #[default]
     Openai,
-    /// Anthropic's Messages API and the servers that speak like it.
+    /// Anthropic's Messages API and compatible servers.
     Anthropic,
     /// Google's Gemini API.
     Gemini,
@@ -36,7 +36,7 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// All of them.
+    /// All dialects.
     pub const ALL: [Self; 12] = [
         Self::Openai,
         Self::Anthropic,
@@ -52,7 +52,7 @@ impl Dialect {
         Self::TritonGrpc,
     ];
 
-    /// Whether it has words for an operation.
+    /// Whether the dialect supports an operation.
     #[must_use]
     pub const fn supports(self, operation: Operation) -> bool {
         use Operation::{Chat, Embeddings, Infer, Rerank, Speech, Transcriptions};
@@ -66,7 +66,7 @@ impl Dialect {
         }
     }
 
-    /// Whether it is spoken over a transport.
+    /// Whether the dialect can be used over a transport.
     #[must_use]
     pub fn supports_transport(self, transport: Transport) -> bool {
         self == Self::Mapped || transport == if self.is_grpc() { Transport::Grpc } else { Transport::Http }
@@ -78,7 +78,7 @@ impl Dialect {
         matches!(self, Self::KserveGrpc | Self::TritonGrpc)
     }
 
-    /// Its name in files and records.
+    /// The name in files and records.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

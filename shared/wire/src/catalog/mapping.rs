@@ -1,4 +1,4 @@
-//! A private JSON API as its operator describes it: templates of what it is sent, and JSON Pointers (RFC 6901) into what it answers.
+//! An operator's description of a custom JSON API: request templates, and JSON Pointers (RFC 6901) into responses.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Operation;
 
-/// What [`Mapping::call`] may name for an operation. But for conversations, it must name the first.
+/// The placeholders that [`Mapping::call`] may use for an operation. Except for chat, the first is required.
 #[must_use]
 pub const fn placeholders(operation: Operation) -> &'static [&'static str] {
     match operation {
@@ -36,10 +36,10 @@ const CALL_PLACEHOLDERS: [&str; 16] = [
     "user",
 ];
 
-/// What [`Mapping::message`] and [`Mapping::turn`] may name.
+/// The placeholders that [`Mapping::message`] and [`Mapping::turn`] may use.
 pub const TURN_PLACEHOLDERS: [&str; 2] = ["role", "text"];
 
-/// An API of one operation.
+/// The description of a custom API for one operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mapping {
     /// The request's body: JSON whose strings are templates.
@@ -48,110 +48,106 @@ pub struct Mapping {
     pub message: String,
     /// Template of one turn of `{{prompt}}`.
     pub turn: String,
-    /// What it calls `system`, `user` and `assistant`, where not so.
+    /// The API's names for `system`, `user` and `assistant`, where they differ.
     pub roles: BTreeMap<String, String>,
-    /// Where a whole answer says what.
+    /// Pointers into a non-streaming response.
     pub answer: ResponsePointers,
-    /// `None`: it gives whole answers only.
+    /// `None` if the API does not stream.
     pub stream: Option<StreamMapping>,
-    /// What its finish reasons mean.
+    /// The meaning of each of the API's finish reasons.
     pub finish: BTreeMap<String, MappedFinish>,
-    /// `None`: its errors look like OpenAI's.
+    /// `None` if errors have OpenAI's format.
     pub error: Option<ErrorMapping>,
-    /// How its values are written.
     pub encoding: PayloadEncoding,
 }
 
 impl Mapping {
-    /// Whether it answers a call with a stream, which was or was not `wanted`.
+    /// Whether the API responds with a stream, given whether one was `requested`.
     #[must_use]
     pub fn streams(&self, requested: bool) -> bool {
         self.stream.as_ref().is_some_and(|stream| requested || stream.always)
     }
 }
 
-/// How values are written.
+/// The serialization format of a mapped API's bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PayloadEncoding {
-    /// As JSON.
     #[default]
     Json,
-    /// As MessagePack.
     Msgpack,
 }
 
-/// Where an answer, or an event of a stream, says what.
+/// JSON Pointers to the values in a response or a stream event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResponsePointers {
     /// The text: a string, or a list of them.
     pub text: String,
-    /// Thoughts, in the same form.
+    /// Reasoning text, in the same form.
     #[serde(rename = "thought")]
     pub reasoning: Option<String>,
-    /// Why it ended.
+    /// The finish reason.
     pub finish: Option<String>,
     /// Tokens of the whole prompt.
     pub input_tokens: Option<String>,
-    /// Of these, those read from a cache.
+    /// The input tokens that were read from a cache.
     pub cached_tokens: Option<String>,
-    /// Tokens of the whole answer so far.
+    /// Cumulative output tokens.
     pub output_tokens: Option<String>,
 }
 
-/// An API's streams.
+/// The stream format of a mapped API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamMapping {
-    /// How events are strung together.
     pub framing: MappedFraming,
-    /// Where an event says what.
+    /// Pointers into each event.
     pub event: ResponsePointers,
-    /// Where `true` says that an event's text is no part of the answer.
+    /// Pointer to a flag. If it is `true`, the event's text is not part of the response.
     pub skip: Option<String>,
     /// Whether each event repeats the text before it.
     pub cumulative: bool,
-    /// The payload that says that the answer is whole.
+    /// The payload that marks the stream as complete.
     pub end_mark: Option<String>,
-    /// Whether a body that ends in good order says so.
+    /// Whether a clean end of the body marks the stream as complete.
     pub ends_with_body: bool,
-    /// Whether the API gives no whole answers.
+    /// Whether the API always streams.
     pub always: bool,
 }
 
-/// How events are strung together.
+/// The way a stream's events are delimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MappedFraming {
     /// Server-sent events.
     Sse,
-    /// One a line.
+    /// One event per line.
     Ndjson,
-    /// Objects of one array.
+    /// The elements of one JSON array.
     JsonArray,
-    /// One in each message of a transport that has messages.
+    /// One event per message of a message-based transport.
     Messages,
 }
 
-/// Why an answer ended.
+/// The meaning of a mapped API's finish reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MappedFinish {
-    /// The model was done.
+    /// The model finished.
     Stop,
-    /// It came to its cap.
+    /// The output cap was reached.
     Length,
-    /// It was held back.
+    /// A content filter stopped the output.
     ContentFilter,
-    /// It has not ended.
+    /// The response has not ended yet.
     Unfinished,
 }
 
-/// An API's errors, whichever HTTP status they come with.
+/// The error format of a mapped API, for any HTTP status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorMapping {
-    /// Where their words are.
+    /// Pointer to the error message.
     pub message: String,
-    /// Where their code is; `None`: words alone make an error.
+    /// Pointer to the error code. With `None`, any message is an error.
     pub code: Option<String>,
     /// The HTTP status that each code stands for; 200 is no error.
     pub status: BTreeMap<String, u16>,

@@ -1,8 +1,8 @@
-//! What a model can be asked to do.
+//! The operations that models support.
 
 use serde::{Deserialize, Serialize};
 
-/// What a model does. It grows at its end.
+/// A kind of request that a model serves. New variants go at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Operation {
@@ -16,24 +16,24 @@ pub enum Operation {
     Moderations,
     /// Orders documents by their relevance.
     Rerank,
-    /// Draws images.
+    /// Generates images.
     Images,
-    /// Changes images.
+    /// Edits images.
     ImageEdits,
-    /// Writes down speech.
+    /// Transcribes audio.
     Transcriptions,
-    /// Writes down speech in English.
+    /// Transcribes audio into English.
     Translations,
-    /// Speaks a text.
+    /// Synthesizes speech.
     Speech,
     /// Holds a session over a WebSocket.
     Realtime,
-    /// Turns tensors into tensors.
+    /// Runs inference on tensors.
     Infer,
 }
 
 impl Operation {
-    /// All of them.
+    /// All operations.
     pub const ALL: [Self; 12] = [
         Self::Chat,
         Self::Embeddings,
@@ -49,7 +49,7 @@ impl Operation {
         Self::Infer,
     ];
 
-    /// Its path in OpenAI's API, or at the servers that extend that.
+    /// The path in OpenAI's API, or at servers that extend it.
     #[must_use]
     pub const fn openai_path(self) -> Option<&'static str> {
         Some(match self {
@@ -68,7 +68,7 @@ impl Operation {
         })
     }
 
-    /// Its name in files, metrics and records.
+    /// The name in files, metrics and records.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -87,31 +87,31 @@ impl Operation {
         }
     }
 
-    /// Whether it writes text up to a cap of tokens that its call carries.
+    /// Whether the operation generates text up to a token cap in the request.
     #[must_use]
     pub const fn is_capped(self) -> bool {
         matches!(self, Self::Chat | Self::Completions)
     }
 
-    /// Whether it makes text of a recording.
+    /// Whether the operation converts audio to text.
     #[must_use]
     pub const fn takes_audio(self) -> bool {
         matches!(self, Self::Transcriptions | Self::Translations)
     }
 
-    /// Whether it makes images.
+    /// Whether the operation generates or edits images.
     #[must_use]
     pub const fn generates_images(self) -> bool {
         matches!(self, Self::Images | Self::ImageEdits)
     }
 
-    /// Whether its calls are `multipart/form-data`.
+    /// Whether requests are `multipart/form-data`.
     #[must_use]
     pub const fn is_multipart(self) -> bool {
         self.takes_audio() || matches!(self, Self::ImageEdits)
     }
 
-    /// Whether its streams are of server-sent events; others are of their protocol's own messages.
+    /// Whether streams use server-sent events. Other operations stream their protocol's own messages.
     #[must_use]
     pub const fn uses_sse(self) -> bool {
         !matches!(self, Self::Realtime | Self::Infer)

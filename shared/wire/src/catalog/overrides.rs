@@ -1,4 +1,4 @@
-//! Where an upstream's requests differ from those of its dialect.
+//! Deviations of an upstream's requests from its dialect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,26 +7,25 @@ use serde::{Deserialize, Serialize};
 
 use super::{Operation, UnpricedPolicy};
 
-/// Paths, headers, and members of the body's outermost object. Paths go behind the upstream's root, and may name `{{model}}`.
+/// Overrides of paths, headers and top-level body fields. Paths are appended to the upstream's base URL and may use
+/// `{{model}}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestOverrides {
-    /// Of conversations.
     pub chat_path: Option<String>,
-    /// Of conversations that are streamed; `None`: as `chat_path`.
+    /// Path of streaming chat requests; defaults to `chat_path`.
     pub stream_path: Option<String>,
-    /// Of embeddings.
     pub embeddings_path: Option<String>,
-    /// Of other operations, by their names.
+    /// Paths of other operations, by operation name.
     pub paths: BTreeMap<String, String>,
-    /// Sent with each request, by their names in lower case.
+    /// Headers sent with each request, by lower-case name.
     pub headers: BTreeMap<String, String>,
-    /// The one member in which it takes the output cap, for which OpenAI's API has two.
+    /// The field that carries the output cap, for which OpenAI's API has two.
     pub cap_field: Option<String>,
-    /// Members of conversations that have another name there.
+    /// Fields of chat requests to rename.
     pub rename: BTreeMap<String, String>,
-    /// Members of conversations that are not sent.
+    /// Fields of chat requests to remove.
     pub remove: BTreeSet<String>,
-    /// Members that each conversation is sent with, as JSON.
+    /// Fields to set in every chat request, with their values as JSON.
     pub set: BTreeMap<String, String>,
     /// The policy for a caller's fields that have no price.
     #[serde(default)]
@@ -34,7 +33,7 @@ pub struct RequestOverrides {
 }
 
 impl RequestOverrides {
-    /// The path that they give an operation.
+    /// The overridden path of an operation, if any.
     #[must_use]
     pub fn path(&self, operation: Operation, stream: bool) -> Option<&String> {
         match operation {
@@ -44,13 +43,13 @@ impl RequestOverrides {
         }
     }
 
-    /// Whether they say anything of the body.
+    /// Whether any override affects the body.
     #[must_use]
     pub fn changes_body(&self) -> bool {
         self.cap_field.is_some() || !self.rename.is_empty() || !self.remove.is_empty() || !self.set.is_empty()
     }
 
-    /// These, and those of `below` where these say nothing.
+    /// Merges with `below`; these overrides take precedence.
     #[must_use]
     pub fn merged_over(&self, below: &Self) -> Self {
         let (above, below) = (self.clone(), below.clone());

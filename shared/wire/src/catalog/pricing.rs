@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Model, Provider};
 
-/// Request members that select a service tier.
+/// Request fields that select a service tier.
 pub const TIER_FIELDS: [&str; 3] = ["service_tier", "serviceTier", "speed"];
 
 /// The names by which [`UnpricedPolicy::allowed`] refers to fields and tools.
@@ -40,7 +40,7 @@ pub struct DefaultPrices {
 /// The policy for request fields that would raise the price, or change the model or the output cap, and have no price.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnpricedPolicy {
-    /// `None`: as the provider's, or else [`UnpricedAction::Drop`].
+    /// `None` inherits the provider's action, or else [`UnpricedAction::Drop`].
     pub action: Option<UnpricedAction>,
     /// Fields and tools that are sent whatever `action` is.
     pub allowed: BTreeSet<String>,
@@ -66,7 +66,7 @@ impl UnpricedPolicy {
         if self.allowed.contains(field) { UnpricedAction::Allow } else { self.action.unwrap_or_default() }
     }
 
-    /// This policy over that of `below`. A policy with its own action inherits no exceptions.
+    /// Merges this policy over `below`. A policy with its own action inherits no exceptions.
     #[must_use]
     pub fn merged_over(&self, below: &Self) -> Self {
         match self.action {
@@ -98,7 +98,7 @@ impl Model {
         }
     }
 
-    /// The most input tokens of one image: `image_tokens`, or else the maximum of the model's family.
+    /// The maximum input tokens of one image: `image_tokens`, or else the maximum of the model's family.
     #[must_use]
     pub fn image_bound(&self) -> Tokens {
         self.image_tokens.unwrap_or_else(|| {
@@ -117,7 +117,7 @@ const MAX_IMAGE_TOKENS: u64 = 48_169;
 /// Qwen-VL's default limit of 16,384 patches, and the marks around an image.
 const OPEN_MODEL_IMAGE_TOKENS: u64 = 16_400;
 
-/// The most tokens of one image by a part of the model's name, as of December 2026. The first match counts.
+/// The maximum tokens of one image by a substring of the model's name, as of December 2026. The first match applies.
 const IMAGE_TOKENS: [(&str, u64); 6] = [
     // 4,784 patches, and the marks around an image.
     ("claude", 4_800),

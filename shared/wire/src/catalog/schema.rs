@@ -1,30 +1,26 @@
-//! What a model declares that it takes and gives. What it does not declare is not checked.
+//! A model's declared inputs and outputs. Anything undeclared is not validated.
 
 use serde::{Deserialize, Serialize};
 
-/// What a model takes and gives.
+/// The declared inputs and outputs of a model.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelSchema {
-    /// JSON Schema of the JSON that its server is sent.
+    /// JSON Schema of the requests sent to the model's server.
     pub request: Option<String>,
-    /// JSON Schema of its server's whole answers.
+    /// JSON Schema of the server's non-streaming responses.
     pub response: Option<String>,
-    /// The tensors that it takes.
     pub inputs: Vec<TensorSpec>,
-    /// The tensors that it gives.
     pub outputs: Vec<TensorSpec>,
-    /// The only recordings that it takes.
+    /// The only audio format that the model accepts.
     pub wav: Option<WavSpec>,
 }
 
-/// One of a model's tensors.
+/// The declaration of an input or output tensor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TensorSpec {
-    /// Its name.
     pub name: String,
-    /// What its elements are.
     pub datatype: Datatype,
-    /// Its dimensions, that of the batch included; -1 stands for any.
+    /// The dimensions, including the batch dimension; -1 matches any size.
     pub shape: Vec<i64>,
     /// Whether a call may leave it out.
     pub optional: bool,
@@ -52,7 +48,7 @@ pub enum Datatype {
 }
 
 impl Datatype {
-    /// All of them.
+    /// All data types.
     pub const ALL: [Self; 14] = [
         Self::Bool,
         Self::Uint8,
@@ -70,7 +66,7 @@ impl Datatype {
         Self::Bytes,
     ];
 
-    /// Its name in the protocol.
+    /// The name in the protocol.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -91,7 +87,7 @@ impl Datatype {
         }
     }
 
-    /// Bytes of one element; `None` where each has its own length.
+    /// The size of one element in bytes; `None` if it is variable.
     #[must_use]
     pub const fn width(self) -> Option<usize> {
         match self {
@@ -104,18 +100,17 @@ impl Datatype {
     }
 }
 
-/// Uncompressed sound.
+/// A format of uncompressed audio.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WavSpec {
-    /// How a sample is written.
     pub sample: SampleFormat,
-    /// Samples a second; `None`: any.
+    /// Sample rate in Hz; `None` accepts any.
     pub rate: Option<u32>,
     /// Channels; `None`: any.
     pub channels: Option<u16>,
 }
 
-/// How a sample is written, little-endian.
+/// The encoding of an audio sample, little-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SampleFormat {

@@ -1,4 +1,4 @@
-//! How a group chooses among its models, where their order does not say it (RTE-6).
+//! Scoring, by which a group ranks its models instead of using their listed order (RTE-6).
 
 use std::collections::BTreeMap;
 
@@ -8,26 +8,26 @@ use serde::{Deserialize, Serialize};
 /// One part of a model's score.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ScoreTerm {
-    /// As the operator rates it.
+    /// The operator's rating.
     Quality,
-    /// How soon its answers have begun lately.
+    /// Recent time to first byte.
     Latency,
-    /// What the call is expected to cost there.
+    /// The call's expected cost.
     Cost,
-    /// How few of its attempts have failed lately.
+    /// Recent success rate of attempts.
     Health,
-    /// Whether it answered the call's conversation last.
+    /// Whether the model served the previous turn of the conversation.
     Affinity,
-    /// How few calls wait for its first byte.
+    /// The number of calls waiting for a first byte; fewer is better.
     Queue,
 }
 
 impl ScoreTerm {
-    /// Each of them.
+    /// All terms.
     pub const ALL: [Self; 6] =
         [Self::Quality, Self::Latency, Self::Cost, Self::Health, Self::Affinity, Self::Queue];
 
-    /// As files spell it.
+    /// The name in configuration files.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -41,24 +41,24 @@ impl ScoreTerm {
     }
 }
 
-/// How much terms count against each other; those that are absent do not. At least one is above 0.
+/// The relative weights of the terms. Absent terms have weight 0, and at least one weight is positive.
 pub type ScoreWeights = BTreeMap<ScoreTerm, u16>;
 
-/// What a group's models are scored by.
+/// The scoring settings of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupScoring {
-    /// For tenants that have none of their own.
+    /// The weights for tenants that set none of their own.
     pub score_weights: ScoreWeights,
-    /// Those that differ from [`ModelRating::default`].
+    /// Ratings that differ from [`ModelRating::default`].
     pub ratings: BTreeMap<ModelName, ModelRating>,
 }
 
-/// What an operator says of a model in one group.
+/// An operator's rating of a model within one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelRating {
-    /// How good it is at what the group is for, 0 to 100.
+    /// The model's quality for the group's purpose, 0 to 100.
     pub quality: u8,
-    /// Its share of calls against others of the same score, from 1.
+    /// The model's share of calls among models of equal score; at least 1.
     pub weight: u32,
 }
 

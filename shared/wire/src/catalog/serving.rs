@@ -1,4 +1,4 @@
-//! How a model's servers are chosen, watched and placed (RTE-7, RES-1, RES-5, RES-7, PLC-3).
+//! Load balancing, health checking and placement of a model's servers (RTE-7, RES-1, RES-5, RES-7, PLC-3).
 
 use std::collections::BTreeSet;
 
@@ -7,31 +7,30 @@ use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Model, Replica, Residency};
 
-/// How the names of replicas begin that placement started.
+/// The name prefix of replicas that placement started.
 pub const PLACED_PREFIX: &str = "placed-";
 
-/// How a model's servers are used.
+/// The load balancing, health check and placement settings of a model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServingPolicy {
-    /// Without it calls go to the nearest healthy region, however busy that is.
+    /// Without a speed profile, calls go to the nearest healthy region regardless of its load.
     pub speed: Option<SpeedProfile>,
-    /// How a region chooses among its replicas.
     pub balance: BalancePolicy,
-    /// Limit of the 99th percentile of first bytes, in milliseconds.
+    /// Limit on the 99th percentile of the time to first byte.
     pub slow_ms: u32,
-    /// Whether a late call may be sent to a second region.
+    /// Whether a slow call may be hedged to a second region.
     pub hedge: bool,
-    /// Whether idle and failed replicas are asked for an inference of one token.
+    /// Whether idle and failed replicas are health-checked with a one-token inference.
     pub probe: bool,
-    /// After how many seconds of failing a replica stays out until an operator returns it.
+    /// A replica that fails for this long stays out of service until an operator returns it.
     pub latch_after_s: Option<u32>,
-    /// What else keeps its calls from a site until an operator returns that.
+    /// Alarms that take a site out of service for this model until an operator returns it.
     pub latch_on: BTreeSet<LatchAlarm>,
     /// Path of a replica's Prometheus metrics.
     pub metrics_path: Option<String>,
-    /// Their port, where it is not the API's.
+    /// Port of the metrics, if it differs from the API's.
     pub metrics_port: Option<u16>,
-    /// What a replica needs, where the mesh starts them.
+    /// The resources that a replica needs, if the mesh starts the replicas.
     pub placement: Option<ResourceProfile>,
 }
 
@@ -52,40 +51,40 @@ impl Default for ServingPolicy {
     }
 }
 
-/// What was measured of one replica, and of a usual call. Only `output_tokens` may be 0.
+/// The measured speed of one replica and the size of a typical call. Only `output_tokens` may be 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpeedProfile {
-    /// Milliseconds until the first token of a short input.
+    /// Time to first token (TTFT) for a short input.
     pub first_token_ms: u32,
-    /// Input tokens that it reads in a second.
     pub prefill_tokens_per_s: u32,
-    /// Output tokens that it writes for one call in a second.
+    /// Output rate of a single call.
     pub decode_tokens_per_s: u32,
-    /// Calls that it serves at once.
+    /// Concurrent calls that a replica serves.
     pub slots: u32,
-    /// Input of a usual call.
+    /// Input of a typical call.
     pub input_tokens: u32,
-    /// Output of a usual call.
+    /// Output of a typical call.
     pub output_tokens: u32,
 }
 
-/// How a region chooses among its replicas.
+/// The load balancing policy among a region's replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BalancePolicy {
-    /// The one that has the call's prefix until it is saturated, else the least uncached input in flight.
+    /// The replica that has the call's prefix cached, unless it is saturated; otherwise the one with the least uncached
+    /// input in flight.
     #[default]
     Affinity,
     /// The fewest calls in flight.
     LeastOutstanding,
-    /// The most free GPU memory, as servers tell it.
+    /// The most free GPU memory, as the servers report it.
     Headroom,
 }
 
 impl BalancePolicy {
-    /// Each of them.
+    /// All policies.
     pub const ALL: [Self; 3] = [Self::Affinity, Self::LeastOutstanding, Self::Headroom];
 
-    /// As files spell it.
+    /// The name in configuration files.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -96,20 +95,20 @@ impl BalancePolicy {
     }
 }
 
-/// A kind of failure that a human may want to look at before calls return.
+/// A kind of failure that an operator may want to review before traffic returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LatchAlarm {
-    /// Central's verdict that a region is down.
+    /// Central declared a region down.
     RegionDown,
-    /// A site keeps reporting more tokens than its calls can have had.
+    /// A site repeatedly reports more tokens than its calls can have used.
     Overbilling,
 }
 
 impl LatchAlarm {
-    /// Each of them.
+    /// All alarms.
     pub const ALL: [Self; 2] = [Self::RegionDown, Self::Overbilling];
 
-    /// As files spell it.
+    /// The name in configuration files.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -128,16 +127,17 @@ pub struct ResourceProfile {
     pub cache_gb: u32,
     /// Seconds from start to ready.
     pub load_s: u32,
-    /// Whether it must bear the loss of any one region.
+    /// Whether the model must survive the loss of any one region.
     pub critical: bool,
-    /// Where it may run.
+    /// The regions where it may run.
     pub regions: Residency,
-    /// Handed to drivers; replicas of another are replaced one by one.
+    /// Passed to drivers. Replicas of another version are replaced one by one.
     pub version: Name,
 }
 
 impl Model {
-    /// The provider that takes what its replicas cannot, with its rates `at` a time. Only a model whose speed and price are known has one.
+    /// The provider that takes the overflow of the replicas, with its rates at time `at`. Requires a known speed and
+    /// price.
     #[must_use]
     pub fn overflow(&self, at: WallMs) -> Option<(&Name, Rates)> {
         Some((self.serving.speed.and(self.provider.as_ref())?, self.price.as_ref()?.at(at)?.rates))
@@ -159,7 +159,8 @@ impl Catalog {
         self.models.get(model).is_some_and(|model| model.serving.placement.is_some())
     }
 
-    /// Gives models the placed replicas that they have in `current`: no file and no old epoch knows what runs.
+    /// Carries over the placed replicas from `current`, because files and old epochs do not know which replicas are
+    /// running.
     pub fn keep_placed(&mut self, current: &Self) {
         let changed = current.models.diff(&self.models).map(|model| model.key.clone());
         for name in changed.collect::<Vec<_>>() {

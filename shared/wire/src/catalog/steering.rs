@@ -1,4 +1,4 @@
-//! Where a tenant's calls may go, and what it prefers among those places (SEC-2, GEO-3, RTE-6).
+//! A tenant's data residency and routing preferences (SEC-2, GEO-3, RTE-6).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,27 +9,27 @@ use serde::{Deserialize, Serialize};
 
 use super::ScoreWeights;
 
-/// Stands for the country of an address that no database knows.
+/// The country of an address that is in no database.
 pub const UNKNOWN_COUNTRY: &str = "unknown";
 
-/// The regions that a call never leaves; by default it is bound to none. Cheap to clone.
+/// The regions that a call must stay in; unrestricted by default. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Residency(Option<Arc<BTreeSet<RegionName>>>);
 
 impl Residency {
-    /// Whether a call may be in `region`. What is in no known region takes no bound calls.
+    /// Whether a call may be processed in `region`. An unknown region is allowed only for unrestricted calls.
     #[must_use]
     pub fn allows<'a>(&self, region: impl Into<Option<&'a RegionName>>) -> bool {
         self.regions().is_none_or(|regions| region.into().is_some_and(|region| regions.contains(region)))
     }
 
-    /// Its regions; `None`: all.
+    /// The allowed regions; `None` allows all.
     #[must_use]
     pub fn regions(&self) -> Option<&BTreeSet<RegionName>> {
         self.0.as_deref()
     }
 
-    /// What both allow.
+    /// The regions that both allow.
     #[must_use]
     pub fn intersect(&self, other: &Self) -> Self {
         match self.regions() {
@@ -52,16 +52,16 @@ impl fmt::Display for Residency {
     }
 }
 
-/// How a tenant's calls are steered.
+/// A tenant's residency rules and routing preferences.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantSteering {
-    /// Of all its calls.
+    /// Applies to all calls of the tenant.
     pub residency: Residency,
-    /// What narrows that for callers in a country (ISO 3166-1, or [`UNKNOWN_COUNTRY`]).
+    /// Further restrictions by the client's country (ISO 3166-1, or [`UNKNOWN_COUNTRY`]).
     pub countries: BTreeMap<String, Residency>,
-    /// What it would pay for a first byte that comes a second sooner.
+    /// The amount that the tenant would pay to get the first byte one second sooner.
     pub second_worth: Option<NanoUsd>,
-    /// What it wants of the models of groups that score them, in place of what those say.
+    /// Overrides the score weights of scored groups.
     pub score_weights: Option<ScoreWeights>,
 }
 
@@ -74,7 +74,8 @@ impl TenantSteering {
             .map_or_else(|| self.residency.clone(), |narrower| self.residency.intersect(narrower))
     }
 
-    /// The residency of work that some caller left in `region`: that of every country whose callers may have.
+    /// The residency of work stored in `region` by a client of unknown country: the intersection of all country rules
+    /// that allow `region`.
     #[must_use]
     pub fn of_work_in(&self, region: &RegionName) -> Residency {
         self.countries

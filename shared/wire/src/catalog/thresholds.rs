@@ -1,60 +1,55 @@
-//! What happens to calls before a budget is exhausted, and at its limit.
+//! Budget thresholds: actions on calls as spending approaches or reaches the limit.
 
 use base::{Name, TenantName, Tokens};
 use serde::{Deserialize, Serialize};
 
-/// What happens once so much of a budget is spent.
+/// An action that applies once a given share of a budget is spent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Threshold {
-    /// From which share of the limit on, in thousandths.
+    /// The share of the limit from which the action applies, in thousandths.
     pub at_per_mille: u16,
-    /// What happens.
     pub action: ThresholdAction,
-    /// Keys whose calls it does not concern.
+    /// Keys that are exempt.
     pub except_keys: Vec<Name>,
-    /// Tenants whose calls it does not concern.
+    /// Tenants that are exempt.
     pub except_tenants: Vec<TenantName>,
 }
 
-/// What a threshold does to calls.
+/// The effect of a threshold on calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ThresholdAction {
-    /// Their answers say how much is spent.
+    /// Responses report how much is spent.
     Warn,
-    /// They are made cheaper, and their answers say so.
+    /// Calls are made cheaper, and their responses report this.
     Downgrade {
-        /// Most output tokens of one answer.
+        /// Maximum output tokens of one response.
         output_cap: Option<Tokens>,
-        /// Only the cheapest of the route's models may answer.
+        /// Only the route's cheapest model may serve.
         cheapest: bool,
     },
-    /// They are refused.
+    /// Calls are rejected.
     Refuse,
-    /// They are made cheaper, by features that are off too, and their answers say so. Calls that cannot do without one are
-    /// refused.
+    /// Like `Downgrade`, and features are turned off too. Calls that require one of them are rejected.
     Restrict {
-        /// Most output tokens of one answer.
+        /// Maximum output tokens of one response.
         output_cap: Option<Tokens>,
-        /// Only the cheapest of the route's models may answer.
+        /// Only the route's cheapest model may serve.
         cheapest: bool,
-        /// Features that are off.
+        /// The disabled features.
         off: Vec<CallFeature>,
     },
 }
 
-/// What a call may use beyond a plain answer.
+/// A request feature that a threshold can turn off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CallFeature {
-    /// Tools.
     Tools,
-    /// More than one answer.
+    /// More than one choice (`n`).
     Choices,
     /// Reasoning beyond a low effort.
     Reasoning,
-    /// Images.
     Images,
-    /// Sound.
     Audio,
 }
 
@@ -62,7 +57,7 @@ impl CallFeature {
     /// Every feature.
     pub const ALL: [Self; 5] = [Self::Tools, Self::Choices, Self::Reasoning, Self::Images, Self::Audio];
 
-    /// Its name in files, headers and records.
+    /// The name in files, headers and records.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

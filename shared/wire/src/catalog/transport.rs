@@ -1,22 +1,22 @@
-//! What carries a call to an upstream, as the scheme of its URL says.
+//! Transports to upstreams, selected by the URL scheme.
 
-/// What carries a call.
+/// The protocol that carries a call to an upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
-    /// HTTP/1.1, or HTTP/2 where TLS agrees on it.
+    /// HTTP/1.1, or HTTP/2 if TLS negotiates it.
     Http,
     /// The gRPC service of KServe V2.
     Grpc,
     /// WebSocket messages (RFC 6455).
     WebSocket,
-    /// Messages on TCP, each behind its length in four bytes, big-endian.
+    /// Messages on TCP, each prefixed with its length as four big-endian bytes.
     Tcp,
     /// A ZeroMQ REQ socket.
     Zmq,
 }
 
 impl Transport {
-    /// That of a URL, and whether it has TLS.
+    /// The transport of a URL, and whether it uses TLS.
     #[must_use]
     pub fn from_url(url: &str) -> Option<(Self, bool)> {
         Some(match url.split_once("://")?.0 {
@@ -32,13 +32,13 @@ impl Transport {
         })
     }
 
-    /// Whether its requests have a path of the operator's choice.
+    /// Whether requests have a configurable path.
     #[must_use]
     pub const fn has_paths(self) -> bool {
         matches!(self, Self::Http | Self::WebSocket)
     }
 
-    /// Whether a connection serves more than one call. Of the others, closing is the only way to cancel a call.
+    /// Whether connections are reused. On other transports, closing the connection is the only way to cancel a call.
     #[must_use]
     pub const fn is_pooled(self) -> bool {
         matches!(self, Self::Http | Self::Grpc)

@@ -1,43 +1,43 @@
-//! The datagram that every edge sends to every other four times a second. The latest wins, and none is sent again.
+//! The load report that every edge sends to every other as a datagram, four times a second. The latest wins, and none
+//! is retransmitted.
 
 use base::{ModelName, Name};
 use serde::{Deserialize, Serialize};
 
 use super::{PoolId, PoolLoadReport};
 
-/// One datagram. What does not fit into one is sent in several of the same sequence.
+/// One datagram of a load report. A larger report is split into several with the same sequence number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadDatagram {
-    /// Rises with each round on a connection.
+    /// Increases with each round on a connection.
     pub sequence: u64,
-    /// Its sender hears nothing of its receiver: the link is cut one way.
+    /// The sender receives nothing from the recipient: the link is broken in one direction.
     pub receives_nothing: bool,
     /// At most [`LoadDatagram::MAX_SIGNALS`].
     pub signals: Vec<LoadSignal>,
 }
 
 impl LoadDatagram {
-    /// So many fit into the smallest packet that QUIC allows (RFC 9000, section 14).
+    /// This many signals fit into the smallest packet that QUIC allows (RFC 9000, section 14).
     pub const MAX_SIGNALS: usize = 22;
 }
 
-/// What an edge says of its region's servers.
+/// One measurement of the servers in the sender's region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LoadSignal {
-    /// To other regions: how busy a pool is.
+    /// Sent to other regions: the load of a pool.
     Load(PoolId, PoolLoadReport),
-    /// Within the region: what this edge has at a replica that it uses, or still has calls at.
+    /// Sent within the region: this edge's calls at a replica that it uses or still has calls at.
     InFlight {
-        /// Its [`replica_key`].
+        /// The replica's [`replica_key`].
         replica: u64,
-        /// Calls.
         calls: u32,
-        /// Microseconds that it takes to read their uncached input.
+        /// Time needed to prefill the uncached input of these calls.
         prefill_us: u32,
     },
 }
 
-/// A replica's short name (FNV-1a).
+/// A compact identifier of a replica (FNV-1a).
 #[must_use]
 pub fn replica_key(model: &ModelName, replica: &Name) -> u64 {
     let bytes = model.as_str().bytes().chain([0]).chain(replica.as_str().bytes());

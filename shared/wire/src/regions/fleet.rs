@@ -1,22 +1,21 @@
-//! A region's GPUs and the replicas that placement runs on them, as the edge with the driver tells central.
+//! A region's GPUs and placed replicas, as reported to central by the edge that runs the driver.
 
 use base::{ModelName, Name, RegionName, WallMs};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Replica;
 
-/// A region's machines.
+/// A region's GPU nodes and the replicas on them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fleet {
-    /// GPUs of each node.
+    /// Number of GPUs of each node.
     pub nodes: Vec<u8>,
     /// Memory of each GPU, in GB.
     pub gpu_gb: u32,
-    /// What a GPU costs here, in percent of the usual.
+    /// The cost of a GPU in this region, as a percentage of the baseline.
     pub cost_percent: u16,
-    /// What runs.
     pub replicas: Vec<PlacedReplica>,
-    /// What keeps it from being as wanted, in words.
+    /// Descriptions of problems that keep the fleet from reaching its goal.
     #[serde(rename = "troubles")]
     pub problems: Vec<String>,
 }
@@ -24,22 +23,20 @@ pub struct Fleet {
 /// A replica that a driver was asked to start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacedReplica {
-    /// Of which model.
     pub model: ModelName,
-    /// Of which version of it.
+    /// The model's version.
     pub version: Name,
-    /// Its name, unique in the mesh.
+    /// Unique in the mesh.
     pub name: Name,
-    /// Root of its API; empty until it is known.
+    /// Base URL of the API; empty until it is known.
     pub url: String,
-    /// How far it is.
     pub stage: ReplicaStage,
-    /// When it was started.
+    /// Start time.
     pub since: WallMs,
 }
 
 impl PlacedReplica {
-    /// As the configuration has it.
+    /// Converts to the configuration's form of a replica.
     #[must_use]
     pub fn replica(&self, region: &RegionName) -> Replica {
         Replica {
@@ -55,19 +52,19 @@ impl PlacedReplica {
     }
 }
 
-/// How far a placed replica is.
+/// The lifecycle stage of a placed replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaStage {
-    /// It loads, and has not answered yet.
+    /// Loading; has not responded yet.
     Starting,
-    /// It has answered, and is to get calls.
+    /// Has responded and should receive calls.
     Ready,
-    /// It is to get no more, and is stopped after its last.
+    /// Receives no new calls, and is stopped after the last one ends.
     Draining,
 }
 
-/// GPUs that hold a model's weights and cache: a power of two, as tensor parallelism asks.
+/// The number of GPUs needed for a model's weights and cache: a power of two, as tensor parallelism requires.
 #[must_use]
 pub fn gpus_for(weights_gb: u32, cache_gb: u32, gpu_gb: u32) -> Option<u8> {
     let memory = u64::from(weights_gb) + u64::from(cache_gb);

@@ -1,7 +1,7 @@
-//! Which number stands for which site, pool and class.
+//! Numeric IDs of sites, pools and classes.
 //!
-//! What stays keeps its number, and a number that came free is given again as late as possible, so nodes whose legends
-//! differ for a moment do not mistake each other. What finds no number is served without a plan, nearest first.
+//! An existing entry keeps its ID, and a freed ID is reused as late as possible, so nodes whose maps differ briefly do
+//! not misinterpret each other. Anything that gets no ID is served without a plan, nearest site first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -55,7 +55,7 @@ impl From<SiteName> for String {
     }
 }
 
-/// The numbers in force.
+/// The current IDs of sites, pools and classes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdMap {
     sites: IdAllocator<SiteName>,
@@ -64,7 +64,7 @@ pub struct IdMap {
 }
 
 impl IdMap {
-    /// Numbers what `catalog` has, and the regions of `edges`.
+    /// Assigns IDs to the sites, pools and classes of `catalog` and to the regions of `edges`, and frees all others.
     pub fn reassign<'a>(&mut self, catalog: &'a Catalog, edges: impl Iterator<Item = &'a RegionName>) {
         let models = || {
             catalog
@@ -86,19 +86,19 @@ impl IdMap {
         self.classes.reassign(classes, u16::MAX.into());
     }
 
-    /// A site's number.
+    /// A site's ID.
     #[must_use]
     pub fn site(&self, name: &SiteName) -> Option<Site> {
         Site::new((*self.sites.given.get(name)?).into())
     }
 
-    /// A region's number.
+    /// A region's ID.
     #[must_use]
     pub fn region(&self, name: &RegionName) -> Option<Site> {
         self.site(&SiteName::Region(name.clone()))
     }
 
-    /// A provider's number.
+    /// A provider's ID.
     #[must_use]
     pub fn provider(&self, name: &Name) -> Option<Site> {
         self.site(&SiteName::Provider(name.clone()))
@@ -123,7 +123,7 @@ impl IdMap {
         })
     }
 
-    /// The pool of a model that has replicas, or is to have some.
+    /// The pool of a model that has replicas or uses placement.
     #[must_use]
     pub fn pool(&self, model: &ModelName) -> Option<PoolId> {
         self.pools.given.get(model).copied().map(PoolId)
@@ -134,7 +134,7 @@ impl IdMap {
         self.pools.given.iter().map(|(model, number)| (model, PoolId(*number)))
     }
 
-    /// The class of a pool's calls with a residency; one that no plan has, if there is none.
+    /// The class of a pool's calls with this residency. If there is none, an ID that no plan contains.
     #[must_use]
     pub fn class(&self, pool: PoolId, residency: &Residency) -> ClassId {
         ClassId(self.classes.given.get(&(pool, residency.clone())).copied().unwrap_or(u16::MAX))

@@ -1,5 +1,6 @@
-//! What is said on the stream that every edge keeps to every central node: a [`EdgeObservations`] up each second, a [`PlanUpdate`] down
-//! when there is news. So a new leader needs no time to learn, and any node can tell operators how regions are.
+//! Messages on the stream that every edge keeps to every central node: [`EdgeObservations`] from the edge every second,
+//! and a [`PlanUpdate`] from central on changes. A new leader therefore needs no time to learn, and any node can report
+//! the regions' status to operators.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,60 +12,59 @@ use super::{
 };
 use crate::catalog::{Catalog, Replica};
 
-/// What one edge sees.
+/// One edge's view of the mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EdgeObservations {
-    /// Its configuration.
+    /// The version of its configuration.
     pub epoch: Epoch,
-    /// Its plan.
+    /// The version of its plan.
     pub plan: Stamp,
-    /// Round trips that QUIC measured, in microseconds; to a provider, that to the nearest relay.
+    /// Round-trip times measured by QUIC. For a provider, the time to the nearest relay.
     pub rtts_us: BTreeMap<Site, u32>,
-    /// Regions of which no edge answers.
+    /// Regions in which no edge responds.
     pub silent: SiteSet,
-    /// By pool.
     pub pools: BTreeMap<PoolId, PoolObservations>,
-    /// Replicas of its region that it gives no calls.
+    /// Replicas in its region that it has ejected.
     pub outages: Vec<ReplicaOutage>,
-    /// What is to be latched since it keeps reporting more tokens than calls can have had.
+    /// Targets to latch because they repeatedly report more tokens than their calls can have used.
     pub overbilling: Vec<Latch>,
-    /// Its region's GPUs, if it has their driver.
+    /// Its region's GPUs, if this edge runs their driver.
     pub fleet: Option<Fleet>,
 }
 
-/// What one edge sees of one pool.
+/// One edge's view of one pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolObservations {
     /// Demand and outcomes.
     pub report: EdgeReport,
-    /// Of its own region's replicas.
+    /// Load of the replicas in its own region.
     pub load: Option<PoolLoadReport>,
-    /// Percent of GPU memory in use at the fullest of those that tell it.
+    /// The highest GPU memory usage among the replicas that report it.
     pub memory_percent: Option<u8>,
-    /// Sites that are not simply up.
+    /// Sites whose status is not `Up`.
     pub unhealthy_sites: BTreeMap<Site, SiteStatus>,
 }
 
-/// What an edge thinks of a site.
+/// An edge's health state for a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SiteStatus {
-    /// It gets all its calls.
+    /// Gets its full share of calls.
     Up,
-    /// It gets a quarter, and a probe every 200 ms until it has answered five in a row.
+    /// Gets a quarter of its calls, and a probe every 200 ms until five in a row succeed.
     Suspect,
-    /// It gets none.
+    /// Gets no calls.
     Down,
-    /// It gets a probe a second; five answers in a row bring it back, unless it flaps.
+    /// Gets one probe per second. Five successes in a row bring it back, unless it is flapping.
     Probing,
-    /// It gets a tenth, and all within a minute; doubt sets it back to a quarter.
+    /// Ramps from a tenth to all of its calls within a minute. New suspicion sets it back to a quarter.
     Ramping,
-    /// It gets none until a human says so (RES-7).
+    /// Gets no calls until an operator returns it (RES-7).
     Latched,
 }
 
 impl SiteStatus {
-    /// As metrics and tables spell it.
+    /// The name in metrics and tables.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -78,31 +78,27 @@ impl SiteStatus {
     }
 }
 
-/// A replica whose breaker is not closed.
+/// A replica whose circuit breaker is not closed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReplicaOutage {
-    /// Of which model.
     pub model: ModelName,
-    /// Which.
     pub replica: Name,
-    /// The rule that took it out; `None`: it failed for so long that it is to be latched.
+    /// The rule that ejected it; `None` if it has failed for so long that it should be latched.
     #[serde(rename = "why")]
     pub reason: Option<String>,
 }
 
-/// What gets no calls until an operator returns it (RES-7).
+/// A target that is out of service until an operator returns it (RES-7).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Latch {
-    /// Where.
     pub site: SiteName,
-    /// Of which model.
     pub model: ModelName,
-    /// `None`: all that serves it there.
+    /// `None` covers everything that serves the model at the site.
     pub replica: Option<Name>,
 }
 
 impl Latch {
-    /// Whether it leaves nothing of its model at its site to take calls, alone or with others of `all`.
+    /// Whether this latch, alone or with others in `all`, leaves nothing to serve its model at its site.
     pub fn closes_site<'a>(&self, all: &(impl Iterator<Item = &'a Self> + Clone), catalog: &Catalog) -> bool {
         let is_latched = |replica: &Replica| {
             all.clone()
@@ -124,37 +120,34 @@ impl std::fmt::Display for Latch {
     }
 }
 
-/// Central's news for one edge.
+/// An update of the traffic plan, from central to one edge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanUpdate {
-    /// `None`: as before on this stream.
+    /// `None` if unchanged on this stream.
     pub metadata: Option<PlanMetadata>,
-    /// The plan.
     pub update: TableUpdate,
     /// Milliseconds since the plan was made.
     pub age_ms: u64,
 }
 
-/// The plan, given the one before it on the stream.
+/// The traffic table, relative to the previous one on the stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TableUpdate {
-    /// The first.
+    /// The first table on the stream.
     Full(TrafficTable),
-    /// The next.
+    /// The difference from the previous table.
     Delta(TableDelta),
-    /// A majority still stands by it.
+    /// The table is unchanged, and a majority still confirms it.
     Current,
 }
 
-/// What comes with the plan and seldom changes.
+/// Rarely changing data that accompanies the plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanMetadata {
-    /// What its numbers stand for.
     pub ids: IdMap,
-    /// What is latched.
     pub latches: BTreeSet<Latch>,
-    /// When operators last returned each site: edges then forget that it flapped.
+    /// The stamp of each site's last return by an operator. Edges then reset its flap history.
     pub returns: BTreeMap<Site, Stamp>,
-    /// Replicas that this edge's driver is to run.
+    /// The replica counts that this edge's driver should run.
     pub desired_replicas: BTreeMap<ModelName, u16>,
 }

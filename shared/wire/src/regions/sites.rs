@@ -1,25 +1,25 @@
-//! Regions and providers by number, and sets of them in one word, so that a hard filter is one instruction.
+//! Site IDs, and sets of sites as one 64-bit word, so that a hard filter is one instruction.
 
 use std::ops::{BitAnd, BitOr, Sub};
 
 use serde::{Deserialize, Serialize};
 
-/// The number of a region or a provider, below [`Site::COUNT`].
+/// The ID of a region or a provider, below [`Site::COUNT`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "u8")]
 pub struct Site(u8);
 
 impl Site {
-    /// How many a mesh may have: the bits of [`SiteSet`].
+    /// Maximum number of sites in a mesh: the bits of [`SiteSet`].
     pub const COUNT: usize = 64;
 
-    /// The site of this number, if there can be one.
+    /// The site with this index, if it is in range.
     #[must_use]
     pub fn new(index: usize) -> Option<Self> {
         u8::try_from(index).ok().filter(|_| index < Self::COUNT).map(Self)
     }
 
-    /// Its number.
+    /// The site's index.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
@@ -30,7 +30,7 @@ impl TryFrom<u8> for Site {
     type Error = &'static str;
 
     fn try_from(index: u8) -> Result<Self, Self::Error> {
-        Self::new(index.into()).ok_or("a site's number is below 64")
+        Self::new(index.into()).ok_or("a site ID must be below 64")
     }
 }
 
@@ -44,13 +44,13 @@ impl SiteSet {
     /// Every site.
     pub const ALL: Self = Self(u64::MAX);
 
-    /// One site alone.
+    /// The set that contains only `site`.
     #[must_use]
     pub const fn only(site: Site) -> Self {
         Self(1 << site.0)
     }
 
-    /// Whether `site` is one of them.
+    /// Whether the set contains `site`.
     #[must_use]
     pub const fn contains(self, site: Site) -> bool {
         self.0 & Self::only(site).0 != 0
@@ -61,19 +61,19 @@ impl SiteSet {
         self.0 |= Self::only(site).0;
     }
 
-    /// How many they are.
+    /// The number of sites.
     #[must_use]
     pub const fn len(self) -> usize {
         self.0.count_ones() as usize
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     #[must_use]
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// Each of them, by rising number.
+    /// The sites in ascending order.
     #[inline]
     pub fn iter(mut self) -> impl Iterator<Item = Site> + Clone {
         std::iter::from_fn(move || {

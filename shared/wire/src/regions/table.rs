@@ -1,4 +1,5 @@
-//! The plan as the edges of one region get it: weights, backup weights, verdicts and orders; whole or as a difference.
+//! The traffic plan for the edges of one region: weights, backup weights, down regions and orders, in full or as a
+//! delta.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,53 +9,52 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClassId, Site, SiteSet};
 
-/// What the weights of a class add up to, unless it has none.
+/// The sum of a class's weights, unless it has none.
 pub const TOTAL_WEIGHT: u16 = 1_000;
 
-/// How long a drain takes to move all new calls.
+/// The time in which a drain moves all new calls away.
 const DRAIN_DURATION: Duration = Duration::from_secs(30);
 
-/// How long a site takes to get all its calls back after an order: its caches are cold.
+/// The time in which a site gets all its calls back after an order. Its caches are cold at first.
 const RAMP_UP_DURATION: Duration = Duration::from_secs(60);
 
-/// Shares of a class's calls in thousandths, by rising site. Sites without a share are left out.
+/// Shares of a class's calls in thousandths, sorted by site. Sites without a share are omitted.
 pub type SiteWeights = Vec<(Site, u16)>;
 
-/// Where the calls of one class go.
+/// The traffic weights of one class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClassWeights {
-    /// While all is well.
+    /// Weights while all sites are healthy.
     pub weights: SiteWeights,
-    /// When one site is lost, for the sites whose loss changes something.
+    /// Weights after the loss of one site, for each site whose loss changes them.
     pub backups: BTreeMap<Site, SiteWeights>,
 }
 
 /// The plan for the edges of one region.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficTable {
-    /// Of the log entry that holds it.
+    /// Position of the log entry that holds the plan.
     pub stamp: Stamp,
     /// Central's time when it was made.
     pub at: WallMs,
-    /// By class.
     pub rows: BTreeMap<ClassId, ClassWeights>,
     /// Regions that central found to be down.
     pub down: SiteSet,
-    /// What operators ordered.
+    /// Operators' drains and shifts.
     pub orders: BTreeMap<Site, TrafficOrder>,
 }
 
-/// What makes one table of another.
+/// The difference between two tables.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableDelta {
     from: Stamp,
-    /// The new table without the rows that stayed as they were.
+    /// The new table without its unchanged rows.
     changed: TrafficTable,
     removed: Vec<ClassId>,
 }
 
 impl TrafficTable {
-    /// What makes this table of `older`.
+    /// The delta that turns `older` into this table.
     #[must_use]
     pub fn delta_from(&self, older: &Self) -> TableDelta {
         let mut changed = self.clone();
@@ -63,7 +63,7 @@ impl TrafficTable {
         TableDelta { from: older.stamp, changed, removed }
     }
 
-    /// The table after `delta`; `None` when that builds on another, and the whole table is needed.
+    /// The table after `delta`; `None` if the delta has another base, so that the full table is needed.
     #[must_use]
     pub fn apply_delta(&self, delta: TableDelta) -> Option<Self> {
         (delta.from == self.stamp).then(|| {
@@ -77,7 +77,7 @@ impl TrafficTable {
     }
 }
 
-/// How calls leave a site.
+/// The speed at which an order moves calls away from a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OrderKind {
     /// Evenly over 30 s.
@@ -86,22 +86,21 @@ pub enum OrderKind {
     Shift,
 }
 
-/// An operator's order to keep calls from a site. It always ends, also at an edge that hears no more of central.
+/// An operator's order to move traffic away from a site. It always expires, even at an edge that has lost central.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficOrder {
-    /// How calls leave.
     pub kind: OrderKind,
-    /// When it was given.
+    /// Start time.
     pub from: WallMs,
-    /// When it ends, unless [`TrafficOrder::MAX_DURATION`] is over before.
+    /// End time, capped at [`TrafficOrder::MAX_DURATION`] after `from`.
     pub until: WallMs,
 }
 
 impl TrafficOrder {
-    /// The longest an order holds; the limit of AWS's zonal shifts.
+    /// The maximum duration of an order; the same as for AWS zonal shifts.
     pub const MAX_DURATION: Duration = Duration::from_secs(72 * 3_600);
 
-    /// The share of its calls that the site may get `at` central's time, 0 to 1.
+    /// The share of its calls that the site may get at central's time `at`, from 0 to 1.
     #[must_use]
     pub fn share(&self, at: WallMs) -> f64 {
         let left = match self.kind {
@@ -116,13 +115,13 @@ impl TrafficOrder {
         left.max(back).min(1.0)
     }
 
-    /// Whether it has ended and all calls are back.
+    /// Whether the order has ended and all calls are back.
     #[must_use]
     pub fn is_over(&self, at: WallMs) -> bool {
         at >= self.end().plus(RAMP_UP_DURATION)
     }
 
-    /// When calls begin to return.
+    /// The time at which calls begin to return.
     #[must_use]
     pub fn end(&self) -> WallMs {
         self.until.min(self.from.plus(Self::MAX_DURATION))

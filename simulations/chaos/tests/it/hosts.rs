@@ -1,4 +1,4 @@
-//! What runs in hosts: processes, threads of ours, disks that can be full.
+//! Tests processes, threads and size-limited disks inside hosts.
 
 #![cfg(test)]
 #![expect(clippy::print_stderr, reason = "a test that cannot run here says so")]

@@ -1,4 +1,4 @@
-//! Two hosts of the kernel's own network stack, with our link between them.
+//! Tests an emulated link between two hosts that use the kernel's network stack.
 
 #![cfg(test)]
 #![expect(clippy::print_stderr, reason = "a test that cannot run here says so")]

@@ -1,4 +1,4 @@
-//! Central's leader: the shell around [`MeshMonitor`] and [`Planner`]. Consensus is a delay here and no more.
+//! Simulates central's leader by driving [`MeshMonitor`] and [`Planner`]. Consensus is modelled only as a delay.
 
 use std::time::Duration;
 
@@ -34,6 +34,7 @@ pub(super) struct PlanetCentral {
     edges: Vec<(Name, Stamp)>,
 }
 
+/// A plan update sent to an edge.
 #[derive(Debug)]
 pub(super) enum PlanPush {
     Whole(TrafficTable, Duration),

@@ -1,4 +1,4 @@
-//! An edge: the shell around a [`PoolRouter`] or a baseline. All policies retry by the rules of running edges.
+//! Simulates an edge by driving a [`PoolRouter`] or a baseline. All policies use the retry rules of real edges.
 
 use std::time::Duration;
 
@@ -40,6 +40,7 @@ pub(super) struct InFlightAttempt {
     is_streaming: bool,
 }
 
+/// The attempts made so far for one call.
 #[derive(Default)]
 pub(super) struct CallProgress {
     tries: RetryState,

@@ -1,4 +1,4 @@
-//! A region's serving side: the shell around [`ReplicaBalancer`], and the servers behind it. It is the same for all policies.
+//! Simulates a region's serving side by driving [`ReplicaBalancer`] and its servers. It is the same for all policies.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! One request of a caller and its answer, written to the history as it goes.
+//! Sends one client request and records the response in the history as it arrives.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const DONE: &str = "data: [DONE]\n\n";
 /// The finish reason that model servers send.
 const FINISHED: &str = r#""finish_reason":"stop""#;
 
-/// One request.
+/// Parameters of one client request.
 pub(super) struct CallerRequest {
     pub(super) host: Host,
     pub(super) recorder: HistoryRecorder,

@@ -1,4 +1,5 @@
-//! A caller with an idempotency key: it sends one request several times, at once and later, at any edge, whatever became of it.
+//! A client that repeats one request with the same idempotency key, concurrently and later, at any edge and regardless
+//! of earlier outcomes.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const APART_MS: u64 = 600;
 /// No repeat begins later than this after the first request, so that a run need not wait for it.
 const WITHIN: Duration = Duration::from_secs(5);
 
-/// What all requests with one key have in common.
+/// Parameters shared by all requests with one idempotency key.
 #[derive(Clone, Debug)]
 pub(super) struct IdempotentRequest {
     pub(super) key: u64,

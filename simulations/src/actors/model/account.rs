@@ -1,4 +1,4 @@
-//! The keys of a provider's account as the provider sees them: one may be revoked, one may have made all calls that it may.
+//! The provider's view of an account's API keys, which may be revoked or rate limited.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use http::header::HeaderValue;
 use crate::history::KeyDecision;
 use crate::scenario::AccountKey;
 
-/// What a provider knows of its keys.
+/// Rate limit state of a provider's keys.
 #[derive(Debug, Default)]
 pub(super) struct ProviderAccount {
     /// By credential: when its span began, and its calls since.

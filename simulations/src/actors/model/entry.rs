@@ -1,10 +1,11 @@
-//! One request in a model server's log; what is dropped before its end was left by the gateway or killed.
+//! Records one request in a model server's log. An entry dropped before completion means that the gateway cancelled the
+//! request or the server was killed.
 
 use crate::history::{HistoryRecorder, ServedEnd, ServedRequest};
 
 use super::reply::ParsedChatRequest;
 
-/// One request in the log.
+/// Handle to one request in the log.
 #[derive(Debug)]
 pub(super) struct RequestLogEntry {
     recorder: HistoryRecorder,

@@ -1,4 +1,4 @@
-//! What a chat request asks, and the answer to it in OpenAI's shape. Knows JSON, nothing of time or connections.
+//! Parses chat requests and builds responses in OpenAI's format. Handles only JSON, not timing or connections.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use super::UsageReporting;
 /// What stands before a call's number in prompts and answers.
 const CALL: &str = "call-";
 
-/// A chat request, as far as the server reads it.
+/// The fields of a chat request that the server reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ParsedChatRequest {
     /// The call whose number stands in the prompt.
@@ -21,7 +21,7 @@ pub(super) struct ParsedChatRequest {
     include_usage: bool,
 }
 
-/// The answer to one request.
+/// The response to one request.
 #[derive(Clone, Debug)]
 pub(super) struct ChatReply {
     server: String,

@@ -1,4 +1,4 @@
-//! A file's contents, live and durable, page by page. Pages never written read as zeros and take no space.
+//! A file's live and durable contents, by page. Unwritten pages read as zeros and take no space.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +20,7 @@ type Page = Arc<[u8; PAGE]>;
 /// The page that files preallocated with zeros share.
 static ZEROS: LazyLock<Page> = LazyLock::new(|| Arc::new([0; PAGE]));
 
-/// A file's contents.
+/// A file's live and durable contents.
 #[derive(Debug, Default)]
 pub(super) struct FileContents {
     live: FileVersion,
@@ -38,7 +38,7 @@ struct FileVersion {
     pages: BTreeMap<u64, Page>,
 }
 
-/// What was dirty when a sync began.
+/// The pages that were dirty when a sync began.
 #[derive(Debug)]
 pub(super) struct DirtyPages {
     len: u64,

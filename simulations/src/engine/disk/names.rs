@@ -1,4 +1,4 @@
-//! Names of files, live and durable. Changes reach the disk in order, as a journal has them; syncing a directory
+//! Live and durable file names. Changes reach the disk in order, as in a journaling file system. Syncing a directory
 //! makes its changes durable.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,7 @@ use simulation_hooks::Random;
 
 use super::PowerLoss;
 
-/// The tree of names.
+/// The directories and file names of one disk.
 #[derive(Debug, Default)]
 pub(super) struct DirectoryTree {
     dirs: BTreeSet<PathBuf>,

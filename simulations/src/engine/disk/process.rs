@@ -1,4 +1,4 @@
-//! A disk as one process has it open. After the process ended its calls have no effect and no answer.
+//! One process's handle to a disk. After the process ends, its operations have no effect and never complete.
 
 use std::fmt;
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! Datagram sockets, as quinn wants them.
+//! Simulated UDP sockets for quinn.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSliceMut};
@@ -19,7 +19,7 @@ const INBOX_LEN: usize = 4096;
 /// Sets datagrams apart from streams in the trace.
 const TRACED_AS: u8 = 0;
 
-/// What arrived at a socket.
+/// A socket's receive queue.
 #[derive(Debug, Default)]
 pub(super) struct SocketInbox(Lock<InboxState>);
 

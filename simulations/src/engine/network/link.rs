@@ -1,4 +1,4 @@
-//! What happens to a packet on a directed link: when it arrives, or whether it is lost, doubled or held.
+//! The model of a directed link: decides when a packet arrives, or whether it is lost, duplicated or held.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::super::clock::nanos;
 /// The largest datagram of an Ethernet path: 1,500 bytes less the headers of IPv4 and UDP.
 const ETHERNET_MTU: usize = 1472;
 
-/// A directed link. Chances count in a million.
+/// Properties of a directed link. Probabilities are in parts per million.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
     /// The time a packet takes.
@@ -34,7 +34,7 @@ pub struct Link {
     pub cut: Option<CutMode>,
 }
 
-/// How some datagrams are overtaken.
+/// Probability and extra delay of reordered datagrams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reorder {
     /// The chance that a datagram is.
@@ -43,7 +43,7 @@ pub struct Reorder {
     pub late: Duration,
 }
 
-/// What a cut link does with packets.
+/// Whether a cut link drops or holds packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CutMode {
     /// Loses them.
@@ -69,7 +69,7 @@ impl Default for Link {
     }
 }
 
-/// What happens to one packet.
+/// The link's decision for one packet.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum LinkDecision {
     Lost,
@@ -78,7 +78,7 @@ pub(crate) enum LinkDecision {
     ArrivesTwice(Mono, Mono),
 }
 
-/// A link and what is on it; `H` is what it holds back.
+/// A link and its traffic. `H` is the type of the held packets.
 #[derive(Debug)]
 pub(crate) struct LinkState<H> {
     pub(crate) link: Link,

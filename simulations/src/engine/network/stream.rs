@@ -1,4 +1,4 @@
-//! Byte streams and listeners, as processes hold them.
+//! The stream and listener handles that processes use.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -84,7 +84,7 @@ impl SimNetwork {
     }
 }
 
-/// What one poll asks the kernel to send afterwards.
+/// Frames that the simulated kernel sends after a poll.
 type OutgoingFrames = Vec<TcpFrame>;
 
 impl SimStream {

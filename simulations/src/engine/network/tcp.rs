@@ -1,8 +1,8 @@
-//! Byte streams as the kernels of two machines keep them: ordered frames, a window, resends, resets.
+//! The kernel side of simulated byte streams: ordered frames, a flow-control window, retransmission and resets.
 //!
-//! A model, not TCP: a frame that the link loses is sent again after a back-off while those behind it wait, until
-//! the sender gives up; no acknowledgement crosses the link, only the credit that opens the window again. A frame
-//! for a process that is gone is answered by a reset, one for a machine without power by nothing.
+//! This is a simplified model of TCP. A lost frame is retransmitted after a backoff and blocks later frames, until the
+//! sender gives up. Only window credit crosses the link; there are no acknowledgements. A frame for a dead process gets
+//! a reset, and a frame for a powered-off machine gets no response.
 
 use std::collections::VecDeque;
 use std::io;
@@ -39,7 +39,7 @@ pub(super) enum StreamSide {
     Acceptor,
 }
 
-/// What one end sends to the other.
+/// A message from one end of a stream to the other.
 #[derive(Clone, Debug)]
 pub(super) enum TcpFrame {
     /// Asks to open.
@@ -64,7 +64,7 @@ pub(super) struct ListenQueue {
     pub(super) acceptor: Option<Waker>,
 }
 
-/// One stream.
+/// Both ends of one stream.
 #[derive(Debug)]
 pub(super) struct TcpConnection {
     pub(super) connector: StreamEnd,

@@ -1,4 +1,4 @@
-//! Replicas are started, moved, swapped and stopped by each driver, while no call fails (REQ PLC-3, PLC-4, PLC-7).
+//! Tests that each driver starts, moves, swaps and stops replicas without failing any call.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -147,7 +147,7 @@ async fn commands_keep_a_critical_model_in_two_regions_by_themselves_and_their_f
     assert!(mesh::text(&log).contains("stop eu bad 18001") && !mesh::text(&log).contains("stop eu v1"));
 }
 
-/// As much of an API server as one Deployment needs. A pod is ready when it is listed for the second time.
+/// A minimal API server for one Deployment. A pod becomes ready the second time it is listed.
 struct MockKubernetes {
     port: u16,
     made: u8,

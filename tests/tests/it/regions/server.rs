@@ -1,4 +1,4 @@
-//! Servers within the test's process: any that speaks HTTP, and a model that answers with its name.
+//! In-process test servers: a generic HTTP server, and a model that responds with its name.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use runtime::{AbortOnDrop, Host, Lock};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-/// Dropping it breaks its connections.
+/// An HTTP server that closes its connections on drop.
 pub(crate) struct TestServer {
     pub(crate) at: SocketAddr,
     _serving: AbortOnDrop<()>,

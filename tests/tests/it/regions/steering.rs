@@ -1,4 +1,4 @@
-//! Where calls go, by orders, residency and load.
+//! Tests steering by operator orders, residency and load.
 
 use super::server::{MockModel, ModelBehaviour};
 use super::*;
@@ -29,7 +29,7 @@ async fn orders_move_calls_expire_and_hold_at_an_edge_that_starts_without_centra
     let _models = pair(&mesh, "").await;
     comes(&mesh, "eu", "eu").await;
     for (command, why) in [
-        ("drain mars", "known are ap, eu, us"),
+        ("drain mars", "the known sites are ap, eu, us"),
         ("drain eu --for 73h", "72 hours"),
         ("drain provider:demo", "nowhere to go"),
         ("latch ap --model m", "no m at ap"),
@@ -60,7 +60,10 @@ async fn orders_move_calls_expire_and_hold_at_an_edge_that_starts_without_centra
     mesh.facts.nodes.iter().filter(|node| node.role == "central").for_each(|node| mesh::kill(node.pid));
     mesh.reconfigure("eu", |same| same);
     let first = until("an answer", async || ask(&mesh, "eu", "", false).await).await;
-    assert!(first.json()["error"]["message"].to_string().contains("held out of service"), "{first:?}");
+    assert!(
+        first.json()["error"]["message"].to_string().contains("out of service until an operator"),
+        "{first:?}"
+    );
 }
 
 /// REQ SEC-2, GEO-3
@@ -164,7 +167,9 @@ async fn what_is_latched_is_no_headroom_and_is_not_planned_with() {
         assert!(operate(&mesh, "return eu --model m").unwrap().contains("released m at eu"));
         shown(&mesh, "regions", |all| can_spare_one(all) == Some(true)).await;
     }
-    assert!(operate(&mesh, "latch moon --model m").unwrap_err().contains("there is no moon; known are"));
+    assert!(
+        operate(&mesh, "latch moon --model m").unwrap_err().contains("there is no moon; the known sites are")
+    );
 }
 
 /// REQ RES-5, RES-7

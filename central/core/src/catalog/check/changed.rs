@@ -5,7 +5,7 @@ use wire::catalog::Catalog;
 
 use super::Checker;
 
-/// Whether the objects that are new or changed in `new` have no fault. Providers, models, groups and routes depend on one
+/// Whether all objects that are new or changed in `new` are valid. Providers, models, groups and routes depend on one
 /// another, so all of them are checked when one changes. The caller checks for duplicate secrets, and for references to
 /// removed objects from unchanged apps, keys and budgets.
 pub(in crate::catalog) fn are_valid(old: &Catalog, new: &Catalog) -> bool {

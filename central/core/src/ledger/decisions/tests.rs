@@ -81,7 +81,7 @@ fn one_users_account_is_corrected_and_no_others() {
     );
     ledger.decide(at, &of(ann, "d", 20, true)).unwrap();
     assert_eq!(balanced(&ledger).corrected, 40);
-    // What is left to her is granted, and no more.
+    // Exactly the user's remaining credit is granted.
     ledger.register(&name("a"), 1, None, None);
     let asked = CreditReportRow { budget: BUDGET.of_user(ann.0), shortfall: Amount(60), ..row(0, 0, 60) };
     let answers = ledger.report(when(NOON), &[(name("a"), report(Incarnation(1), asked))]);
@@ -120,7 +120,7 @@ fn correction(id: &str, amount: u64, credit: bool) -> Decision {
     )
 }
 
-/// What truly happens at edges, in the simplest form: each life has credit, spends it, and keeps bills.
+/// A minimal model of the edges: each incarnation gets credit, spends it and stores receipts.
 struct World {
     ledger: Ledger,
     edges: [Edge; 2],
@@ -173,7 +173,7 @@ impl World {
         }
     }
 
-    /// A report of the current life, and what it is granted.
+    /// Sends a report of the current incarnation and applies the grants.
     fn ask(&mut self, at: usize, amount: u64) {
         let Edge { name, lives, .. } = &mut self.edges[at];
         let life = lives.last_mut().unwrap();
@@ -191,7 +191,7 @@ impl World {
         }
     }
 
-    /// An edge spends what it knows to have, whatever anybody decided.
+    /// An edge spends the credit that it knows of, regardless of operators' decisions.
     fn spend(&mut self, at: usize, amount: u64) {
         let life = self.edges[at].lives.last_mut().unwrap();
         let amount = amount.min(life.granted - life.spent);
@@ -229,7 +229,7 @@ impl World {
         }
     }
 
-    /// The edge registers: with the life it has, or anew; a crash loses its last bill.
+    /// Registers the edge with its current incarnation or a new one. A crash loses its last receipt.
     fn begin(&mut self, at: usize, resumes: bool, crashed: bool) {
         let Edge { name, boot, lives } = &mut self.edges[at];
         let last = lives.last_mut().unwrap();
@@ -251,7 +251,7 @@ impl World {
         }
     }
 
-    /// Former lives say their last word.
+    /// Sends the final reports of earlier incarnations.
     fn tell(&mut self, at: usize) {
         let Edge { name, lives, .. } = &mut self.edges[at];
         let former = lives.len() - 1;
@@ -282,7 +282,7 @@ impl World {
         assert!(self.refunds || self.spent() <= u128::from(LIMIT), "overspent");
     }
 
-    /// All edges come back and tell all: what was spent is charged, once.
+    /// All edges reconnect and report everything. All spending must be charged exactly once.
     fn end(&mut self) {
         for at in 0..self.edges.len() {
             self.bill(at);

@@ -20,12 +20,12 @@ enum EnclosingScope {
     Mesh,
 }
 
-/// Sets the `cost` of receipts that have one charge each. Those of budgets that do not count money keep theirs.
+/// Sets the `cost` of receipts that have one charge each. Receipts of budgets that do not count money are unchanged.
 pub(super) fn assign<'a>(receipts: &mut [Receipt], budget: impl Fn(BudgetId) -> Option<&'a Budget>) {
     let placed = receipts.iter_mut().filter_map(|receipt| {
         let charge = *receipt.charges.first()?;
         let budget = budget(charge.budget).filter(|budget| budget.unit == Unit::NanoUsd)?;
-        // A budget of the whole scope comes after those of its parts, whose receipts say more about who pays.
+        // A budget of the whole scope comes after those of its parts, whose receipts identify the payer more precisely.
         let is_whole =
             matches!(budget.scope, BudgetScope::Key(_) | BudgetScope::App(..) | BudgetScope::Tenant(_));
         Some(((enclosing_scope(&budget.scope), is_whole), charge, receipt))

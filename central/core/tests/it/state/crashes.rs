@@ -7,7 +7,7 @@ use wire::ledger::{Charge, CreditReport, CreditReportRow, FinalReport, Receipt, 
 use super::*;
 
 const INCARNATION: Incarnation = Incarnation(1);
-/// Money of the tenant, of its application and of its key, and the key's requests.
+/// The dollar budgets of the tenant, its app and its key, and the key's request budget.
 const BUDGETS: [BudgetId; 4] = [BudgetId(1), BudgetId(2), BudgetId(3), BudgetId(4)];
 
 #[test]

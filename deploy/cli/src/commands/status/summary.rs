@@ -3,13 +3,13 @@
 use base::Epoch;
 use central::api::{BudgetRow, EdgeRow, KeyModelRow, KeyRow, ModelRow, StatusResponse};
 
-/// Most rows shown of one list.
+/// Maximum number of rows shown per list.
 const MAX_ROWS: usize = 12;
 
-/// A budget needs attention from this share of its limit on, in percent.
+/// Percentage of its limit at which a budget needs attention.
 const NEARLY_SPENT_PERCENT: u128 = 90;
 
-/// The rows that were left out.
+/// Describes the rows that were omitted.
 #[derive(Debug, Default)]
 pub(super) struct OmittedRows {
     /// One line for each list that was shortened.
@@ -22,9 +22,12 @@ impl OmittedRows {
     pub(super) fn shorten(status: &mut StatusResponse) -> Self {
         let mut summary = Self { counts: Vec::new(), omits_links: status.edges.len() > MAX_ROWS };
         let epoch = status.epoch;
-        summary.list(&mut status.edges, "edges", "away, draining, behind or lacking a tokenizer", |edge| {
-            is_unhealthy(edge, epoch)
-        });
+        summary.list(
+            &mut status.edges,
+            "edges",
+            "unavailable, draining, on an old epoch or missing a tokenizer",
+            |edge| is_unhealthy(edge, epoch),
+        );
         summary.list(&mut status.models, "models", "without a price or an upstream", is_unusable);
         summary.list(
             &mut status.budgets,
@@ -33,14 +36,19 @@ impl OmittedRows {
             is_nearly_spent,
         );
         let is_throttled = |of: &KeyModelRow| of.suspended_ms.is_some() || of.spent_ms.is_some();
-        summary.list(&mut status.keys, "provider keys, by central node", "held back", |key: &KeyRow| {
-            key.suspended_ms.is_some() || key.paced_ms.is_some() || key.models.iter().any(is_throttled)
-        });
+        summary.list(
+            &mut status.keys,
+            "provider keys, by central node",
+            "suspended or throttled",
+            |key: &KeyRow| {
+                key.suspended_ms.is_some() || key.paced_ms.is_some() || key.models.iter().any(is_throttled)
+            },
+        );
         let keys = status.keys.iter_mut().enumerate();
         let mut of_models: Vec<_> = keys
             .flat_map(|(at, key)| std::mem::take(&mut key.models).into_iter().map(move |of| (at, of)))
             .collect();
-        summary.list(&mut of_models, "provider keys, for single models", "held back", |(_at, of)| {
+        summary.list(&mut of_models, "provider keys, per model", "suspended or throttled", |(_at, of)| {
             is_throttled(of)
         });
         for (at, of) in of_models {
@@ -51,7 +59,7 @@ impl OmittedRows {
         summary
     }
 
-    /// The closing section; empty when nothing was left out.
+    /// The closing section; empty if no rows were omitted.
     pub(super) fn text(&self) -> String {
         if self.counts.is_empty() {
             return String::new();

@@ -1,4 +1,4 @@
-//! What a budget offers to the fast path: all usable credit of its open window, except what waiting calls ask for.
+//! Publishes a budget's credit to the fast path: all usable credit of the open window, except what waiting calls need.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use super::BudgetState;
 use crate::wallet::fast_path::{AccountInfo, FastPath, FastPathEntry};
 
 impl BudgetState {
-    /// Takes back what is on offer, until the next [`BudgetState::sync`].
+    /// Withdraws the published credit until the next [`BudgetState::sync`].
     pub(in crate::wallet) fn withdraw(&mut self) {
         if let Some((_window, account)) = &mut self.open {
             account.withdraw();
@@ -16,27 +16,28 @@ impl BudgetState {
         self.collect();
     }
 
-    /// Makes the fast path forget the budget.
+    /// Removes the budget's entry from the fast path.
     pub(in crate::wallet) fn remove_entry(&mut self, budget: BudgetId, fast: &FastPath) {
         if self.entry.take().is_some() {
             fast.set_entry(budget, None);
         }
     }
 
-    /// Learns of the demand that the fast path served.
+    /// Collects the demand that the fast path recorded.
     pub(super) fn collect(&mut self) {
         if let Some((_window, account)) = &self.open {
             account.allowance.collect(&mut self.demand);
         }
     }
 
-    /// A call begins to wait only while the offer is withdrawn, so that later calls never take what it waits for.
+    /// A call starts waiting only while published credit is withdrawn, so later calls never take the credit that it
+    /// waits for.
     pub(super) fn publish(&mut self) {
         if self.idle || self.is_over_limit() {
             return self.withdraw();
         }
         let awaited = self.waiting.sum();
-        // While calls wait, the ceiling follows every hold.
+        // While calls wait, every hold triggers a ceiling update.
         let low_water = if awaited > Amount::ZERO { Amount(u64::MAX) } else { self.headroom().1 };
         if let Some((_window, account)) = self.open.as_mut().filter(|_open| !self.stopping) {
             account.allowance.set_low_water(low_water);
@@ -44,7 +45,7 @@ impl BudgetState {
         }
     }
 
-    /// Tells the fast path of the open account, when anything about it changed.
+    /// Updates the fast path's entry for the open account if it changed.
     pub(super) fn update_entry(&mut self, budget: BudgetId, incarnation: Incarnation, fast: &FastPath) {
         let Some((window, account)) = self.open() else { return self.remove_entry(budget, fast) };
         let last_grant =

@@ -1,4 +1,4 @@
-//! The calls that wait for one line, and whether central has run out of credit for them.
+//! The calls that wait for one budget, and whether central has run out of credit for them.
 
 use base::{Amount, Mono};
 use wire::ledger::CreditReportRow;
@@ -6,12 +6,12 @@ use wire::ledger::CreditReportRow;
 use super::BudgetState;
 use crate::wallet::WaitId;
 
-/// Tells a grant that is on its way from one that central could not make.
+/// Distinguishes a grant that is in flight from one that central could not make.
 #[derive(Debug, Default)]
 pub(super) struct StarvationDetector {
-    /// The number of the first row since the last grant that told of a waiting call.
+    /// The number of the first row since the last grant that reported a waiting call.
     first_request: Option<u64>,
-    /// The time at which central first answered such a row without more credit.
+    /// When central first replied to such a row without granting more.
     since: Option<Mono>,
 }
 
@@ -24,7 +24,7 @@ impl StarvationDetector {
         }
     }
 
-    /// Central answered the rows up to `heard`, with more credit or without.
+    /// Records central's reply to the rows up to `acked`.
     pub(super) fn on_reply(&mut self, acked: u64, granted_more: bool, now: Mono) {
         if granted_more {
             *self = Self::default();
@@ -35,14 +35,14 @@ impl StarvationDetector {
 }
 
 impl BudgetState {
-    /// A call begins to wait. Returns [`BudgetState::is_short`].
+    /// Adds a waiting call. Returns [`BudgetState::is_short`].
     pub(in crate::wallet) fn enqueue(&mut self, id: WaitId, amount: Amount) -> bool {
         self.waiting.add(id, amount);
         self.idle = false;
         self.is_short()
     }
 
-    /// Whether the waiting calls need more credit than is here.
+    /// Whether the waiting calls need more credit than is available.
     pub(in crate::wallet) fn is_short(&self) -> bool {
         self.waiting.sum() > self.available()
     }
@@ -54,7 +54,7 @@ impl BudgetState {
         }
     }
 
-    /// Whether a waiting call of `amount` keeps later ones waiting: it lacks credit that central may be about to grant.
+    /// Whether a waiting call of `amount` blocks later calls: it lacks credit that central may be about to grant.
     pub(in crate::wallet) fn blocks(&self, amount: Amount) -> bool {
         !self.is_soft()
             && amount > self.available()
@@ -62,19 +62,20 @@ impl BudgetState {
             && self.may_be_granted(amount)
     }
 
-    /// Whether the largest waiting call keeps a new one waiting.
+    /// Whether the largest waiting call blocks a new call.
     pub(in crate::wallet) fn blocks_new_calls(&self) -> bool {
         self.waiting.largest().is_some_and(|largest| self.blocks(largest))
     }
 
-    /// Whether a call that came before `id` keeps it waiting.
+    /// Whether a call that arrived before `id` blocks it.
     pub(in crate::wallet) fn is_blocked_by_earlier(&self, id: WaitId) -> bool {
         let mut earlier = self.waiting.calls().take_while(|(other, _amount)| *other < id);
         let some_lack = self.waiting.largest().is_some_and(|largest| largest > self.available());
         some_lack && self.starved_since().is_none() && earlier.any(|(_id, amount)| self.blocks(amount))
     }
 
-    /// The amount of the call to ask credit for: the smallest, or if that has enough, the oldest that has not.
+    /// The amount of the call to request credit for: the smallest call or, if that one is covered, the oldest uncovered
+    /// call.
     pub(super) fn next_uncovered(&self) -> Option<Amount> {
         let lacks = |amount: &Amount| *amount > self.available();
         self.waiting.largest().filter(lacks)?;

@@ -1,7 +1,7 @@
-//! Standing credit: the credit that a line keeps between calls, so that the next call needs no grant.
+//! Standing credit: credit that a budget keeps between calls, so that the next call needs no grant.
 //!
-//! It is ordinary escrow, and the law covers it like any other credit. While the line is idle its ceiling stands at the amount
-//! in use, so a crash does not charge it.
+//! It is ordinary leased credit, and the wallet's invariant covers it. While the budget is idle, its ceiling equals the
+//! amount in use, so a crash does not charge the standing credit.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::{BudgetState, scaled};
 use crate::wallet::TICK;
 use crate::wallet::journal::{AccountMark, JournalRecord};
 
-/// A window that has ended by this edge's clock and not by central's is checked again after this long at most.
+/// Maximum interval for rechecking a window that has ended by this edge's clock but not by central's.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// A renewal that central does not answer for this long is given up; the next call requests credit as usual.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,7 +46,7 @@ impl BudgetState {
         self.renewing = self.renewing.filter(|since| lacks && now.since(*since) < RENEWAL_TIMEOUT);
     }
 
-    /// Lowers the ceiling of an idle line to the amount in use.
+    /// Lowers the ceiling of an idle budget to the amount in use.
     pub(in crate::wallet) fn lower_idle_ceiling(
         &mut self,
         budget: BudgetId,
@@ -60,13 +60,13 @@ impl BudgetState {
         }
     }
 
-    /// Whether it is idle and the journal is up to date.
+    /// Whether the budget is idle and the journal is up to date.
     pub(in crate::wallet) fn is_quiescent(&self) -> bool {
         self.idle && self.open().is_none_or(|(_window, account)| account.is_journaled())
     }
 
-    /// Whether central has acknowledged everything, so that no report is due and no grant is on its way. A user's line
-    /// without credit is about to be forgotten instead.
+    /// Whether central has acknowledged everything, so that no report is due and no grant is in flight. An end user's
+    /// account without credit is evicted instead.
     pub(in crate::wallet) fn is_reported(&self, budget: BudgetId) -> bool {
         let stays = budget.user() == 0 || self.unspent() > Amount::ZERO;
         stays
@@ -77,7 +77,7 @@ impl BudgetState {
             && self.open().is_none_or(|(_window, account)| account.is_reported())
     }
 
-    /// The next time at which a dormant line must report: when its credit expires or its window ends.
+    /// When a dormant budget must next report: when its standing credit expires or its window ends.
     pub(in crate::wallet) fn next_timer(&self, now: Mono, wall: Option<(Mono, WallMs)>) -> Option<Mono> {
         let (window, _account) = self.open().filter(|_open| self.unspent() > Amount::ZERO)?;
         let terms = self.terms.as_ref()?;

@@ -1,5 +1,6 @@
-//! What the law costs: wallets and the ledger in virtual time, over links with delays and disks that take a while.
-//! Shown: a budget is used to its last unit, calls hardly wait while it is rich, and unused credit comes back.
+//! Efficiency of the lease protocol: wallets and the ledger in virtual time, with network and disk latency. The tests
+//! show that a budget can be used to its last unit, that calls rarely wait while plenty remains, and that unused credit
+//! is returned.
 
 mod mesh;
 mod renewal;
@@ -23,9 +24,9 @@ use crate::wallet::{
 const BUDGET: BudgetId = BudgetId(1);
 const STEP: Duration = Duration::from_millis(1);
 const SYNC_MS: u64 = 5;
-/// The leader's tick and a quorum within 60 ms.
+/// Commit latency: the leader's tick plus a quorum within 60 ms.
 const COMMIT_MS: u64 = 70;
-/// Reports are at least this far apart.
+/// Minimum interval between reports.
 const GATHER_MS: u64 = 5;
 
 #[test]
@@ -113,9 +114,9 @@ struct Edge {
     syncing: bool,
     /// Durable records.
     journal: Vec<JournalRecord>,
-    /// Gone with its disk: it says and hears nothing more.
+    /// Lost together with its disk; it sends and receives nothing more.
     lost: bool,
-    /// Without a session: messages are lost both ways.
+    /// Has no session: messages are lost in both directions.
     cut: bool,
     reported: u64,
     waits: BTreeMap<WaitId, Call>,
@@ -146,11 +147,11 @@ struct World {
     refused: u64,
     reasons: Vec<HoldRejectReason>,
     waited: u64,
-    /// Calls whose hold was on offer to the fast path.
+    /// Calls whose hold was available on the fast path.
     fast: u64,
-    /// Refusals while a twentieth of the budget was neither charged nor held, nor lost with an edge.
+    /// Rejections while a twentieth of the budget was not charged, held or lost with an edge.
     falsely_refused: u64,
-    /// What was settled, held or granted when the first call was refused.
+    /// The amount settled, held or granted when the first call was rejected.
     first_refusal: Option<u64>,
     last_admitted: u64,
 }
@@ -230,7 +231,7 @@ impl World {
         self.edges[at].wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation });
     }
 
-    /// Milliseconds until it is so; ten seconds at most.
+    /// Milliseconds until the condition holds; at most ten seconds.
     fn time_until(&mut self, condition: impl Fn(&Self) -> bool) -> u64 {
         let began = self.ms;
         while !condition(self) && self.ms < began + 10_000 {
@@ -357,7 +358,7 @@ impl World {
         }
     }
 
-    /// Takes what the wallet decided, writes its records, and reports when it presses.
+    /// Collects the wallet's decisions, writes its records, and reports if that is urgent.
     fn pump(&mut self, at: usize) {
         for (id, answer) in self.edges[at].wallet.take_decided() {
             let Some(call) = self.edges[at].waits.remove(&id) else { continue };

@@ -1,6 +1,7 @@
-//! The law of budgets, checked by an auditor that knows nothing of the ledger: wallets and the ledger run over a network
-//! that loses, repeats and reorders, with crashes (with and without the disk), restarts without central, windows that
-//! roll, clocks that step back and limits that change. Five planted faults must each be found by the auditor alone.
+//! Checks the budget invariant with an auditor that is independent of the ledger. Wallets and the ledger run over a
+//! network that drops, duplicates and reorders messages, with crashes (with and without disk loss), restarts without
+//! central, window rollovers, clocks that step back and limits that change. The auditor alone must detect each of five
+//! injected faults.
 
 mod auditor;
 mod node;

@@ -1,6 +1,6 @@
-//! The wallet and its fast path under loom: calls on other threads take credit while the wallet hands it over, gives it back or
-//! closes it. Each model says whether the law held; two planted faults must each break one. Loom explores the allowances'
-//! atomics and the wallet's lock; a look at the table of listings is one step to it.
+//! Loom models of the wallet and its fast path: calls on other threads take credit while the wallet publishes, returns
+//! or closes it. Each model returns whether the invariant held, and each of two injected faults must break a model.
+//! Loom explores the allowance atomics and the wallet's lock; it treats a lookup in the fast path's table as one step.
 
 mod atomic;
 
@@ -150,7 +150,7 @@ fn change_incarnation() -> bool {
     }
 }
 
-/// In how many of its executions a model does not hold.
+/// The number of executions in which a model violates the invariant.
 fn violations(variant: Variant, holds: fn() -> bool) -> usize {
     let counts = Arc::new([0, 0].map(AtomicUsize::new));
     let counting = Arc::clone(&counts);
@@ -174,7 +174,8 @@ fn funded() -> Wallet {
 fn take(wallet: &Wallet, amounts: &'static [(BudgetId, Amount)]) -> JoinHandle<FastPathResult> {
     let fast = wallet.fast_path();
     let call = thread::spawn(move || fast.take(amounts, START));
-    // Loom sees no race in the table: a call that began only after its account was unlisted would never be tried earlier.
+    // Loom sees no race in the table, so it would never move earlier a call that began after its account's entry was
+    // removed.
     thread::yield_now();
     call
 }
@@ -194,7 +195,7 @@ fn held_under(wallet: &Wallet, budget: BudgetId) -> Amount {
     wallet.status(budget).unwrap().held
 }
 
-/// The ceiling and what is returned, by the last record of a window of the first budget.
+/// The ceiling and the returned amount in the last record of a window of the first budget.
 fn marked(records: &[JournalRecord], window: WindowId) -> Option<(u64, u64)> {
     records.iter().rev().find_map(|record| {
         let JournalRecord::Mark(mark) = record else { return None };

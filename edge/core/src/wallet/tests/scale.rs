@@ -1,4 +1,4 @@
-//! A wallet with a budget for each of many keys, against the real ledger.
+//! Tests a wallet with very many budgets against the real ledger.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,7 +45,7 @@ fn ticks_and_reports_visit_only_accounts_in_use_and_reports_are_bounded() {
 fn a_large_final_report_goes_ahead_in_pages_and_closes_at_the_same_figures() {
     let mut edge = Edge::new(u64::from(USED));
     edge.call(1..=USED);
-    // Users that central has settled and forgotten make up the rest.
+    // The remaining rows are end users that central has settled and dropped.
     let each =
         Budget { scope: BudgetScope::EachUser("acme".parse().unwrap(), None), ..budget(BudgetId(0xFFFF)) };
     edge.ledger.set_budget(&each);
@@ -90,7 +90,7 @@ impl Edge {
         Self { wallet, ledger, now: START, largest_report: 0 }
     }
 
-    /// One call under each of these budgets, all at once.
+    /// Makes one concurrent call under each of these budgets.
     fn call(&mut self, budgets: std::ops::RangeInclusive<u32>) {
         let count =
             budgets.map(|id| self.wallet.request_hold(&[(BudgetId(id.into()), Amount(2))], self.now)).count();

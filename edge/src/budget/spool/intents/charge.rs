@@ -1,7 +1,7 @@
 //! An attempt in flight, and the receipts that it leaves if the process dies.
 //!
-//! The caller's budgets pay an estimate. The provider may have billed more, since nobody saw the end of the response, so
-//! its strict budgets pay all that they held.
+//! The client's budgets pay an estimate. The provider may have billed more, since the end of the response was not
+//! observed, so its strict budgets pay all that they held.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use wire::ledger::{Charge, Receipt, ReceiptKind};
 use super::PROGRESS_INTERVAL;
 
 /// The most output tokens per second that are charged unseen. Large hosted models reach about this; a higher measured
-/// speed may come from cached responses, and the caller is not to blame for the crash.
+/// speed may come from cached responses, and the client is not to blame for the crash.
 const MAX_PER_SECOND: Tokens = Tokens(300);
 
 /// An attempt that is dispatched and has no receipt yet.
@@ -24,8 +24,8 @@ pub(crate) struct AttemptIntent {
     pub(crate) receipt: Receipt,
     /// When it was dispatched, in milliseconds since the process started.
     pub(crate) begun_ms: u64,
-    /// Whether the model may not have started on it: it waits in a queue, or is a session between responses. The
-    /// caller then pays only once there is progress.
+    /// Whether the model may not have started on it: it waits in a queue, or is a session between responses. The client
+    /// then pays only once there is progress.
     pub(crate) waiting: bool,
     /// Whether output is sent as it is generated, so that there is none before the first progress mark.
     pub(crate) streams: bool,
@@ -62,7 +62,8 @@ impl AttemptIntent {
         self.budgets.iter().any(|budget| budget.held > Amount::ZERO)
     }
 
-    /// The receipts of a process that last ran at `alive_ms`: the caller's, and one for the rest of the provider's holds.
+    /// The receipts of a process that last ran at `alive_ms`: the client's, and one for the rest of the provider's
+    /// holds.
     pub(super) fn into_receipts(self, alive_ms: u64) -> impl Iterator<Item = Receipt> {
         let elapsed = Duration::from_millis(alive_ms.saturating_sub(self.begun_ms));
         let started = !self.waiting || self.progress.is_some();
@@ -106,7 +107,7 @@ impl AttemptIntent {
 
     fn usage(&self, elapsed: Duration) -> Usage {
         let (seen, unseen) = match self.progress {
-            // Output that came more than `PROGRESS_INTERVAL` after the mark would have made another.
+            // Output more than `PROGRESS_INTERVAL` after the mark would have produced another mark.
             Some(OutputProgress { output, at_ms }) => {
                 let until_mark = Duration::from_millis(at_ms.saturating_sub(self.begun_ms));
                 (output, elapsed.saturating_sub(until_mark).min(PROGRESS_INTERVAL))

@@ -53,7 +53,7 @@ fn is_behind(found: &IntentTable, spool: &ReceiptSpool) -> bool {
     spool.counts().any(|(incarnation, count)| count > known.get(&incarnation).copied().unwrap_or(0))
 }
 
-/// Makes again the entries that the spool lost. It has a prefix of them, since it is written in order.
+/// Recreates the entries that the spool lost. It has a prefix of them, since it is written in order.
 fn replay(found: &IntentTable, spool: &mut ReceiptSpool) {
     let entries = || found.unsynced.iter().map(|(_number, entry)| entry);
     let closed = entries().filter_map(|entry| match entry {
@@ -61,7 +61,7 @@ fn replay(found: &IntentTable, spool: &mut ReceiptSpool) {
         SpoolEntry::Receipt { .. } | SpoolEntry::Acked { .. } | SpoolEntry::Assigned { .. } => None,
     });
     let closed: BTreeSet<Incarnation> = closed.collect();
-    // Positions of unassigned receipts start anew at each assignment, so those before one that is synced are skipped.
+    // Positions of unassigned receipts restart at each assignment, so those before a synced assignment are skipped.
     let is_synced = |entry: &SpoolEntry| {
         matches!(entry, SpoolEntry::Assigned { incarnation, base }
             if closed.contains(incarnation) || spool.next(*incarnation) > *base)

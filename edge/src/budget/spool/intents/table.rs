@@ -11,7 +11,7 @@ use wire::ledger::{Receipt, ReceiptKind};
 use super::charge::{AttemptIntent, OutputProgress};
 use crate::budget::spool::{ReceiptSpool, SpoolEntry, UNASSIGNED};
 
-/// One change of a [`IntentTable`]. Times are milliseconds since the process started.
+/// One change to an [`IntentTable`]. Times are milliseconds since the process started.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum IntentRecord {
     Began(Incarnation),

@@ -1,4 +1,4 @@
-//! Cohere's and Ollama's own APIs.
+//! Tests of Cohere's and Ollama's native APIs.
 
 use super::*;
 use crate::{ClientApi, UrlParams};

@@ -1,12 +1,12 @@
-//! Every framing and reader of this package under damaged input. A case is edits to a well-formed sample: drawn bytes alone are
-//! never JSON. `cargo test` runs each harness for a second; `BOLERO_RANDOM_TEST_TIME_MS` says for how long else.
+//! Fuzzes every framing and reader of this package. A case edits a well-formed sample, because random bytes are almost
+//! never JSON. `cargo test` runs each harness for a second; `BOLERO_RANDOM_TEST_TIME_MS` overrides that.
 
 use bolero::check;
 
 use super::*;
 use crate::{ClientApi, ClientFormat, StreamTranslator, UpstreamStreamMeter, UrlParams};
 
-/// Which sample, where it is split, and edits: what kind, where, and with what.
+/// Sample index, split position, and edits as (kind, position, value).
 type Case = (u8, u16, [(u8, u16, u16); 3]);
 
 const VALUES: [&str; 10] =

@@ -1,4 +1,4 @@
-//! Calls as adapted APIs are sent them.
+//! Tests of the requests sent to adapted APIs.
 
 use super::*;
 use crate::{ClientApi, UrlParams};
@@ -70,7 +70,7 @@ fn an_agents_conversation_reaches_the_responses_api() {
     assert_eq!(sent(&ApiAdapter::Responses, ClientApi::Anthropic, &agent()), Ok((expected, lost)));
 }
 
-/// In Anthropic's API.
+/// An agent's request in Anthropic's API.
 pub(super) fn agent() -> Value {
     json!({
         "model": "anthropic.m", "max_tokens": 4000, "thinking": {"type": "enabled", "budget_tokens": 2000},

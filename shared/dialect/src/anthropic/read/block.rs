@@ -1,4 +1,4 @@
-//! Content blocks as parts.
+//! Reads content blocks as canonical parts.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,10 +10,9 @@ use crate::canon::{
     ToolCall, ToolResult, with_paths,
 };
 
-const PROVIDER_ONLY_BLOCK: &str =
-    "is a block that only its own provider knows; leave it out or ask that provider's model";
+const PROVIDER_ONLY_BLOCK: &str = "is a provider-specific block; remove it or use that provider's model";
 
-/// The blocks of a content; a text alone is one block.
+/// Returns the blocks of a content value. A bare string is one text block.
 pub(super) fn items(path: &str, content: Value) -> Result<ArrayItems, ConversionError> {
     match content {
         Value::String(text) => Ok(vec![(path.to_owned(), json!({"type": "text", "text": text}))]),
@@ -24,7 +23,7 @@ pub(super) fn items(path: &str, content: Value) -> Result<ArrayItems, Conversion
     }
 }
 
-/// Texts alone, as instructions are.
+/// Reads text-only content, such as a system prompt.
 pub(super) fn texts(
     path: &str,
     content: Value,
@@ -42,7 +41,7 @@ pub(super) fn texts(
     Ok(parts)
 }
 
-/// Instructions in the middle of a message.
+/// Reads a system block in the middle of a message.
 pub(super) fn instructions(
     mut item: ObjectReader,
     losses: &mut LossReport,
@@ -57,7 +56,7 @@ pub(super) fn instructions(
     Ok(parts)
 }
 
-/// One block, whose type is taken; `None` when it says nothing.
+/// Reads one block whose `type` was already taken; `None` if it is empty.
 pub(super) fn part(
     kind: &str,
     mut item: ObjectReader,
@@ -96,7 +95,10 @@ fn tool_call(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolCal
     }
     let id = item.require_string("id")?;
     if id.is_empty() {
-        return Err(ConversionError::new(item.path("id"), "is empty; its result could not name it"));
+        return Err(ConversionError::new(
+            item.path("id"),
+            "is empty; the tool result needs an id to refer to",
+        ));
     }
     if item.take("caller").is_some_and(|caller| caller.get("type").and_then(Value::as_str) != Some("direct"))
     {
@@ -143,7 +145,7 @@ fn image(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Media, Conv
 fn document(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Media, ConversionError> {
     let (source, media_type) = source(item, losses)?;
     if let Some(mut citations) = item.object("citations")? {
-        // Not to cite is what models of other APIs do by themselves.
+        // Models of other APIs do not cite, so only enabled citations are a loss.
         if citations.flag("enabled")? == Some(true) {
             losses.drop(citations.path("enabled"), "only its own provider cites");
         }
@@ -179,7 +181,7 @@ fn bytes(source: &mut ObjectReader) -> Result<Vec<u8>, ConversionError> {
         .map_err(|error| ConversionError::new(source.path("data"), format!("is not base64: {error}")))
 }
 
-/// A document given as blocks, of which only texts are the same as plain text.
+/// Reads a document given as blocks. Only text blocks can be converted to plain text.
 fn read_plain_text(source: &mut ObjectReader, losses: &mut LossReport) -> Result<String, ConversionError> {
     let content = source.require("content")?;
     let parts = texts(&source.path("content"), content, losses)?;

@@ -1,11 +1,11 @@
-//! All that a call asks beside its conversation.
+//! Reads the request fields other than the conversation.
 
 use crate::canon::{
     ChatCall, ConversionError, Effort, LossReport, ObjectReader, ReasoningConfig, ResponseFormat,
     SamplingParams, Schema, ToolChoice, ToolDefinition,
 };
 
-/// Whether the object is marked as the end of what may be cached.
+/// Whether the object has a `cache_control` breakpoint.
 pub(super) fn mark(item: &mut ObjectReader, losses: &mut LossReport) -> Result<bool, ConversionError> {
     let Some(mut mark) = item.object("cache_control")? else { return Ok(false) };
     if mark.require_string("type")? != "ephemeral" {
@@ -18,7 +18,7 @@ pub(super) fn mark(item: &mut ObjectReader, losses: &mut LossReport) -> Result<b
     Ok(true)
 }
 
-/// Tools and the choice among them.
+/// Reads the tools and the tool choice.
 pub(super) fn tools(
     body: &mut ObjectReader,
     call: &mut ChatCall,
@@ -49,7 +49,7 @@ fn tool(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinitio
     match item.string("type")?.as_deref() {
         None | Some("custom") => {}
         Some(_built_in) => {
-            let hint = "is a tool that only its own provider has; leave it out or ask that provider's model";
+            let hint = "is a provider-specific tool; remove it or use that provider's model";
             return Err(ConversionError::new(item.path("type"), hint));
         }
     }
@@ -68,7 +68,7 @@ fn tool(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinitio
     Ok(tool)
 }
 
-/// How tokens are drawn, and where they end.
+/// Reads sampling parameters and stop sequences.
 pub(super) fn sampling(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
     call.sampling = SamplingParams {
         temperature: body.number("temperature")?,
@@ -80,7 +80,7 @@ pub(super) fn sampling(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(
     Ok(())
 }
 
-/// Thinking and the form of the answer.
+/// Reads the thinking settings and the output format.
 pub(super) fn output(
     body: &mut ObjectReader,
     call: &mut ChatCall,
@@ -90,7 +90,7 @@ pub(super) fn output(
         Some(thinking) => Some(self::thinking(thinking, losses)?),
         None => None,
     };
-    // Before the API had `output_config`, the format stood alone.
+    // `output_format` is the top-level predecessor of `output_config.format`.
     if let Some(format) = body.object("output_format")? {
         call.format = self::format(format, losses)?;
     }
@@ -104,7 +104,7 @@ pub(super) fn output(
         match call.thinking {
             None | Some(ReasoningConfig::Adaptive) => call.thinking = Some(ReasoningConfig::Effort(level)),
             Some(ReasoningConfig::Off | ReasoningConfig::Budget(_) | ReasoningConfig::Effort(_)) => {
-                losses.drop(path, "`thinking` says how much to think");
+                losses.drop(path, "`thinking` takes precedence");
             }
         }
     }
@@ -143,7 +143,7 @@ fn effort(path: &str, word: &str, losses: &mut LossReport) -> Result<Effort, Con
         "high" => Ok(Effort::High),
         "max" => Ok(Effort::Max),
         "xhigh" => {
-            losses.drop(path, "the model thinks as hard as it can");
+            losses.drop(path, "the maximum effort is used");
             Ok(Effort::Max)
         }
         _other => {
@@ -158,11 +158,11 @@ fn format(mut format: ObjectReader, losses: &mut LossReport) -> Result<ResponseF
     }
     let schema = format.require("schema")?;
     format.finish(losses);
-    // The API promises that the answer follows the schema.
+    // This API guarantees that the response follows the schema.
     Ok(ResponseFormat::Schema(Schema { name: String::new(), description: None, schema, strict: Some(true) }))
 }
 
-/// Who asks, and for what class of service.
+/// Reads the end user id and the service tier.
 pub(super) fn read_metadata(
     body: &mut ObjectReader,
     call: &mut ChatCall,

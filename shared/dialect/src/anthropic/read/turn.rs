@@ -1,4 +1,4 @@
-//! Messages as turns.
+//! Reads messages as canonical turns.
 
 use std::mem;
 
@@ -11,8 +11,7 @@ use crate::canon::{
     fill_tool_result_names,
 };
 
-/// All turns, in order. A text that is empty says nothing and is left out, and so is the last message when it is the
-/// assistant's and says nothing.
+/// Reads all turns in order. Empty text blocks are skipped, as is an empty final assistant message.
 pub(super) fn turns(messages: ArrayItems, losses: &mut LossReport) -> Result<Vec<ChatTurn>, ConversionError> {
     let last = messages.len().saturating_sub(1);
     let mut turns = Vec::new();
@@ -23,13 +22,13 @@ pub(super) fn turns(messages: ArrayItems, losses: &mut LossReport) -> Result<Vec
         let content = message.require("content")?;
         read_content(role, &message.path("content"), content, &mut turns, losses)?;
         if turns.len() == before && (role != ChatRole::Assistant || index < last) {
-            return Err(ConversionError::new(message.path("content"), "says nothing; leave the message out"));
+            return Err(ConversionError::new(message.path("content"), "is empty; remove the message"));
         }
         message.finish(losses);
     }
     fill_tool_result_names(&mut turns);
     match turns.is_empty() {
-        true => Err(ConversionError::new("messages", "hold no message; send at least one")),
+        true => Err(ConversionError::new("messages", "is empty; send at least one message")),
         false => Ok(turns),
     }
 }
@@ -45,7 +44,7 @@ fn role(message: &mut ObjectReader) -> Result<ChatRole, ConversionError> {
     }
 }
 
-/// Instructions among what the user says are a turn of their own.
+/// Reads a message's content. A system block inside it becomes a separate turn.
 fn read_content(
     role: ChatRole,
     path: &str,
@@ -75,7 +74,7 @@ fn add(role: ChatRole, parts: Vec<ContentPart>, turns: &mut Vec<ChatTurn>) {
     }
 }
 
-/// Gives calls the signatures that were put before them.
+/// Moves each wrapped signature from its thinking block back to the following tool call.
 fn restore_tool_signatures(parts: Vec<ContentPart>) -> Vec<ContentPart> {
     let mut joined = Vec::with_capacity(parts.len());
     let mut pending: Option<String> = None;
@@ -94,7 +93,7 @@ fn restore_tool_signatures(parts: Vec<ContentPart>) -> Vec<ContentPart> {
     joined
 }
 
-/// Marks the end of the conversation, as the field of the whole body does.
+/// Sets a cache breakpoint at the end of the conversation, as a top-level `cache_control` does.
 pub(super) fn mark_last_cached(turns: &mut [ChatTurn]) {
     let mut parts = turns.iter_mut().rev().flat_map(|turn| turn.parts.iter_mut().rev());
     if let Some(mark) = parts.find_map(cache_flag) {

@@ -1,13 +1,13 @@
-//! One content block of a stream while it grows.
+//! State of one content block while it is streamed from an upstream.
 
 use serde_json::Value;
 
 use crate::canon::{ChatEvent, ConversionError, ObjectReader, PartDelta, PartStart};
 
-/// A block that is open.
+/// An open content block.
 #[derive(Debug)]
 pub(super) struct IncomingBlock {
-    /// Its number among the parts of the answer.
+    /// Index among the response's parts.
     part: u32,
     kind: IncomingBlockKind,
 }
@@ -18,15 +18,16 @@ enum IncomingBlockKind {
     Reasoning,
     Encrypted,
     Call {
-        /// What the block began with, until a delta says it anew: some servers send arguments whole.
+        /// Input from the block's start event, used unless a delta replaces it. Some servers send complete arguments
+        /// there.
         input: Option<String>,
     },
-    /// Of a type that only its own provider knows.
+    /// A provider-specific block type, which is skipped.
     Unknown,
 }
 
 impl IncomingBlock {
-    /// Begins a block, as the part of this number.
+    /// Starts a block as part number `part`.
     pub(super) fn open(
         part: u32,
         content: &mut ObjectReader,
@@ -54,12 +55,12 @@ impl IncomingBlock {
         Ok(block)
     }
 
-    /// Whether the answer has a part of it.
+    /// Whether the block corresponds to a canonical part.
     pub(super) const fn has_part(&self) -> bool {
         !matches!(self.kind, IncomingBlockKind::Unknown)
     }
 
-    /// Adds a delta. Those of types not known here say nothing that a part has a place for, such as citations.
+    /// Applies a delta. Unknown delta types, such as citations, have no canonical form and are skipped.
     pub(super) fn apply_delta(
         &mut self,
         delta: &mut ObjectReader,
@@ -83,7 +84,7 @@ impl IncomingBlock {
                 Some(PartDelta::Arguments(more))
             }
             (_other, "text_delta" | "thinking_delta" | "signature_delta" | "input_json_delta") => {
-                return Err(ConversionError::new("delta.type", "is of another kind than its block"));
+                return Err(ConversionError::new("delta.type", "does not match its block's type"));
             }
             (_any, _newer) => None,
         };
@@ -91,7 +92,6 @@ impl IncomingBlock {
         Ok(())
     }
 
-    /// Ends the block.
     pub(super) fn close(self, events: &mut Vec<ChatEvent>) {
         let Self { part, kind } = self;
         match kind {

@@ -67,7 +67,7 @@ fn anything() -> impl Strategy<Value = Value> {
     })
 }
 
-/// A body with what every body has, so that the rest is looked at.
+/// A body with the required fields, so that the other fields get parsed.
 fn a_body() -> impl Strategy<Value = Value> {
     (anything(), anything(), anything()).prop_map(|(body, content, other)| {
         let mut body = if body.is_object() { body } else { json!({}) };
@@ -146,7 +146,7 @@ fn thought() -> impl Strategy<Value = ContentPart> {
     ]
 }
 
-/// One round of a conversation: what the user says, what tools are called, what they give, what is answered.
+/// One round of a conversation: user input, tool calls, their results and the reply.
 fn round(index: usize) -> impl Strategy<Value = Vec<ChatTurn>> {
     let tool =
         (text(), prop::collection::vec(said(), 0..3), some(any::<bool>()), some(thought()), any::<bool>());
@@ -283,7 +283,7 @@ fn answers() -> impl Strategy<Value = ChatResponse> {
     })
 }
 
-/// A call that has each facet which this API drops, to show that none goes unseen.
+/// A call with every feature that this API drops, to show that each is reported.
 fn with_all_that_is_dropped() -> ChatCall {
     let number = || Some(serde_json::Number::from(2));
     let sampling = SamplingParams {

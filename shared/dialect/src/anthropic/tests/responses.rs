@@ -34,7 +34,7 @@ fn b074_cached_tokens_are_counted_once() {
     assert_eq!(told(&answer)["usage"], reported);
 }
 
-/// Case B105, what concerns reading.
+/// Case B105, the reading side.
 #[test]
 fn b105_counts_that_are_none_are_not_billed() {
     for count in [json!(-50), json!(1e308), json!("12"), json!(18_446_744_073_709_551_615_u64)] {
@@ -132,7 +132,7 @@ fn every_part_of_an_answer_is_told_and_read_again() {
     assert_eq!(spoken(call(None, ""))[0]["input"], json!({}));
 }
 
-/// Another provider's signature of a call comes back with the call, though this API has no place for it.
+/// Another provider's tool call signature survives a round trip, although this API has no field for it.
 #[test]
 fn the_signature_of_a_call_survives_the_callers_next_turn() {
     let signed = ContentPart::ToolCall(ToolCall {

@@ -29,7 +29,8 @@ fn stream(blocks: Vec<Value>, reason: &str) -> Vec<Value> {
     payloads
 }
 
-/// Cases B034 and B036: calls are parts of their own, with arguments of their own, and a call without any is whole.
+/// Cases B034 and B036: each tool call is a separate part with its own arguments, and a call without arguments is
+/// complete.
 #[test]
 fn b034_b036_parallel_calls_keep_their_arguments_apart() {
     let payloads = stream(
@@ -60,7 +61,7 @@ fn b034_b036_parallel_calls_keep_their_arguments_apart() {
     assert_eq!(answer.choices[0].stop, Some(StopReason::ToolCalls));
 }
 
-/// Arguments that stand in the start of the block are the call's, unless pieces say them anew (as in case B033).
+/// Arguments in the block's start event are used unless deltas replace them (as in case B033).
 #[test]
 fn b033_arguments_that_come_whole_are_taken_once() {
     let whole = json!({"type": "tool_use", "id": "t", "name": "get", "input": {"q": 1}});
@@ -94,7 +95,7 @@ fn b016_a_stream_that_was_cut_is_never_called_whole() {
     assert_eq!(followed([&sse(&[started()])[..], b"data: [DONE]\n\n"]).1, Some(StreamReadError::Truncated));
 }
 
-/// Case B017, with this API's own proof of an end.
+/// Case B017, with this API's own end-of-response signal.
 #[test]
 fn b017_a_reason_is_an_end_without_the_stop_of_the_message() {
     let mut payloads = stream(vec![opened(0, json!({"type": "text", "text": "hi"}))], "end_turn");
@@ -214,7 +215,7 @@ fn b073_b079_reports_of_usage_replace_each_other() {
     assert_eq!(used(counts(57, 1), &[counts(0, 11)]), (57, None, 11), "a later 0 is no report");
 }
 
-/// The API's blocks come one after the other, whatever the target does.
+/// This API's blocks are sequential, even if the upstream interleaves parts.
 #[test]
 fn parts_that_interleave_are_told_one_after_the_other() {
     let call = |id: &str| PartStart::ToolCall { id: id.to_owned(), name: "f".to_owned(), signature: None };

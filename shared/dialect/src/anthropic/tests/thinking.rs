@@ -29,7 +29,7 @@ fn b051_a_budget_is_below_the_cap_and_not_below_the_least() {
     assert_eq!(budget(ReasoningConfig::Effort(Effort::High), 1_025), (Some(1_024), 0));
 }
 
-/// Case B051: what cannot stand beside thinking.
+/// Case B051: options that conflict with thinking.
 #[test]
 fn b051_a_forced_tool_goes_before_thinking_and_thinking_before_a_temperature() {
     let warm = SamplingParams { temperature: serde_json::Number::from_f64(0.2), ..SamplingParams::default() };

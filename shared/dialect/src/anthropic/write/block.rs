@@ -1,4 +1,4 @@
-//! Parts as content blocks.
+//! Writes canonical parts as content blocks.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,15 +12,15 @@ use crate::canon::{
 };
 
 const UNKNOWN_FILE: &str = "is neither PDF nor plain text; send one of these";
-const UNKNOWN_IMAGE: &str = "is an image of no known type; say its media type";
-const TEXT_IMAGE: &str = "is text where an image is due";
-const CALL_SIGNATURE: &str = "this API signs thoughts, not calls of tools";
+const UNKNOWN_IMAGE: &str = "is an image of unknown type; specify its media type";
+const TEXT_IMAGE: &str = "is text, but an image is expected";
+const CALL_SIGNATURE: &str = "this API has no signatures on tool calls";
 
 fn check_feature(feature: ApiFeature, losses: &mut LossReport) -> Result<bool, ConversionError> {
     losses.check_feature(feature, feature_support(feature))
 }
 
-/// The blocks of these parts, in order. The API refuses texts without a visible character; they are left out.
+/// Writes the parts in order. Blank text is skipped because the API rejects it.
 pub(super) fn blocks(parts: &[ContentPart], losses: &mut LossReport) -> Result<Vec<Value>, ConversionError> {
     let mut blocks = Vec::with_capacity(parts.len());
     for part in parts {
@@ -50,7 +50,7 @@ fn block(part: &ContentPart, losses: &mut LossReport) -> Result<Option<Value>, C
     }
 }
 
-/// The block, marked as the end of what may be cached where it is.
+/// Adds a cache breakpoint to the block if `cache` is set.
 pub(super) fn with_cache_control(
     mut block: Value,
     cache: bool,
@@ -93,7 +93,7 @@ fn tool_call(call: &ToolCall, losses: &mut LossReport) -> Result<Value, Conversi
     with_cache_control(block, *cache, losses)
 }
 
-/// No arguments are an empty object.
+/// Parses tool arguments. Blank arguments become an empty object.
 fn input(name: &str, arguments: &str) -> Result<Value, ConversionError> {
     if arguments.trim().is_empty() {
         return Ok(json!({}));
@@ -102,7 +102,7 @@ fn input(name: &str, arguments: &str) -> Result<Value, ConversionError> {
     object.map(Value::Object).map_err(|_other| {
         ConversionError::new(
             "messages",
-            format!("hold a call of `{name}` whose arguments are not the JSON of an object"),
+            format!("contains a call of `{name}` whose arguments are not a JSON object"),
         )
     })
 }
@@ -174,7 +174,7 @@ fn image(
     }
 }
 
-/// What an image's first bytes say that it is.
+/// Detects an image's media type from its magic bytes.
 fn sniff_image_type(bytes: &[u8]) -> Option<&'static str> {
     match bytes {
         [0x89, b'P', b'N', b'G', ..] => Some("image/png"),
@@ -201,7 +201,7 @@ fn document(
     }
 }
 
-/// PDF and plain text are all that the API reads.
+/// Builds a document source. The API accepts only PDF and plain text.
 fn document_bytes(bytes: &[u8], media_type: Option<&str>) -> Option<Value> {
     let (pdf, text) = match media_type {
         Some(media_type) => (media_type == "application/pdf", media_type.starts_with("text/")),

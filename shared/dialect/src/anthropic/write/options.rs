@@ -1,4 +1,4 @@
-//! Tools, sampling, the answer's form, and notes.
+//! Writes tools, sampling parameters, the output format and metadata.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +10,14 @@ use crate::canon::{
     ApiFeature, ConversionError, ResponseFormat, SamplingParams, Schema, ToolChoice, ToolDefinition,
 };
 
-const NO_TOOL: &str = "asks for a call of a tool, and there is none; give `tools`";
-const BLANK_STOPS: &str = "texts without a visible character are left out: this API takes none";
-const TEMPERATURE_CLAMPED: &str = "lowered to 1, the most that this API takes";
-const CONFLICTS_WITH_THINKING: &str = "a model that thinks first draws as it does by itself";
-const UNKNOWN_TIER: &str = "the provider has no such class";
+const NO_TOOL: &str = "requires a tool call, but no tools are defined; add `tools`";
+const BLANK_STOPS: &str = "blank stop sequences are removed: this API rejects them";
+const TEMPERATURE_CLAMPED: &str = "lowered to 1, this API's maximum";
+const CONFLICTS_WITH_THINKING: &str = "the model's default is used while reasoning is on";
+const UNKNOWN_TIER: &str = "the provider has no such tier";
 
 impl AnthropicBodyBuilder<'_> {
-    /// Puts tools and the choice among them.
+    /// Writes the tools and the tool choice.
     pub(super) fn tools(
         &mut self,
         tools: &[ToolDefinition],
@@ -41,7 +41,7 @@ impl AnthropicBodyBuilder<'_> {
         self.choice(choice, parallel)
     }
 
-    /// A choice among no tools is none, and the API refuses it.
+    /// Checks the tool choice when no tools are offered. The API rejects a choice in that case.
     fn check_choice_without_tools(&self, choice: Option<&ToolChoice>) -> Result<(), ConversionError> {
         let feature = match choice {
             None | Some(ToolChoice::Auto | ToolChoice::None) => return Ok(()),
@@ -86,7 +86,7 @@ impl AnthropicBodyBuilder<'_> {
                 }
             }
         };
-        // Where no tool may be called, how many at once is no question.
+        // The parallel setting is irrelevant when no tool may be called.
         let parallel = parallel.filter(|_any| choice != Some(&ToolChoice::None));
         if let (Some(parallel), Some(fields)) = (parallel, choice_json.as_object_mut())
             && self.check_feature(ApiFeature::ParallelTools)?
@@ -99,7 +99,7 @@ impl AnthropicBodyBuilder<'_> {
         Ok(())
     }
 
-    /// Puts how tokens are drawn; comes after what says whether the model thinks.
+    /// Writes the sampling parameters. Must run after thinking is configured.
     pub(super) fn sampling(&mut self, sampling: &SamplingParams) -> Result<(), ConversionError> {
         let SamplingParams {
             temperature,
@@ -113,7 +113,7 @@ impl AnthropicBodyBuilder<'_> {
             logit_bias,
         } = sampling;
         let temperature = temperature.clone().map(|number| self.clamp_temperature(number));
-        // 1 is what the API does by itself, and some models refuse it beside a temperature.
+        // 1 is the API's default, and some models reject it in combination with a temperature.
         let top_p = top_p.clone().filter(|share| share.as_f64() != Some(1.0));
         self.put_sampling_param(ApiFeature::Temperature, "temperature", temperature, |value| value >= 1.0)?;
         self.put_sampling_param(ApiFeature::TopP, "top_p", top_p, |value| value >= 0.95)?;
@@ -135,7 +135,7 @@ impl AnthropicBodyBuilder<'_> {
         Ok(())
     }
 
-    /// The temperature within the API's range.
+    /// Clamps the temperature to the API's range.
     fn clamp_temperature(&mut self, temperature: Number) -> Number {
         if temperature.as_f64().is_some_and(|value| value > 1.0) {
             self.report_loss(ApiFeature::Temperature, TEMPERATURE_CLAMPED);
@@ -144,7 +144,7 @@ impl AnthropicBodyBuilder<'_> {
         temperature
     }
 
-    /// Puts a number, unless the model thinks and `beside` does not hold.
+    /// Writes a sampling parameter, unless thinking is enabled and `allowed_with_thinking` rejects the value.
     fn put_sampling_param(
         &mut self,
         feature: ApiFeature,
@@ -161,7 +161,7 @@ impl AnthropicBodyBuilder<'_> {
         Ok(())
     }
 
-    /// Puts the texts that end an answer.
+    /// Writes the stop sequences.
     pub(super) fn stops(&mut self, stops: &[String]) -> Result<(), ConversionError> {
         let visible: Vec<_> = stops.iter().filter(|text| !text.trim().is_empty()).collect();
         if visible.len() < stops.len() {
@@ -173,7 +173,7 @@ impl AnthropicBodyBuilder<'_> {
         Ok(())
     }
 
-    /// Puts what the answer's text must be.
+    /// Writes the output format.
     pub(super) fn format(&mut self, format: &ResponseFormat) -> Result<(), ConversionError> {
         match format {
             ResponseFormat::Text => {}
@@ -190,7 +190,7 @@ impl AnthropicBodyBuilder<'_> {
         Ok(())
     }
 
-    /// What no call of this API can ask.
+    /// Rejects multiple choices and log probabilities, which this API lacks.
     pub(super) fn reject_unsupported(
         &mut self,
         answers: u32,
@@ -205,7 +205,7 @@ impl AnthropicBodyBuilder<'_> {
         Ok(())
     }
 
-    /// Puts who asks, and for what class of service.
+    /// Writes the end user id and the service tier.
     pub(super) fn put_metadata(
         &mut self,
         user: Option<&str>,
@@ -223,7 +223,7 @@ impl AnthropicBodyBuilder<'_> {
         let tier = match tier {
             None => None,
             Some("auto") => Some("auto"),
-            // What others call their default is the class without a priority.
+            // The default tier of other APIs is the one without priority.
             Some("standard_only" | "default" | "standard") => Some("standard_only"),
             Some(_other) => {
                 self.report_loss(ApiFeature::ServiceTier, UNKNOWN_TIER);
@@ -239,7 +239,7 @@ impl AnthropicBodyBuilder<'_> {
     }
 }
 
-/// The API wants an object's schema, of tools without arguments too.
+/// The API requires an object schema, even for tools without arguments.
 fn input_schema(schema: Option<&Value>) -> Value {
     let mut schema = schema.cloned().unwrap_or_else(|| json!({"properties": {}}));
     if let Some(fields) = schema.as_object_mut() {
@@ -248,7 +248,8 @@ fn input_schema(schema: Option<&Value>) -> Value {
     schema
 }
 
-/// The schema with what it is for. Its name is a label that the model does not need; that it is strict, the API promises.
+/// Returns the schema with its description embedded. The name is a label that the model does not need, and the API is
+/// always strict.
 fn schema_with_description(schema: &Schema) -> Value {
     let Schema { name: _, description, schema, strict: _ } = schema;
     let mut schema = schema.clone();

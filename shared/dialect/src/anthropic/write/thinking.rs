@@ -1,22 +1,21 @@
-//! How much to think, as one kind of model or the other takes it, and what cannot stand beside it.
+//! Writes the thinking settings by effort or by budget, and handles options that conflict with thinking.
 
 use serde_json::{Value, json};
 
 use super::{AnthropicBodyBuilder, ThinkingMode};
 use crate::canon::{ApiFeature, ConversionError, Effort, ReasoningConfig, ToolChoice};
 
-/// The smallest budget that the API takes.
+/// The smallest thinking budget that the API accepts, in tokens.
 const MIN_BUDGET: u64 = 1_024;
 
-const FORCED_TOOL_CALL: &str = "a model that must call a tool cannot think first";
+const FORCED_TOOL_CALL: &str = "reasoning cannot be combined with a forced tool call";
 const LIMIT_TOO_LOW: &str =
-    "the answer is too short to think first: a budget has at least 1024 tokens and is below the cap";
-const NO_BUDGET: &str = "the model thinks as much as it finds right";
-const UNSIGNED_TOOL_CALL: &str =
-    "an earlier call of a tool came without signed thoughts, which the model would need";
+    "the output limit is too low for reasoning: the budget must be at least 1024 tokens and below it";
+const NO_BUDGET: &str = "the model chooses how much to reason";
+const UNSIGNED_TOOL_CALL: &str = "an earlier tool call lacks the signed reasoning that the model requires";
 
 impl AnthropicBodyBuilder<'_> {
-    /// Puts how to think. `cap`: the most tokens of the answer, where there is one.
+    /// Writes the thinking settings. `cap` is the output token limit, if any.
     pub(super) fn thinking(
         &mut self,
         thinking: Option<ReasoningConfig>,
@@ -57,7 +56,7 @@ impl AnthropicBodyBuilder<'_> {
         self.put("thinking", json!({"type": "adaptive"}));
     }
 
-    /// The budget is raised to the least one and cut below the cap; below that, nothing is thought.
+    /// Clamps the budget to at least the minimum and below the output limit. If both cannot hold, thinking is dropped.
     fn by_budget(&mut self, thinking: ReasoningConfig, cap: Option<u64>) {
         let wanted = match thinking {
             ReasoningConfig::Off => return,
@@ -77,7 +76,8 @@ impl AnthropicBodyBuilder<'_> {
         }
     }
 
-    /// Whether results of tools are given that were called without a thought, which models that think by budget refuse.
+    /// Whether the last message holds results of tool calls made without a thinking block. Models that think by budget
+    /// reject that.
     fn continues_tool_call_without_thinking(&self) -> bool {
         let messages = self.fields.get("messages").and_then(Value::as_array);
         let Some([.., called, given]) = messages.map(Vec::as_slice) else { return false };
@@ -109,7 +109,8 @@ const fn effort_name(effort: Effort) -> &'static str {
     }
 }
 
-/// Each about twice the one before, so that the hardest is what the API advises not to exceed without a stream.
+/// Maps effort to a token budget. Each level is about twice the previous one, and the highest is the most that the API
+/// advises without streaming.
 const fn budget(effort: Effort) -> u64 {
     match effort {
         Effort::Minimal => MIN_BUDGET,

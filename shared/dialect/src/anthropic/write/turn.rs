@@ -1,4 +1,4 @@
-//! Instructions and turns, as `system` and messages.
+//! Writes the system prompt and the turns as `system` and `messages`.
 
 use serde_json::{Value, json};
 
@@ -6,15 +6,15 @@ use super::AnthropicBodyBuilder;
 use super::block::blocks;
 use crate::canon::{ApiFeature, ChatRole, ChatTurn, ContentPart, ConversionError};
 
-/// A message that is being written; the user's or the assistant's.
+/// A user or assistant message under construction.
 struct AnthropicMessage {
     role: ChatRole,
     blocks: Vec<Value>,
 }
 
 impl AnthropicBodyBuilder<'_> {
-    /// Puts the whole conversation. Adjacent turns of one speaker are one message, as the API reads them. Turns of the assistant
-    /// that say nothing the API takes are left out.
+    /// Writes the conversation. Adjacent turns with the same role are merged, as the API would do. Assistant turns with
+    /// no supported content are skipped.
     pub(super) fn conversation(
         &mut self,
         system: &[ContentPart],
@@ -51,7 +51,7 @@ impl AnthropicBodyBuilder<'_> {
         if messages.is_empty() {
             return Err(ConversionError::new(
                 "messages",
-                "hold nothing but instructions; add what the user says",
+                "contains only system messages; add a user message",
             ));
         }
         let messages = messages.into_iter().map(message).collect::<Result<Vec<_>, _>>()?;
@@ -63,7 +63,7 @@ impl AnthropicBodyBuilder<'_> {
 fn message(message: AnthropicMessage) -> Result<Value, ConversionError> {
     let AnthropicMessage { role, blocks } = message;
     if blocks.is_empty() {
-        let hint = "hold a turn of the user without a visible character, which this model's API refuses; leave it out";
+        let hint = "contains a blank user message, which this model's API rejects; remove it";
         return Err(ConversionError::new("messages", hint));
     }
     Ok(match role {
@@ -74,7 +74,7 @@ fn message(message: AnthropicMessage) -> Result<Value, ConversionError> {
     })
 }
 
-/// Results of tools stand at the start of their message.
+/// Moves tool results to the start of their message.
 fn results_first(blocks: Vec<Value>) -> Vec<Value> {
     let (mut first, then): (Vec<_>, Vec<_>) = blocks
         .into_iter()
@@ -83,7 +83,7 @@ fn results_first(blocks: Vec<Value>) -> Vec<Value> {
     first
 }
 
-/// One plain text is a string, which every server takes; anything more is a list.
+/// Writes a single plain text block as a string, which every server accepts, and anything else as an array.
 pub(super) fn content(mut blocks: Vec<Value>) -> Value {
     if let [block] = blocks.as_mut_slice()
         && block.get("type").and_then(Value::as_str) == Some("text")

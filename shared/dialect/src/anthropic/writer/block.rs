@@ -1,4 +1,4 @@
-//! One content block of a caller's stream.
+//! State of one content block while it is streamed to a client.
 
 use std::mem;
 
@@ -8,19 +8,20 @@ use super::{event, fields};
 use crate::anthropic::escape;
 use crate::canon::{PartDelta, PartStart};
 
-/// A part on its way to the caller.
+/// A content block being written to the client.
 #[derive(Debug)]
 pub(super) struct OutgoingBlock {
     kind: OutgoingBlockKind,
-    /// Its index; `None`: it did not begin yet.
+    /// Block index; `None` until the block has started.
     index: Option<u32>,
-    /// What it holds back, while it waits.
+    /// Deltas buffered while an earlier block is open.
     buffered: Vec<PartDelta>,
-    /// Whether it was closed while it waits.
+    /// Whether the part closed while it was buffered.
     pub(super) closed: bool,
 }
 
-/// What it is. Texts and thoughts begin with their first piece: an empty block is refused when it is given back.
+/// Block type. Text and thinking blocks start with their first delta, because the API rejects an empty block that a
+/// client sends back.
 #[derive(Debug)]
 enum OutgoingBlockKind {
     Text,
@@ -42,7 +43,7 @@ impl OutgoingBlock {
         Self { kind, index: None, buffered: Vec::new(), closed: false }
     }
 
-    /// Begins it, unless it has to say something first.
+    /// Starts the block, unless its type waits for the first delta.
     pub(super) fn begin(&mut self, next: &mut u32, out: &mut Vec<u8>) {
         match self.kind {
             OutgoingBlockKind::Text | OutgoingBlockKind::Reasoning => {}
@@ -52,7 +53,7 @@ impl OutgoingBlock {
         }
     }
 
-    /// Writes a piece.
+    /// Writes a delta.
     pub(super) fn write(&mut self, delta: &PartDelta, next: &mut u32, out: &mut Vec<u8>) {
         let piece = match (&self.kind, delta) {
             (_any, PartDelta::Text(text) | PartDelta::Signature(text) | PartDelta::Arguments(text))
@@ -82,7 +83,7 @@ impl OutgoingBlock {
         block_delta(index, piece, out);
     }
 
-    /// Keeps a piece until its turn. Gives its bytes.
+    /// Buffers a delta and returns its length in bytes.
     pub(super) fn buffer(&mut self, delta: &PartDelta) -> usize {
         let (PartDelta::Text(text) | PartDelta::Signature(text) | PartDelta::Arguments(text)) = delta;
         match (self.buffered.last_mut(), delta) {
@@ -94,7 +95,7 @@ impl OutgoingBlock {
         text.len()
     }
 
-    /// Begins it with what it held. Gives the bytes of that.
+    /// Starts the block and writes the buffered deltas. Returns their length in bytes.
     pub(super) fn flush(&mut self, next: &mut u32, out: &mut Vec<u8>) -> usize {
         self.begin(next, out);
         let buffered = mem::take(&mut self.buffered);
@@ -105,7 +106,7 @@ impl OutgoingBlock {
         bytes.sum()
     }
 
-    /// Ends it, if it began.
+    /// Ends the block if it has started.
     pub(super) fn close(mut self, next: &mut u32, out: &mut Vec<u8>) {
         self.begin(next, out);
         if let Some(index) = self.index {
@@ -113,7 +114,7 @@ impl OutgoingBlock {
         }
     }
 
-    /// Its index; begins it where it did not yet.
+    /// Starts the block if necessary and returns its index.
     fn ensure_started(&mut self, next: &mut u32, out: &mut Vec<u8>) -> u32 {
         if let Some(index) = self.index {
             return index;
@@ -135,7 +136,7 @@ impl OutgoingBlock {
     }
 }
 
-/// The signature of the call that comes next, in a thought before it.
+/// Writes the next tool call's signature in an empty thinking block.
 fn write_tool_signature(signature: &str, next: &mut u32, out: &mut Vec<u8>) {
     let index = block_start(empty_thinking_block(), next, out);
     let signature = escape::wrap_tool_signature(signature);

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The events of `reads`, each as it was judged, and what was handed on.
+/// Returns the events inspected in `reads`, and the bytes forwarded.
 fn split(reads: &[&[u8]]) -> (Vec<Vec<u8>>, Vec<u8>, Bytes) {
     let mut splitter = SseSplitter::new(1 << 20);
     let (mut events, mut through) = (Vec::new(), Vec::new());
@@ -65,7 +65,7 @@ fn b003_b006_b008_fields_are_read_by_the_rule() {
 const LINES: [&str; 6] = ["data: {\"a\":\"語é\"}", ": c", "", "data:x", "event: e", "id"];
 
 proptest! {
-    /// Cases B001 and B004: wherever the network cuts, the events and the bytes are the same.
+    /// Cases B001 and B004: the events and bytes are the same wherever the reads are split.
     #[test]
     fn b001_b004_every_cut_gives_the_same_events(
         lines in proptest::collection::vec((0usize..LINES.len(), 0usize..3), 1..12),

@@ -1,4 +1,4 @@
-//! Instructions and contents, as turns.
+//! Reads the system instruction and the contents as canonical turns.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,18 +10,18 @@ use crate::canon::{
 };
 use crate::gemini::{chunk, media, names};
 
-/// Parts of tools that only Google runs.
+/// Part types of Google's server tools.
 const SERVER_TOOL_PARTS: [&str; 4] = ["executableCode", "codeExecutionResult", "toolCall", "toolResponse"];
 
-/// The calls of a conversation so far. Ids are made for those that have none; results find their call by id, or by name
-/// in the order of the calls.
+/// The tool calls of a conversation so far. Calls without an id get a generated one. Results are matched by id, or else
+/// by name in call order.
 #[derive(Debug, Default)]
 struct ToolCallIndex {
-    /// Each call's id, and whether a result came.
+    /// Each call's id, and whether it has a result.
     entries: Vec<(String, bool)>,
-    /// The place of the latest call of an id.
+    /// Index of the latest call with each id.
     by_id: BTreeMap<String, usize>,
-    /// The places of calls of a name, the first first.
+    /// Indices of the calls with each name, oldest first.
     by_name: BTreeMap<String, VecDeque<usize>>,
 }
 
@@ -58,10 +58,7 @@ pub(super) fn turns(
         }
     }
     if call.turns.is_empty() {
-        return Err(ConversionError::new(
-            "contents",
-            "say nothing; send at least one part with a text or data",
-        ));
+        return Err(ConversionError::new("contents", "is empty; send at least one part with text or data"));
     }
     Ok(())
 }
@@ -80,7 +77,7 @@ fn turn(
     let mut parts = Vec::new();
     for (index, mut part) in names::objects(&mut content, "parts")?.into_iter().enumerate() {
         if let Some(name) = SERVER_TOOL_PARTS.into_iter().find(|name| part.has(name)) {
-            let hint = "is of a tool that only its own provider has; leave it out";
+            let hint = "belongs to a provider-specific tool; remove it";
             return Err(ConversionError::new(part.path(name), hint));
         }
         match role {
@@ -185,7 +182,7 @@ impl ToolCallIndex {
         let Some(id) = self.match_result(id.as_deref(), &name) else {
             return Err(ConversionError::new(
                 response.own_path(),
-                "answers no call before it; send the call, too",
+                "matches no earlier function call; include the call",
             ));
         };
         let (text, failed) = match response.object("response")? {
@@ -204,7 +201,8 @@ impl ToolCallIndex {
         Ok(ToolResult { id, name, parts, failed, cache: false })
     }
 
-    /// The call that a result is for: the latest of that id, else the first of that name that waits for one.
+    /// Returns the id of the call that a result belongs to: the latest with that id, or else the first unmatched call
+    /// with that name.
     fn match_result(&mut self, id: Option<&str>, name: &str) -> Option<String> {
         let place = match id.and_then(|id| self.by_id.get(id)) {
             Some(place) => *place,
@@ -227,8 +225,8 @@ impl ToolCallIndex {
     }
 }
 
-/// What a tool gave, and whether it failed. Google's documentation gives a response two keys of its own, `output` and
-/// `error`; any other object is the output as a whole.
+/// Returns a tool's output and whether it failed. Google documents two special keys, `output` and `error`; any other
+/// object is the output as a whole.
 fn read_tool_output(mut fields: Vec<(String, Value)>) -> (String, Option<bool>) {
     let failed = match fields.as_slice() {
         [(key, _value)] if key == "error" => Some(Some(true)),

@@ -1,11 +1,11 @@
-//! The `generationConfig` of a request.
+//! Reads the `generationConfig` of a request.
 
 use crate::canon::{
     ChatCall, ConversionError, Effort, LossReport, ObjectReader, ReasoningConfig, ResponseFormat, Schema,
 };
 use crate::gemini::{names, schema};
 
-/// Reads how the answer shall be made.
+/// Reads the generation settings into `call`.
 pub(super) fn generation(
     mut config: ObjectReader,
     call: &mut ChatCall,
@@ -24,11 +24,11 @@ pub(super) fn generation(
     Ok(())
 }
 
-/// Answers in text alone are all that is carried over.
+/// Only text output can be converted.
 fn require_text_output(config: &mut ObjectReader) -> Result<(), ConversionError> {
     let modalities = config.strings("responseModalities")?;
     if modalities.iter().any(|modality| modality != "TEXT") {
-        let hint = "asks for more than text, which this model cannot give; send [\"TEXT\"]";
+        let hint = "requests non-text output, which this model cannot produce; send [\"TEXT\"]";
         return Err(ConversionError::new(config.path("responseModalities"), hint));
     }
     Ok(())
@@ -67,10 +67,7 @@ fn format(config: &mut ObjectReader, losses: &mut LossReport) -> Result<Response
     let mut given = given.into_iter().flatten();
     let schema = given.next();
     if given.next().is_some() {
-        return Err(ConversionError::new(
-            place,
-            "and `responseJsonSchema` are both there; send one of the two",
-        ));
+        return Err(ConversionError::new(place, "and `responseJsonSchema` are both set; send only one"));
     }
     let kind = config.path("responseMimeType");
     match (config.string("responseMimeType")?.as_deref(), schema) {
@@ -95,7 +92,7 @@ fn logprobs(config: &mut ObjectReader) -> Result<Option<u8>, ConversionError> {
     Ok(config.flag("responseLogprobs")?.unwrap_or(false).then_some(top))
 }
 
-/// Whether thoughts are shown is not carried over by itself: whoever asks to see them wants the model to think.
+/// `includeThoughts` has no canonical field. On its own it is taken as a request for adaptive reasoning.
 fn thinking(config: &mut ObjectReader) -> Result<Option<ReasoningConfig>, ConversionError> {
     let shown = config.flag("includeThoughts")?.unwrap_or(false);
     let (level, budget) = (config.path("thinkingLevel"), config.path("thinkingBudget"));
@@ -118,7 +115,7 @@ fn thinking(config: &mut ObjectReader) -> Result<Option<ReasoningConfig>, Conver
     };
     match (effort, tokens) {
         (Some(_), Some(_)) => {
-            Err(ConversionError::new(budget, "and `thinkingLevel` are both there; send one of the two"))
+            Err(ConversionError::new(budget, "and `thinkingLevel` are both set; send only one"))
         }
         (Some(effort), None) => Ok(Some(ReasoningConfig::Effort(effort))),
         (None, Some(tokens)) => Ok(Some(tokens)),

@@ -1,4 +1,4 @@
-//! Tools, and how they may be called.
+//! Reads the tools and the tool choice.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub(super) fn tools(
         if let Some((name, _built_in)) =
             tool.into_remaining().into_iter().find(|(_name, value)| !value.is_null())
         {
-            let hint = "is a tool that only its own provider has; leave it out";
+            let hint = "is a provider-specific tool; remove it";
             return Err(ConversionError::new(format!("{place}.{name}"), hint));
         }
     }
@@ -38,10 +38,7 @@ fn function(mut declared: ObjectReader, losses: &mut LossReport) -> Result<ToolD
     let subset = subset.map(|subset| schema::from_subset(subset, &place, losses)).transpose()?;
     let schema = declared.take("parametersJsonSchema");
     if schema.is_some() && subset.is_some() {
-        return Err(ConversionError::new(
-            place,
-            "and `parametersJsonSchema` are both there; send one of the two",
-        ));
+        return Err(ConversionError::new(place, "and `parametersJsonSchema` are both set; send only one"));
     }
     let tool = ToolDefinition {
         name: declared.require_string("name")?,
@@ -77,7 +74,7 @@ fn choice(
         }
         Some(_other) => return Err(ConversionError::new(place, "must be AUTO, ANY, NONE or VALIDATED")),
     }
-    // Where the model decides, it is as if the other functions were not sent.
+    // When the model decides, restricting the names is equivalent to omitting the other functions.
     if !names.is_empty() {
         let names: BTreeSet<_> = names.iter().collect();
         call.tools.retain(|tool| names.contains(&tool.name));

@@ -1,4 +1,4 @@
-//! The subset of `OpenAPI`'s schemas, read as JSON Schema.
+//! Converts the `OpenAPI` schema subset to JSON Schema.
 
 use serde_json::{Map, Number, Value, json};
 
@@ -6,10 +6,10 @@ use super::child_path;
 use crate::canon::{ConversionError, LossReport};
 use crate::gemini::names;
 
-/// Reads the subset as JSON Schema. `place` is where it stands in the caller's body.
+/// Converts the subset to JSON Schema. `path` is the schema's location in the client's body.
 ///
 /// # Errors
-/// [`ConversionError`] where it is no schema.
+/// [`ConversionError`] if the value is not a schema.
 pub(in crate::gemini) fn from_subset(
     subset: Value,
     path: &str,
@@ -73,7 +73,7 @@ fn read_keyword(
     Ok(())
 }
 
-/// A number that may be written as a text, as Google's JSON writes those of 64 bits.
+/// Parses a number that may be a string, as 64-bit integers are in Google's JSON.
 fn number(value: Value) -> Value {
     let read = value.as_str().and_then(|text| serde_json::from_str::<Number>(text).ok());
     read.map_or(value, Value::Number)

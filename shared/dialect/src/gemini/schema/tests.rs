@@ -1,4 +1,4 @@
-//! Schemas in one form and the other.
+//! Tests of schema conversion in both directions.
 
 use super::*;
 

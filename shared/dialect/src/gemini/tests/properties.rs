@@ -1,4 +1,4 @@
-//! What must hold for all calls, answers and bodies.
+//! Property tests over calls, responses and bodies.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +69,7 @@ fn called() -> impl Strategy<Value = (String, String, Option<String>, String, Op
     (name(), arguments, option::of(name()), words(), option::of(Just(true)))
 }
 
-/// What the user says, what the model says, and what it calls with what comes of it.
+/// One exchange: user input, model output, and tool calls with their results.
 fn exchange() -> impl Strategy<Value = Vec<ChatTurn>> {
     let asked = vec(prop_oneof![text(), media()], 1..3);
     let said = vec(prop_oneof![text(), thought()], 1..4);
@@ -167,7 +167,7 @@ fn format() -> impl Strategy<Value = ResponseFormat> {
     ]
 }
 
-/// Calls that this API can say in full.
+/// Calls that this API can express without loss.
 fn sayable() -> impl Strategy<Value = ChatCall> {
     let limits = (option::of(1_u64..9_999), vec(words(), 0..3), 1_u32..4, option::of(0_u8..=20));
     let talk = (vec(text(), 0..2), conversation(), tools());
@@ -194,7 +194,7 @@ fn sayable() -> impl Strategy<Value = ChatCall> {
     )
 }
 
-/// What this API drops, put on a call by the bits of `which`.
+/// Features that this API drops, added to a call according to the bits of `which`.
 const DROPPED: [ApiFeature; 11] = [
     ApiFeature::SpeakerName,
     ApiFeature::ImageDetail,
@@ -246,7 +246,7 @@ fn put(feature: ApiFeature, call: &mut ChatCall) {
     }
 }
 
-/// A name for each facet.
+/// A name for each feature.
 fn named(feature: ApiFeature) -> &'static str {
     let place = DROPPED.iter().position(|dropped| *dropped == feature);
     place.map_or("carried", |place| ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10"][place])
@@ -254,7 +254,7 @@ fn named(feature: ApiFeature) -> &'static str {
 
 fn part() -> impl Strategy<Value = ContentPart> {
     let call = called().prop_map(|(name, arguments, signature, id, failed)| {
-        // Some models write arguments that are none.
+        // Some models generate invalid arguments.
         let arguments =
             if failed.is_some() && signature.is_none() { "{\"a\":".to_owned() } else { arguments };
         ContentPart::ToolCall(ToolCall { id, name, arguments, signature, cache: false })
@@ -397,7 +397,7 @@ proptest! {
         prop_assert_eq!(&gathered(events_of([&sse[..]]).unwrap()), &whole);
         let array = told(&events, ResponseFraming::Array);
         prop_assert_eq!(&gathered(events_of_array([&array[..]]).unwrap()), &whole);
-        // What was read once is written and read the same.
+        // A parsed response survives a round trip.
         prop_assert_eq!(read_response(&write_response(&whole, &STAMP)).unwrap(), whole);
     }
 

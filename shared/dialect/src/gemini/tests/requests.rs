@@ -67,7 +67,7 @@ fn b052_instructions_are_no_contents() {
     assert_eq!(error.param, "messages");
 }
 
-/// Case B054: turns of one speaker become one, and their parts stay apart and in order.
+/// Case B054: adjacent turns with one role are merged, and their parts stay separate and in order.
 #[test]
 fn b054_turns_alternate() {
     let second =
@@ -108,7 +108,8 @@ fn b038_b040_each_choice_among_tools_has_its_mode() {
     assert_eq!(config(Some(ToolChoice::Any), vec![strict]), Some(json!({"mode": "ANY"})));
 }
 
-/// Case B036: no arguments are an empty object, and what is no object is refused before any call.
+/// Case B036: missing arguments become an empty object, and non-object arguments are rejected before the upstream is
+/// called.
 #[test]
 fn b036_arguments_are_an_object() {
     let call = |arguments: &str| {
@@ -184,7 +185,7 @@ fn callers_results_find_their_call_by_id_or_name() {
     assert_eq!(read(&orphan).unwrap_err().param, "contents[0].parts[0].functionResponse");
 }
 
-/// Case B046: an image in a result stands beside it, and a failure is one.
+/// Case B046: an image in a tool result is sent next to it, and a failure is preserved.
 #[test]
 fn b046_results_keep_their_media_and_their_failure() {
     let shot = vec![ContentPart::text("shot"), image(MediaSource::Bytes(b"\x89PNG"[..].into()))];
@@ -208,7 +209,7 @@ fn b046_results_keep_their_media_and_their_failure() {
     assert!(matches!(&result.parts[1], ContentPart::Media(media) if media.kind == MediaKind::Image));
 }
 
-/// Case B066: the shape that was promised binds.
+/// Case B066: the requested output format is enforced.
 #[test]
 fn b066_the_format_is_a_hard_constraint() {
     let schema = json!({"type": "object", "properties": {"a": {"type": "integer"}}, "required": ["a"],
@@ -239,7 +240,7 @@ fn b066_the_format_is_a_hard_constraint() {
     assert_eq!(read(&body).unwrap_err().param, "generationConfig.responseMimeType");
 }
 
-/// Case B083: several answers are asked for where they exist.
+/// Case B083: multiple choices are requested where supported.
 #[test]
 fn b083_several_answers_are_candidates() {
     let call = ChatCall { choice_count: 2, ..asked(vec![user("a")]) };
@@ -278,7 +279,7 @@ fn thinking_is_said_as_the_line_of_models_takes_it() {
     assert!(read_config(json!({"thinkingBudget": 1, "thinkingLevel": "LOW"})).is_err());
 }
 
-/// Models that take levels refuse a call of a tool without a signature.
+/// Models that take reasoning levels reject a tool call without a signature.
 #[test]
 fn calls_that_another_model_made_are_let_through() {
     let calls = vec![tool_call("x", "w", "{}"), tool_call("y", "w", "{}")];
@@ -343,7 +344,7 @@ fn what_nobody_else_heeds_is_a_loss() {
     assert_eq!(lost, expected);
 }
 
-/// Case B064: an empty text ends nothing; one of blanks is taken here.
+/// Case B064: an empty stop sequence is dropped; this API accepts one of blanks.
 #[test]
 fn b064_stops_are_bounded_and_never_empty() {
     let stops = |texts: &[&str]| ChatCall {

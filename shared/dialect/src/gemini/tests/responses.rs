@@ -1,4 +1,4 @@
-//! Whole answers, in both directions.
+//! Tests of non-streaming responses in both directions.
 
 use serde_json::json;
 
@@ -10,7 +10,7 @@ fn answer_of(body: &Value) -> Result<ChatResponse, BadResponseError> {
     read_response(body.to_string().as_bytes())
 }
 
-/// Case B043: two calls of one function without ids have two names, and those of another answer have others.
+/// Case B043: two calls of one function without ids get distinct ids, which also differ from those of another response.
 #[test]
 fn b043_calls_without_ids_are_named() {
     let call = |city: &str| json!({"functionCall": {"name": "w", "args": {"c": city}}});
@@ -30,7 +30,7 @@ fn b043_calls_without_ids_are_named() {
     assert!(ids(&"x".repeat(99)).iter().all(|id| id.len() <= 40));
 }
 
-/// Case B090 and its legal twin.
+/// Case B090 and its valid counterpart.
 #[test]
 fn b090_a_success_without_an_answer_is_none() {
     let bad = |body: &str| read_response(body.as_bytes()).unwrap_err();

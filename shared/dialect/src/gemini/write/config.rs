@@ -1,4 +1,4 @@
-//! The `generationConfig` of a request.
+//! Writes the `generationConfig` of a request.
 
 use serde_json::{Map, Number, Value, json};
 
@@ -8,10 +8,10 @@ use crate::canon::{
 use crate::gemini::support::feature_support;
 use crate::gemini::{GeminiModelProfile, ModelFamily, SchemaForm, schema};
 
-/// Most texts that end an answer which the API takes (its reference of `GenerationConfig`).
+/// The limit in the API reference of `GenerationConfig`.
 const MAX_STOP_SEQUENCES: usize = 5;
 
-/// A configuration that is being written.
+/// A `generationConfig` under construction.
 pub(super) struct GenerationConfigBuilder<'a> {
     target: GeminiModelProfile,
     fields: Map<String, Value>,
@@ -31,7 +31,7 @@ impl<'a> GenerationConfigBuilder<'a> {
         self.fields.insert(name.to_owned(), value.into());
     }
 
-    /// Puts a field that is a facet, where the call has it.
+    /// Writes a feature's field if the call sets it and the API supports it.
     fn put_feature(
         &mut self,
         feature: ApiFeature,
@@ -56,13 +56,13 @@ impl<'a> GenerationConfigBuilder<'a> {
         if let Some(limit) = max_tokens {
             self.put("maxOutputTokens", limit);
         }
-        // An empty text ends nothing.
+        // An empty stop sequence has no effect.
         let stops: Vec<_> = stops.iter().filter(|stop| !stop.is_empty()).cloned().collect();
         if stops.len() > MAX_STOP_SEQUENCES {
             let field = self.losses.field_path(ApiFeature::Stops);
             return Err(ConversionError::new(
                 field,
-                "holds more than 5 texts, which this model's API does not take",
+                "has more than 5 stop sequences, the limit of this model's API",
             ));
         }
         self.put_feature(ApiFeature::Stops, "stopSequences", (!stops.is_empty()).then_some(stops))?;
@@ -93,7 +93,7 @@ impl<'a> GenerationConfigBuilder<'a> {
         self.put_feature(ApiFeature::LogitBias, "logitBias", bias)
     }
 
-    /// Whoever says how much to think sees the thoughts, as other APIs show them.
+    /// Writes the reasoning settings. Enabling reasoning also requests its text, as other APIs return it.
     pub(super) fn thinking(&mut self, thinking: Option<ReasoningConfig>) -> Result<(), ConversionError> {
         let Some(thinking) = thinking else { return Ok(()) };
         let (feature, config) = match (thinking, self.target.family) {
@@ -132,7 +132,7 @@ impl<'a> GenerationConfigBuilder<'a> {
         }
     }
 
-    /// A schema always binds here. Its name is a label that no model reads.
+    /// Schemas are always enforced here. The name is a label that no model reads.
     fn schema(&mut self, schema: &Schema) -> Result<(), ConversionError> {
         let Schema { name: _, description, schema, strict: _ } = schema;
         let mut schema = schema.clone();
@@ -158,7 +158,7 @@ impl<'a> GenerationConfigBuilder<'a> {
     }
 }
 
-/// A seed of 32 bits, which is all the API takes: any other is folded, the same one always the same way.
+/// Folds a seed deterministically into the 32 bits that the API accepts.
 fn fold_seed(seed: &Number) -> Value {
     let fits = seed.as_i64().filter(|seed| i32::try_from(*seed).is_ok());
     match (fits, seed.as_i64(), seed.as_u64()) {
@@ -181,8 +181,8 @@ fn level(effort: Effort, family: ModelFamily) -> &'static str {
     }
 }
 
-/// The budgets that Google's own door for OpenAI's clients gives to efforts; the last is the most that all models of
-/// this line take.
+/// Maps effort to the budgets that Google's OpenAI-compatible endpoint uses. The last is the largest that all models of
+/// this family accept.
 const fn tokens(effort: Effort) -> i64 {
     match effort {
         Effort::Minimal | Effort::Low => 1_024,

@@ -1,4 +1,4 @@
-//! Instructions and turns, as contents. Turns of one speaker that follow one another become one.
+//! Writes the system prompt and the turns as contents. Adjacent turns with the same role are merged.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,10 @@ use crate::canon::{
 use crate::gemini::support::feature_support;
 use crate::gemini::{GeminiModelProfile, ModelFamily, media, parts};
 
-/// What stands for the signature of a call that another model made: Google's documentation of thought signatures gives
-/// this word for it.
+/// Signature for a tool call made by another model, as given in Google's documentation of thought signatures.
 const PLACEHOLDER_SIGNATURE: &str = "skip_thought_signature_validator";
 
-/// The parts of the system instruction, and the contents.
+/// Returns the parts of the system instruction, and the contents.
 pub(super) fn contents(
     system: &[ContentPart],
     turns: &[ChatTurn],
@@ -46,7 +45,7 @@ pub(super) fn contents(
     }
     if writer.contents.is_empty() {
         let field = writer.losses.field_path(ApiFeature::SystemMidway);
-        return Err(ConversionError::new(field, "are instructions only; add a message of the user"));
+        return Err(ConversionError::new(field, "has only system messages; add a user message"));
     }
     let contents = writer.contents.into_iter();
     let contents = contents.map(|content| json!({"role": content.role, "parts": content.parts()}));
@@ -56,14 +55,13 @@ pub(super) fn contents(
 struct ContentsWriter<'a> {
     target: GeminiModelProfile,
     losses: &'a mut LossReport,
-    /// The place among all calls, and the name, of each call so far.
+    /// The position and name of each tool call so far, by id.
     calls: BTreeMap<String, (usize, String)>,
-    /// How many calls there are so far.
     call_count: usize,
     contents: Vec<GeminiContent>,
 }
 
-/// One content. Results of tools come first, in the order of their calls.
+/// One content. Tool results come first, in the order of their calls.
 struct GeminiContent {
     role: &'static str,
     results: Vec<(usize, Value)>,
@@ -89,7 +87,7 @@ impl ContentsWriter<'_> {
         Ok(())
     }
 
-    /// The content that a speaker goes on with.
+    /// Returns the last content if it has this role, or else starts a new one.
     fn content(&mut self, role: &'static str) -> &mut GeminiContent {
         if self.contents.last().is_none_or(|content| content.role != role) {
             self.contents.push(GeminiContent { role, results: Vec::new(), rest: Vec::new() });
@@ -99,7 +97,7 @@ impl ContentsWriter<'_> {
         &mut self.contents[last]
     }
 
-    /// Instructions are texts.
+    /// Writes system instructions, which must be text.
     fn instructions(&mut self, parts: &[ContentPart]) -> Result<Vec<Value>, ConversionError> {
         let mut texts = Vec::new();
         for part in parts {
@@ -109,7 +107,7 @@ impl ContentsWriter<'_> {
                 } else {
                     ApiFeature::Tools
                 };
-                let message = "stands among the instructions, which are texts alone for this model's API";
+                let message = "is in the system prompt, which must be text only for this model's API";
                 return Err(ConversionError::new(self.losses.field_path(feature), message));
             };
             self.check_cache_mark(*cache)?;
@@ -123,7 +121,7 @@ impl ContentsWriter<'_> {
             match part {
                 ContentPart::Text { text, cache } => {
                     self.check_cache_mark(*cache)?;
-                    // An empty text beside other parts is refused there.
+                    // The API rejects empty text next to other parts.
                     if !text.is_empty() || parts.len() == 1 {
                         self.content("user").rest.push(parts::text(text));
                     }
@@ -145,7 +143,7 @@ impl ContentsWriter<'_> {
     fn misplaced_part_error(&self) -> ConversionError {
         ConversionError::new(
             self.losses.field_path(ApiFeature::Tools),
-            "hold a part that its speaker cannot say",
+            "contains a part that is not allowed for its role",
         )
     }
 
@@ -162,12 +160,12 @@ impl ContentsWriter<'_> {
             let field = self.losses.field_path(ApiFeature::Tools);
             return Err(ConversionError::new(
                 field,
-                format!("have a result for `{id}`, which no call before it has"),
+                format!("has a result for `{id}`, which matches no earlier tool call"),
             ));
         }
         if name.len() > MAX_TOOL_NAME_BYTES {
             let hint =
-                format!("have a call whose name is longer than {MAX_TOOL_NAME_BYTES} bytes; shorten it");
+                format!("has a call whose name is longer than {MAX_TOOL_NAME_BYTES} bytes; shorten it");
             return Err(ConversionError::new(self.losses.field_path(ApiFeature::Tools), hint));
         }
         let key = if *failed == Some(true) { "error" } else { "output" };
@@ -184,7 +182,7 @@ impl ContentsWriter<'_> {
         Ok(())
     }
 
-    /// What a tool gave: its texts, and its media, which stand beside the result.
+    /// Splits a tool's output into its text and its media, which are sent next to the result.
     fn split_tool_output(&mut self, parts: &[ContentPart]) -> Result<(String, Vec<Value>), ConversionError> {
         let (mut texts, mut media_parts) = (Vec::new(), Vec::new());
         for part in parts {
@@ -247,7 +245,7 @@ impl ContentsWriter<'_> {
         Ok(())
     }
 
-    /// Of the calls of a turn only the first is signed.
+    /// Writes a tool call. Only the first call of a turn needs a signature.
     fn call(&mut self, call: &ToolCall, first: bool) -> Result<Value, ConversionError> {
         let ToolCall { id, name, arguments, signature, cache } = call;
         self.check_cache_mark(*cache)?;
@@ -259,7 +257,7 @@ impl ContentsWriter<'_> {
         let given = Some(id.as_str()).filter(|_id| !self.target.no_ids);
         let Some(part) = parts::call(given, name, arguments) else {
             let field = self.losses.field_path(ApiFeature::Tools);
-            let message = format!("have a call of `{name}` whose arguments are no JSON object");
+            let message = format!("has a call of `{name}` whose arguments are not a JSON object");
             return Err(ConversionError::new(field, message));
         };
         let unsigned = (first && self.target.family != ModelFamily::Budgets).then_some(PLACEHOLDER_SIGNATURE);

@@ -1,4 +1,4 @@
-//! Tools, and how they may be called.
+//! Writes the tools and the tool choice.
 
 use serde_json::{Map, Value, json};
 
@@ -6,7 +6,7 @@ use crate::canon::{ApiFeature, ConversionError, LossReport, ToolChoice, ToolDefi
 use crate::gemini::support::feature_support;
 use crate::gemini::{GeminiModelProfile, SchemaForm, schema};
 
-/// The fields `tools` and `toolConfig`. A choice among no tools says nothing.
+/// Returns the fields `tools` and `toolConfig`. Without tools, the choice is omitted.
 pub(super) fn tools(
     tools: &[ToolDefinition],
     choice: Option<&ToolChoice>,
@@ -35,7 +35,7 @@ pub(super) fn tools(
     Ok(fields)
 }
 
-/// Having to call a tool holds it to its schema anyway.
+/// Builds `functionCallingConfig`. A forced tool call always follows its schema.
 fn calling(
     choice: Option<&ToolChoice>,
     strict: bool,
@@ -79,7 +79,8 @@ fn declaration(
         (Some(schema), SchemaForm::Subset) => {
             let place = format!("{}.{name}", losses.field_path(ApiFeature::Tools));
             let subset = schema::to_subset(schema, &place, losses)?;
-            // An object without properties is refused there; without parameters the function takes none.
+            // The API rejects an object schema without properties. Omitting `parameters` declares a function without
+            // arguments.
             let has_properties =
                 subset.get("properties").and_then(Value::as_object).is_some_and(|list| !list.is_empty());
             if has_properties || subset.get("anyOf").is_some() {

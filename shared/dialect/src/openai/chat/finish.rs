@@ -1,8 +1,8 @@
-//! Why an answer ended, in the words of chat completions.
+//! Maps the finish reasons of chat completions.
 
 use crate::canon::StopReason;
 
-/// Reads a finish reason. `called`: a tool was called. Servers that force one tool say `stop` all the same.
+/// Parses a finish reason. `called` says whether a tool was called, since servers report `stop` for a forced tool call.
 pub(super) fn read(reason: &str, called: bool) -> StopReason {
     match reason {
         "stop" | "eos" | "eos_token" if called => StopReason::ToolCalls,
@@ -14,7 +14,7 @@ pub(super) fn read(reason: &str, called: bool) -> StopReason {
     }
 }
 
-/// The word of the closed set, and what the target said where that set has no word for it.
+/// Returns this API's name for the reason, plus the upstream's own name if this API has no equivalent.
 pub(super) fn write(stop: &StopReason) -> (&'static str, Option<&str>) {
     match stop {
         StopReason::End | StopReason::Sequence(_) => ("stop", None),

@@ -1,4 +1,4 @@
-//! A caller's request as a canonical call.
+//! Parses a client's request into a canonical call.
 
 pub(crate) mod content;
 pub(crate) mod message;
@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader};
 use crate::openai::{BadRequestError, scan};
 
-/// Fields that say how the answer is made and not what it is: a model of another API does without.
+/// Fields that affect how the response is produced but not its content, so other APIs can do without them.
 const DROPPED_FIELDS: [&str; 7] = [
     "store",
     "prediction",
@@ -20,13 +20,10 @@ const DROPPED_FIELDS: [&str; 7] = [
     "stream_options",
 ];
 
-/// Fields that make another call of it.
+/// Fields that cannot be dropped without changing the meaning of the call.
 const REJECTED_FIELDS: [(&str, &str); 4] = [
-    (
-        "web_search_options",
-        "is a tool that only its own provider has; leave it out or ask that provider's model",
-    ),
-    ("audio", "asks for spoken answers, which this model cannot give; leave it out"),
+    ("web_search_options", "is a provider-specific tool; remove it or use that provider's model"),
+    ("audio", "requests audio output, which this model cannot produce; remove it"),
     ("functions", "is the former name of `tools`; send `tools`"),
     ("function_call", "is the former name of `tool_choice`; send `tool_choice`"),
 ];
@@ -34,7 +31,7 @@ const REJECTED_FIELDS: [(&str, &str); 4] = [
 /// Reads a request.
 ///
 /// # Errors
-/// [`ConversionError`] names the field that is no chat completion, or that no other API could carry.
+/// [`ConversionError`] names the field that is invalid or that no other API can express.
 pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
     let mut body = ObjectReader::new("", parse_body(body)?)?;
     for (name, hint) in REJECTED_FIELDS {
@@ -53,7 +50,7 @@ pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, Conve
     options::read_metadata(&mut body, &mut call)?;
     for name in DROPPED_FIELDS {
         if body.take(name).is_some_and(|value| value != Value::Bool(false)) && name != "stream_options" {
-            losses.drop(name, "the answer does not depend on it");
+            losses.drop(name, "does not affect the response");
         }
     }
     body.finish(losses);
@@ -71,13 +68,13 @@ fn to_conversion_error(bad: BadRequestError) -> ConversionError {
     ConversionError::new(bad.param.unwrap_or_default(), bad.message)
 }
 
-/// Answers in text alone are all that is carried over.
+/// Only text output can be converted.
 fn require_text_output(body: &mut ObjectReader) -> Result<(), ConversionError> {
     let modalities = body.strings("modalities")?;
     match modalities.iter().any(|modality| modality != "text") {
         true => Err(ConversionError::new(
             "modalities",
-            "asks for more than text, which this model cannot give; send [\"text\"]",
+            "requests non-text output, which this model cannot produce; send [\"text\"]",
         )),
         false => Ok(()),
     }

@@ -1,7 +1,7 @@
-//! A target's stream of chunks as canonical events.
+//! Reads an upstream's stream of chunks as canonical events.
 //!
-//! Chunks say what they add and never where a part begins or ends: a part ends where another kind of text begins, and a call of a
-//! tool where another begins and its arguments are whole. What is open when the choice ends, ends with it.
+//! Chunks carry deltas but no part boundaries. A part ends when another kind of text starts, and a tool call ends when
+//! something else starts and its arguments are complete. Anything still open ends with the choice.
 
 mod choice;
 
@@ -14,10 +14,10 @@ use super::response::usage;
 use crate::canon::{ChatEvent, ConversionError, ObjectReader};
 use crate::openai::{StreamReadError, upstream_error};
 
-/// Most choices of one stream that are followed; OpenAI's own bound of `n`.
+/// Maximum number of choices tracked per stream, which is OpenAI's limit for `n`.
 const MAX_CHOICES: u32 = 128;
 
-/// Reads one stream.
+/// Reads the events of one upstream stream.
 #[derive(Debug, Default)]
 pub struct OpenaiStreamReader {
     started: bool,
@@ -29,7 +29,7 @@ impl OpenaiStreamReader {
     /// Reads the payload of one event.
     ///
     /// # Errors
-    /// [`StreamReadError`] when it is an error or no chunk. Nothing more is to be read then.
+    /// [`StreamReadError`] if the event is an error or is malformed. Do not read further after an error.
     pub fn read(
         &mut self,
         kind: Option<&[u8]>,
@@ -54,10 +54,10 @@ impl OpenaiStreamReader {
         self.chunk(&mut chunk, events).map_err(malformed)
     }
 
-    /// The stream's body ended.
+    /// Handles the end of the stream's body.
     ///
     /// # Errors
-    /// [`StreamReadError::Truncated`] when the answer is not whole.
+    /// [`StreamReadError::Truncated`] if the response is incomplete.
     pub fn close(&mut self, events: &mut Vec<ChatEvent>) -> Result<(), StreamReadError> {
         match (self.ended, self.is_complete()) {
             (true, _) => Ok(()),
@@ -66,13 +66,13 @@ impl OpenaiStreamReader {
         }
     }
 
-    /// Whether the answer is whole: every choice said why it ended, or the end mark came.
+    /// Whether every choice has a finish reason, or the end marker was received.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.ended || (!self.choices.is_empty() && self.choices.values().all(OpenaiChoiceState::has_ended))
     }
 
-    /// The end mark proves that the answer is whole, as no finish reason is needed then.
+    /// Handles the end marker, which completes the response even without a finish reason.
     fn done(&mut self, events: &mut Vec<ChatEvent>) -> Result<(), StreamReadError> {
         for (number, choice) in &mut self.choices {
             choice.end(*number, events).map_err(malformed)?;
@@ -99,8 +99,7 @@ impl OpenaiStreamReader {
             let mut item = ObjectReader::new(path, item)?;
             let number = item.count("index")?.unwrap_or(0);
             let number = u32::try_from(number).ok().filter(|number| *number < MAX_CHOICES);
-            let number =
-                number.ok_or_else(|| ConversionError::new(item.path("index"), "is beyond all bounds"))?;
+            let number = number.ok_or_else(|| ConversionError::new(item.path("index"), "is out of range"))?;
             self.choices.entry(number).or_default().add(number, &mut item, events)?;
         }
         let tier = chunk.take("service_tier");

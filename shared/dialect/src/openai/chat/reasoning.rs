@@ -1,11 +1,11 @@
-//! Thoughts in messages: what compatible servers call `reasoning_content` or `reasoning`, and `reasoning_details`, in which a
-//! gateway's callers keep what a provider must get back unchanged.
+//! Reasoning in messages: `reasoning_content` or `reasoning` on compatible servers, and `reasoning_details`, in which
+//! clients keep data that must return to the provider unchanged.
 
 use serde_json::{Map, Value, json};
 
 use crate::canon::{ContentPart, ConversionError, ObjectReader};
 
-/// The thoughts of a message, whole: details where there are some, else the plain text.
+/// Reads a message's reasoning from the details if there are any, or else from the plain text.
 pub(super) fn read_reasoning(message: &mut ObjectReader) -> Result<Vec<ContentPart>, ConversionError> {
     let plain = [message.string("reasoning_content")?, message.string("reasoning")?].into_iter().flatten();
     let plain = plain.into_iter().find(|text| !text.is_empty());
@@ -33,7 +33,7 @@ fn detail(item: &mut ObjectReader) -> Result<Option<ContentPart>, ConversionErro
     Ok((!text.is_empty() || signature.is_some()).then_some(ContentPart::Reasoning { text, signature }))
 }
 
-/// Adds a thought to a message or a delta. `index`: its number among the message's thoughts.
+/// Adds reasoning to a message or delta. `index` is its position among the message's reasoning parts.
 pub(super) fn add_reasoning(
     into: &mut Map<String, Value>,
     index: usize,
@@ -58,7 +58,7 @@ pub(super) fn add_reasoning(
     add_detail(into, detail);
 }
 
-/// Adds a thought that only its provider can read.
+/// Adds reasoning that only its provider can read.
 pub(super) fn add_encrypted(into: &mut Map<String, Value>, index: usize, data: &str) {
     add_detail(into, json!({"type": "reasoning.encrypted", "index": index, "data": data}));
 }
@@ -69,14 +69,14 @@ fn add_detail(into: &mut Map<String, Value>, detail: Value) {
     }
 }
 
-/// The signature of a called tool, where Google's compatible door puts it: `extra_content.google.thought_signature` (Gemini API,
-/// "Thought signatures", OpenAI compatibility).
+/// Takes a tool call's signature from `extra_content.google.thought_signature`, where Google's OpenAI-compatible
+/// endpoint puts it (Gemini API, "Thought signatures", OpenAI compatibility).
 pub(super) fn take_signature(call: &mut ObjectReader) -> Option<String> {
     let extra = call.take("extra_content")?;
     Some(extra.get("google")?.get("thought_signature")?.as_str()?.to_owned())
 }
 
-/// Adds the signature of a called tool.
+/// Adds a tool call's signature.
 pub(super) fn add_signature(call: &mut Value, signature: Option<&str>) {
     if let (Some(call), Some(signature)) = (call.as_object_mut(), signature) {
         let extra = json!({"google": {"thought_signature": signature}});

@@ -1,4 +1,4 @@
-//! Whole answers, read from a target and written to a caller.
+//! Reads non-streaming responses from upstreams and writes them for clients.
 
 use serde_json::{Map, Value, json};
 
@@ -9,21 +9,21 @@ use crate::canon::{
 use crate::extras::tier;
 use crate::openai::{BadResponseError, check_chat};
 
-/// What a caller is told where the target did not say it.
+/// Values to use in the client's response when the upstream omits them.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenaiResponseDefaults<'a> {
-    /// Names the answer.
+    /// The response id.
     pub id: &'a str,
-    /// When it was made, in seconds since 1970.
+    /// Creation time in Unix seconds.
     pub created: u64,
-    /// The model, as the caller named it.
+    /// The model name that the client requested.
     pub model: &'a str,
 }
 
-/// Reads a target's answer.
+/// Parses an upstream response.
 ///
 /// # Errors
-/// [`BadResponseError`] when it is no answer.
+/// [`BadResponseError`] if the body is not a valid response.
 pub fn read_response(body: &[u8]) -> Result<ChatResponse, BadResponseError> {
     check_chat(body)?;
     let body: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
@@ -82,7 +82,7 @@ fn parts(message: &mut ObjectReader) -> Result<Vec<ContentPart>, ConversionError
     Ok(parts)
 }
 
-/// Some servers give arguments as an object, and some no id.
+/// Some servers send arguments as an object, and some omit the id.
 fn tool_call(index: usize, item: &mut ObjectReader) -> Result<ToolCall, ConversionError> {
     let id = item.string("id")?.filter(|id| !id.is_empty()).unwrap_or_else(|| generated_id(index));
     let mut function =
@@ -96,12 +96,12 @@ fn tool_call(index: usize, item: &mut ObjectReader) -> Result<ToolCall, Conversi
     Ok(ToolCall { id, name: function.require_string("name")?, arguments, signature, cache: false })
 }
 
-/// The id of a call that got none, by its number in the answer.
+/// Returns an id for a tool call that has none, from its index in the response.
 pub(super) fn generated_id(index: usize) -> String {
     format!("call_{index}")
 }
 
-/// Reads a usage object, as strictly as what is billed.
+/// Parses a usage object with the same validation as billing.
 pub(super) fn usage(value: &Value, service_tier: Option<&str>) -> Option<ReportedUsage> {
     let raw = serde_json::value::to_raw_value(value).ok()?;
     let read = crate::openai::response::usage(&raw)?;
@@ -158,7 +158,7 @@ pub(super) fn usage_object(usage: &ReportedUsage) -> Value {
     object
 }
 
-/// Writes an answer for a caller.
+/// Writes a non-streaming response for a client.
 #[must_use]
 pub fn write_response(answer: &ChatResponse, stamp: &OpenaiResponseDefaults<'_>) -> Vec<u8> {
     let ChatResponse { id, model, created, choices, usage, service_tier } = answer;
@@ -190,7 +190,7 @@ fn choice_object(index: usize, choice: &ChatChoice) -> Value {
     object
 }
 
-/// Adds why it ended; a null where that is not known.
+/// Adds the finish reason, which is null if unknown.
 pub(super) fn add_finish(choice: &mut Map<String, Value>, stop: Option<&StopReason>) {
     let (reason, native) = stop.map(finish::write).unzip();
     choice.insert("finish_reason".to_owned(), reason.into());
@@ -222,7 +222,7 @@ fn message(parts: &[ContentPart]) -> Map<String, Value> {
                 reasoning::add_encrypted(&mut message, reasoning_index, data);
                 reasoning_index += 1;
             }
-            // Models of this API give neither; those of others tell media by other calls.
+            // Models of this API produce neither, and other APIs return media through other operations.
             ContentPart::Media(_) | ContentPart::ToolResult(_) => {}
         }
     }

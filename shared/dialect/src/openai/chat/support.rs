@@ -1,14 +1,14 @@
-//! What chat completions can say: as a target, and in the caller's words.
+//! Feature support of chat completions as an upstream API, and its field paths as a client API.
 
 use crate::canon::ApiFeature;
 use crate::canon::FeatureSupport::{self, Changed, Dropped, Kept, Refused};
 
-const AUTOMATIC_CACHING: &str = "the provider decides itself what it caches";
-const NO_EARLIER_REASONING: &str = "models of this API are not given earlier thoughts";
-const STORED_MEDIA: &str = "is known to its own provider only; send the bytes";
+const AUTOMATIC_CACHING: &str = "the provider caches automatically";
+const NO_EARLIER_REASONING: &str = "this API does not accept earlier reasoning";
+const STORED_MEDIA: &str = "refers to a file stored at another provider; send the bytes inline";
 const NO_PARAMETER: &str = "this API has no such parameter";
 
-/// How a target that speaks chat completions carries a facet.
+/// Returns how an upstream of this API supports a feature.
 #[must_use]
 pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     match feature {
@@ -42,10 +42,10 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::User
         | ApiFeature::Metadata => Kept,
         ApiFeature::FileText => Changed("as text"),
-        ApiFeature::ToolChoiceSeveral => Changed("these tools alone are offered, and one must be called"),
-        ApiFeature::ToolResultMedia => Changed("in a message of the user after the results"),
+        ApiFeature::ToolChoiceSeveral => Changed("only these tools are offered, and one must be called"),
+        ApiFeature::ToolResultMedia => Changed("in a user message after the results"),
         ApiFeature::ToolFailed => Changed("the result's text begins with `error: `"),
-        ApiFeature::ThinkingBudget => Changed("as the effort that comes nearest"),
+        ApiFeature::ThinkingBudget => Changed("as the nearest effort level"),
         ApiFeature::CacheMark => Dropped(AUTOMATIC_CACHING),
         ApiFeature::ThoughtText | ApiFeature::ThoughtSignature | ApiFeature::SealedThought => {
             Dropped(NO_EARLIER_REASONING)
@@ -53,19 +53,17 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         ApiFeature::TopK | ApiFeature::MinP | ApiFeature::RepetitionPenalty => Dropped(NO_PARAMETER),
         ApiFeature::ServiceTier => Dropped(crate::extras::tier::ONLY_IF_PRICED),
         ApiFeature::ThinkingOff | ApiFeature::ThinkingAdaptive => {
-            Dropped("the model thinks as it does by itself")
+            Dropped("the model's default reasoning is used")
         }
         ApiFeature::Video => {
-            Refused("is a film, which this model's API does not take; send frames as images")
+            Refused("is video, which this model's API does not accept; send frames as images")
         }
-        ApiFeature::FileUrl => {
-            Refused("is an address, which this model's API does not fetch; send the bytes")
-        }
+        ApiFeature::FileUrl => Refused("is a URL, which this model's API does not fetch; send the bytes"),
         ApiFeature::StoredMedia => Refused(STORED_MEDIA),
     }
 }
 
-/// What a caller of chat completions calls a facet; empty: it cannot say it.
+/// Returns a feature's field path in a client's request; empty if this API has no such field.
 #[must_use]
 pub const fn field_path(feature: ApiFeature) -> &'static str {
     match feature {

@@ -1,4 +1,4 @@
-//! Inputs and right outputs of faults seen in real gateways, and what must hold for all.
+//! Regression cases from bugs seen in real gateways, and property tests.
 
 mod properties;
 mod requests;
@@ -65,7 +65,7 @@ fn gathered(events: Vec<ChatEvent>) -> crate::canon::ChatResponse {
     gather.response()
 }
 
-/// What a caller gets of these events, each payload parsed.
+/// Returns the parsed payloads that a client receives for these events.
 fn told(events: &[ChatEvent], include_usage: bool) -> Vec<Value> {
     let mut writer = OpenaiStreamWriter::new(&STAMP, include_usage);
     let mut out = Vec::new();

@@ -1,4 +1,4 @@
-//! A canonical call as a request to a target.
+//! Writes a canonical call as an upstream request.
 
 mod message;
 
@@ -12,12 +12,12 @@ use crate::canon::{
     SamplingParams, Schema, ToolChoice, ToolDefinition, reasoning_feature,
 };
 
-/// Below so many tokens of thinking, little effort comes nearest; and some effort below so many: a fifth and a half of 32,768, a
-/// usual cap.
+/// Reasoning budgets from which medium and high effort are the nearest level: a fifth and a half of 32,768, a common
+/// cap.
 const MEDIUM_EFFORT_MIN_TOKENS: u64 = 6_554;
 const HIGH_EFFORT_MIN_TOKENS: u64 = 16_384;
 
-/// The field in which a target takes the output cap.
+/// The field in which an upstream accepts the output cap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CapField {
     /// `max_tokens`, which all compatible servers know.
@@ -27,10 +27,10 @@ pub enum CapField {
     MaxCompletionTokens,
 }
 
-/// Writes a request. A stream's usage is always asked for.
+/// Writes a request. Streaming requests always ask for usage.
 ///
 /// # Errors
-/// [`ConversionError`] names what the API cannot express.
+/// [`ConversionError`] names the field that the API cannot express.
 pub fn write_call(
     call: &ChatCall,
     cap: CapField,
@@ -82,7 +82,7 @@ pub fn write_call(
     Ok(Value::Object(body.fields).to_string().into_bytes())
 }
 
-/// A request that is being written.
+/// A request body under construction.
 struct OpenaiBodyBuilder<'a> {
     fields: Map<String, Value>,
     losses: &'a mut LossReport,
@@ -99,7 +99,7 @@ impl OpenaiBodyBuilder<'_> {
         }
     }
 
-    /// Puts a field that is a facet, where the call has it.
+    /// Writes a feature's field if the call sets it and the API supports it.
     fn put_feature(
         &mut self,
         feature: ApiFeature,
@@ -133,7 +133,7 @@ impl OpenaiBodyBuilder<'_> {
             offered.retain(|tool| names.contains(&tool.name));
         }
         let tools = offered.into_iter().map(|tool| self.tool(tool)).collect::<Result<Vec<_>, _>>()?;
-        // Servers refuse a choice among no tools.
+        // Servers reject a tool choice without tools.
         if tools.is_empty() {
             return Ok(());
         }
@@ -234,7 +234,7 @@ impl OpenaiBodyBuilder<'_> {
     }
 }
 
-/// The effort that comes nearest; `None` where the model is left to think as it does.
+/// Returns the nearest effort level; `None` leaves reasoning at the model's default.
 pub(crate) const fn nearest_effort(thinking: ReasoningConfig) -> Option<&'static str> {
     match thinking {
         ReasoningConfig::Off | ReasoningConfig::Adaptive => None,

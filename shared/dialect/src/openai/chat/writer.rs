@@ -1,4 +1,4 @@
-//! Canonical events as a caller's stream of chunks.
+//! Writes canonical events as a client's stream of chunks.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use super::response::{OpenaiResponseDefaults, add_finish, usage_object};
 use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
 use crate::openai::error_event;
 
-/// Writes one stream.
+/// Writes canonical events to one client stream.
 #[derive(Debug)]
 pub struct OpenaiStreamWriter {
     id: String,
     created: u64,
     model: String,
-    /// Whether the caller asked for usage.
+    /// Whether the client asked for usage.
     include_usage: bool,
     usage: Option<ReportedUsage>,
     choices: BTreeMap<u32, OpenaiChoiceOutput>,
 }
 
-/// What a choice said so far.
+/// The output state of one choice.
 #[derive(Debug, Default)]
 struct OpenaiChoiceOutput {
     started: bool,
@@ -30,7 +30,7 @@ struct OpenaiChoiceOutput {
     open: BTreeMap<u32, OpenaiOpenPart>,
 }
 
-/// A part that is open.
+/// The state of an open part.
 #[derive(Clone, Copy, Debug)]
 enum OpenaiOpenPart {
     Text,
@@ -40,7 +40,7 @@ enum OpenaiOpenPart {
 }
 
 impl OpenaiStreamWriter {
-    /// A writer for one stream.
+    /// Creates a writer for one stream.
     #[must_use]
     pub fn new(stamp: &OpenaiResponseDefaults<'_>, include_usage: bool) -> Self {
         Self {
@@ -53,7 +53,7 @@ impl OpenaiStreamWriter {
         }
     }
 
-    /// Writes what an event says, as whole events.
+    /// Writes a canonical event as complete SSE events.
     pub fn write(&mut self, event: &ChatEvent, out: &mut Vec<u8>) {
         match event {
             ChatEvent::Start { id, model, created } => self.start(id, model, *created),
@@ -68,7 +68,7 @@ impl OpenaiStreamWriter {
         }
     }
 
-    /// Ends the stream in failure. No end mark follows: it would say that the answer is whole.
+    /// Ends the stream with an error. No end marker follows, because that would mark the response as complete.
     pub fn fail(&mut self, code: base::Code, message: &str, out: &mut Vec<u8>) {
         out.extend_from_slice(&error_event(code, message));
     }
@@ -182,7 +182,7 @@ impl OpenaiStreamWriter {
         out.extend_from_slice(b"data: [DONE]\n\n");
     }
 
-    /// Says once who speaks.
+    /// Writes the role chunk once per choice.
     fn begin(&mut self, choice: u32, out: &mut Vec<u8>) {
         let state = self.choices.entry(choice).or_default();
         if !std::mem::replace(&mut state.started, true) {
@@ -229,7 +229,7 @@ fn arguments_delta(index: u32, text: &str) -> Value {
 
 fn event(chunk: &Map<String, Value>, out: &mut Vec<u8>) {
     out.extend_from_slice(b"data: ");
-    // Texts and numbers only: writing them cannot fail.
+    // Serializing strings and numbers cannot fail.
     serde_json::to_writer(&mut *out, chunk).ok();
     out.extend_from_slice(b"\n\n");
 }

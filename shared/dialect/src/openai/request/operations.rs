@@ -1,4 +1,4 @@
-//! What a call of any operation asks. Read are the fields that route and bound it; all others pass unread.
+//! Scans the request of any operation. Only the fields that route and bound it are read; all others pass through.
 
 use bytes::Bytes;
 use serde::de::IgnoredAny;
@@ -12,13 +12,14 @@ use super::{
 };
 use crate::extras::{OPENAI_FIELDS, PricedFields};
 
-/// Tokens that a reranker's template may put around a query and a document; those that are chat models have instructions there.
+/// Tokens that a reranker's template may add around a query and a document. Rerankers that are chat models put
+/// instructions there.
 const RERANK_TEMPLATE_TOKENS: usize = 128;
 
-/// Reads the JSON of a call; of one that is no JSON, its fields as such.
+/// Scans a request's JSON body. For a non-JSON request, pass its fields encoded as JSON.
 ///
 /// # Errors
-/// [`BadRequestError`] when the body is not JSON, or a field that we read is missing or has the wrong type.
+/// [`BadRequestError`] if the body is not JSON, or a scanned field is missing or has the wrong type.
 pub fn scan_call(operation: Operation, body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
     match operation {
         Operation::Chat => scan_chat(body),
@@ -58,7 +59,7 @@ fn scan_common(
     })
 }
 
-/// Each prompt is answered `best_of` times, of which `n` are told and all are billed.
+/// Each prompt is completed `best_of` times; `n` are returned and all are billed.
 fn completion(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
     let ([model, stream, options, prompt, max_tokens, n, best_of, max_completion, n_predict, n_cmpl], priced) =
         scan::object_and(
@@ -83,7 +84,8 @@ fn completion(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
         ("n_cmpl", n_cmpl, "n"),
     ])?;
     let mut scanned = scan_common(body, model, stream)?;
-    let prompt = non_empty(prompt).ok_or_else(|| missing_field("prompt", "a text or an array of texts"))?;
+    let prompt =
+        non_empty(prompt).ok_or_else(|| missing_field("prompt", "a string or an array of strings"))?;
     let is_tokens = !prompt.get().bytes().skip(1).any(|byte| matches!(byte, b'"' | b'['));
     let prompts = length(prompt).filter(|_items| !is_tokens).unwrap_or(1);
     let best_of = super::read_best_of(best_of)?;
@@ -92,21 +94,21 @@ fn completion(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
     scanned.include_usage = stream_options(body, options, &mut scanned.spans)?;
     scanned.cap = cap("max_tokens", max_tokens)?;
     scanned.priced = PricedFields::from_openai(priced);
-    // With `echo`, a cap of 0 scores the prompt; one token comes nearest to that.
+    // With `echo`, a cap of 0 only scores the prompt; one token is the closest substitute.
     scanned.priced.add_cap("max_tokens", scanned.cap, Some(1));
     scanned.spans.caps = cap_spans(body, [max_tokens, None], [scanned.cap, None]);
     Ok(scanned)
 }
 
-/// The model reads the query anew with each document.
+/// The model reads the query again for each document.
 fn rerank(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
     let [model, query, documents] = scan::object(body, &["model", "query", "documents"])?;
     let mut scanned = scan_common(body, model, None)?;
-    let query = non_null(query).ok_or_else(|| missing_field("query", "a text"))?;
+    let query = non_null(query).ok_or_else(|| missing_field("query", "a string"))?;
     let documents = documents
         .and_then(length)
         .filter(|count| *count > 0)
-        .ok_or_else(|| missing_field("documents", "an array of at least one text"))?;
+        .ok_or_else(|| missing_field("documents", "an array of at least one string"))?;
     scanned.facts.bytes =
         documents.saturating_mul(query.get().len() + RERANK_TEMPLATE_TOKENS).saturating_add(body.len());
     Ok(scanned)
@@ -116,7 +118,7 @@ fn images(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
     let [model, stream, prompt, n, images, mask] =
         scan::object(body, &["model", "stream", "prompt", "n", "images", "mask"])?;
     let mut scanned = scan_common(body, model, stream)?;
-    non_null(prompt).ok_or_else(|| missing_field("prompt", "a text that says what to draw"))?;
+    non_null(prompt).ok_or_else(|| missing_field("prompt", "a description of the image"))?;
     (scanned.choices, scanned.uses.images) = (choices(n)?, true);
     scanned.uses.choices = scanned.choices > 1;
     scanned.facts.images = images.and_then(length).unwrap_or(0) + usize::from(non_null(mask).is_some());
@@ -124,7 +126,7 @@ fn images(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
     if scanned.stream && scanned.choices > 1 {
         return Err(BadRequestError::field(
             "n",
-            "must be 1 in a stream; ask again for each image".to_owned(),
+            "must be 1 when streaming; send a request for each image".to_owned(),
         ));
     }
     Ok(scanned)
@@ -134,7 +136,7 @@ fn speech(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
     let [model, input, format] = scan::object(body, &["model", "input", "stream_format"])?;
     let mut scanned = scan_common(body, model, None)?;
     let text = |name, raw: &RawValue| {
-        serde_json::from_str::<String>(raw.get()).map_err(|_other| wrong_type(name, "a text", raw))
+        serde_json::from_str::<String>(raw.get()).map_err(|_other| wrong_type(name, "a string", raw))
     };
     let input = non_null(input).ok_or_else(|| missing_field("input", "the text to be spoken"))?;
     (scanned.facts.characters, scanned.uses.audio) = (Some(text("input", input)?.chars().count()), true);

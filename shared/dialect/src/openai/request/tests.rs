@@ -48,7 +48,7 @@ fn a_patch_changes_its_spans_and_nothing_else() {
     assert_eq!(ask.patch(&body(text), &RequestPatch::default()), text);
 }
 
-/// Cases B023 and B078: usage is asked for in every spelling of "not asked".
+/// Cases B023 and B078: usage is requested however the client expressed not wanting it.
 #[test]
 fn b023_b078_usage_is_asked_for_however_the_options_stand() {
     for (options, patched) in [
@@ -104,7 +104,7 @@ fn a_wrong_type_is_refused_with_its_field_and_a_mend() {
     }
     assert_eq!(
         refused(r#"{"model":"m","messages":"hi"}"#).1,
-        "`messages` must be an array of messages; this is a text"
+        "`messages` must be an array of messages; this is a string"
     );
     assert_eq!(refused(r#"{"messages":[]}"#).0, Some("model"));
     assert_eq!(refused(r#"{"model":7}"#).0, Some("model"));

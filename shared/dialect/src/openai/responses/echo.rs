@@ -1,16 +1,16 @@
-//! What a response repeats of its request.
+//! The request settings that a response repeats.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 
 use crate::canon::{ChatCall, ToolChoice, ToolDefinition};
 
-/// The settings that a response repeats; by default none. Kept as JSON text, which takes the least room while a stream lasts.
+/// The settings that a response repeats; empty by default. Stored as JSON text to minimize memory during a stream.
 #[derive(Clone, Debug, Default)]
 pub struct EchoedSettings(Bytes);
 
 impl EchoedSettings {
-    /// Those of a call.
+    /// Captures the settings of a call.
     #[must_use]
     pub fn from_call(call: &ChatCall) -> Self {
         let settings = json!({

@@ -1,8 +1,8 @@
-//! What a call can say, in the words of this API's callers.
+//! The field paths of the Responses API as a client API.
 
 use crate::canon::ApiFeature;
 
-/// What a caller of the Responses API calls a facet; empty: it cannot say it.
+/// Returns a feature's field path in a client's request; empty if this API has no such field.
 #[must_use]
 pub const fn field_path(feature: ApiFeature) -> &'static str {
     match feature {

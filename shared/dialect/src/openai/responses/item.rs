@@ -1,27 +1,28 @@
-//! One item of a response's output. Each part of an answer is one, and the signature of a call is one before the call.
+//! One item of a response's output. Each canonical part is an item, and a tool call's signature is a separate item
+//! before the call.
 //!
-//! What a provider must get back unchanged stands in the `encrypted_content` of a reasoning item, after a word for what it is and
-//! a colon: callers send such items back as they are.
+//! Data that must return to the provider unchanged goes in the `encrypted_content` of a reasoning item, prefixed with a
+//! tag and a colon. Clients send such items back as they are.
 
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::canon::{PartDelta, PartStart};
 
-/// The signature of the item's own thoughts.
+/// Tags the signature of the item's own reasoning.
 pub(super) const SIGNATURE_TAG: &str = "signed";
-/// Thoughts that only their provider can read.
+/// Tags reasoning that only its provider can read.
 pub(super) const ENCRYPTED_TAG: &str = "sealed";
-/// The signature of the function call after the item.
+/// Tags the signature of the function call that follows the item.
 pub(super) const TOOL_SIGNATURE_TAG: &str = "of-call";
 
-/// An item, as far as it came.
+/// An output item, possibly still in progress.
 #[derive(Debug)]
 pub(super) struct OutputItem {
     pub(super) id: String,
     pub(super) kind: OutputItemKind,
     pub(super) status: OutputStatus,
-    /// Words, thoughts or arguments.
+    /// Text, reasoning or arguments.
     pub(super) text: String,
     encrypted: Option<String>,
 }
@@ -43,7 +44,7 @@ pub(super) enum OutputStatus {
 }
 
 impl OutputItem {
-    /// The item of a part, at `index` in the output of the response with the id `response`.
+    /// Creates the item for a part, at `index` in the output of the response with the id `response`.
     pub(super) fn new(opening: &PartStart, response: &str, index: usize) -> Self {
         let (prefix, kind, encrypted) = match opening {
             PartStart::Text => ("msg", OutputItemKind::Text, None),
@@ -60,7 +61,7 @@ impl OutputItem {
         Self { id, kind, status: OutputStatus::InProgress, text: String::new(), encrypted }
     }
 
-    /// The item that stands before that of a signed call.
+    /// Creates the item that precedes a signed tool call.
     pub(super) fn for_tool_signature(opening: &PartStart, response: &str, index: usize) -> Option<Self> {
         let PartStart::ToolCall { signature: Some(signature), .. } = opening else { return None };
         let encrypted = Some(format!("{TOOL_SIGNATURE_TAG}:{signature}"));
@@ -92,7 +93,7 @@ impl OutputItem {
         }
     }
 
-    /// The one part of its content or summary; a call has none.
+    /// Returns the single part of the item's content or summary. A tool call has none.
     pub(super) fn part(&self) -> Option<Value> {
         let text = &self.text;
         match self.kind {

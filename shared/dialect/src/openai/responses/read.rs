@@ -1,4 +1,4 @@
-//! A caller's request as a canonical call.
+//! Parses a client's request into a canonical call.
 
 mod content;
 mod input;
@@ -10,20 +10,21 @@ use crate::openai::chat::read::parse_body;
 
 const NO_STORED_STATE: &str =
     "refers to stored state, and nothing is stored; send the whole conversation in `input`";
-const NO_LOGPROBS: &str = "asks for probabilities, which this path does not give; use /v1/chat/completions";
+const NO_LOGPROBS: &str =
+    "requests log probabilities, which this endpoint does not return; use /v1/chat/completions";
 
-/// Fields without which it were another call.
+/// Fields that cannot be dropped without changing the meaning of the call.
 const REJECTED_FIELDS: [(&str, &str); 4] = [
     ("previous_response_id", NO_STORED_STATE),
     ("conversation", NO_STORED_STATE),
     ("prompt", "refers to a stored prompt, and nothing is stored; send its text in `instructions`"),
-    ("moderation", "asks for checks that only OpenAI's own service makes; leave it out"),
+    ("moderation", "requests checks that only OpenAI's service runs; remove it"),
 ];
 
 /// Reads a request.
 ///
 /// # Errors
-/// [`ConversionError`] names the field that is not of this API, that needs stored state, or that no target could carry.
+/// [`ConversionError`] names the field that is invalid, needs stored state, or that no upstream can express.
 pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
     let mut body = ObjectReader::new("", parse_body(body)?)?;
     reject_stored_state(&mut body, losses)?;
@@ -62,7 +63,7 @@ fn extras(body: &mut ObjectReader, losses: &mut LossReport) -> Result<(), Conver
     }
     for (path, wanted) in body.items("include")? {
         match wanted.as_str() {
-            // It is sent whether asked for or not.
+            // Encrypted content is always included.
             Some("reasoning.encrypted_content") => {}
             Some("message.output_text.logprobs") => return Err(ConversionError::new(path, NO_LOGPROBS)),
             Some(_) | None => losses.drop(path, ""),

@@ -1,4 +1,4 @@
-//! The response object: a whole answer, and what the first and last events of a stream hold.
+//! The response object, which is both the non-streaming response and the payload of a stream's first and last events.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::item::{OutputItem, OutputStatus};
 use crate::ResponseDefaults;
 use crate::canon::{ChatEvent, ChatResponse, ReportedUsage, StopReason, response_to_events};
 
-/// Writes an answer. Of several the first is told: no call of this API asks for more.
+/// Writes a response. Only the first choice is written, since this API cannot request more.
 #[must_use]
 pub fn write_response(answer: &ChatResponse, stamp: &ResponseDefaults) -> Vec<u8> {
     let stop = answer.choices.first().and_then(|choice| choice.stop.clone());
@@ -38,7 +38,7 @@ fn items(answer: &ChatResponse, response: &str) -> Vec<OutputItem> {
     items
 }
 
-/// A response, as far as it came.
+/// A response object, possibly still in progress.
 #[derive(Debug)]
 pub(super) struct ResponseObject {
     pub(super) stamp: ResponseDefaults,
@@ -52,14 +52,14 @@ impl ResponseObject {
         Self { stamp: stamp.clone(), items: Vec::new(), stop: None, usage: None }
     }
 
-    /// Takes the target's name of the model, where it gave one.
+    /// Uses the upstream's model name, if it gave one.
     pub(super) fn set_model(&mut self, model: &str) {
         if !model.is_empty() {
             model.clone_into(&mut self.stamp.model);
         }
     }
 
-    /// Its status once the target has ended it in order.
+    /// Returns the status after the upstream has ended the response normally.
     pub(super) fn final_status(&self) -> OutputStatus {
         self.stop
             .as_ref()
@@ -85,7 +85,7 @@ impl ResponseObject {
     }
 }
 
-/// An object with the members of another, which take the place of its own.
+/// Merges the fields of `more` into `object`, replacing existing ones.
 pub(super) fn merge_objects(mut object: Value, more: Value) -> Value {
     if let (Some(members), Value::Object(more)) = (object.as_object_mut(), more) {
         members.extend(more);
@@ -93,7 +93,7 @@ pub(super) fn merge_objects(mut object: Value, more: Value) -> Value {
     object
 }
 
-/// Why the model was not done. What the API's closed set of reasons has no word for stands beside it.
+/// Returns the reason why the response is incomplete. Reasons that the API does not define go in `native_reason`.
 fn incomplete_details(stop: &StopReason) -> Option<Value> {
     match stop {
         StopReason::End | StopReason::Sequence(_) | StopReason::ToolCalls => None,
@@ -104,7 +104,7 @@ fn incomplete_details(stop: &StopReason) -> Option<Value> {
     }
 }
 
-/// The API requires the details: what was not reported is 0.
+/// The API requires the details, so unreported counts are written as 0.
 fn usage(usage: &ReportedUsage) -> Value {
     json!({
         "input_tokens": usage.input,

@@ -1,4 +1,5 @@
-//! The Responses API as targets speak it. They are asked to store nothing: each call brings its whole conversation.
+//! The Responses API as an upstream API. Upstreams are asked to store nothing, so each call carries its whole
+//! conversation.
 
 mod read;
 mod write;
@@ -7,7 +8,7 @@ use crate::canon::{ApiFeature, FeatureSupport};
 pub(crate) use read::{ResponsesStreamReader, read_response};
 pub(crate) use write::write_call;
 
-/// What becomes of a facet at such a target.
+/// Returns how an upstream of this API supports a feature.
 pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
     use FeatureSupport::{Changed, Dropped, Kept, Refused};
     match feature {
@@ -31,21 +32,23 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::JsonSchema
         | ApiFeature::User
         | ApiFeature::Metadata => Kept,
-        ApiFeature::Prefill => Changed("as a finished turn of the model"),
+        ApiFeature::Prefill => Changed("as a completed assistant message"),
         ApiFeature::FileText | ApiFeature::Refusal => Changed("as text"),
-        ApiFeature::ToolChoiceSeveral => Changed("these tools alone are offered, and one must be called"),
+        ApiFeature::ToolChoiceSeveral => Changed("only these tools are offered, and one must be called"),
         ApiFeature::ToolFailed => Changed("the result's text begins with `error: `"),
-        ApiFeature::ThinkingBudget => Changed("as the effort that comes nearest"),
+        ApiFeature::ThinkingBudget => Changed("as the nearest effort level"),
         ApiFeature::ThinkingOff | ApiFeature::ThinkingAdaptive => {
-            Dropped("the model thinks as it does by itself")
+            Dropped("the model's default reasoning is used")
         }
         ApiFeature::ServiceTier => Dropped(crate::extras::tier::ONLY_IF_PRICED),
         ApiFeature::ThoughtText | ApiFeature::ThoughtSignature | ApiFeature::SealedThought => {
-            Dropped("earlier thoughts are not given back")
+            Dropped("earlier reasoning is not sent")
         }
-        ApiFeature::StoredMedia => Refused("is known to its own provider only; send the bytes"),
+        ApiFeature::StoredMedia => {
+            Refused("refers to a file stored at another provider; send the bytes inline")
+        }
         ApiFeature::Audio | ApiFeature::Video | ApiFeature::Answers | ApiFeature::Logprobs => {
-            Refused("is not taken by this model's API; leave it out or ask a model that takes it")
+            Refused("is not supported by this model's API; remove it or use a model that supports it")
         }
         ApiFeature::SpeakerName
         | ApiFeature::CacheMark

@@ -1,4 +1,4 @@
-//! Requests against the chat completions that say the same, and answers as callers get them.
+//! Tests requests against their equivalent chat completions, and responses as clients receive them.
 
 use base::Code;
 use bytes::Bytes;
@@ -173,7 +173,7 @@ fn endless_text_and_endless_items_end_the_stream() {
     assert!(writer.is_full());
 }
 
-/// The call, and the paths of what was lost.
+/// Returns the call and the paths of the lost fields.
 fn read(more: Value) -> Result<(ChatCall, Vec<String>), ConversionError> {
     let (body, mut losses) =
         (merge_objects(json!({"model": "m", "input": "hi"}), more), ClientApi::Responses.losses());
@@ -181,7 +181,7 @@ fn read(more: Value) -> Result<(ChatCall, Vec<String>), ConversionError> {
     Ok((call, losses.listed().iter().map(|loss| loss.path.clone()).collect()))
 }
 
-/// The response, which is the same whole and at the end of a stream.
+/// Returns the response object, which must be the same with and without streaming.
 fn told(parts: Vec<ContentPart>, stop: StopReason) -> Value {
     let answer = ChatResponse {
         choices: vec![ChatChoice { parts, stop: Some(stop), logprobs: None }],

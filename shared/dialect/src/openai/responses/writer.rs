@@ -1,7 +1,8 @@
-//! Canonical events as a caller's stream.
+//! Writes canonical events as a client's stream.
 //!
-//! The last event repeats the whole output, which is therefore kept, up to a bound. An item whose part was closed is done only when
-//! the next begins or the answer stops: until then nobody knows whether the limit of tokens cut it short.
+//! The last event repeats the whole output, so the output is retained up to a limit. An item whose part has closed is
+//! marked done only when the next one starts or the response stops, because until then the token limit may have
+//! truncated it.
 
 mod sequence;
 
@@ -19,13 +20,13 @@ use crate::ResponseDefaults;
 use crate::canon::{ChatEvent, PartDelta, PartStart};
 use crate::openai::error::client_code;
 
-/// Most bytes of output that are kept: about a million tokens.
+/// Limit on the retained output: about a million tokens.
 const MAX_RETAINED_BYTES: usize = 4 << 20;
 
-/// What an item counts besides its texts, in bytes: about what its JSON takes in memory.
+/// Approximate memory that an item's JSON takes, in addition to its text.
 const ITEM_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// Writes one stream.
+/// Writes canonical events to one client stream.
 #[derive(Debug)]
 pub struct ResponsesStreamWriter {
     response: ResponseObject,
@@ -39,7 +40,7 @@ pub struct ResponsesStreamWriter {
 }
 
 impl ResponsesStreamWriter {
-    /// A writer for one stream.
+    /// Creates a writer for one stream.
     #[must_use]
     pub fn new(stamp: &ResponseDefaults) -> Self {
         let (response, sequence) = (ResponseObject::new(stamp), EventSequencer::default());
@@ -53,7 +54,8 @@ impl ResponsesStreamWriter {
         }
     }
 
-    /// Writes what an event says, as whole events. Of several answers the first is told: no call of this API asks for more.
+    /// Writes a canonical event as complete SSE events. Only the first choice is written, since this API cannot request
+    /// more.
     pub fn write(&mut self, event: &ChatEvent, out: &mut Vec<u8>) {
         if self.ended || self.is_full() {
             return;
@@ -81,13 +83,14 @@ impl ResponsesStreamWriter {
         }
     }
 
-    /// Whether the output is longer than can be kept. Nothing more is written then, but for [`Self::fail`].
+    /// Whether the output exceeds the retention limit. After that, only [`Self::fail`] writes anything.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         self.retained_bytes > MAX_RETAINED_BYTES
     }
 
-    /// Ends the stream in failure, with `error` and `response.failed`. No further item is done: callers would act on it.
+    /// Ends the stream with `error` and `response.failed`. No further item is marked done, because clients would act on
+    /// it.
     pub fn fail(&mut self, code: Code, message: &str, out: &mut Vec<u8>) {
         if mem::replace(&mut self.ended, true) {
             return;
@@ -125,7 +128,7 @@ impl ResponsesStreamWriter {
         self.open.insert(part, index);
     }
 
-    /// Begins an item, and gives its index.
+    /// Starts an item and returns its index.
     fn add(&mut self, item: OutputItem, out: &mut Vec<u8>) -> usize {
         let (index, before) = (self.response.items.len(), out.len());
         self.sequence.item("added", index, &item, out);

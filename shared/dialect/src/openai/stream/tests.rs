@@ -7,7 +7,7 @@ const TEXT: &str = r#"{"choices":[{"index":0,"delta":{"content":"A"},"finish_rea
 const STOP: &str = r#"{"choices":[{"index":0,"delta":{},"finish_reason":"stop"}]}"#;
 const COUNT: &str = r#"{"choices":[],"usage":{"prompt_tokens":9,"completion_tokens":2,"total_tokens":11}}"#;
 
-/// What the caller gets of a stream that ends cleanly, and the meter after it.
+/// Returns what the client receives of a stream that ends cleanly, and the final meter.
 fn follow(stream: &str, hide_usage: bool) -> (String, ChatChunkMeter) {
     let (mut meter, mut splitter, mut out) =
         (ChatChunkMeter::new(hide_usage), SseSplitter::new(1 << 20), Vec::new());
@@ -78,7 +78,7 @@ fn b022_a_usage_chunk_without_choices_gets_them() {
     assert_eq!(counted(&meter), Some((9, 2)));
 }
 
-/// Case B017: a finish reason proves the end; the end mark is added once.
+/// Case B017: a finish reason proves completion, and the end marker is added once.
 #[test]
 fn b017_a_missing_end_mark_is_added_and_nothing_follows_one() {
     assert_eq!(follow(&events(&[TEXT, STOP, COUNT]), true).0, events(&[&bare(TEXT), STOP, "[DONE]"]));
@@ -103,7 +103,7 @@ fn b016_an_end_without_a_finish_is_not_complete() {
     assert_eq!((out, meter.is_complete()), (events(&[&bare(TEXT)]), false));
 }
 
-/// Case B027: an empty text is no finish, null values are legal.
+/// Case B027: an empty string is not a finish reason, and null values are legal.
 #[test]
 fn b027_an_empty_finish_reason_is_none() {
     let odd = r#"{"choices":[{"index":0,"delta":{"role":null,"content":"你","tool_calls":null},"finish_reason":""}],"usage":null}"#;
@@ -171,7 +171,7 @@ fn words_within_a_text_mean_nothing() {
     assert_eq!(Usage::default().input, Tokens(0));
 }
 
-/// A null `usage` says that a report comes, which such callers did not ask for; a chunk without choices may say more.
+/// A null `usage` announces a report that these clients did not request. A chunk without choices may carry other data.
 #[test]
 fn a_null_usage_is_kept_from_callers_who_did_not_ask_and_its_chunk_is_not() {
     for (sent, left) in [
@@ -183,7 +183,7 @@ fn a_null_usage_is_kept_from_callers_who_did_not_ask_and_its_chunk_is_not() {
     }
 }
 
-/// A chunk as callers get it who did not ask for usage.
+/// Returns a chunk as received by clients that did not request usage.
 fn bare(chunk: &str) -> String {
     chunk.replace(",\"usage\":null", "")
 }

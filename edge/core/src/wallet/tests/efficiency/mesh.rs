@@ -1,5 +1,5 @@
-//! The figures that docs/budgets.md states of twenty edges, 4 to 200 ms of round trip from central, under uneven demand that
-//! shifts: 1,000 calls a second, each holding two to four times what it costs for 0.1 to 0.9 s.
+//! Checks the figures documented for a mesh of twenty edges, 4 to 200 ms of round trip from central, under uneven and
+//! shifting demand: 1,000 calls per second, each holding two to four times its cost for 0.1 to 0.9 s.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use base::Amount;
 use super::{BUDGET, COMMIT_MS, Call, HoldRejectReason, World};
 
 const EDGES: u64 = 20;
-/// One way, in milliseconds.
+/// One-way delays in milliseconds.
 const DELAYS: [u64; 5] = [2, 15, 40, 70, 100];
 /// About 100,000 calls.
 const LIMIT: u64 = 1_000_000;
@@ -61,7 +61,7 @@ fn recalled_credit_is_back_within_six_tenths_of_a_second() {
     }
     assert!(world.edges[0].unspent() > 0);
     world.call(1, Call { hold: 1_000, cost: 1_000, time: 1, tries: 1 });
-    // Until the answer that takes all of the budget to the other edge sets out.
+    // Time until central sends the grant that moves the whole budget to the other edge.
     let took = world.time_until(|world| world.edges[1].unspent() == 1_000) - world.edges[1].delay;
     assert!(took <= 600, "{took} ms");
 }
@@ -69,7 +69,7 @@ fn recalled_credit_is_back_within_six_tenths_of_a_second() {
 #[test]
 fn a_limit_lowered_below_what_is_spent_stops_every_edge_within_six_tenths_of_a_second() {
     let mut world = mesh();
-    // The worst moment: the last reports of a tick were just answered.
+    // The worst moment: central has just replied to the last reports of a tick.
     world.load(5_000 + 100 + COMMIT_MS);
     world.budget.limit = Amount(world.charged / 2);
     world.ledger.set_budget(&world.budget);
@@ -85,7 +85,8 @@ fn mesh() -> World {
 }
 
 impl World {
-    /// A call each millisecond. The busiest edge has 22 % of them, the quietest 2.5 %; those of a lost edge go to the next.
+    /// Sends one call per millisecond. The busiest edge gets 22 %, the quietest 2.5 %; a lost edge's calls go to the
+    /// next.
     fn load(&mut self, ms: u64) {
         for _step in 0..ms {
             let random = self.ms.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 24;
@@ -98,7 +99,7 @@ impl World {
         }
     }
 
-    /// Calls come until six seconds after the first refusal; then their retries end.
+    /// Sends calls until six seconds after the first rejection, then lets their retries finish.
     fn exhaust(&mut self) {
         while self.first_refusal.is_none() {
             self.load(1);

@@ -1,4 +1,5 @@
-//! Waiting for credit and standing credit, with a model whose hold is a dollar and whose calls cost a cent. Amounts are cents.
+//! Tests of waiting for credit and of standing credit, with calls that hold a dollar and cost a cent. Amounts are in
+//! cents.
 
 use base::Amount;
 

@@ -1,18 +1,18 @@
-//! Stands at the provider and writes down what calls really cost, per budget and window.
+//! Records the real cost of calls per budget and window, as the provider would see it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Amount, BudgetId, RequestId, WindowId};
 use central_core::ledger::LedgerRow;
 
-/// The budget of which each user has an account.
+/// The per-user budget.
 pub(super) const PER_USER: BudgetId = BudgetId(3);
 
-/// What the provider saw.
+/// The real spend, as seen by the provider.
 #[derive(Debug, Default)]
 pub(super) struct Auditor {
     spent: BTreeMap<(BudgetId, WindowId), u64>,
-    /// The highest limit that was ever in force.
+    /// The highest limit that was ever in effect.
     limits: BTreeMap<BudgetId, u64>,
     billed: BTreeSet<RequestId>,
 }
@@ -23,12 +23,12 @@ impl Auditor {
         *highest = (*highest).max(limit.0);
     }
 
-    /// A call began; it will cost this much, whatever becomes of who sent it.
+    /// Records a started call. It costs this much whatever happens to its edge.
     pub(super) fn spend(&mut self, budget: BudgetId, window: WindowId, cost: Amount) {
         *self.spent.entry((budget, window)).or_default() += cost.0;
     }
 
-    /// A receipt was applied.
+    /// Records that a receipt was applied.
     pub(super) fn bill(&mut self, request: RequestId) -> Result<(), String> {
         if self.billed.insert(request) { Ok(()) } else { Err(format!("{request} was billed twice")) }
     }
@@ -37,7 +37,7 @@ impl Auditor {
         self.billed.contains(&request)
     }
 
-    /// No window was ever spent beyond its limit.
+    /// Checks that no window was spent beyond its limit.
     pub(super) fn check(&self) -> Result<(), String> {
         for ((budget, window), spent) in &self.spent {
             let limit = self.limits.get(&budget.budget()).copied().unwrap_or_default();
@@ -48,12 +48,12 @@ impl Auditor {
         Ok(())
     }
 
-    /// What central charges covers what was really spent, and each row balances.
+    /// Checks that central's charges cover the real spend and that each row balances.
     pub(super) fn check_rows(&self, rows: &[LedgerRow]) -> Result<(), String> {
         for row in rows {
             let charged = row.granted - row.returned;
             let limit = u128::from(self.limits.get(&row.budget).copied().unwrap_or_default());
-            // Accounts of users whose window ended and is settled are forgotten.
+            // End-user accounts are dropped once their window has ended and is settled.
             let is_each = row.budget == PER_USER;
             let spent = self.spent.get(&(row.budget, row.window)).copied().unwrap_or_default();
             if u128::from(spent) > charged {

@@ -1,4 +1,4 @@
-//! One edge of the checker's world: a wallet, a journal and a spool whose unsynced ends a crash may take.
+//! One simulated edge: a wallet, and a journal and a spool whose unsynced tails a crash may lose.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,7 +7,7 @@ use wire::ledger::{CreditReport, Receipt, ReceiptBatch};
 
 use crate::wallet::{JournalRecord, LeaseAccount, Mutant, RecoveredJournal, WaitId, Wallet, WalletHold};
 
-/// What a call asks for and what it will cost.
+/// A call's requested hold and actual cost.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     pub(super) number: u128,
@@ -30,7 +30,7 @@ pub(super) struct Node {
     pub(super) spool: BTreeMap<Incarnation, Vec<Receipt>>,
     pub(super) synced: BTreeMap<Incarnation, usize>,
     pub(super) acked: BTreeMap<Incarnation, u64>,
-    /// When the process was last up, for a central that believes in expiry.
+    /// When the process was last up; used by the injected lease-expiry fault.
     pub(super) seen: Mono,
 }
 
@@ -60,7 +60,7 @@ impl Node {
         (self.welcomed, self.retired) = (false, false);
     }
 
-    /// The process dies. Of what was not yet synced, `kept` records and receipts reach the disk all the same.
+    /// Crashes the process. `kept` unsynced records and receipts still reach the disk.
     pub(super) fn crash(&mut self, kept: usize) {
         self.collect();
         (self.wallet, self.held, self.waits) = (None, Vec::new(), BTreeMap::new());
@@ -74,7 +74,7 @@ impl Node {
         }
     }
 
-    /// The process begins to end in good order, and gets as far as `synced` records.
+    /// Starts a graceful shutdown that gets as far as `synced` records.
     pub(super) fn rest(&mut self, synced: usize) {
         for _round in 0..2 {
             if let Some(wallet) = &mut self.wallet {
@@ -95,7 +95,7 @@ impl Node {
         }
     }
 
-    /// Hands the wallet's records to the disk's queue.
+    /// Moves the wallet's records to the disk queue.
     pub(super) fn collect(&mut self) {
         if let Some(wallet) = &mut self.wallet {
             self.unsynced.extend(wallet.take_records());
@@ -114,7 +114,7 @@ impl Node {
         }
     }
 
-    /// Forgets what the image makes needless, as a purge of the journal does.
+    /// Replaces the journal with the wallet's snapshot, as compaction does.
     pub(super) fn purge(&mut self) {
         self.sync_journal(usize::MAX);
         if let Some(wallet) = &self.wallet {
@@ -142,7 +142,7 @@ impl Node {
         batches
     }
 
-    /// I6: whatever a crash leaves of the journal proves at least what is used, and each sent return is durable.
+    /// I6: whatever part of the journal survives a crash covers the credit in use, and each reported return is durable.
     pub(super) fn check(&self, sent: Option<&CreditReport>) -> Result<(), String> {
         let Some(wallet) = &self.wallet else { return Ok(()) };
         let Some(incarnation) = wallet.current() else { return Ok(()) };
@@ -167,7 +167,7 @@ impl Node {
         account: &LeaseAccount,
     ) -> Result<(), String> {
         let mut durable = last_mark(&self.journal, incarnation, key).into_iter().collect::<Vec<_>>();
-        // A user's account that was forgotten begins with what central heard.
+        // An evicted end-user account restarts from central's counters.
         let unproven = if key.0.user() == 0 { account.used() } else { account.held() };
         if durable.is_empty() && unproven > Amount::ZERO {
             return Err(format!("used without a durable ceiling: {account:?}"));

@@ -1,4 +1,4 @@
-//! The checker's world: one ledger, some edges, a bad network, and dice.
+//! The simulated system: one ledger, several edges, an unreliable network and a seeded RNG.
 
 mod quiet;
 mod rng;
@@ -22,7 +22,7 @@ use super::node::{Call, Node};
 use crate::wallet::{HoldDecision, HoldSettlement, IDLE_TIMEOUT, Mutant};
 use rng::Rng;
 
-/// A planted fault.
+/// An injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     ReclaimAtExpiry,
@@ -53,17 +53,16 @@ pub(super) struct World {
     ledger: Ledger,
     budgets: BTreeMap<Name, Budget>,
     nodes: Vec<Node>,
-    /// Messages on their way: from or to which edge.
+    /// Messages in flight, each with the edge that sends or receives it.
     net: Vec<(usize, Message)>,
     lossless: bool,
-    /// Calls pass the fast path by.
+    /// Calls bypass the fast path.
     slow: bool,
-    /// It is compared with a world that takes the other path.
+    /// This run is compared with one that takes the other path.
     compared: bool,
-    /// A disk was lost, and with it receipts.
+    /// A disk was lost, together with its receipts.
     wiped: bool,
     auditor: Auditor,
-    /// Credit that central committed.
     granted: BTreeMap<Key, Amount>,
     reported: BTreeMap<Key, Amount>,
     now: Mono,
@@ -122,7 +121,7 @@ impl World {
         if self.fault.is_none() { self.quiesce() } else { Ok(()) }
     }
 
-    /// What the ledger, the provider and the wallets know after so many steps, with or without the fast path.
+    /// The state of ledger, provider and wallets after `steps`, with or without the fast path.
     pub(super) fn outcome(mut self, steps: u32, slow: bool) -> (Ledger, String) {
         (self.slow, self.compared) = (slow, true);
         (0..self.nodes.len()).for_each(|at| self.start(at));
@@ -154,7 +153,7 @@ impl World {
             _ => self.reclaim(at),
         }
         self.decided(at);
-        // Long enough for end users to be forgotten, while what was said of them is still on its way.
+        // Long enough for end users to be evicted while messages about them are still in flight.
         if self.rng.below(20) == 0 {
             self.now = self.now + IDLE_TIMEOUT;
         }
@@ -388,7 +387,7 @@ impl World {
         let report = wallet.report(self.now);
         for mut last_word in wallet.final_reports() {
             let receipts = node.spool.get(&last_word.incarnation).map_or(0, Vec::len);
-            // A receipt that a crash may still take must not be promised.
+            // A final report must not count a receipt that a crash could still lose.
             if node.synced.get(&last_word.incarnation).copied().unwrap_or_default() == receipts {
                 last_word.receipts = receipts as u64;
                 self.net.push((at, Message::Final(last_word)));
@@ -405,7 +404,7 @@ impl World {
         }
         self.net.extend(node.batches(5).into_iter().map(|batch| (at, Message::Receipts(batch))));
         if self.fault == Some(Fault::ReturnNotDurable) && self.rng.below(4) == 0 {
-            // The moment at which that fault hurts: what was said is not on the disk, and central is away.
+            // The worst moment for that fault: the reported state is not durable, and central is unavailable.
             self.nodes[at].crash(0);
             self.start(at);
             self.adopt(at);
@@ -478,7 +477,7 @@ impl World {
         }
     }
 
-    /// An entry is committed, and then its grants are sent. The planted fault sends them though the entry is lost.
+    /// Commits an entry, then sends its grants. The injected fault sends them although the entry is lost.
     fn commit(&mut self, at: usize, report: CreditReport) {
         let lost = self.fault == Some(Fault::GrantBeforeCommit) && self.rng.below(4) == 0;
         let before = lost.then(|| self.ledger.clone());
@@ -497,7 +496,7 @@ impl World {
             let to = self.nodes.iter().position(|node| node.name == edge).unwrap();
             for row in &mut grants.rows {
                 let key = (to, grants.incarnation, row.budget, row.window);
-                // A settled account of a user may be forgotten.
+                // A settled end-user account may have been dropped.
                 let old = self.granted.get(&key).copied().unwrap_or_default();
                 self.granted.insert(key, old.max(row.granted));
                 if self.fault == Some(Fault::DeltaGrants) {
@@ -538,7 +537,7 @@ impl World {
         Ok(())
     }
 
-    /// An operator gives an edge up, right or wrong. One that is there hears of it at the end of its session.
+    /// An operator declares an edge lost, rightly or not. A live edge learns of it when its session ends.
     fn lose(&mut self, at: usize) {
         self.decisions += 1;
         let kind = DecisionKind::Lost { edge: self.nodes[at].name.clone(), incarnation: None, refund: false };
@@ -549,7 +548,7 @@ impl World {
         }
     }
 
-    /// The planted fault: central takes back what an edge that was silent for 5 s did not report as spent.
+    /// Injected fault: central reclaims the unreported credit of an edge that was silent for 5 s.
     fn reclaim(&mut self, at: usize) {
         let silent = self.nodes[at].wallet.is_none() || self.now.since(self.nodes[at].seen).as_secs() >= 5;
         if self.fault != Some(Fault::ReclaimAtExpiry) || !silent {
@@ -576,7 +575,7 @@ impl World {
         }
     }
 
-    /// I5: no wallet believes in credit that was not committed.
+    /// I5: no wallet has credit that was not committed.
     fn check_committed(&self) -> Result<(), String> {
         for (at, node) in self.nodes.iter().enumerate() {
             let Some(wallet) = &node.wallet else { continue };

@@ -1,15 +1,15 @@
-//! The atomic that allowances are made of in tests: loom's while a model runs on this thread, else the standard one. Models
-//! and other tests so share one build, and models run the wallet as it ships.
+//! The atomic type of allowances in tests: loom's while a model runs on this thread, otherwise the standard one. Models
+//! and other tests thus share one build, and models run the production wallet code.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 
 thread_local! {
-    /// Loom runs all threads of a model on the thread of its test.
+    /// Loom runs all threads of a model on the test's thread.
     pub(super) static MODEL: Cell<Option<Variant>> = const { Cell::new(None) };
 }
 
-/// The code as it is, or with a planted fault.
+/// The real code, or a variant with an injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Variant {
     Sound,
@@ -70,7 +70,7 @@ impl AtomicU64 {
         either!(self.fetch_update(set, fetch, update))
     }
 
-    /// Never stale, so that a planted fault shows only when another thread runs between its two steps.
+    /// Never stale, so that an injected fault shows only when another thread runs between its two steps.
     fn newest(&self) -> u64 {
         self.fetch_add(0, Ordering::AcqRel)
     }

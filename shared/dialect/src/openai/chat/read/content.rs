@@ -1,4 +1,4 @@
-//! The content of a message: a text, or a list of parts.
+//! Reads a message's content: a string or an array of parts.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::canon::{ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader};
 
-/// Content that may hold media.
+/// Reads content that may include media.
 pub(super) fn read_parts(
     message: &mut ObjectReader,
     losses: &mut LossReport,
@@ -14,7 +14,7 @@ pub(super) fn read_parts(
     content(message, losses, read_part)
 }
 
-/// Content that is text alone. Blank texts are left out: other APIs refuse them.
+/// Reads text-only content. Blank text is skipped because other APIs reject it.
 pub(super) fn texts(
     message: &mut ObjectReader,
     losses: &mut LossReport,
@@ -119,14 +119,14 @@ fn file(part: &mut ObjectReader) -> Result<Media, ConversionError> {
     Ok(Media { kind: MediaKind::File, source, media_type, name, detail: None, cache: false })
 }
 
-/// The media type, in lower case, and the bytes of a data URL (RFC 2397); `None` when it is another URL.
+/// Parses a data URL (RFC 2397) into its lowercase media type and bytes; `None` for other URLs.
 pub(crate) fn data_url(place: &str, url: &str) -> Result<Option<(String, Vec<u8>)>, ConversionError> {
     let Some((scheme, rest)) = url.split_at_checked(5) else { return Ok(None) };
     if !scheme.eq_ignore_ascii_case("data:") {
         return Ok(None);
     }
     let broken =
-        || ConversionError::new(place, "is no data URL in base64; send data:MEDIA/TYPE;base64,BYTES");
+        || ConversionError::new(place, "is not a base64 data URL; send data:MEDIA/TYPE;base64,BYTES");
     let (head, data) = rest.split_once(',').ok_or_else(broken)?;
     let mut words = head.split(';');
     let media_type = words.next().filter(|media_type| media_type.contains('/')).ok_or_else(broken)?;

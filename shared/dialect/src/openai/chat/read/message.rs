@@ -1,4 +1,4 @@
-//! The messages of a request, as instructions and turns.
+//! Reads a request's messages as the system prompt and canonical turns.
 
 use serde_json::Value;
 
@@ -9,7 +9,7 @@ use crate::canon::{
 };
 use crate::openai::chat::reasoning;
 
-/// Reads all messages, in order. Results of tools that follow one another become one turn.
+/// Reads all messages in order. Consecutive tool results become one turn.
 pub(super) fn messages(
     items: ArrayItems,
     call: &mut ChatCall,
@@ -72,7 +72,7 @@ fn assistant(
     if message.has("audio") {
         return Err(ConversionError::new(
             message.path("audio"),
-            "is an earlier spoken answer; send its transcript as content",
+            "is an earlier audio response; send its transcript as content",
         ));
     }
     if message.has("function_call") {
@@ -107,7 +107,7 @@ fn tool_call(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolCall
     Ok(ToolCall { id, name, arguments: validate_arguments(&place, arguments)?, signature, cache: false })
 }
 
-/// Only functions are known to models of other APIs.
+/// Rejects tool types other than `function`, which other APIs do not have.
 pub(crate) fn require_function_type(item: &mut ObjectReader) -> Result<(), ConversionError> {
     match item.string("type")?.as_deref() {
         None | Some("function") => Ok(()),
@@ -115,20 +115,20 @@ pub(crate) fn require_function_type(item: &mut ObjectReader) -> Result<(), Conve
             let other = other.escape_debug();
             Err(ConversionError::new(
                 item.path("type"),
-                format!("is \"{other}\", which only its own provider has; send functions"),
+                format!("is \"{other}\", which is provider-specific; send function tools"),
             ))
         }
     }
 }
 
-/// No arguments at all are an empty object.
+/// Checks that the arguments are a JSON object. Blank arguments become `{}`.
 pub(crate) fn validate_arguments(place: &str, arguments: String) -> Result<String, ConversionError> {
     if arguments.trim().is_empty() {
         return Ok("{}".to_owned());
     }
     match serde_json::from_str(&arguments) {
         Ok(Value::Object(_)) => Ok(arguments),
-        Ok(_other) => Err(ConversionError::new(place, "must be the JSON of an object")),
+        Ok(_other) => Err(ConversionError::new(place, "must be a JSON object")),
         Err(error) => Err(ConversionError::new(place, format!("is not valid JSON: {error}"))),
     }
 }
@@ -157,7 +157,7 @@ const fn is_result(part: &ContentPart) -> bool {
     matches!(part, ContentPart::ToolResult(_))
 }
 
-/// Adds a turn, unless it says nothing.
+/// Adds a turn unless it is empty.
 fn push_turn(call: &mut ChatCall, role: ChatRole, name: Option<String>, parts: Vec<ContentPart>) {
     if !parts.is_empty() {
         call.turns.push(ChatTurn { role, name, parts });

@@ -1,4 +1,4 @@
-//! All of a request but its messages.
+//! Reads the request fields other than the messages.
 
 use std::collections::BTreeSet;
 
@@ -87,7 +87,7 @@ fn names(allowed: &mut ObjectReader) -> Result<Vec<String>, ConversionError> {
     Ok(names)
 }
 
-/// Of the tools that were sent, only some may be called. Where the model decides, it is as if the others were not sent.
+/// Restricts the callable tools to `names`. When the model decides, this is equivalent to omitting the other tools.
 pub(crate) fn restrict_tools(names: Vec<String>, mode: ToolChoice, call: &mut ChatCall) {
     call.tool_choice = Some(match mode {
         ToolChoice::Any => ToolChoice::Named(names),

@@ -1,4 +1,4 @@
-//! One choice of a stream: which of its parts are open.
+//! Tracks the open parts of one streamed choice.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use crate::canon::{ChatEvent, ContentPart, ConversionError, ObjectReader, PartDe
 use crate::openai::chat::response::generated_id;
 use crate::openai::chat::{finish, reasoning};
 
-/// Most calls of tools in one choice.
+/// Maximum number of tool calls per choice.
 const MAX_TOOL_CALLS: usize = 512;
 
-/// A choice that is coming.
+/// The state of a choice being streamed.
 #[derive(Debug, Default)]
 pub(super) struct OpenaiChoiceState {
-    /// How many parts began.
+    /// Number of parts started.
     parts: u32,
-    /// The text that is open.
+    /// The kind and index of the open text part.
     text: Option<(TextKind, u32)>,
-    /// Calls of tools, by their index in chunks.
+    /// Tool calls by their index in the chunks.
     calls: BTreeMap<u64, StreamedToolCall>,
-    /// How many calls began.
+    /// Number of tool calls started.
     call_count: usize,
     ended: bool,
 }
@@ -33,15 +33,15 @@ enum TextKind {
     Refusal,
 }
 
-/// A call of a tool.
+/// The state of a tool call being streamed.
 #[derive(Debug, Default)]
 struct StreamedToolCall {
     id: String,
     name: String,
     signature: Option<String>,
-    /// Its part, once it has a name.
+    /// The part index, assigned once the call has a name.
     part: Option<u32>,
-    /// What its arguments are so far.
+    /// The arguments received so far.
     arguments: String,
     closed: bool,
 }
@@ -51,7 +51,7 @@ impl OpenaiChoiceState {
         self.ended
     }
 
-    /// Adds what a chunk says of it.
+    /// Applies this choice's entry of a chunk.
     pub(super) fn add(
         &mut self,
         choice: u32,
@@ -78,7 +78,7 @@ impl OpenaiChoiceState {
         Ok(())
     }
 
-    /// Closes all that is open.
+    /// Closes all open parts.
     pub(super) fn end(&mut self, choice: u32, events: &mut Vec<ChatEvent>) -> Result<(), ConversionError> {
         self.close_text(choice, events);
         let unnamed = self.calls.values().any(|call| call.part.is_none());
@@ -159,7 +159,7 @@ impl OpenaiChoiceState {
         events.push(ChatEvent::Delta { choice, part, delta: PartDelta::Text(text) });
     }
 
-    /// The open text of this kind, opened where there is none.
+    /// Returns the open text part of this kind, opening one if necessary.
     fn open(&mut self, choice: u32, kind: TextKind, events: &mut Vec<ChatEvent>) -> u32 {
         if let Some((open, part)) = self.text
             && open == kind
@@ -185,7 +185,7 @@ impl OpenaiChoiceState {
         }
     }
 
-    /// Of calls that wait, those whose arguments are whole are done once something else begins.
+    /// Closes the open tool calls whose arguments are complete JSON. Called when another part starts.
     fn close_complete_calls(&mut self, choice: u32, events: &mut Vec<ChatEvent>) {
         for call in self.calls.values_mut() {
             if serde_json::from_str::<IgnoredAny>(&call.arguments).is_ok() {
@@ -200,7 +200,7 @@ impl OpenaiChoiceState {
         part
     }
 
-    /// A piece of a call. `place`: where it stands in its chunk, for servers that give no index.
+    /// Applies a tool call delta. `position` is its position in the chunk, for servers that omit the index.
     fn tool(
         &mut self,
         choice: u32,
@@ -237,8 +237,8 @@ impl OpenaiChoiceState {
         self.calls.get_mut(&index).map_or(Ok(()), |call| call.append_arguments(choice, arguments, events))
     }
 
-    /// The index of the call that a piece belongs to. Another id under a known index is another call, as some servers number
-    /// all their calls 0; and without an index so is a name after a call has one.
+    /// Returns the index of the call that a delta belongs to. A new id under a known index starts a new call, since
+    /// some servers number every call 0. Without an index, so does a name when the last call already has one.
     fn index_of(&self, given: Option<u64>, position: u64, id: &str, name: &str) -> u64 {
         let free = self.calls.last_key_value().map_or(0, |(last, _call)| last.saturating_add(1));
         let index = given.unwrap_or_else(|| match self.calls.last_key_value() {
@@ -257,7 +257,7 @@ impl OpenaiChoiceState {
 
     fn begin(&mut self, choice: u32, index: u64, events: &mut Vec<ChatEvent>) -> Result<(), ConversionError> {
         if self.call_count >= MAX_TOOL_CALLS {
-            return Err(ConversionError::new("tool_calls", "are beyond all bounds"));
+            return Err(ConversionError::new("tool_calls", "has too many entries"));
         }
         self.close_text(choice, events);
         self.close_complete_calls(choice, events);
@@ -268,13 +268,13 @@ impl OpenaiChoiceState {
 }
 
 impl StreamedToolCall {
-    /// Whether a piece that tells these belongs to the call.
+    /// Whether a delta with this id and name continues the call.
     fn is_continued_by(&self, id: &str, name: &str) -> bool {
         let same_id = id == self.id || id.is_empty();
         same_id && (name.is_empty() || self.name.is_empty() || (!id.is_empty() && id == self.id))
     }
 
-    /// Takes what the first pieces say; later ones may repeat it.
+    /// Records the id, name and signature from the first deltas. Later repeats are ignored.
     fn update_header(&mut self, id: String, name: String, signature: Option<String>) {
         if self.part.is_some() {
             return;
@@ -312,7 +312,7 @@ impl StreamedToolCall {
             return Ok(());
         }
         if self.closed {
-            return Err(ConversionError::new("tool_calls", "go on after their end"));
+            return Err(ConversionError::new("tool_calls", "continues a call that has ended"));
         }
         self.arguments.push_str(&more);
         if let Some(part) = self.part {

@@ -66,7 +66,7 @@ fn result_of(index: usize, name: String, text: String) -> ContentPart {
     ContentPart::ToolResult(ToolResult { id: format!("c{index}"), name, parts, failed: None, cache: false })
 }
 
-/// One round of a conversation: what the user says, what tools are called, what they give, what is answered.
+/// One round of a conversation: user input, tool calls, their results and the reply.
 fn round(index: usize) -> impl Strategy<Value = Vec<ChatTurn>> {
     (text(), prop::option::of((text(), text())), text()).prop_map(move |(question, called, answer)| {
         let turn = |role, parts| ChatTurn { role, name: None, parts };

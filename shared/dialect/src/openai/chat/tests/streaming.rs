@@ -75,7 +75,7 @@ fn text_thoughts_and_calls_are_parts_of_their_own() {
     assert_eq!(got.iter().map(|(id, _, arguments)| (&**id, &**arguments)).collect::<Vec<_>>(), expected);
 }
 
-/// Calls that servers number alike, do not number, or send whole with an object.
+/// Tool calls with duplicate or missing indices, or with complete arguments as an object.
 #[test]
 fn sloppy_calls_are_told_apart() {
     let alike = |id: &str| {
@@ -128,7 +128,7 @@ fn b081_every_probability_survives() {
     assert_eq!(tokens, ["a", "b", "c"]);
 }
 
-/// Case B034, and that calls of no arguments are told to have none.
+/// Case B034. Also, a tool call without arguments is written with `{}`.
 #[test]
 fn b034_calls_are_numbered_apart_from_other_parts() {
     let open = |part, id: &str| ChatEvent::Open {

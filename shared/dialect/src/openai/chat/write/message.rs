@@ -1,4 +1,4 @@
-//! Instructions and turns, as messages.
+//! Writes the system prompt and the turns as messages.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -57,7 +57,7 @@ fn with_name(turn: &ChatTurn, mut message: Value, losses: &mut LossReport) -> Re
     Ok(message)
 }
 
-/// Results of tools come first, each a message; then their media, then what the user says.
+/// Writes each tool result as its own message, then a user message with the results' media and the user's content.
 fn user(turn: &ChatTurn, messages: &mut Vec<Value>, losses: &mut LossReport) -> Result<(), ConversionError> {
     let mut rest = Vec::new();
     for part in &turn.parts {
@@ -130,7 +130,7 @@ fn assistant(turn: &ChatTurn, losses: &mut LossReport) -> Result<Value, Conversi
             ContentPart::ToolResult(_) => {
                 return Err(ConversionError::new(
                     "messages",
-                    "hold a tool's result in a turn of the assistant",
+                    "contains a tool result in an assistant message",
                 ));
             }
         }
@@ -159,7 +159,7 @@ fn tool_call(call: &ToolCall, losses: &mut LossReport) -> Result<Value, Conversi
     Ok(json!({"id": id, "type": "function", "function": {"name": name, "arguments": arguments}}))
 }
 
-/// One text is a string, which every server takes; anything more is a list.
+/// Writes a single text part as a string, which every server accepts, and anything else as an array.
 fn content(parts: &[ContentPart], losses: &mut LossReport) -> Result<Value, ConversionError> {
     if let [ContentPart::Text { text, cache: false }] = parts {
         return Ok(text.as_str().into());
@@ -182,7 +182,7 @@ fn write_part(part: &ContentPart, losses: &mut LossReport) -> Result<Value, Conv
         | ContentPart::ToolResult(_)
         | ContentPart::Reasoning { .. }
         | ContentPart::EncryptedReasoning { .. } => {
-            Err(ConversionError::new("messages", "hold a part that its speaker cannot say"))
+            Err(ConversionError::new("messages", "contains a part that is not allowed for its role"))
         }
     }
 }
@@ -193,7 +193,7 @@ fn media(media: &Media, losses: &mut LossReport) -> Result<Value, ConversionErro
     }
     let feature = required_feature(media);
     if !check_feature(feature, losses)? {
-        return Err(ConversionError::new("messages", "hold media that this API does not take"));
+        return Err(ConversionError::new("messages", "contains media that this API does not accept"));
     }
     match media.kind {
         MediaKind::Image => image(media, losses),
@@ -229,7 +229,7 @@ fn image(media: &Media, losses: &mut LossReport) -> Result<Value, ConversionErro
     Ok(json!({"type": "image_url", "image_url": url}))
 }
 
-/// Its address, or its bytes as one (RFC 2397).
+/// Returns the media's URL, or its bytes as a data URL (RFC 2397).
 fn media_url(media: &Media, default_type: &str) -> String {
     let media_type = media.media_type.as_deref().unwrap_or(default_type);
     match &media.source {
@@ -246,7 +246,7 @@ fn audio(media: &Media) -> Result<Value, ConversionError> {
         Some(_) | None => {
             return Err(ConversionError::new(
                 "messages",
-                "hold sound that is neither WAV nor MP3; send one of these",
+                "contains audio that is neither WAV nor MP3; send one of these",
             ));
         }
     };
@@ -255,7 +255,7 @@ fn audio(media: &Media) -> Result<Value, ConversionError> {
             json!({"type": "input_audio", "input_audio": {"data": STANDARD.encode(bytes), "format": format}}),
         ),
         MediaSource::Url(_) | MediaSource::Stored(_) | MediaSource::Text(_) => {
-            Err(ConversionError::new("messages", "hold the address of a sound; send its bytes"))
+            Err(ConversionError::new("messages", "contains an audio URL; send the bytes inline"))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a message says or a function gave: a text, or a list of parts.
+//! Reads message content or function output: a string or an array of parts.
 
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use crate::canon::{
 };
 use crate::openai::chat::read::content::{data_url, decode_base64};
 
-/// The parts in the member `name`. Texts that say nothing are left out: other APIs refuse them.
+/// Reads the parts in the field `name`. Empty text is skipped because other APIs reject it.
 pub(super) fn parts(
     item: &mut ObjectReader,
     name: &str,
@@ -48,7 +48,7 @@ fn part(
 }
 
 fn text(part: &mut ObjectReader, losses: &mut LossReport) -> Result<ContentPart, ConversionError> {
-    // SDKs add the text once more, parsed.
+    // SDKs add a parsed copy of the text.
     part.take("parsed");
     for name in ["annotations", "logprobs"] {
         if !part.items(name)?.is_empty() {

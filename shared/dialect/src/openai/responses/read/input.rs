@@ -1,4 +1,5 @@
-//! The items of `input`, as instructions and turns. Items of the model that follow one another are one turn, and so are results.
+//! Reads the items of `input` as the system prompt and canonical turns. Consecutive model items become one turn, as do
+//! consecutive results.
 
 use serde_json::{Value, json};
 
@@ -10,7 +11,8 @@ use crate::canon::{
 use crate::openai::chat::read::message::validate_arguments;
 use crate::openai::responses::item::{ENCRYPTED_TAG, SIGNATURE_TAG, TOOL_SIGNATURE_TAG};
 
-const UNSUPPORTED_ITEM: &str = "is of an item that only its own provider reads; send message, reasoning, function_call or function_call_output";
+const UNSUPPORTED_ITEM: &str =
+    "is a provider-specific item type; send message, reasoning, function_call or function_call_output";
 
 /// Reads all items, in order.
 pub(super) fn read(
@@ -29,7 +31,7 @@ pub(super) fn read(
     }
     reader.drop_signature();
     if call.turns.is_empty() {
-        return Err(ConversionError::new("input", "says nothing; send at least one message of the user"));
+        return Err(ConversionError::new("input", "is empty; send at least one user message"));
     }
     fill_tool_result_names(&mut call.turns);
     Ok(())
@@ -38,7 +40,7 @@ pub(super) fn read(
 struct InputReader<'a> {
     call: &'a mut ChatCall,
     losses: &'a mut LossReport,
-    /// Of the function call that comes next.
+    /// The signature of the next function call.
     signature: Option<String>,
 }
 
@@ -58,7 +60,7 @@ impl InputReader<'_> {
             "item_reference" => return Err(ConversionError::new(item.path("id"), NO_STORED_STATE)),
             _other => return Err(ConversionError::new(item.path("type"), UNSUPPORTED_ITEM)),
         }
-        // Output that is sent back has these, which say nothing to a model.
+        // Output that a client sends back has these fields, which mean nothing to a model.
         for name in ["id", "status", "parsed_arguments"] {
             item.take(name);
         }

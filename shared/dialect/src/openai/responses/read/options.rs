@@ -1,4 +1,4 @@
-//! Tools, and how the answer is made.
+//! Reads the tools and the generation settings.
 
 use serde_json::Value;
 
@@ -86,7 +86,7 @@ pub(super) fn output(
         call.thinking =
             reasoning.string("effort")?.map(|word| thinking("reasoning.effort", &word)).transpose()?;
         if reasoning.string("summary")?.is_some_and(|length| length != "auto") {
-            losses.drop("reasoning.summary", "thoughts come as the model gives them");
+            losses.drop("reasoning.summary", "reasoning is returned as the model produces it");
         }
         reasoning.finish(losses);
     }

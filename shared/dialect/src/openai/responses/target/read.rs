@@ -1,4 +1,5 @@
-//! Responses and their events. What an event repeats whole counts only where no piece of it came.
+//! Reads upstream responses and their events. Complete content that an event repeats is used only if no delta of it
+//! arrived.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +11,14 @@ use crate::canon::{EventBuilder, PartStart, ReportedUsage, StopReason};
 use crate::extras::tier;
 use crate::openai::StreamReadError;
 
-/// Most items of which pieces came and that are not done, and the longest id of one in bytes.
+/// Limits on the number of unfinished items with deltas, and on the length of an item id.
 const MAX_OPEN_ITEMS: usize = 64;
 const MAX_ID_BYTES: usize = 1_024;
 
-/// Reads one stream.
+/// Reads the events of one upstream stream.
 #[derive(Debug, Default)]
 pub(crate) struct ResponsesStreamReader {
-    /// Messages and thoughts of which pieces came.
+    /// Message and reasoning items that have received deltas.
     streamed_items: BTreeSet<String>,
 }
 
@@ -60,7 +61,7 @@ impl ResponsesStreamReader {
     }
 }
 
-/// Which item an event is of: by its place, or by its id with servers that tell none.
+/// Identifies an event's item by output index, or by id for servers that omit the index.
 fn key(event: &Value) -> String {
     let id = || {
         ["/item_id", "/item/id", "/item/call_id"]

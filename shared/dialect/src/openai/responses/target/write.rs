@@ -1,4 +1,4 @@
-//! A canonical call as a request.
+//! Writes a canonical call as a Responses request.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -33,7 +33,7 @@ pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Val
     ]))
 }
 
-/// Calls and results are items of their own, and what stands between them is a message.
+/// Tool calls and results become separate items, and the parts between them become messages.
 fn items(role: ChatRole, parts: &[ContentPart]) -> impl Iterator<Item = Value> {
     let is_item = |part: &ContentPart| matches!(part, ContentPart::ToolCall(_) | ContentPart::ToolResult(_));
     parts.chunk_by(move |one, next| !is_item(one) && !is_item(next)).filter_map(move |run| match run {
@@ -89,7 +89,7 @@ fn media(media: &Media) -> Value {
     }
 }
 
-/// Functions of this API are strict unless they say otherwise.
+/// Functions in this API are strict by default, so `strict` is always written.
 fn tool(tool: &ToolDefinition) -> Value {
     object([
         ("type", json!("function")),

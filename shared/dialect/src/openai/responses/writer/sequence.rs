@@ -1,4 +1,4 @@
-//! The numbered events of one stream, and what each kind of item calls its own.
+//! Writes the numbered events of one stream, with the event names of each item kind.
 
 use base::Code;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use crate::openai::error::{client_code, kind};
 use crate::openai::responses::item::{OutputItem, OutputItemKind, OutputStatus};
 use crate::openai::responses::response::merge_objects;
 
-/// The number of the next event, from 0.
+/// Writes numbered events. Holds the next sequence number, from 0.
 #[derive(Debug, Default)]
 pub(super) struct EventSequencer(u64);
 
@@ -17,20 +17,21 @@ impl EventSequencer {
         self.0 > 0
     }
 
-    /// Writes one event, whose type stands in its payload too.
+    /// Writes one SSE event, repeating its type in the payload.
     pub(super) fn event(&mut self, kind: &str, payload: Value, out: &mut Vec<u8>) {
         let payload = merge_objects(payload, json!({"type": kind, "sequence_number": self.0}));
         self.0 = self.0.saturating_add(1);
         out.extend_from_slice(format!("event: {kind}\ndata: {payload}\n\n").as_bytes());
     }
 
-    /// The reference has the error's members in the event itself; the SDK raises only at a member `error`. Both are written.
+    /// The API reference puts the error's fields in the event itself, but the SDK raises only on an `error` field. Both
+    /// are written.
     pub(super) fn error(&mut self, code: Code, message: &str, out: &mut Vec<u8>) {
         let error = json!({"type": kind(code), "code": client_code(code), "message": message, "param": null});
         self.event("error", merge_objects(json!({"error": error}), error), out);
     }
 
-    /// Adds a piece to an item. Its part begins with its first text.
+    /// Appends a delta to an item. The item's part starts with its first text.
     pub(super) fn write_delta(
         &mut self,
         index: usize,
@@ -47,7 +48,7 @@ impl EventSequencer {
         item.append(delta);
     }
 
-    /// Ends an item. A whole call without arguments has an empty object.
+    /// Ends an item. A completed tool call without arguments gets an empty object.
     pub(super) fn done(
         &mut self,
         index: usize,

@@ -1,4 +1,4 @@
-//! The end of the checker's world: all faults end, and everything must settle.
+//! The last phase of a simulation: all faults stop, and everything must settle.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use central_core::ledger::{LeaseRow, RegisterOutcome};
 use super::{Node, World};
 
 impl World {
-    /// All faults end. Everything must settle: no hold left, unused credit back, every durable receipt billed. In half of
-    /// the worlds sessions stand as they are, though messages were lost in them.
+    /// Stops all faults and checks that no hold is left, unused credit is returned and every durable receipt is billed.
+    /// In half of the runs, sessions stay open even though they lost messages.
     pub(super) fn quiesce(mut self) -> Result<(), String> {
         self.lossless = true;
         self.net.clear();
@@ -67,8 +67,8 @@ impl World {
         Ok(())
     }
 
-    /// Without demand a live edge keeps no credit of an open window but its standing credit, and after a day none. (An ask may
-    /// have been granted in the window before, and the answer lost: that one is over.)
+    /// Without demand, a live edge keeps only standing credit in an open window, and none after a day. (A grant in the
+    /// previous window may have been lost, but that window is over.)
     fn check_idle(&self, standing: bool) -> Result<(), String> {
         let rows = self.ledger.check();
         let is_excessive = |lease: &LeaseRow| {
@@ -84,9 +84,9 @@ impl World {
         }
     }
 
-    /// Without demand no account is left for ticks to visit.
+    /// Without demand, no account remains active.
     fn check_dormant(&self) -> Result<(), String> {
-        // Central does not answer a life that an operator gave up.
+        // Central does not reply to an incarnation that an operator declared lost.
         let is_busy = |node: &&Node| {
             let wallet = node.wallet.as_ref().unwrap();
             let again =

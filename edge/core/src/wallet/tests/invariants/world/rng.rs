@@ -1,6 +1,6 @@
-//! Seeded random numbers for the checker's world.
+//! Seeded random numbers for the simulation.
 
-/// The generator `SplitMix64`.
+/// A `SplitMix64` generator.
 #[derive(Debug)]
 pub(super) struct Rng(pub(super) u64);
 
