@@ -52,7 +52,7 @@ fn every_field_that_is_read_is_documented() {
         "edge/src/config.rs",
         "edge/zone/src/config",
         "central/src/config.rs",
-        "central/core/src/files",
+        "central/core/src/yaml",
     ];
     let asks = [
         "required(",
