@@ -49,6 +49,7 @@ pub struct ApplyRequest {
 
 /// Response to `POST /v1/plan`: the changes, and any errors that prevent applying them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct PlanResponse {
     pub plan: ChangePlan,
     /// The plan in human-readable form.
@@ -101,6 +102,7 @@ pub struct CatalogResponse {
 
 /// One row of `GET /v1/epochs`, which lists the newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct EpochRow {
     pub epoch: Epoch,
     /// Creation time.
@@ -124,6 +126,7 @@ pub struct LedgerResponse {
 
 /// Ledger totals of one budget window.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct LedgerRow {
     pub id: BudgetId,
     pub budget: Name,
@@ -173,6 +176,7 @@ pub struct LeasesResponse {
 
 /// The credit of one budget window at one edge incarnation, in the budget's unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct LeaseRow {
     pub budget: Name,
     /// The end user's hash, for a per-user budget.
@@ -209,6 +213,7 @@ pub struct LeaseRow {
 
 /// Response to `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct StatusResponse {
     pub mesh: Name,
     /// The responding node.
@@ -234,6 +239,7 @@ pub struct StatusResponse {
 
 /// The state of a provider key at one central node. It never includes the credential.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeyRow {
     /// The central node.
     pub node: Name,
@@ -254,6 +260,7 @@ pub struct KeyRow {
 
 /// The state of a provider key for one model at one central node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeyModelRow {
     pub model: ModelName,
     /// Set if the provider denied the key this model: milliseconds until a call probes it, or 0 if the next call does.
@@ -268,6 +275,7 @@ pub struct KeyModelRow {
 
 /// The status of a central node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct MemberRow {
     pub id: NodeId,
     pub name: Name,
@@ -298,6 +306,7 @@ pub struct LinkRow {
 
 /// The status of an edge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct EdgeRow {
     pub name: Name,
     pub region: RegionName,
@@ -335,6 +344,7 @@ pub struct TokenizerRow {
 
 /// The status of a model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ModelRow {
     pub name: ModelName,
     /// Replica count per region.
@@ -349,6 +359,7 @@ pub struct ModelRow {
 
 /// The status of a budget's open window.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct BudgetRow {
     pub name: Name,
     /// Human-readable description of the calls that the budget covers.
@@ -384,6 +395,7 @@ pub struct AddMemberRequest {
 
 /// Response to `GET /v1/members` and to membership changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct MembersResponse {
     pub leader: Option<NodeId>,
     /// Voters and learners.

@@ -33,6 +33,7 @@ const MAX_RETENTION_DAYS: u32 = 3_660;
 
 /// The configuration of a central node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct CentralConfig {
     /// Directory of the log and the snapshots.
     pub data: PathBuf,
@@ -73,6 +74,7 @@ pub struct CentralMeshConfig {
 
 /// An initial member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct InitialMember {
     pub id: NodeId,
     pub addr: NodeAddr,

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use central_core::regions::{RegionsState as Agreed, SteerCommand};
+use central_core::regions::{RegionsState, SteerCommand};
 use central_core::{Command, CommandReply, ReplicatedState};
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity};
 use runtime::{AbortOnDrop, Host, Lock};
@@ -41,7 +41,7 @@ pub(crate) struct RegionScheduler {
     metrics: PlanMetrics,
     observations: Lock<MeshObservations>,
     /// The committed state that is pushed to edges.
-    agreed: watch::Sender<Arc<Agreed>>,
+    agreed: watch::Sender<Arc<RegionsState>>,
 }
 
 impl RegionScheduler {
@@ -124,7 +124,7 @@ impl RegionScheduler {
             let (catalog, agreed) = self.consensus.read(|state| (state.shared_catalog(), state.regions()));
             self.observations.lock().tick(&catalog, &agreed, self.host.now(), self.consensus.wall());
             if agreed.stamp != self.agreed.borrow().stamp {
-                let Agreed { ids, plan, .. } = &*agreed;
+                let RegionsState { ids, plan, .. } = &*agreed;
                 let headroom = ids.pools().filter_map(|(model, pool)| {
                     plan.headroom.get(&pool).map(|spare| (model.to_string(), [spare.now, spare.after_loss]))
                 });
@@ -158,7 +158,7 @@ impl RegionScheduler {
         }
     }
 
-    async fn plan(&self, agreed: Arc<Agreed>, topology_changed: bool) {
+    async fn plan(&self, agreed: Arc<RegionsState>, topology_changed: bool) {
         let (conditions, at, last) = (
             self.observations.lock().conditions(self.host.now()),
             self.consensus.wall(),
@@ -219,7 +219,7 @@ impl RegionScheduler {
     }
 }
 
-fn log_event(event: PlannerEvent, agreed: &Agreed) {
+fn log_event(event: PlannerEvent, agreed: &RegionsState) {
     let model = |pool| {
         agreed.ids.pools().find(|(_, other)| *other == pool).map(|(model, _)| tracing::field::display(model))
     };
@@ -233,10 +233,10 @@ fn log_event(event: PlannerEvent, agreed: &Agreed) {
             "a model lacks capacity for the loss of a region"
         ),
         PlannerEvent::Covered(pool) => {
-            tracing::info!(model = model(pool), "a model has enough capacity again")
+            tracing::info!(model = model(pool), "a model has enough capacity again");
         }
         PlannerEvent::Greedy => {
-            tracing::warn!("the solver reached its effort limit; part of the plan is greedy")
+            tracing::warn!("the solver reached its effort limit; part of the plan is greedy");
         }
     }
 }

@@ -25,6 +25,7 @@ pub struct ConfigError {
 
 /// The settings of one edge.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Config {
     /// Directory of the journal, the receipt spool and the last snapshot.
     pub data: PathBuf,
@@ -175,6 +176,7 @@ impl Default for FilesConfig {
 
 /// Destination and sampling of call records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct RecordConfig {
     pub sink: RecordSink,
     pub sampling: RecordSampling,

@@ -187,7 +187,7 @@ impl ControlClient {
                     tracing::warn!(central = %node, %why, "the session with central ended");
                 }
                 SessionEnd::Lost(why) => {
-                    tracing::debug!(central = %node, %why, "central node did not accept a session")
+                    tracing::debug!(central = %node, %why, "central node did not accept a session");
                 }
             }
             if stop.is_requested() {

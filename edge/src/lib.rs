@@ -1,7 +1,8 @@
 //! The edge: the regional data-plane node that serves clients' requests.
 //!
 //! The modules form layers. Each imports only from the rows below its own, and a test enforces that. To follow a
-//! request, start at `pipeline.rs`.
+//! request, start at `pipeline.rs`. Rate limits are checked in `pipeline::admission`, retries are decided in
+//! `pipeline::dispatch`, and requests are billed in `pipeline::settle`.
 //!
 //! | Modules | Responsibility |
 //! |---|---|

@@ -1,38 +1,25 @@
 //! The request pipeline. [`call`] runs the stages in order, and each stage needs the result of the one before, so none
 //! can be skipped.
 //!
-//! 1. **Arrival** (`arrive`): takes a slot of the node's limiter before the body is read.
-//! 2. **Identity**: resolves the API key to a tenant, app and key.
-//! 3. **Upload and convert**: reads the body within its limits and parses it in the client's dialect.
-//! 4. **Idempotency**: replays the first response to a repeated `Idempotency-Key`.
-//! 5. **Routing**: counts tokens, resolves the model name and bounds the cost at each model.
-//! 6. **Admission**: checks rate and concurrency limits, then holds budget.
-//! 7. **Dispatch**: sends attempts, with retries and hedging, until one responds.
-//! 8. **Fallback**: serves a cached response or a fallback model if every target failed.
-//! 9. **Respond**: sends the response to the client, translated if necessary.
-//! 10. **Settle**: bills the call, writes its receipt and releases its holds.
-//! 11. **Observe**: emits metrics, the call record and trace spans.
-//!
-//! A request that is rejected before dispatch is recorded but not billed. Every admitted call is settled exactly once,
-//! even if its client disconnects.
-//!
 //! | Stage | Responsibility |
 //! |---|---|
 //! | [`arrival`] | Applies the node's own limits and parses the request headers. |
 //! | [`crate::identity`] | Authenticates the API key, before the body is read. |
 //! | [`upload`] | Reads the body within its size and time limits. |
-//! | [`convert`] | Parses the body in the caller's dialect, and later writes it in the target's. |
+//! | [`convert`] | Parses the body in the client's dialect, and later writes it in the target's. |
 //! | [`idempotency`] | Claims the `Idempotency-Key`, or replays the first response from [`cache`]. |
 //! | [`routing`] | Resolves the model name to targets and bounds the cost of each. |
 //! | [`admission`] | Checks rate and concurrency limits, then places a hold on the budgets. |
 //! | [`dispatch`](mod@dispatch) | Tries the targets, with retries and hedging, until one responds. |
 //! | [`fallback`] | Serves a cached response or the fallback model when every target has failed. |
-//! | [`respond`] | Sends the response to the caller; [`realtime`] does so for a WebSocket session. |
+//! | [`respond`] | Sends the response to the client; [`realtime`] does so for a WebSocket session. |
 //! | [`settle`] | Bills the call: writes its receipt and releases its hold. |
 //! | [`observe`] | Emits the call's record, spans and metrics. |
 //!
-//! The functions below run the stages in this order. [`services`] holds the state that the stages share, and
-//! [`errors`] turns their errors into messages for callers.
+//! A request that is rejected before dispatch is recorded but not billed. Every admitted call is settled exactly once,
+//! even if its client disconnects.
+//!
+//! [`services`] holds the state that the stages share, and [`errors`] turns their errors into messages for clients.
 
 pub(crate) mod admission;
 pub(crate) mod arrival;

@@ -1,8 +1,9 @@
 //! Steers calls among regions (`docs/regions.md`). The algorithms are in the `steering` package.
 //!
-//! Calls read the [`Routers`] and ask it for a site (`pick`), then tell how it went (`in_flight`, `billing`). One task (`ticker`) renews the chart from
-//! what other edges signal (`neighbours`) and what central pushes (`plan`). Without any of these a call goes to the nearest
-//! place that has its model. Residency is not decided here: only paths within it are ever offered.
+//! A call asks the [`Routers`] for a site (`pick`) and then reports the result (`in_flight`, `billing`). One task
+//! (`ticker`) refreshes the routers from other edges' load reports (`neighbours`) and central's plan (`plan`). Without
+//! either, a call goes to the nearest site that has its model. Data residency is enforced earlier: only paths within it
+//! are offered here.
 
 mod billing;
 mod in_flight;

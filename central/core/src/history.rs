@@ -20,6 +20,7 @@ const CHANGE_BYTES: usize = 384;
 
 /// The record of one configuration epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct EpochRecord {
     pub epoch: Epoch,
     /// Log position of the change.

@@ -33,6 +33,7 @@ pub struct ChangePlan {
 
 /// One object's change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct PlanStep {
     pub action: PlanAction,
     /// The object, such as `model gpt-4o`.
@@ -46,6 +47,7 @@ pub struct PlanStep {
 /// The kind of change to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub enum PlanAction {
     Add,
     Change,
@@ -54,6 +56,7 @@ pub enum PlanAction {
 
 /// One field's change, formatted as in the files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct FieldChange {
     pub field: String,
     /// Before; `None`: absent.

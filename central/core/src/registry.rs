@@ -22,6 +22,7 @@ pub struct NodeRegistry {
 
 /// An edge's latest registration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct EdgeNode {
     /// The region in its certificate.
     pub region: RegionName,

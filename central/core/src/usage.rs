@@ -7,6 +7,7 @@ use wire::ledger::{Receipt, ReceiptKind};
 
 /// The dimensions of a usage total.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct UsageKey {
     pub tenant: TenantName,
     pub app: Name,
@@ -17,6 +18,7 @@ pub struct UsageKey {
 
 /// The usage of one key and model. Sums saturate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct UsageTotal {
     /// Calls settled.
     pub calls: u64,

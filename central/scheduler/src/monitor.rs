@@ -33,6 +33,7 @@ const SLOWDOWN_THRESHOLD: u32 = 2_000;
 
 /// The configured classes, placed replicas and round-trip times of the mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct MeshLayout {
     /// Each class's pool and allowed sites.
     pub classes: BTreeMap<ClassId, (PoolId, SiteSet)>,

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use base::{Amount, BudgetId, WindowId};
 use central_core::ledger::{LeaseRow, Ledger, LedgerRow};
-use central_core::{ReplicatedState as Replicated, yaml};
+use central_core::{ReplicatedState, yaml};
 
 use wire::catalog::{Budget, BudgetMode};
 
@@ -32,7 +32,7 @@ pub(super) async fn catalog(State(admin): SharedState) -> Result<Response, Admin
 
 pub(super) async fn epochs(State(admin): SharedState) -> ApiResult<Vec<api::EpochRow>> {
     admin.consensus.read_index().await?;
-    let rows = admin.consensus.read(|state: &Replicated| {
+    let rows = admin.consensus.read(|state: &ReplicatedState| {
         let records = state.history().records().rev();
         records
             .map(|record| api::EpochRow {

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use base::RequestId;
-use central_core::ReplicatedState as Replicated;
+use central_core::ReplicatedState;
 use wire::catalog::Budget;
 use wire::control::NodeAddr;
 use wire::refusal::{BudgetAtRefusal, RefusalRecord};
@@ -39,7 +39,7 @@ pub(super) async fn refusal(
     }
 }
 
-fn to_response(state: &Replicated, edge: &NodeAddr, refusal: RefusalRecord) -> api::RefusalResponse {
+fn to_response(state: &ReplicatedState, edge: &NodeAddr, refusal: RefusalRecord) -> api::RefusalResponse {
     api::RefusalResponse {
         request: refusal.request.to_string(),
         at: refusal.at,
@@ -58,7 +58,7 @@ fn to_response(state: &Replicated, edge: &NodeAddr, refusal: RefusalRecord) -> a
     }
 }
 
-fn budget(state: &Replicated, budget_status: BudgetAtRefusal) -> api::RefusalBudget {
+fn budget(state: &ReplicatedState, budget_status: BudgetAtRefusal) -> api::RefusalBudget {
     let is_same_budget = |budget: &&Budget| budget.id == budget_status.account.budget();
     let configured = state.catalog().budgets.get(&budget_status.name).filter(is_same_budget);
     let user = budget_status.account.user();

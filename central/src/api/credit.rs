@@ -14,6 +14,7 @@ pub struct BudgetsResponse {
 /// A budget's open window, in the budget's unit. `limit = spent + held + remaining`, unless more than the limit is
 /// spent or leased.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct BudgetAccount {
     pub budget: Name,
     /// Human-readable description of the calls that the budget covers.
@@ -50,6 +51,7 @@ pub struct BudgetAccount {
 
 /// A budget's credit at one edge incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct BudgetHolder {
     pub edge: Name,
     /// The edge's incarnation.
@@ -111,6 +113,7 @@ pub struct CrashesResponse {
 
 /// The crash receipts of one incarnation of an edge, summed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct CrashRow {
     pub edge: Name,
     /// The edge's incarnation.
@@ -147,6 +150,7 @@ pub struct DecisionsResponse {
 
 /// An operator's credit decision and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct DecisionResponse {
     pub id: String,
     /// Time of the decision on the ledger's clock.
@@ -179,6 +183,7 @@ pub enum DecisionAction {
 
 /// A decision's change to one budget window, summed over all end users' accounts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct DecisionRow {
     pub budget: Name,
     /// The hash of the end user whose account was corrected.

@@ -8,6 +8,7 @@ use usage_store::{Dimension, ReceiptTotal};
 
 /// One row of `GET /v1/usage` without parameters: totals since the mesh was created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct UsageRow {
     pub tenant: TenantName,
     pub app: Name,
@@ -67,6 +68,7 @@ pub struct ReceiptsResponse {
 
 /// One receipt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ReceiptRow {
     /// The request id that the client saw.
     pub request: String,
@@ -126,6 +128,7 @@ pub struct ReceiptRow {
 
 /// One budget's charge for a call, in the budget's unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ChargeRow {
     pub budget: BudgetId,
     /// The window's start.

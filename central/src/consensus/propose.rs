@@ -121,7 +121,7 @@ impl Consensus {
             };
             match tried {
                 Err(_failed) if retry && self.host().now() < deadline => {
-                    self.host().sleep(LEADER_RETRY_DELAY).await
+                    self.host().sleep(LEADER_RETRY_DELAY).await;
                 }
                 Err(ProposeError::NotLeader) => return Err(ProposeError::NoLeader),
                 done => return done,

@@ -14,7 +14,7 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use runtime::{Host, Task};
 
-/// Runs openraft on the host of the task that asks ([`runtime::current`]).
+/// Runs openraft on the host of the calling task ([`runtime::current`]).
 #[derive(Debug)]
 pub(crate) struct HostRuntime(TokioRuntime);
 

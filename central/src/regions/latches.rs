@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use central_core::Command;
-use central_core::regions::{LatchCause, RegionsState as Agreed, SteerCommand, is_served};
+use central_core::regions::{LatchCause, RegionsState, SteerCommand, is_served};
 use wire::catalog::{Catalog, LatchAlarm, PLACED_PREFIX};
 use wire::regions::{Latch, SiteName};
 
@@ -25,7 +25,7 @@ impl RegionScheduler {
 
 impl MeshObservations {
     /// The latches that are due but not committed yet, each with its cause.
-    fn due_latches(&self, catalog: &Catalog, agreed: &Agreed) -> BTreeMap<Latch, LatchCause> {
+    fn due_latches(&self, catalog: &Catalog, agreed: &RegionsState) -> BTreeMap<Latch, LatchCause> {
         let mut alarms = Vec::new();
         for (region, _) in agreed.ids.regions().filter(|(_, site)| agreed.plan.down.contains(*site)) {
             let latch = |model| Latch { site: SiteName::Region(region.clone()), model, replica: None };

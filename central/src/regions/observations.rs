@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::{Mono, Name, RegionName, Tokens, Usage, WallMs};
-use central_core::regions::RegionsState as Agreed;
+use central_core::regions::RegionsState;
 use mesh::NodeIdentity;
 use scheduler::{DemandForecast, MeshConditions, MeshLayout, MeshMonitor, SiteCapacity};
 use upstream::ModelSpeed;
@@ -100,7 +100,7 @@ impl MeshObservations {
     }
 
     /// Expires old digests and periodically rebuilds the layout.
-    pub(super) fn tick(&mut self, catalog: &Catalog, agreed: &Agreed, now: Mono, at: WallMs) {
+    pub(super) fn tick(&mut self, catalog: &Catalog, agreed: &RegionsState, now: Mono, at: WallMs) {
         let ids = &agreed.ids;
         self.edges.retain(|_, observed| now < observed.at + DIGEST_TTL);
         if now >= self.next_refresh {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Epoch, RegionName};
-use central_core::regions::{PlacementGoal, RegionsState as Agreed, Rollout, RolloutMove, SteerCommand};
+use central_core::regions::{PlacementGoal, RegionsState, Rollout, RolloutMove, SteerCommand};
 use central_core::{Command, ReplicatedState};
 use runtime::{Host, JoinError};
 use scheduler::placement::{self, PlacementProblem, PlacementSearch, ReplicaAction};
@@ -132,7 +132,7 @@ fn solve(problem: &PlacementProblem, host: &Host) -> placement::PlacementProposa
 
 impl MeshObservations {
     /// The commands that are due. `listed` is the epoch in which replicas were last added to the catalog.
-    fn due_commands(&self, catalog: &Catalog, agreed: &Agreed, listed: Epoch) -> Vec<Command> {
+    fn due_commands(&self, catalog: &Catalog, agreed: &RegionsState, listed: Epoch) -> Vec<Command> {
         let fleets = self.fleets(agreed);
         let charged = fleets.iter().filter(|(region, (edge, _))| {
             agreed.placement.goals.get(**region).is_some_and(|goal| goal.edge == **edge)
@@ -149,7 +149,7 @@ impl MeshObservations {
     }
 
     /// The regions of the last rollout that have not reached their goal or are not reporting.
-    pub(super) fn lagging<'a>(&self, catalog: &Catalog, agreed: &'a Agreed) -> Vec<&'a RegionName> {
+    pub(super) fn lagging<'a>(&self, catalog: &Catalog, agreed: &'a RegionsState) -> Vec<&'a RegionName> {
         let fleets = self.fleets(agreed);
         let is_met = |region, goal| {
             fleets.get(region).is_some_and(|(_, fleet)| {
@@ -166,7 +166,7 @@ impl MeshObservations {
     }
 
     /// Whether a rollout is making progress and should not be disturbed.
-    fn is_rollout_progressing(&self, catalog: &Catalog, agreed: &Agreed) -> bool {
+    fn is_rollout_progressing(&self, catalog: &Catalog, agreed: &RegionsState) -> bool {
         let (fleets, lagging) = (self.fleets(agreed), self.lagging(catalog, agreed));
         let works = |region| fleets.get(region).is_some_and(|(_, fleet)| fleet.problems.is_empty());
         if lagging.is_empty() { !agreed.placement.waves.is_empty() } else { lagging.iter().all(works) }
@@ -221,7 +221,7 @@ mod tests {
     #[tokio::test]
     async fn replicas_are_proposed_before_a_daily_peak_that_edges_have_reported() {
         let text = "models: [{name: m, serving: {placement: {weights_gb: 1}, speed: {first_token_ms: 1, prefill_tokens_per_s: 1000, decode_tokens_per_s: 100, slots: 9}}}]";
-        let (mut catalog, mut agreed) = (Catalog::default(), Agreed::default());
+        let (mut catalog, mut agreed) = (Catalog::default(), RegionsState::default());
         let read = yaml::read(
             &[SourceFile { name: String::new(), text: text.to_owned() }],
             &catalog,

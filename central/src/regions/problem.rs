@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Mono, Name, RegionName, WallMs};
-use central_core::regions::{PlacementGoal, RegionsState as Agreed};
+use central_core::regions::{PlacementGoal, RegionsState};
 use scheduler::ClassDemand;
 use scheduler::placement::{HORIZON, ModelProfile, PlacementProblem, RegionResources};
 use upstream::ModelSpeed;
@@ -26,7 +26,7 @@ const MIN_DEMAND_DIVISOR: u32 = 10;
 
 impl MeshObservations {
     /// Each region's fleet and the edge that manages it. If several edges report one, the previous manager wins.
-    pub(super) fn fleets(&self, agreed: &Agreed) -> BTreeMap<&RegionName, (&Name, &Fleet)> {
+    pub(super) fn fleets(&self, agreed: &RegionsState) -> BTreeMap<&RegionName, (&Name, &Fleet)> {
         let mut fleets = BTreeMap::new();
         for (edge, observed) in &self.edges {
             let was_manager =
@@ -47,7 +47,7 @@ impl MeshObservations {
     pub(super) fn problem(
         &self,
         catalog: &Catalog,
-        agreed: &Agreed,
+        agreed: &RegionsState,
         now: Mono,
         at: WallMs,
     ) -> (PlacementProblem, BTreeMap<RegionName, PlacementGoal>) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base::WallMs;
 use central_core::ReplicatedState;
-use central_core::regions::RegionsState as Agreed;
+use central_core::regions::RegionsState;
 use wire::regions::{PoolId, Site, SiteName, SiteWeights};
 
 use super::RegionScheduler;
@@ -43,7 +43,7 @@ impl RegionScheduler {
 
     pub(crate) fn traffic(&self) -> api::TrafficPlanResponse {
         let (agreed, mut rows) = (self.consensus.read(ReplicatedState::regions), Vec::new());
-        let Agreed { ids, plan, .. } = &*agreed;
+        let RegionsState { ids, plan, .. } = &*agreed;
         let named = |weights: &SiteWeights| {
             weights.iter().filter_map(|(site, weight)| Some((ids.name(*site)?.clone(), *weight))).collect()
         };
@@ -91,7 +91,7 @@ impl RegionScheduler {
 }
 
 impl MeshObservations {
-    fn site_row(&self, agreed: &Agreed, name: &SiteName, site: Site, at: WallMs) -> api::SiteRow {
+    fn site_row(&self, agreed: &RegionsState, name: &SiteName, site: Site, at: WallMs) -> api::SiteRow {
         let own: BTreeMap<_, _> = self
             .edges
             .iter()
@@ -133,7 +133,7 @@ impl MeshObservations {
 
     fn pool_row(
         &self,
-        agreed: &Agreed,
+        agreed: &RegionsState,
         pool: PoolId,
         planned: Option<&scheduler::PoolConditions>,
         at: WallMs,

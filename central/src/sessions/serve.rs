@@ -245,10 +245,10 @@ fn handle_message(session: &ActiveSession, message: ToCentral) {
             sessions.reports.enqueue(&session.edge, report);
         }
         ToCentral::Receipts(batch) => {
-            queue_settlement(session, Command::Receipts { edge: session.edge.clone(), batch })
+            queue_settlement(session, Command::Receipts { edge: session.edge.clone(), batch });
         }
         ToCentral::FinalReport(report) => {
-            queue_settlement(session, Command::FinalReport { edge: session.edge.clone(), report })
+            queue_settlement(session, Command::FinalReport { edge: session.edge.clone(), report });
         }
         ToCentral::Applied { stamp, epoch } => {
             let update = |status: &mut super::AttachedEdge| status.applied = Some((stamp, epoch));

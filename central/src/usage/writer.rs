@@ -89,10 +89,10 @@ impl UsageWriter {
                 drop(done.send(failing.map_or(Ok(()), |why| Err(FeedError::Failing(why)))));
             }
             WriterCommand::Import { page, done } => {
-                drop(done.send(self.work(move |store| store.import(&page)).await))
+                drop(done.send(self.work(move |store| store.import(&page)).await));
             }
             WriterCommand::Prune { policy, done } => {
-                drop(done.send(self.work(move |store| store.prune(&policy)).await))
+                drop(done.send(self.work(move |store| store.prune(&policy)).await));
             }
         }
     }

@@ -14,7 +14,7 @@ pub(crate) struct DnsResponder {
     zone: DnsZone,
     locator: GeoLocator,
     board: Arc<HealthBoard>,
-    outcomes: [Counter; QueryOutcome::WORDS.len()],
+    outcomes: [Counter; QueryOutcome::LABELS.len()],
     pub(crate) limited: Counter,
 }
 

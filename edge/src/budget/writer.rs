@@ -91,7 +91,7 @@ async fn write_journal(
             match journal.write(&records).await {
                 Ok(last) => break last,
                 Err(error) if error.is_full() && !stop.is_requested() => {
-                    wait_for_space(budgets, full, "journal").await
+                    wait_for_space(budgets, full, "journal").await;
                 }
                 Err(error) => return Err(error),
             }
@@ -129,7 +129,7 @@ async fn write_spool(budgets: &Budgets, log: &mut SpoolLog, stop: &StopToken) ->
             match log.write(&entries).await {
                 Ok(floor) => break floor,
                 Err(error) if error.is_full() && !stop.is_requested() => {
-                    wait_for_space(budgets, full, "spool").await
+                    wait_for_space(budgets, full, "spool").await;
                 }
                 Err(error) => return Err(error),
             }

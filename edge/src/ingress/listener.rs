@@ -26,6 +26,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A listener cannot be started.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub enum BindError {
     /// The address is in use or does not belong to this machine.
     #[error("cannot listen on {at}")]

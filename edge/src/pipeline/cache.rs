@@ -89,7 +89,7 @@ impl<K: Copy + Ord> ResponseCache<K> {
         let head = head(&response);
         // Copy the bytes: the originals may count against the memory budget of calls in progress.
         let on_complete = move |body: &[u8]| {
-            on_complete(ReplayedResponse { body: Bytes::copy_from_slice(body), ..head.clone() })
+            on_complete(ReplayedResponse { body: Bytes::copy_from_slice(body), ..head.clone() });
         };
         if let Some(body) = response.body().as_buffered() {
             if body.len() <= MAX_BODY_BYTES {

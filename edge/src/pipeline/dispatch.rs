@@ -19,7 +19,7 @@ use base::{Code, Name, Role};
 use edge_core::bound::CostBound;
 use edge_core::plan::{FailureCause, NodeLink, NodeLinks, TargetAttempt, UpstreamPath};
 use edge_core::retry::{
-    FailedAttempt as Tried, MAX_QUEUE_WAIT, RetryBudget, RetryDecision, RetryState, SameTargetRetry,
+    FailedAttempt, MAX_QUEUE_WAIT, RetryBudget, RetryDecision, RetryState, SameTargetRetry,
 };
 use egress::{CallError, CallResult, Egress, Payload, Upstream};
 use runtime::{Host, Lock};
@@ -261,7 +261,7 @@ impl Dispatcher {
         };
         match (&mut in_flight, &started) {
             (Some(in_flight), Ok(StartedResponse { rest: RemainingBody::Ended(tail), .. })) => {
-                in_flight.record_response(tail.usage.as_ref())
+                in_flight.record_response(tail.usage.as_ref());
             }
             (Some(in_flight), Ok(_streaming)) => in_flight.record_response(None),
             (Some(in_flight), Err(failed)) => in_flight.record_failure(failed),
@@ -377,7 +377,7 @@ impl Dispatcher {
     fn decide_retry(
         &self,
         tries: &mut RetryState,
-        attempt_result: &Tried,
+        attempt_result: &FailedAttempt,
         is_free: bool,
     ) -> Option<Option<SameTargetRetry>> {
         let now = self.host.now();
@@ -417,8 +417,8 @@ impl Dispatcher {
     }
 }
 
-fn attempt_result(failed: &CallError) -> Tried {
-    Tried {
+fn attempt_result(failed: &CallError) -> FailedAttempt {
+    FailedAttempt {
         code: failed.failure.code,
         reached_upstream: failed.tail.reached_upstream,
         retry_after: failed.failure.retry_after_ms.map(|ms| Duration::from_millis(ms.into())),
@@ -426,7 +426,7 @@ fn attempt_result(failed: &CallError) -> Tried {
 }
 
 /// Attributes a failure to the node that was called, its configuration, or its upstream.
-const fn culprit(path: &UpstreamPath, attempt_result: &Tried) -> FailureCause {
+const fn culprit(path: &UpstreamPath, attempt_result: &FailedAttempt) -> FailureCause {
     match attempt_result.code {
         // Central may reach a provider that this edge cannot, or have a newer credential.
         Code::UpstreamUnreachable | Code::UpstreamAuth | Code::NoTarget

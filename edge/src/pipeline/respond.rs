@@ -1,11 +1,12 @@
 //! Sends a response to the client.
 //!
-//! What comes of a target that speaks another API than the caller is translated first (`convert::response`). An answer at hand
-//! goes whole, with its length. An event stream goes event by event, as its caller takes it: a slow caller slows the
-//! upstream. Silence is filled with comments between whole events, so that nothing on the way takes the connection for
-//! dead. A stream that breaks off, or that is ended because a strict budget holds no more for it, ends with an error event;
-//! no finish is ever invented. The account is closed when the answer ends; when the caller leaves first, it takes over the
-//! body to learn the usage. A caller who is charged an estimate finds it in the answer.
+//! A response in another API is translated first. A buffered response is sent with its length. An event stream is sent
+//! as fast as the client reads it, so backpressure reaches the upstream. Idle time is filled with keep-alive comments
+//! between events. A stream that is truncated, or that exceeds its hold under a strict budget, ends with an error
+//! event; a finish reason is never invented.
+//!
+//! The call is settled when the response ends. If the client disconnects first, the call's state takes over the body to
+//! collect the usage. A client that is charged an estimate finds it in the response.
 
 mod closing;
 

@@ -38,7 +38,7 @@ use edge_core::bound::CostBound;
 use edge_core::plan::{ModelCandidate, TargetAttempt};
 use egress::{CallError, CallProgress};
 use http::{HeaderMap, HeaderValue};
-use telemetry::record::{AttemptRecord as Told, OverheadRecord};
+use telemetry::record::{AttemptRecord, OverheadRecord};
 use wire::call::{AttemptNote, CallTail, Hop};
 use wire::ledger::{Outcome, Receipt};
 
@@ -445,9 +445,9 @@ impl OpenCall {
     }
 
     /// The hops with their upstreams' notes, for records and debug output.
-    pub(crate) fn hop_reports<'a>(&self, hops: impl Iterator<Item = &'a Hop>) -> Vec<Told> {
+    pub(crate) fn hop_reports<'a>(&self, hops: impl Iterator<Item = &'a Hop>) -> Vec<AttemptRecord> {
         let note = |at: usize| self.notes.iter().find(|(hop, _note)| *hop == at).map(|(_hop, note)| note);
-        hops.enumerate().map(|(at, hop)| Told::new(hop, note(at))).collect()
+        hops.enumerate().map(|(at, hop)| AttemptRecord::new(hop, note(at))).collect()
     }
 
     fn receipt(&self, bill: &CallBill, outcome: Outcome, code: Option<Code>) -> Receipt {

@@ -181,7 +181,7 @@ impl FormReader<'_> {
                 return Err(MultipartError("it has more than 64 parts; send fewer").into());
             }
             (MultipartItem::PartHeader(head), _) => {
-                self.parts.push(FormPart { head, range: at..at, text: None })
+                self.parts.push(FormPart { head, range: at..at, text: None });
             }
             (MultipartItem::Data(data), part) => {
                 self.digest.iter_mut().for_each(|digest| digest.update(&data));

@@ -100,7 +100,7 @@ impl RegionSteering {
         let Ok(bytes) = self.host.disk().read(path).await else { return };
         match persist::parse::<(TrafficTable, Arc<PlanMetadata>, WallMs)>(&bytes) {
             Some((table, notice, created_at)) => {
-                self.install(&table, &notice, self.host.wall().since(created_at), false)
+                self.install(&table, &notice, self.host.wall().since(created_at), false);
             }
             None => tracing::warn!(path = %path.display(), "the last plan is damaged; waiting for central"),
         }

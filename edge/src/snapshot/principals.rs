@@ -15,6 +15,7 @@ pub type SharedLimiter = Arc<Lock<Limiter>>;
 
 /// The identity, permissions, limiters and budgets of one API key.
 #[derive(Debug)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Principal {
     pub tenant: TenantName,
     pub app: Name,
@@ -228,7 +229,7 @@ fn set_limiter<N: Ord + Clone>(
     match (limiters.get(name), limits) {
         (Some(limiter), Some(limits)) => limiter.lock().set_limits(limits, now),
         (None, Some(limits)) => {
-            drop(limiters.insert(name.clone(), Arc::new(Lock::new(Limiter::new(limits)))))
+            drop(limiters.insert(name.clone(), Arc::new(Lock::new(Limiter::new(limits)))));
         }
         (_gate, None) => drop(limiters.remove(name)),
     }

@@ -45,7 +45,7 @@ async fn only_the_last_1024_events_are_kept() {
 #[tokio::test]
 async fn a_stream_that_nobody_resumes_is_cancelled() {
     let stage = TwoEdgeSetup::with(PRICE, "http", 1 << 40, |config| {
-        config.node_limits.resume_timeout = Duration::from_millis(8)
+        config.node_limits.resume_timeout = Duration::from_millis(8);
     })
     .await;
     let (first, saying, id) = begin(&stage).await;

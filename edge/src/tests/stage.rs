@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base::{Amount, Unit};
 use bytes::Bytes;
-use central_core::files::{self, Source};
+use central_core::yaml::{self, SourceFile};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use http::{Request, Response};
 use http_body::Frame;
@@ -239,9 +239,9 @@ pub(super) fn catalog(yaml: &str) -> Catalog {
         "sk-"
     );
     let (sources, mut catalog) =
-        ([Source { name: "test".into(), text: format!("{other}\n{yaml}") }], fixtures::catalog());
+        ([SourceFile { name: "test".into(), text: format!("{other}\n{yaml}") }], fixtures::catalog());
     let parsed =
-        files::read(&sources, &catalog, &BTreeSet::new(), &|_secret| fixtures::hash("sk-other")).unwrap();
+        yaml::read(&sources, &catalog, &BTreeSet::new(), &|_secret| fixtures::hash("sk-other")).unwrap();
     parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
     assert_eq!(central_core::catalog::check(&catalog), []);
     catalog

@@ -186,7 +186,7 @@ impl SiteBreaker {
         }
         match self.status {
             SiteStatus::Suspect if self.successes >= RECOVERY_SUCCESSES => {
-                self.enter(SiteStatus::Up, REGAIN, now)
+                self.enter(SiteStatus::Up, REGAIN, now);
             }
             SiteStatus::Down => self.enter(SiteStatus::Probing, self.flap_guard().since(now), now),
             SiteStatus::Probing if self.successes >= RECOVERY_SUCCESSES => {

@@ -178,6 +178,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 
 /// A key whose value differs between two maps.
 #[derive(Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Difference<'a, K, V> {
     pub key: &'a K,
     /// The value in the first map.

@@ -99,7 +99,7 @@ pub(crate) fn read_event(event: &Value, builder: &mut EventBuilder) -> Result<()
     match text(event, "/type") {
         "content-start" | "content-delta" => read_text_block(at("/delta/message/content"), builder)?,
         "tool-plan-delta" => {
-            builder.push_text(PartStart::Reasoning, text(event, "/delta/message/tool_plan"))?
+            builder.push_text(PartStart::Reasoning, text(event, "/delta/message/tool_plan"))?;
         }
         "tool-call-start" | "tool-call-delta" => tool_call(&key, at("/delta/message/tool_calls"), builder)?,
         "tool-call-end" => builder.close(&key),

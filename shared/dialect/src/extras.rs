@@ -250,7 +250,7 @@ impl PricedField {
             }
             PricedFieldKind::FreeTool(max) => add(&mut extras.tool_rounds, max),
             PricedFieldKind::UnpricedTool if is_allowed => {
-                add(&mut extras.tool_rounds, base::ChargeableExtras::MAX_TOOL_ROUNDS)
+                add(&mut extras.tool_rounds, base::ChargeableExtras::MAX_TOOL_ROUNDS);
             }
             PricedFieldKind::Fallbacks(max) if is_allowed => add(&mut extras.fallbacks, max),
             PricedFieldKind::Tier(_)

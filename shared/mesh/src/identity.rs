@@ -11,6 +11,7 @@ const SCHEME: &str = "portolan://";
 
 /// A node's identity, as stated in its certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct NodeIdentity {
     /// The name of the mesh.
     pub mesh: Name,

@@ -12,6 +12,7 @@ use crate::{FieldKey, SettingError, SettingValue, SourcePosition, ValueKind, dec
 
 /// A value with its file and field path.
 #[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct SettingNode<'a> {
     /// The file's name.
     pub file: &'a str,

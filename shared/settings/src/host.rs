@@ -8,6 +8,7 @@ use crate::{SettingValue, text};
 
 /// A host and a port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct HostPort {
     /// A host name, or an IP address without brackets.
     pub host: String,

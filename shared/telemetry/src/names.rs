@@ -13,11 +13,11 @@ macro_rules! metrics {
     ($($constant:ident = $name:literal, $help:literal;)*) => {
         $(
             #[doc = $help]
-            pub const $constant: Metric = Metric { name: $name, help: $help };
+            pub const $constant: MetricDescriptor = MetricDescriptor { name: $name, help: $help };
         )*
 
         /// Every metric.
-        pub const ALL: &[Metric] = &[$($constant,)*];
+        pub const ALL: &[MetricDescriptor] = &[$($constant,)*];
     };
 }
 

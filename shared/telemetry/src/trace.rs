@@ -96,6 +96,7 @@ pub enum SpanRole {
 
 /// A completed span, ready for export.
 #[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct FinishedSpan {
     pub context: TraceContext,
     /// The parent's span id.
@@ -190,6 +191,7 @@ impl Tracer {
 
 /// The OpenTelemetry resource attributes that identify this node.
 #[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct TraceResource {
     /// `portolan-edge` or `portolan-central`.
     pub service: &'static str,

@@ -201,7 +201,7 @@ impl CircuitBreaker {
         match self.state {
             BreakerState::Latched => return,
             BreakerState::Closed { recovered_at: Some(at) } if now.since(at) >= BACKOFF_RESET_AFTER => {
-                self.open_streak = None
+                self.open_streak = None;
             }
             BreakerState::Closed { .. } | BreakerState::Open(_) => {}
         }

@@ -55,6 +55,7 @@ pub struct KeySettings {
 
 /// A call's request for a key.
 #[derive(Clone, Copy, Debug)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeyRequest<'a> {
     pub model: &'a ModelName,
     /// Upper bound on the call's tokens.
@@ -79,6 +80,7 @@ pub enum KeyAvailability {
 
 /// The reason why no key is usable, taken from the key that recovers first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeyBlock {
     /// When that key recovers.
     pub until: Mono,
@@ -120,6 +122,7 @@ pub struct KeyTicket {
 
 /// The status of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeyStatus {
     pub name: Name,
     pub weight: u32,
@@ -135,6 +138,7 @@ pub struct KeyStatus {
 
 /// The status of a key for one model.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeyModelStatus {
     pub model: ModelName,
     /// End of the suspension for this model. In the past once a probe is due.
@@ -182,7 +186,7 @@ impl KeyPool {
         for key in &self.keys {
             match key.readiness(call, now) {
                 KeyReadiness::Blocked(block) => {
-                    blocked = Some(blocked.map_or(block, |first: KeyBlock| first.min(block)))
+                    blocked = Some(blocked.map_or(block, |first: KeyBlock| first.min(block)));
                 }
                 _tried if tried.contains(&key.settings.name) => {}
                 KeyReadiness::Probe | KeyReadiness::Serve => return KeyAvailability::Free,

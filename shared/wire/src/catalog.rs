@@ -62,6 +62,7 @@ pub struct Limits {
 
 /// A paying customer of the mesh.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Tenant {
     pub name: TenantName,
     /// Per-edge limits on all calls of the tenant.
@@ -80,6 +81,7 @@ pub struct Tenant {
 
 /// One of a tenant's applications.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct App {
     pub tenant: TenantName,
     /// Unique within the tenant.
@@ -90,6 +92,7 @@ pub struct App {
 
 /// An API key (virtual key). Only the hash of its secret is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Key {
     /// Unique in the mesh; safe to log.
     pub name: Name,
@@ -110,6 +113,7 @@ pub struct Key {
 
 /// A company whose models the mesh calls with its own credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Provider {
     pub name: Name,
     pub dialect: Dialect,
@@ -202,6 +206,7 @@ impl Default for Timeouts {
 
 /// A physical model: replicas in regions, a provider, or both.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Model {
     /// The name that clients request.
     pub name: ModelName,
@@ -294,6 +299,7 @@ pub struct RouteTarget {
 
 /// A name that clients can request, resolved to models and groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Route {
     pub name: ModelName,
     /// Other names of the route.
@@ -310,6 +316,7 @@ pub struct Route {
 
 /// Any configured object. New variants go at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub enum CatalogObject {
     Tenant(Tenant),
     App(App),
@@ -323,6 +330,7 @@ pub enum CatalogObject {
 
 /// Identifies any configured object by kind and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub enum ObjectId {
     Tenant(TenantName),
     App(TenantName, Name),
@@ -372,6 +380,7 @@ impl fmt::Display for ObjectId {
     clippy::large_enum_variant,
     reason = "objects are moved when configuration changes, and never on a call's path"
 )]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub enum Change {
     /// Adds the object, or replaces the one of the same name.
     Put(CatalogObject),
@@ -380,6 +389,7 @@ pub enum Change {
 
 /// The whole configuration of one epoch. Cheap to clone: clones share every part that neither changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Catalog {
     pub epoch: Epoch,
     pub tenants: SharedMap<TenantName, Tenant>,

@@ -52,6 +52,7 @@ pub struct Detour {
 
 /// A control message from an edge to central.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub enum ToCentral {
     /// First message.
     Hello(Hello),
@@ -71,6 +72,7 @@ pub enum ToCentral {
 
 /// A control message from central to an edge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub enum ToEdge {
     /// The response to [`ToCentral::Hello`], sent after the registration commits.
     Welcome(Welcome),
@@ -175,6 +177,7 @@ pub struct EdgeHealth {
 
 /// A tokenizer that models use but an edge could not load.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct MissingTokenizer {
     /// The name in the model's configuration.
     pub name: String,
@@ -184,6 +187,7 @@ pub struct MissingTokenizer {
 
 /// The identity and address of a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct NodeAddr {
     /// The name in its certificate.
     pub name: Name,

@@ -29,6 +29,7 @@ impl fmt::Display for ShortDigest {
 
 /// An idempotency key of a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct IdempotencyKey {
     /// The hash of the header's value.
     pub hash: ShortDigest,
@@ -37,6 +38,7 @@ pub struct IdempotencyKey {
 
 /// A request's claim to a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeyClaim {
     pub key: IdempotencyKey,
     /// The hash of the request's path and body.
@@ -78,6 +80,7 @@ pub enum ClaimResponse {
 
 /// The request that holds a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ClaimHolder {
     pub request: RequestId,
     /// The hash of its path and body.

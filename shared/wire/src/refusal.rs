@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// An authenticated call that was rejected before dispatch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct RefusalRecord {
     pub request: RequestId,
     /// Arrival time of the call.
@@ -48,6 +49,7 @@ pub struct BudgetAtRefusal {
 
 /// The budget-wide figures that came with central's last grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct LastGrantInfo {
     /// The window's limit.
     pub limit: Amount,

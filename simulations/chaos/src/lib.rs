@@ -1,9 +1,10 @@
 //! Runs real processes on a faulty network. Each host is a network namespace, and every packet between two hosts passes
 //! through one thread that delays, drops, duplicates or holds it.
 //!
-//! A host's only way out is a TUN device whose other end the [`Emulator`](netem::Emulator) holds, so that UDP and TCP, as the kernel
-//! speaks them, meet the same links. Needs `CAP_NET_ADMIN` and `/dev/net/tun`; nothing outside the namespaces that it
-//! made is touched. Who has no such right puts hosts on the [`Loopback`](netem::Loopback) device, with fewer faults. The emulator reports how late it was: a run on a machine too busy for it says nothing.
+//! A host's only interface to other hosts is a TUN device attached to the [`netem::Emulator`], so the kernel's UDP and
+//! TCP use the same links. This needs `CAP_NET_ADMIN` and `/dev/net/tun`, and changes nothing outside the namespaces it
+//! creates. Without those privileges, hosts run on the [`netem::Loopback`] device, which supports fewer faults. The
+//! emulator reports its own lateness, because a run on an overloaded machine is not valid.
 
 mod mounts;
 mod namespace;

@@ -328,10 +328,10 @@ impl ProtocolModel {
             ModelStep::Adopt(at) => world.edges[at].adopt(),
             ModelStep::Report { edge, requests_credit } => self.report(world, edge, requests_credit),
             ModelStep::Hold(at) => {
-                world.edges[at].account_mut().into_iter().for_each(|account| account.held += 1)
+                world.edges[at].account_mut().into_iter().for_each(|account| account.held += 1);
             }
             ModelStep::Settle { edge, incarnation, charge } => {
-                world.settle(EdgeIncarnation { edge, incarnation }, charge)
+                world.settle(EdgeIncarnation { edge, incarnation }, charge);
             }
             ModelStep::Return(at) => {
                 world.edges[at].account_mut().into_iter().for_each(|account| account.returned += 1);
@@ -341,7 +341,7 @@ impl ProtocolModel {
             ModelStep::Crash { edge, kept } => world.end_process(edge, |edge| edge.crash(kept)),
             ModelStep::LoseDisk(at) => world.lose_disk(at),
             ModelStep::FinalReport { life, spent } => {
-                drop(world.sent.insert(ModelMessage::FinalReport { life, spent }))
+                world.sent.insert(ModelMessage::FinalReport { life, spent });
             }
             ModelStep::Commit { message, grant } => {
                 let response = self.commit(&mut world.ledger, message, grant);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use base::{Name, NodeId, Revision, Role};
 use central::consensus::{
-    Consensus, ConsensusOptions as Member, MemberChange, MemberError, ProposeError, ReadError, StorageState,
+    Consensus, ConsensusOptions, MemberChange, MemberError, ProposeError, ReadError, StorageState,
 };
 use central_core::{Command, CommandReply, Registration, ReplicatedState};
 use mesh::{ConnectionPurpose, MeshEndpoint, NodeCredentials};
@@ -409,7 +409,7 @@ impl RaftGroup {
 
     async fn start(&mut self, at: usize) {
         let host = self.machines[at].start();
-        let options = Member {
+        let options = ConsensusOptions {
             id: number(at),
             dir: PathBuf::from("/central"),
             round_trip: 40 * MS,
@@ -588,7 +588,7 @@ fn number(at: usize) -> NodeId {
     NodeId(at as u64 + 1)
 }
 
-async fn start(host: Host, at: std::net::SocketAddr, options: Member) -> Consensus {
+async fn start(host: Host, at: std::net::SocketAddr, options: ConsensusOptions) -> Consensus {
     let credentials = NodeCredentials::load(&host, Path::new(CREDENTIALS)).await.unwrap();
     let endpoint = MeshEndpoint::bind(&host, at, credentials).unwrap();
     let started = Consensus::start(&host, options, &endpoint, ReplicatedState::default()).await;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Name, NodeId, Role};
-use central::consensus::{Consensus, ConsensusOptions as Member, ProposeError, StorageState};
+use central::consensus::{Consensus, ConsensusOptions, ProposeError, StorageState};
 use central_core::{Command, CommandReply, Registration, ReplicatedState};
 use mesh::{ConnectionPurpose, MeshEndpoint, NodeCredentials};
 use runtime::{Host, Lock};
@@ -239,7 +239,7 @@ impl Cluster {
     fn start(&self, at: usize) {
         self.running.lock().remove(&at);
         let host = self.machines[at].start();
-        let member = Member {
+        let member = ConsensusOptions {
             id: NodeId(at as u64 + 1),
             dir: "/central".into(),
             round_trip: 40 * MS,
@@ -337,7 +337,7 @@ async fn propose(world: &World, member: &Consensus, history: &Lock<WriteHistory>
     }
 }
 
-async fn serve(host: Host, member: Member, ready: impl FnOnce(Consensus)) {
+async fn serve(host: Host, member: ConsensusOptions, ready: impl FnOnce(Consensus)) {
     let credentials = NodeCredentials::load(&host, Path::new("/credentials")).await.unwrap();
     let endpoint = MeshEndpoint::bind(&host, ([0, 0, 0, 0], PORT).into(), credentials).unwrap();
     let (consensus, mut events) =

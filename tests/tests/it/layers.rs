@@ -222,7 +222,7 @@ fn first_segments(tokens: &[&str]) -> Vec<String> {
             "{" => depth += 1,
             "}" => depth -= 1,
             name if depth == 0 || (depth == 1 && matches!(previous, "{" | ",")) => {
-                names.push(name.to_owned())
+                names.push(name.to_owned());
             }
             _ => {}
         }

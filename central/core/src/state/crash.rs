@@ -35,7 +35,7 @@ impl ReplicatedState {
                 crash.iter().map(|charge| self.attributed(blank.clone(), *charge)).collect();
             if self.level() >= 2 {
                 costs::assign(&mut receipts, |account| self.ledger.budget(account));
-                let of = IncarnationId { edge: edge.clone(), incarnation: incarnation };
+                let of = IncarnationId { edge: edge.clone(), incarnation };
                 for receipt in &receipts {
                     self.usage.add(receipt);
                     self.ledger.record_crash(now.at, &of, receipt);

@@ -120,7 +120,7 @@ async fn show_all_time(admin: &AdminClient, format: OutputFormat) -> CliResult {
     match format {
         OutputFormat::Csv => out::raw(&table.csv()),
         OutputFormat::Table | OutputFormat::Json if table.is_empty() => {
-            out::line("no usage has been recorded yet")
+            out::line("no usage has been recorded yet");
         }
         OutputFormat::Table | OutputFormat::Json => out::raw(&table.text(0)),
     }

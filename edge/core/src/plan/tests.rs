@@ -6,8 +6,8 @@ use std::time::Duration;
 use base::{ModelName, Role};
 use proptest::prelude::*;
 use wire::catalog::{
-    Catalog, Dialect, Limits, Model, ModelGroup, Operation, Replica, Route, RouteStrategy as Picking,
-    RouteTarget, Timeouts,
+    Catalog, Dialect, Limits, Model, ModelGroup, Operation, Replica, Route, RouteStrategy, RouteTarget,
+    Timeouts,
 };
 use wire::control::NodeAddr;
 
@@ -223,9 +223,10 @@ fn offers() -> RouteTable {
     catalog.models.insert(name("relayed"), model("relayed", &[], true));
     let both = ModelGroup { name: name("both"), models: vec![name("big"), name("small")], scoring: None };
     catalog.groups.insert(both.name.clone(), both);
-    let smart = route("smart", &["smart-alias"], Picking::Ordered, &[("both", 1)]);
-    let relayed = route("relayed-first", &[], Picking::Ordered, &[("relayed", 1), ("small", 1)]);
-    let weighted = route("weighted", &[], Picking::Weighted, &[("big", 3), ("relayed", 0), ("small", 1)]);
+    let smart = route("smart", &["smart-alias"], RouteStrategy::Ordered, &[("both", 1)]);
+    let relayed = route("relayed-first", &[], RouteStrategy::Ordered, &[("relayed", 1), ("small", 1)]);
+    let weighted =
+        route("weighted", &[], RouteStrategy::Weighted, &[("big", 3), ("relayed", 0), ("small", 1)]);
     for route in [smart, relayed, weighted] {
         catalog.routes.insert(route.name.clone(), route);
     }
@@ -236,7 +237,7 @@ fn name(text: &str) -> ModelName {
     text.parse().unwrap()
 }
 
-fn route(title: &str, aliases: &[&str], strategy: Picking, targets: &[(&str, u32)]) -> Route {
+fn route(title: &str, aliases: &[&str], strategy: RouteStrategy, targets: &[(&str, u32)]) -> Route {
     Route {
         name: name(title),
         aliases: aliases.iter().map(|alias| name(alias)).collect(),

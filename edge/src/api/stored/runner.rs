@@ -144,7 +144,7 @@ impl BatchRunner<'_> {
             );
             match (calls.next().await, final_status) {
                 (Some(result), _) => {
-                    self.record_result(result.map_err(|_gone| io::ErrorKind::Interrupted)?).await?
+                    self.record_result(result.map_err(|_gone| io::ErrorKind::Interrupted)?).await?;
                 }
                 (None, Some(status)) => return self.finish(status).await,
                 (None, None) if edge.host.timeout(POLL_INTERVAL, edge.draining.requested()).await.is_ok() => {

@@ -71,7 +71,7 @@ impl UploadedFiles {
     pub(super) fn add_to_facts(&self, facts: &mut InputSize) {
         match &self.recording {
             Some((head, size)) => {
-                facts.audio = AudioInput::from_file(head, wav::max_audio_bytes(head, *size))
+                facts.audio = AudioInput::from_file(head, wav::max_audio_bytes(head, *size));
             }
             None => facts.images = self.form.parts.iter().filter(|part| part.text.is_none()).count(),
         }

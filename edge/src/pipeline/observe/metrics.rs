@@ -10,7 +10,7 @@ use edge_core::deviation::DeviationTracker;
 use edge_core::plan::UpstreamPath;
 use egress::CallError;
 use runtime::Lock;
-use telemetry::metrics::{AttemptPath as Route, EdgeMetrics, ModelMetrics, TenantMetrics};
+use telemetry::metrics::{AttemptPath, EdgeMetrics, ModelMetrics, TenantMetrics};
 use wire::catalog::{Budget, Catalog, Operation};
 use wire::ledger::{Outcome, Receipt};
 
@@ -233,12 +233,12 @@ fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-const fn route(path: &UpstreamPath) -> Route {
+const fn route(path: &UpstreamPath) -> AttemptPath {
     match path {
-        UpstreamPath::Local => Route::Local,
-        UpstreamPath::Peer(_) => Route::Peer,
-        UpstreamPath::Central(_) => Route::Relay,
-        UpstreamPath::Direct => Route::Direct,
+        UpstreamPath::Local => AttemptPath::Local,
+        UpstreamPath::Peer(_) => AttemptPath::Peer,
+        UpstreamPath::Central(_) => AttemptPath::Relay,
+        UpstreamPath::Direct => AttemptPath::Direct,
     }
 }
 

@@ -56,7 +56,7 @@ impl ResponseAssembler {
             ChatEvent::Delta { choice, part, delta } => self.choice(choice).append(part, &delta)?,
             ChatEvent::Close { choice, part } => self.choice(choice).close(part)?,
             ChatEvent::Logprobs { choice, logprobs } => {
-                merge_logprobs(&mut self.choice(choice).choice.logprobs, logprobs)
+                merge_logprobs(&mut self.choice(choice).choice.logprobs, logprobs);
             }
             ChatEvent::Stop { choice, stop } => self.choice(choice).choice.stop = Some(stop),
             ChatEvent::Usage(usage) => self.response.usage = Some(usage),
@@ -174,7 +174,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::canon::{ReportedUsage, StopReason, to_events};
+    use crate::canon::{ReportedUsage, StopReason, response_to_events};
 
     fn answer() -> ChatResponse {
         let call = ToolCall {

@@ -255,9 +255,9 @@ impl LossReport {
             return;
         }
         if self.listed.len() < MAX_LISTED_LOSSES {
-            self.listed.push(loss)
+            self.listed.push(loss);
         } else {
-            self.unlisted = self.unlisted.saturating_add(1)
+            self.unlisted = self.unlisted.saturating_add(1);
         }
     }
 

@@ -36,7 +36,7 @@ impl<'a> BodyRewrite<'a> {
             FieldLocation::ExtraBody(name) => self.extra_body.push((name, value)),
             FieldLocation::Tool(index) => self.removed_tools.extend([*index]),
             FieldLocation::InTool(index, name) => {
-                self.in_tools.entry(*index).or_default().push((name, value))
+                self.in_tools.entry(*index).or_default().push((name, value));
             }
         }
     }

@@ -136,7 +136,7 @@ impl GeminiChoiceState {
         match step {
             PartUpdate::Text(text) => self.append(OpenTextKind::Text, PartDelta::Text(text), events),
             PartUpdate::Reasoning(text) => {
-                self.append(OpenTextKind::Reasoning, PartDelta::Text(text), events)
+                self.append(OpenTextKind::Reasoning, PartDelta::Text(text), events);
             }
             PartUpdate::ReasoningSignature(signature) => {
                 self.append(OpenTextKind::Reasoning, PartDelta::Signature(signature), events);

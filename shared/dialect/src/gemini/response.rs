@@ -56,7 +56,7 @@ fn parts(steps: Vec<PartUpdate>, mut ids: ToolCallIdGenerator) -> Vec<ContentPar
             (PartUpdate::Text(more), Some(ContentPart::Text { text, .. })) => text.push_str(&more),
             (PartUpdate::Text(text), _) => parts.push(ContentPart::text(text)),
             (PartUpdate::Reasoning(more), Some(ContentPart::Reasoning { text, signature: None })) => {
-                text.push_str(&more)
+                text.push_str(&more);
             }
             (PartUpdate::Reasoning(text), _) => parts.push(ContentPart::Reasoning { text, signature: None }),
             (
@@ -154,10 +154,10 @@ fn written_parts(parts: &[ContentPart]) -> (Vec<Value>, Option<String>) {
     for part in parts {
         match part {
             ContentPart::Text { text, cache: _ } | ContentPart::Refusal { text } => {
-                written_parts.push(parts::text(text))
+                written_parts.push(parts::text(text));
             }
             ContentPart::Reasoning { text, signature } => {
-                parts::add_reasoning(&mut written_parts, text, signature.as_deref())
+                parts::add_reasoning(&mut written_parts, text, signature.as_deref());
             }
             ContentPart::ToolCall(ToolCall { id, name, arguments, signature, cache: _ }) => {
                 match parts::call(Some(id), name, arguments) {

@@ -168,10 +168,10 @@ impl<'a> SubsetWriter<'a> {
                 out.insert("format".to_owned(), value.clone());
             }
             ("exclusiveMinimum", bound) => {
-                self.bound(inclusive_bound(bound, true, fields), "minimum", inner, out)
+                self.bound(inclusive_bound(bound, true, fields), "minimum", inner, out);
             }
             ("exclusiveMaximum", bound) => {
-                self.bound(inclusive_bound(bound, false, fields), "maximum", inner, out)
+                self.bound(inclusive_bound(bound, false, fields), "maximum", inner, out);
             }
             (_other, _) => self.losses.drop(inner, ""),
         }

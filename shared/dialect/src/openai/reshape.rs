@@ -74,7 +74,7 @@ fn merge(key: &str, into: &mut Value, from: Value) {
     match (into, from) {
         (_value, Value::Null) => {}
         (Value::String(existing), Value::String(more)) if INCREMENTAL_FIELDS.contains(&key) => {
-            existing.push_str(&more)
+            existing.push_str(&more);
         }
         (Value::String(existing), Value::String(more)) if more.is_empty() && !existing.is_empty() => {}
         (Value::Object(existing), Value::Object(more)) => {
@@ -83,7 +83,7 @@ fn merge(key: &str, into: &mut Value, from: Value) {
             }
         }
         (Value::Array(existing), Value::Array(more)) => {
-            more.into_iter().for_each(|member| add(existing, member))
+            more.into_iter().for_each(|member| add(existing, member));
         }
         (slot, Value::Array(more)) => {
             let mut members = Vec::new();

@@ -43,7 +43,7 @@ impl TypedEventMeter {
                 self.usage = usage.and_then(|raw| results::usage(raw, self.tokens_per_s)).or(self.usage);
             }
             Ok(_error) => {
-                self.fault = Some(StreamReadError::Error(upstream_error(&payload).unwrap_or_default()))
+                self.fault = Some(StreamReadError::Error(upstream_error(&payload).unwrap_or_default()));
             }
             Err(_no_json) if self.started && payload.trim_ascii() == b"[DONE]" => self.done = true,
             Err(_no_json) => self.fault = Some(StreamReadError::Malformed),

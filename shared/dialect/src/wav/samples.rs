@@ -47,7 +47,7 @@ pub(super) fn write(sample: SampleFormat, level: f64, out: &mut Vec<u8>) {
     match sample {
         SampleFormat::U8 => out.put_int_le(integer + 128, 1),
         SampleFormat::S16 | SampleFormat::S24 | SampleFormat::S32 => {
-            out.put_int_le(integer, width(sample).into())
+            out.put_int_le(integer, width(sample).into());
         }
         SampleFormat::F32 => out.put_f32_le(level as f32),
         SampleFormat::F64 => out.put_f64_le(level),

@@ -159,7 +159,7 @@ impl UpstreamEvents {
             // A transport error after the complete response is harmless.
             Err(_elapsed) if self.meter.is_complete() => self.close(false),
             Err(UpstreamFault::Cut | UpstreamFault::Aborted) if !self.meter.started() => {
-                self.fail(classify_fault(UpstreamFault::Closed))
+                self.fail(classify_fault(UpstreamFault::Closed));
             }
             Err(fault) => self.fail(classify_fault(fault)),
         }
@@ -170,7 +170,7 @@ impl UpstreamEvents {
         let Self { splitter, meter, pending, .. } = self;
         let was_done = meter.done();
         let taken = splitter.push(read, |event| meter.inspect(event), |events| pending.push_back(events));
-        if let Some(verdict) = self.fault().map(classify_fault) {
+        if let Some(verdict) = self.fault().map(classify_stream_error) {
             self.fail(verdict);
         } else if taken.is_err() {
             self.fail(classify_fault(UpstreamFault::Malformed));
@@ -195,7 +195,7 @@ impl UpstreamEvents {
         }
         let rest = mem::replace(&mut self.splitter, SseSplitter::new(0)).into_remainder();
         self.pending.extend(self.meter.close(&rest));
-        if let Some(verdict) = self.fault().map(classify_fault) {
+        if let Some(verdict) = self.fault().map(classify_stream_error) {
             return self.fail(verdict);
         }
         if !self.meter.is_complete() {
@@ -230,7 +230,7 @@ fn has_chunk(events: &[u8]) -> bool {
 }
 
 /// Classifies a stream fault. An error event is treated like its HTTP status, or like 500 if it has none.
-pub(crate) fn classify_fault(fault: &StreamReadError) -> FailureVerdict {
+pub(crate) fn classify_stream_error(fault: &StreamReadError) -> FailureVerdict {
     match fault {
         StreamReadError::Malformed => classify_fault(UpstreamFault::Malformed),
         StreamReadError::Truncated => classify_fault(UpstreamFault::Cut),

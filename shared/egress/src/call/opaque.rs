@@ -91,7 +91,7 @@ impl OpaqueStream {
             Ok(Some(piece)) => return Poll::Ready(Some(piece)),
             Ok(None) => None,
             Err(BodyReadError::Transport(fault)) => Some(classify_fault(fault)),
-            Err(BodyReadError::Content(fault)) => Some(events::classify_fault(&fault)),
+            Err(BodyReadError::Content(fault)) => Some(events::classify_stream_error(&fault)),
         };
         reader.source.permit.set_health(failed.map_or(HealthSignal::Good, |verdict| verdict.health));
         if let Some(reader) = self.reader.take().filter(|_reading| failed.is_none()) {

@@ -50,6 +50,7 @@ pub(crate) struct KeyPermit {
 
 /// The status of a key, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeySummary {
     pub provider: Name,
     pub key: Name,
@@ -67,6 +68,7 @@ pub struct KeySummary {
 
 /// The status of a key for one model, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeyModelSummary {
     pub model: ModelName,
     /// Set after the provider denied this model to the key: time until the next probe, zero if one is due.
@@ -209,13 +211,13 @@ impl KeyPermit {
         let (provider, key, model) = (&self.account.name, self.name(), self.ticket.model());
         match health {
             HealthSignal::AuthRejected => {
-                tracing::warn!(%provider, %key, "the provider rejected an API key; suspending the key")
+                tracing::warn!(%provider, %key, "the provider rejected an API key; suspending the key");
             }
             HealthSignal::ModelForbidden | HealthSignal::ModelMissing => {
                 tracing::warn!(%provider, %key, %model, "the provider denied a model to a key; suspending the key for that model");
             }
             HealthSignal::RateLimited(wait) => {
-                tracing::debug!(%provider, %key, ?wait, "the provider rate-limited a key")
+                tracing::debug!(%provider, %key, ?wait, "the provider rate-limited a key");
             }
             HealthSignal::Good
             | HealthSignal::Unknown

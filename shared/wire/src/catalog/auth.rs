@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The scheme by which a credential is presented to an upstream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub enum Auth {
     /// The standard header of the provider's dialect.
     #[default]
@@ -33,6 +34,7 @@ pub enum Auth {
 
 /// The client credentials grant (RFC 6749 §4.4). The credential is `CLIENT_ID:CLIENT_SECRET`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Oauth2 {
     /// The token endpoint.
     pub token_url: String,
@@ -54,6 +56,7 @@ pub enum ClientAuth {
 /// An HMAC-SHA256 signature of the request. The credential is the secret, or `KEY_ID:SECRET` if a template uses
 /// `key_id`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Hmac {
     /// Template of the string to sign.
     pub sign: String,
@@ -83,6 +86,7 @@ pub struct Sigv4 {
 
 /// A JSON Web Token (RFC 7519).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Jwt {
     pub algorithm: JwtAlgorithm,
     /// The `kid` of its header.

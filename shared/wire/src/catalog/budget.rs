@@ -47,6 +47,7 @@ impl BudgetScope {
 /// The period after which a budget resets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub enum Window {
     /// Each hour.
     Hour,
@@ -77,6 +78,7 @@ pub enum BudgetMode {
 
 /// A spending limit on a set of calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Budget {
     /// Assigned by central, never reused.
     pub id: BudgetId,

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The declared inputs and outputs of a model.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ModelSchema {
     /// JSON Schema of the requests sent to the model's server.
     pub request: Option<String>,
@@ -17,6 +18,7 @@ pub struct ModelSchema {
 
 /// The declaration of an input or output tensor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct TensorSpec {
     pub name: String,
     pub datatype: Datatype,
@@ -102,6 +104,7 @@ impl Datatype {
 
 /// A format of uncompressed audio.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct WavSpec {
     pub sample: SampleFormat,
     /// Sample rate in Hz; `None` accepts any.

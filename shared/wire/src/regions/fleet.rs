@@ -7,6 +7,7 @@ use crate::catalog::Replica;
 
 /// A region's GPU nodes and the replicas on them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Fleet {
     /// Number of GPUs of each node.
     pub nodes: Vec<u8>,
@@ -22,6 +23,7 @@ pub struct Fleet {
 
 /// A replica that a driver was asked to start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct PlacedReplica {
     pub model: ModelName,
     /// The model's version.

@@ -14,6 +14,7 @@ use crate::catalog::{Catalog, Replica};
 
 /// One edge's view of the mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct EdgeObservations {
     /// The version of its configuration.
     pub epoch: Epoch,
@@ -80,6 +81,7 @@ impl SiteStatus {
 
 /// A replica whose circuit breaker is not closed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ReplicaOutage {
     pub model: ModelName,
     pub replica: Name,
@@ -90,6 +92,7 @@ pub struct ReplicaOutage {
 
 /// A target that is out of service until an operator returns it (RES-7).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Latch {
     pub site: SiteName,
     pub model: ModelName,
@@ -122,6 +125,7 @@ impl std::fmt::Display for Latch {
 
 /// An update of the traffic plan, from central to one edge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct PlanUpdate {
     /// `None` if unchanged on this stream.
     pub metadata: Option<PlanMetadata>,
@@ -143,6 +147,7 @@ pub enum TableUpdate {
 
 /// Rarely changing data that accompanies the plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
 pub struct PlanMetadata {
     pub ids: IdMap,
     pub latches: BTreeSet<Latch>,

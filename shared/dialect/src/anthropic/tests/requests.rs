@@ -47,11 +47,7 @@ fn b036_no_arguments_are_an_empty_object_and_wrong_ones_are_refused() {
         ])
     };
     for blank in ["", "  \n", "{}"] {
-        assert_eq!(
-            for_each_output_text(&with(blank))["messages"][1]["content"][0]["input"],
-            json!({}),
-            "{blank:?}"
-        );
+        assert_eq!(written(&with(blank))["messages"][1]["content"][0]["input"], json!({}), "{blank:?}");
     }
     for wrong in ["{", "[1]", "7"] {
         let refused = sent(&with(wrong)).unwrap_err();
@@ -71,7 +67,7 @@ fn b037_results_of_parallel_calls_are_one_message_before_what_the_user_says() {
         ),
         turn(ChatRole::User, vec![given("c1", vec![ContentPart::text("A")], None)]),
     ]);
-    let messages = for_each_output_text(&call)["messages"].clone();
+    let messages = written(&call)["messages"].clone();
     let use_of = |id: &str| json!({"type": "tool_use", "id": id, "name": "f", "input": {}});
     let result = |id: &str, said: &str| json!({"type": "tool_result", "tool_use_id": id, "content": said});
     assert_eq!(
@@ -93,7 +89,7 @@ fn b038_b040_the_choice_of_a_tool_keeps_its_meaning() {
         parallel_tools: parallel,
         ..asking()
     };
-    let choice = |choice, parallel| for_each_output_text(&with(choice, parallel))["tool_choice"].clone();
+    let choice = |choice, parallel| written(&with(choice, parallel))["tool_choice"].clone();
     let named = |names: &[&str]| Some(ToolChoice::Named(names.iter().map(ToString::to_string).collect()));
     assert_eq!(choice(Some(ToolChoice::None), Some(false)), json!({"type": "none"}));
     assert_eq!(choice(named(&["sum"]), None), json!({"type": "tool", "name": "sum"}));
@@ -103,18 +99,14 @@ fn b038_b040_the_choice_of_a_tool_keeps_its_meaning() {
     );
     assert_eq!(choice(None, Some(false)), json!({"type": "auto", "disable_parallel_tool_use": true}));
     assert_eq!(choice(None, None), Value::Null);
-    let several = for_each_output_text(&with(named(&["sum", "div"]), None));
+    let several = written(&with(named(&["sum", "div"]), None));
     assert_eq!(several["tool_choice"], json!({"type": "any"}));
     assert_eq!(several["tools"].as_array().unwrap().len(), 2);
     assert_eq!(several["tools"][0]["input_schema"], json!({"type": "object", "properties": {}}));
     let none = ChatCall { tool_choice: Some(ToolChoice::Any), ..asking() };
     assert_eq!(sent(&none).unwrap_err().param, "tool_choice");
     let idle = ChatCall { tool_choice: Some(ToolChoice::Auto), parallel_tools: Some(true), ..asking() };
-    assert_eq!(
-        for_each_output_text(&idle)["tool_choice"],
-        Value::Null,
-        "the API refuses a choice among no tools"
-    );
+    assert_eq!(written(&idle)["tool_choice"], Value::Null, "the API refuses a choice among no tools");
 }
 
 /// Case B041.
@@ -125,7 +117,7 @@ fn b041_a_call_and_its_result_are_respelt_alike() {
         turn(ChatRole::Assistant, vec![called("fs.read:0", "f", "{}")]),
         turn(ChatRole::User, vec![given("fs.read:0", vec![], None)]),
     ]);
-    let messages = for_each_output_text(&call)["messages"].clone();
+    let messages = written(&call)["messages"].clone();
     let id = messages[1]["content"][0]["id"].as_str().unwrap();
     assert_eq!(messages[2]["content"][0]["tool_use_id"], id);
     assert_ne!(id, "fs.read:0");
@@ -141,7 +133,7 @@ fn b046_media_of_results_and_their_failure_arrive() {
         turn(ChatRole::Assistant, vec![called("t1", "f", "{}")]),
         turn(ChatRole::User, vec![given("t1", vec![ContentPart::text("shot"), image, url], Some(true))]),
     ]);
-    let body = for_each_output_text(&call);
+    let body = written(&call);
     let result = &body["messages"][2]["content"][0];
     assert_eq!(result["is_error"], true);
     assert_eq!(
@@ -191,7 +183,7 @@ fn b054_adjacent_turns_of_one_speaker_are_one_message_with_all_parts() {
         turn(ChatRole::Assistant, vec![ContentPart::text("d")]),
         turn(ChatRole::User, vec![ContentPart::text("e")]),
     ]);
-    let messages = for_each_output_text(&call)["messages"].clone();
+    let messages = written(&call)["messages"].clone();
     let kinds = |index: usize| -> Vec<_> {
         let blocks = messages[index]["content"].as_array().unwrap();
         blocks.iter().map(|block| block["type"].as_str().unwrap().to_owned()).collect()
@@ -215,7 +207,7 @@ fn b055_empty_texts_make_no_block() {
             turn(ChatRole::Assistant, vec![ContentPart::text(empty)]),
             turn(ChatRole::User, vec![ContentPart::text("on")]),
         ]);
-        let messages = for_each_output_text(&call)["messages"].clone();
+        let messages = written(&call)["messages"].clone();
         assert_eq!(messages[1]["content"].as_array().unwrap().len(), 1);
         assert_eq!(messages.as_array().unwrap().len(), 3, "a turn that says nothing is left out");
     }
@@ -283,7 +275,7 @@ fn b066_b081_b083_a_promise_that_cannot_be_kept_is_refused() {
     let mut described = schema;
     described["description"] = json!("d");
     assert_eq!(
-        for_each_output_text(&ChatCall { format, ..asking() })["output_config"],
+        written(&ChatCall { format, ..asking() })["output_config"],
         json!({"format": {"type": "json_schema", "schema": described}})
     );
     assert_eq!(
@@ -314,8 +306,8 @@ fn what_the_api_cannot_draw_by_is_told() {
 
 #[test]
 fn a_call_without_a_cap_gets_the_models_own_or_is_refused() {
-    assert_eq!(for_each_output_text(&asking())["max_tokens"], 64_000);
-    assert_eq!(for_each_output_text(&ChatCall { max_tokens: Some(5), ..asking() })["max_tokens"], 5);
+    assert_eq!(written(&asking())["max_tokens"], 64_000);
+    assert_eq!(written(&ChatCall { max_tokens: Some(5), ..asking() })["max_tokens"], 5);
     assert_eq!(sent_to(&asking(), AnthropicModelProfile::default()).unwrap_err().param, "max_tokens");
 }
 

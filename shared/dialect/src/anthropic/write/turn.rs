@@ -37,7 +37,7 @@ impl AnthropicBodyBuilder<'_> {
                     instructions.extend(turn_blocks);
                 }
                 (ChatRole::User | ChatRole::Assistant, Some(last)) if last.role == *role => {
-                    last.blocks.extend(turn_blocks)
+                    last.blocks.extend(turn_blocks);
                 }
                 (ChatRole::User | ChatRole::Assistant, _other) => {
                     messages.push(AnthropicMessage { role: *role, blocks: turn_blocks });

@@ -220,7 +220,7 @@ fn put(feature: ApiFeature, call: &mut ChatCall) {
             call.turns[1].parts.push(ContentPart::Media(media));
         }
         ApiFeature::CacheMark => {
-            call.turns[1].parts.push(ContentPart::Text { text: "x".to_owned(), cache: true })
+            call.turns[1].parts.push(ContentPart::Text { text: "x".to_owned(), cache: true });
         }
         ApiFeature::ParallelTools => {
             let tool = ToolDefinition {
@@ -234,7 +234,7 @@ fn put(feature: ApiFeature, call: &mut ChatCall) {
             call.parallel_tools = Some(false);
         }
         ApiFeature::SealedThought => {
-            call.turns[0].parts.push(ContentPart::EncryptedReasoning { data: "d".to_owned() })
+            call.turns[0].parts.push(ContentPart::EncryptedReasoning { data: "d".to_owned() });
         }
         ApiFeature::MinP => call.sampling.min_p = one(),
         ApiFeature::RepetitionPenalty => call.sampling.repetition_penalty = one(),

@@ -57,7 +57,7 @@ fn image(source: MediaSource) -> ContentPart {
 fn b052_instructions_are_no_contents() {
     let mut call = asked(vec![user("hi"), turn(ChatRole::System, vec![ContentPart::text("Now in French.")])]);
     call.system = vec![ContentPart::text("Be brief"), ContentPart::text("You are Q")];
-    let body = for_each_output_text(&call);
+    let body = written(&call);
     let texts = json!({"parts": [{"text": "Be brief"}, {"text": "You are Q"}, {"text": "Now in French."}]});
     assert_eq!(body["systemInstruction"], texts);
     assert_eq!(body["contents"], json!([{"role": "user", "parts": [{"text": "hi"}]}]));
@@ -73,7 +73,7 @@ fn b054_turns_alternate() {
     let second =
         turn(ChatRole::User, vec![ContentPart::text("b"), image(MediaSource::Bytes(b"\x89PNG"[..].into()))]);
     let said = |text: &str| turn(ChatRole::Assistant, vec![ContentPart::text(text)]);
-    let body = for_each_output_text(&asked(vec![user("a"), second, said("c"), said("d"), user("e")]));
+    let body = written(&asked(vec![user("a"), second, said("c"), said("d"), user("e")]));
     let expected = json!([
         {"role": "user", "parts": [{"text": "a"}, {"text": "b"},
             {"inlineData": {"mimeType": "image/png", "data": "iVBORw=="}}]},
@@ -88,7 +88,7 @@ fn b054_turns_alternate() {
 fn b038_b040_each_choice_among_tools_has_its_mode() {
     let config = |choice: Option<ToolChoice>, tools: Vec<ToolDefinition>| {
         let call = ChatCall { tool_choice: choice, tools, ..asked(vec![user("a")]) };
-        for_each_output_text(&call).get("toolConfig").map(|config| config["functionCallingConfig"].clone())
+        written(&call).get("toolConfig").map(|config| config["functionCallingConfig"].clone())
     };
     let named =
         |names: &[&str]| Some(ToolChoice::Named(names.iter().map(|name| (*name).to_owned()).collect()));
@@ -118,7 +118,7 @@ fn b036_arguments_are_an_object() {
         asked(vec![user("a"), called, result])
     };
     for blank in ["", "  ", "{}"] {
-        let part = &for_each_output_text(&call(blank))["contents"][1]["parts"][0];
+        let part = &written(&call(blank))["contents"][1]["parts"][0];
         assert_eq!(part["functionCall"], json!({"id": "c1", "name": "snooze", "args": {}}));
     }
     for bad in ["{\"a\":", "[]", "7"] {
@@ -193,7 +193,7 @@ fn b046_results_keep_their_media_and_their_failure() {
         turn(ChatRole::Assistant, vec![tool_call("t1", "look", "{}")]),
         turn(ChatRole::User, vec![tool_result("t1", shot, Some(true))]),
     ];
-    let parts = &for_each_output_text(&asked(turns))["contents"][1]["parts"];
+    let parts = &written(&asked(turns))["contents"][1]["parts"];
     let response = json!({"id": "t1", "name": "look", "response": {"error": "shot"}});
     assert_eq!(parts[0]["functionResponse"], response);
     assert_eq!(parts[1]["inlineData"]["mimeType"], "image/png");
@@ -217,7 +217,7 @@ fn b066_the_format_is_a_hard_constraint() {
     let asked_for =
         Schema { name: "n".to_owned(), description: Some("numbers".to_owned()), schema, strict: Some(true) };
     let call = ChatCall { format: ResponseFormat::Schema(asked_for), ..asked(vec![user("a")]) };
-    let config = for_each_output_text(&call)["generationConfig"].clone();
+    let config = written(&call)["generationConfig"].clone();
     assert_eq!(config["responseMimeType"], "application/json");
     assert_eq!(config["responseJsonSchema"]["required"], json!(["a"]));
     assert_eq!(config["responseJsonSchema"]["description"], "numbers");
@@ -230,10 +230,7 @@ fn b066_the_format_is_a_hard_constraint() {
     assert_eq!(body["generationConfig"]["responseSchema"], subset);
     assert_eq!(lost, Vec::<String>::new());
     let json = ChatCall { format: ResponseFormat::Json, ..asked(vec![user("a")]) };
-    assert_eq!(
-        for_each_output_text(&json)["generationConfig"],
-        json!({"responseMimeType": "application/json"})
-    );
+    assert_eq!(written(&json)["generationConfig"], json!({"responseMimeType": "application/json"}));
     let config =
         json!({"responseMimeType": "text/x.enum", "responseSchema": {"type": "STRING", "enum": ["a"]}});
     let body = json!({"contents": [{"parts": {"text": "a"}}], "generationConfig": config});
@@ -244,7 +241,7 @@ fn b066_the_format_is_a_hard_constraint() {
 #[test]
 fn b083_several_answers_are_candidates() {
     let call = ChatCall { choice_count: 2, ..asked(vec![user("a")]) };
-    assert_eq!(for_each_output_text(&call)["generationConfig"]["candidateCount"], 2);
+    assert_eq!(written(&call)["generationConfig"]["candidateCount"], 2);
 }
 
 #[test]
@@ -288,7 +285,7 @@ fn calls_that_another_model_made_are_let_through() {
     let parts = &body["contents"][1]["parts"];
     assert_eq!(parts[0]["thoughtSignature"], "skip_thought_signature_validator");
     assert_eq!(parts[1].get("thoughtSignature"), None);
-    assert_eq!(for_each_output_text(&call)["contents"][1]["parts"][0].get("thoughtSignature"), None);
+    assert_eq!(written(&call)["contents"][1]["parts"][0].get("thoughtSignature"), None);
 }
 
 #[test]
@@ -301,7 +298,7 @@ fn signatures_stand_where_they_stood() {
     ]);
     let contents = json!([{"role": "model", "parts": parts}]);
     let call = read(&json!({"contents": contents})).unwrap();
-    assert_eq!(for_each_output_text(&call)["contents"], contents);
+    assert_eq!(written(&call)["contents"], contents);
 }
 
 #[test]
@@ -352,10 +349,10 @@ fn b064_stops_are_bounded_and_never_empty() {
         ..asked(vec![user("a")])
     };
     assert_eq!(
-        for_each_output_text(&stops(&["\n", "END", ""]))["generationConfig"]["stopSequences"],
+        written(&stops(&["\n", "END", ""]))["generationConfig"]["stopSequences"],
         json!(["\n", "END"])
     );
-    assert_eq!(for_each_output_text(&stops(&[""])).get("generationConfig"), None);
+    assert_eq!(written(&stops(&[""])).get("generationConfig"), None);
     let refused = write_call(
         &stops(&["1", "2", "3", "4", "5", "6"]),
         GeminiModelProfile::default(),
@@ -378,7 +375,7 @@ fn a_seed_fits() {
     let seed = |seed: u64| {
         let mut call = asked(vec![user("a")]);
         call.sampling.seed = Some(seed.into());
-        for_each_output_text(&call)["generationConfig"]["seed"].clone()
+        written(&call)["generationConfig"]["seed"].clone()
     };
     assert_eq!(seed(7), 7);
     assert_eq!(seed((1 << 31) + 5), 5);

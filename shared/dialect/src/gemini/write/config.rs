@@ -40,7 +40,7 @@ impl<'a> GenerationConfigBuilder<'a> {
     ) -> Result<(), ConversionError> {
         match value {
             Some(value) if self.losses.check_feature(feature, feature_support(feature))? => {
-                self.put(name, value)
+                self.put(name, value);
             }
             Some(_) | None => {}
         }

@@ -108,7 +108,7 @@ impl OpenaiBodyBuilder<'_> {
     ) -> Result<(), ConversionError> {
         match value {
             Some(value) if self.losses.check_feature(feature, feature_support(feature))? => {
-                self.put(name, value)
+                self.put(name, value);
             }
             Some(_) | None => {}
         }
@@ -142,10 +142,10 @@ impl OpenaiBodyBuilder<'_> {
             None => {}
             Some(ToolChoice::Auto) => self.put("tool_choice", "auto"),
             Some(ToolChoice::None) => {
-                self.put_feature(ApiFeature::ToolChoiceNone, "tool_choice", Some("none"))?
+                self.put_feature(ApiFeature::ToolChoiceNone, "tool_choice", Some("none"))?;
             }
             Some(ToolChoice::Any) => {
-                self.put_feature(ApiFeature::ToolChoiceAny, "tool_choice", Some("required"))?
+                self.put_feature(ApiFeature::ToolChoiceAny, "tool_choice", Some("required"))?;
             }
             Some(ToolChoice::Named(names)) => self.put_named_choice(names)?,
         }

@@ -122,7 +122,7 @@ impl OpenaiStreamWriter {
                 delta.insert("refusal".to_owned(), text.as_str().into());
             }
             (OpenaiOpenPart::Reasoning { index }, PartDelta::Text(text)) => {
-                reasoning::add_reasoning(&mut delta, *index, text, None)
+                reasoning::add_reasoning(&mut delta, *index, text, None);
             }
             (OpenaiOpenPart::Reasoning { index }, PartDelta::Signature(signature)) => {
                 reasoning::add_reasoning(&mut delta, *index, "", Some(signature));

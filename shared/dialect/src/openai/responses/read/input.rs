@@ -92,7 +92,7 @@ impl InputReader<'_> {
             match content.split_once(':') {
                 Some((SIGNATURE_TAG, rest)) => signature = Some(rest.to_owned()),
                 Some((ENCRYPTED_TAG, rest)) => {
-                    encrypted = Some(ContentPart::EncryptedReasoning { data: rest.to_owned() })
+                    encrypted = Some(ContentPart::EncryptedReasoning { data: rest.to_owned() });
                 }
                 Some((TOOL_SIGNATURE_TAG, rest)) => self.signature = Some(rest.to_owned()),
                 Some(_) | None => self

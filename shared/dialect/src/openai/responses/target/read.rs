@@ -88,7 +88,7 @@ fn read_item(key: &str, item: &Value, builder: &mut EventBuilder) -> Result<(), 
             builder.set_arguments(key, text(item, "/arguments"))?;
         }
         "reasoning" => {
-            parts.try_for_each(|part| builder.push_text(PartStart::Reasoning, text(part, "/text")))?
+            parts.try_for_each(|part| builder.push_text(PartStart::Reasoning, text(part, "/text")))?;
         }
         "message" => parts.try_for_each(|part| {
             builder.push_text(PartStart::Text, text(part, "/text"))?;
