@@ -253,9 +253,8 @@ impl AdminState {
         })?;
         let known = self.consensus.read(|state| state.credentials().clone());
         let same = |credential: &PlainCredential| {
-            let seal_credentials = known.get(&credential.of);
-            let opened = seal_credentials
-                .and_then(|seal_credentials| keys.open(&credential.of, seal_credentials).ok());
+            let sealed = known.get(&credential.of);
+            let opened = sealed.and_then(|sealed| keys.open(&credential.of, sealed).ok());
             opened.as_ref() == Some(&credential.secret)
         };
         Ok(given.iter().filter(|credential| !same(credential)).cloned().collect())
@@ -267,8 +266,8 @@ impl AdminState {
     ) -> Result<Vec<(CredentialId, SealedSecret)>, AdminError> {
         let Some(keys) = &self.keys else { return Ok(Vec::new()) };
         let seal = |credential: &PlainCredential| {
-            let seal_credentials = keys.seal(&self.host, &credential.of, &credential.secret)?;
-            Ok((credential.of.clone(), seal_credentials))
+            let sealed = keys.seal(&self.host, &credential.of, &credential.secret)?;
+            Ok((credential.of.clone(), sealed))
         };
         credentials.iter().map(seal).collect()
     }

@@ -24,7 +24,7 @@ const MESSAGES: &str = include_str!("../../../tests/compat/level-1/central-messa
 #[test]
 fn released_log_records_encode_to_the_same_bytes() {
     for (kind, bytes) in records() {
-        let reencode = match kind {
+        let reencoded = match kind {
             "1" => reencode::<NodeId>(&bytes),
             "2" => reencode::<Vote>(&bytes),
             "3" => reencode::<LogEntry>(&bytes),
@@ -32,7 +32,7 @@ fn released_log_records_encode_to_the_same_bytes() {
             "4" | "6" => reencode::<Option<LogId>>(&bytes),
             unknown => panic!("kind {unknown}"),
         };
-        assert_eq!(reencode, bytes, "kind {kind}");
+        assert_eq!(reencoded, bytes, "kind {kind}");
     }
 }
 

@@ -87,9 +87,9 @@ mod tests {
             let report = CreditReport { era: Era(0), incarnation: Incarnation(1), rows: vec![row] };
             let now = (WallMs::from_millis(1_000), LogMs(1_000));
             let answers = ledger.report(now, &[(edges[at].clone(), report)]);
-            let record_grants =
+            let recalls_seen =
                 answers.iter().flat_map(|(edge, grants)| recalls.record_grants(edge, &grants.rows));
-            record_grants.map(|recalled| (recalled.begun, recalled.credit.0)).collect::<Vec<_>>()
+            recalls_seen.map(|recalled| (recalled.begun, recalled.credit.0)).collect::<Vec<_>>()
         };
         assert_eq!(say(0, is_recall(1, 90, 0)), []);
         assert_eq!(say(0, is_recall(2, 90, 0)), []);

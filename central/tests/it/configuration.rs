@@ -63,6 +63,19 @@ async fn a_sealed_credential_reaches_no_other_origin() {
 }
 
 #[tokio::test]
+async fn applying_a_credential_again_seals_it_under_the_newest_key() {
+    const PROVIDER: &str = "providers: [{name: p, base_url: 'http://127.0.0.1:9', credential: one}]";
+    let world = TestMesh::start().await;
+    assert!(apply(&world, PROVIDER).await.unwrap().changed);
+    let newest = central::seal::new_key_file(&world.host, 2);
+    let world = world.restart_with_seal_keys(|old| format!("{newest}{old}")).await;
+    assert!(apply(&world, PROVIDER).await.unwrap().changed, "it is sealed again");
+    let world = world.restart_with_seal_keys(|_both| newest).await;
+    assert!(!apply(&world, PROVIDER).await.unwrap().changed, "it opens without the old key");
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn a_mistyped_secret_is_not_repeated() {
     const SECRET: &str = "sk-only-for-this-test";
     let world = TestMesh::start().await;

@@ -108,6 +108,14 @@ impl TestMesh {
         Self::run(host, dir, authority).await
     }
 
+    /// Restarts the node with its file of sealing keys edited.
+    pub(crate) async fn restart_with_seal_keys(self, edit: impl FnOnce(&str) -> String) -> Self {
+        let (disk, path) = (self.host.disk(), self.dir.path().join("seal.keys"));
+        let edited = edit(str::from_utf8(&disk.read(&path).await.unwrap()).unwrap());
+        runtime::write_atomic(disk.as_ref(), &path, edited.into()).await.unwrap();
+        self.restart().await
+    }
+
     pub(crate) async fn stop(self) {
         self.stopper.stop();
         self.running.await.unwrap().unwrap();

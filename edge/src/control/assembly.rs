@@ -29,12 +29,12 @@ impl ConfigAssembler {
     ///
     /// # Errors
     /// The reason for ending the session.
-    pub(super) fn add_part(&mut self, current: &ConfigSnapshot, add_part: CatalogPart) -> Result<(), String> {
-        let catalog = self.extended(current, add_part.is_snapshot, add_part.changes)?;
+    pub(super) fn add_part(&mut self, current: &ConfigSnapshot, part: CatalogPart) -> Result<(), String> {
+        let catalog = self.extended(current, part.is_snapshot, part.changes)?;
         if catalog.object_count() > MAX_OBJECTS {
             return Err(format!("central sends a configuration of more than {MAX_OBJECTS} objects"));
         }
-        self.partial = Some((catalog, add_part.is_snapshot));
+        self.partial = Some((catalog, part.is_snapshot));
         Ok(())
     }
 
@@ -145,21 +145,21 @@ mod tests {
         let (whole, snapshots) = (fixtures::catalog(), SnapshotStore::new("eu".parse().unwrap()));
         snapshots.install(Stamp::default(), whole.clone(), Mono::ZERO);
         let (current, mut assembly) = (snapshots.load(), ConfigAssembler::default());
-        let add_part = |is_snapshot, change| CatalogPart { is_snapshot, changes: vec![change] };
+        let part = |is_snapshot, change| CatalogPart { is_snapshot, changes: vec![change] };
         let mut objects: Vec<_> = whole.objects().collect();
         let last = objects.pop().unwrap();
 
-        assembly.add_part(&current, add_part(true, Change::Put(last.clone()))).unwrap();
+        assembly.add_part(&current, part(true, Change::Put(last.clone()))).unwrap();
         assert_eq!(assembly.snapshot(&current, whole.epoch, objects.clone()), Ok(whole.clone()));
         assert_eq!(assembly.snapshot(&current, whole.epoch, Vec::new()).unwrap().object_count(), 0);
 
         let gone: ObjectId = last.id();
-        assembly.add_part(&current, add_part(false, Change::Remove(gone.clone()))).unwrap();
+        assembly.add_part(&current, part(false, Change::Remove(gone.clone()))).unwrap();
         let next = assembly.delta(&current, whole.epoch, Epoch(99), Vec::new()).unwrap();
         assert_eq!((next.epoch, next.objects().collect::<Vec<_>>()), (Epoch(99), objects));
         assert!(assembly.delta(&current, Epoch(98), Epoch(99), Vec::new()).is_err());
 
-        assembly.add_part(&current, add_part(false, Change::Remove(gone))).unwrap();
+        assembly.add_part(&current, part(false, Change::Remove(gone))).unwrap();
         assert!(assembly.snapshot(&current, whole.epoch, Vec::new()).is_err());
     }
 }

@@ -143,7 +143,7 @@ mod tests {
             for name in names {
                 headers.append(USER, name.parse().unwrap());
             }
-            parse_attribution(&headers).map(|parse_attribution| parse_attribution.user)
+            parse_attribution(&headers).map(|attribution| attribution.user)
         };
         assert_eq!(user(&[]), Ok(ANONYMOUS_USER));
         assert_eq!(user(&["ann"]), user(&[" ann "]));
@@ -160,7 +160,7 @@ mod tests {
             for value in values {
                 headers.append(PRIORITY, value.parse().unwrap());
             }
-            parse_attribution(&headers).map(|parse_attribution| parse_attribution.priority)
+            parse_attribution(&headers).map(|attribution| attribution.priority)
         };
         assert_eq!(priority(&[]), Ok(Priority::Interactive));
         assert_eq!(priority(&["batch"]), Ok(Priority::Batch));

@@ -136,14 +136,14 @@ async fn serve_request(
     signals: StreamStopSignals,
     _permit: OwnedSemaphorePermit,
 ) {
-    let (request, serve_request) =
+    let (request, stream) =
         match listener.host.timeout(listener.limits.header_timeout, incoming.resolve_request()).await {
             Ok(Ok(resolved)) => resolved,
             Ok(Err(error)) => return tracing::debug!(%error, "an HTTP/3 request is malformed"),
             Err(_late) => return tracing::debug!("an HTTP/3 request's headers took too long"),
         };
-    let Some(mut gone) = signals.take(serve_request.id()) else { return };
-    let (reply, body) = serve_request.split();
+    let Some(mut gone) = signals.take(stream.id()) else { return };
+    let (reply, body) = stream.split();
     let request = request.map(|()| RequestBody::Quic(Box::new(body)));
     tokio::select! {
         biased;

@@ -183,12 +183,12 @@ fn rank_by_score(
     scores: &ModelScores,
     context: ScoreContext,
 ) -> Arc<ResolvedRoute> {
-    let rank_by_score = offer.ranked(|scoring, models| {
+    let ranked = offer.ranked(|scoring, models| {
         let usable: Vec<_> =
             models.iter().filter_map(|model| Some((model, bound_at(bounds, model)?))).collect();
         *models = scores.rank(&usable, scoring, caller.principal().steering.score_weights.as_ref(), context);
     });
-    rank_by_score.map_or_else(|| Arc::clone(offer), Arc::new)
+    ranked.map_or_else(|| Arc::clone(offer), Arc::new)
 }
 
 fn bound_at<'a>(bounds: &'a [(usize, CostBound)], candidate: &ModelCandidate) -> Option<&'a CostBound> {

@@ -156,7 +156,7 @@ mod tests {
             ("x-ratelimit-remaining-tokens", remaining),
             ("x-ratelimit-reset-tokens", reset),
         ];
-        read(&headers).tokens.map(|parse_remainder| (parse_remainder.remaining, parse_remainder.reset))
+        read(&headers).tokens.map(|quota| (quota.remaining, quota.reset))
     }
 
     #[test]

@@ -39,9 +39,9 @@ use crate::system::PlanetError;
 /// Compare policies for scheduling calls across regions. Prints tables of means with 95 % confidence intervals.
 #[derive(Debug, Parser)]
 struct PlanetCli {
-    /// Directory with the traces and round-trip times.
-    #[arg(long, global = true, default_value = "../shared/data")]
-    data: PathBuf,
+    /// Directory with the public data sets; tests/real/README.md says where to get them [default: datasets]
+    #[arg(long, global = true)]
+    data: Option<PathBuf>,
     /// Number of seeds to run.
     #[arg(long, global = true, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     seeds: u16,
@@ -89,6 +89,7 @@ fn run(
     PlanetCli { data, seeds, first_seed, policies, plots, command }: PlanetCli,
 ) -> Result<(), PlanetError> {
     let seeds = u64::from(first_seed)..u64::from(first_seed) + u64::from(seeds);
+    let data = data.unwrap_or_else(system::default_data_dir);
     let lab = StudyRunner { inputs: DataSets::load(&data)?, seeds, policies, plots };
     let print = |table| writeln!(io::stdout(), "{table}").map_err(PlanetError::Print);
     match command {

@@ -9,9 +9,11 @@ use std::{fs, io};
 /// Reading input or writing output failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PlanetError {
-    #[error("cannot read {0}: {1}; --data names the folder that docs/planet.md describes")]
+    #[error(
+        "cannot read {0}: {1}; --data names the folder of data sets, and tests/real/README.md says where to get them"
+    )]
     Read(PathBuf, io::Error),
-    #[error("{0}, line {1}: not what docs/planet.md describes")]
+    #[error("{0}, line {1}: not in the format that tests/real/README.md describes")]
     Malformed(PathBuf, usize),
     #[error("the data lacks {0}")]
     Lacks(&'static str),
@@ -36,4 +38,10 @@ pub(crate) fn write(folder: &Path, name: &str, text: &str) -> Result<(), PlanetE
 pub(crate) fn progress(budget: Duration) -> impl Iterator<Item = f64> {
     let began = Instant::now();
     std::iter::repeat_with(move || began.elapsed().div_duration_f64(budget)).take_while(|used| *used < 1.0)
+}
+
+/// The default of `--data`: `datasets`, unless only the default directory of release 0.1.0 exists.
+pub(crate) fn default_data_dir() -> PathBuf {
+    let existing = ["datasets", "../shared/data"].into_iter().map(PathBuf::from).find(|dir| dir.is_dir());
+    existing.unwrap_or_else(|| PathBuf::from("datasets"))
 }

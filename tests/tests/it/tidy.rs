@@ -28,9 +28,9 @@ const PURE: [&str; 13] = [
     "central/scheduler",
 ];
 
-/// The files that may use what `.clippy.toml` bans, in whole or in one place: the seam itself, what stands outside of
-/// every node, and tests of what is real. Nothing else of a node may.
-const DOORS: [&str; 40] = [
+/// The files that may use what `.clippy.toml` bans, in whole or in one place: the runtime itself, code that runs outside
+/// any node, and tests that use real I/O.
+const BAN_EXEMPT_FILES: [&str; 40] = [
     "central/usage/src/tests.rs",
     "deploy/cli/src/files.rs",
     "deploy/cli/tests/it/commands.rs",
@@ -39,7 +39,7 @@ const DOORS: [&str; 40] = [
     "edge/dns/benches/answers.rs",
     "edge/steering/benches/decision.rs",
     "shared/mesh/src/pki.rs",
-    "shared/mesh/src/tests/keeping.rs",
+    "shared/mesh/src/tests/reconnecting.rs",
     "shared/runtime/src/host.rs",
     "shared/runtime/src/lock.rs",
     "shared/runtime/src/quic.rs",
@@ -196,7 +196,7 @@ fn only_listed_files_lift_the_bans() {
         .map(|file| shown(&file))
         .collect();
     lifting.sort_unstable();
-    assert_eq!(lifting, DOORS);
+    assert_eq!(lifting, BAN_EXEMPT_FILES);
 }
 
 #[test]

@@ -168,7 +168,7 @@ mod tests {
         let mut splitter = JsonArraySplitter::new(limit);
         let mut elements = Vec::new();
         for piece in pieces {
-            let take = |scan_element: &[u8]| elements.push(String::from_utf8(scan_element.to_vec()).unwrap());
+            let take = |element: &[u8]| elements.push(String::from_utf8(element.to_vec()).unwrap());
             if let Err(broken) = splitter.push(piece, take) {
                 return (elements, Err(broken));
             }

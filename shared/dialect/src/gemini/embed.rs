@@ -198,12 +198,12 @@ mod tests {
             read_embeddings_call("models/gemini-embedding-001", EmbedMethod::Batch, &body, &mut losses())
                 .unwrap();
         assert_eq!(read, embed);
-        let read_request: Value = serde_json::from_slice(&body).unwrap();
-        let read_request = read_request["requests"][0].to_string();
+        let single: Value = serde_json::from_slice(&body).unwrap();
+        let single = single["requests"][0].to_string();
         let read = read_embeddings_call(
             "gemini-embedding-001",
             EmbedMethod::Single,
-            read_request.as_bytes(),
+            single.as_bytes(),
             &mut losses(),
         );
         assert_eq!(read.unwrap().inputs, embed.inputs[..1]);

@@ -96,9 +96,9 @@ mod tests {
             "data: {\"choices\":[],\"usage\":{}}\n\n",
             "data: [DONE]\n\n",
         );
-        let mut for_each_text = Vec::new();
-        for_each_output_text(events.as_bytes(), |text| for_each_text.push(text.to_owned()));
-        assert_eq!(for_each_text, ["A\n", "B", "C", "f", "{}"]);
+        let mut texts = Vec::new();
+        for_each_output_text(events.as_bytes(), |text| texts.push(text.to_owned()));
+        assert_eq!(texts, ["A\n", "B", "C", "f", "{}"]);
         for_each_output_text(b"data: nonsense\n\n", |text| panic!("{text}"));
         for_each_output_text(b"", |text| panic!("{text}"));
     }

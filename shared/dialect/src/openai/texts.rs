@@ -144,11 +144,8 @@ mod tests {
             {"role":"assistant","content":null,"tool_calls":[{"id":"c"}]},
             {"role":"user","content":"\ud800"},{"role":"tool","content":"\n"}]}"#;
         let texts = chat_texts(body);
-        let told: Vec<_> = texts
-            .contents
-            .iter()
-            .map(|parse_text| (parse_text.text.as_ref(), parse_text.raw.len()))
-            .collect();
+        let told: Vec<_> =
+            texts.contents.iter().map(|parsed| (parsed.text.as_ref(), parsed.raw.len())).collect();
         assert_eq!(told, [("be\nbrief", 11), ("look: 你", 14)], "half a character is left to its bytes");
         assert_eq!(texts.templated_json, [r#"[{"type":"function"}]"#, r#"[{"id":"c"}]"#, r#""\n""#]);
         assert!(matches!(
@@ -162,10 +159,7 @@ mod tests {
     fn inputs_are_texts_or_numbers() {
         let count = |body: &str| {
             let texts = input_texts(body.as_bytes());
-            (
-                texts.contents.iter().map(|parse_text| parse_text.text.to_string()).collect::<Vec<_>>(),
-                texts.token_ids,
-            )
+            (texts.contents.iter().map(|parsed| parsed.text.to_string()).collect::<Vec<_>>(), texts.token_ids)
         };
         assert_eq!(count(r#"{"input":"one"}"#), (vec!["one".to_owned()], 0));
         assert_eq!(count(r#"{"input":["a","b"]}"#), (vec!["a".to_owned(), "b".to_owned()], 0));

@@ -523,15 +523,19 @@ fn model() -> Model {
     }
 }
 
-fn all_objects() -> Vec<CatalogObject> {
-    let limits = Limits {
+const fn tenant_limits() -> Limits {
+    Limits {
         requests_per_s: Some(10),
         concurrency: None,
         streams: Some(3),
         requests_per_min: Some(300),
         tokens_per_min: None,
         tokens_per_day: Some(5_000_000),
-    };
+    }
+}
+
+fn all_objects() -> Vec<CatalogObject> {
+    let limits = tenant_limits();
     let budget = |scope, window, unit| {
         CatalogObject::Budget(Budget {
             id: BudgetId(7),
