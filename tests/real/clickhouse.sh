@@ -1,13 +1,9 @@
 #!/usr/bin/env bash
 # Receipts at real ClickHouse servers, an old one and a new one: the sums there are those of the usage store, though central's
-# leader is killed while they are sent, and the server is away for a while. Needs ../shared/real, as run.sh does.
+# leader is killed while they are sent, and the server is away for a while.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-kit=$PWD/../shared/real
-if [ ! -d "$kit" ]; then
-    echo "SKIPPED real ClickHouse: ../shared/real is not there"
-    exit 0
-fi
+kit=$PWD/tests/real/peers
 [ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
 portolan=${PORTOLAN:-$PWD/${CARGO_TARGET_DIR:-target}/debug/portolan}
 data=$(mktemp -d)

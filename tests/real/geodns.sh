@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # An edge as a name server: asked by dig and kdig, beside PowerDNS, on MaxMind's own sound and broken test databases; and
-# its choice of region on measured round trips. Needs ../shared, as run.sh does.
+# its choice of region on measured round trips. REAL_DATA names the folder of public data sets that README.md describes.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-kit=$PWD/../shared/real mmdb=$PWD/../shared/data/mmdb-test trips=$PWD/../shared/data/cloud-rtt-skyplane-2022
-if [ ! -d "$kit" ] || [ ! -d "$mmdb" ] || [ ! -d "$trips" ]; then
-    echo "SKIPPED real GeoDNS: ../shared is not there"
+datasets=$(realpath -m "${REAL_DATA:-datasets}")
+kit=$PWD/tests/real/peers mmdb=$datasets/mmdb-test trips=$datasets/cloud-rtt-skyplane-2022
+if [ ! -d "$mmdb" ]; then
+    echo "SKIPPED real GeoDNS: $mmdb is missing; tests/real/README.md says where to get it, and REAL_DATA names its parent folder"
     exit 0
 fi
 [ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
@@ -36,13 +37,14 @@ await() {
 }
 edge() { jq -r ".nodes[] | select(.name == \"edge-$1\") | .$2" "$data/mesh/mesh.json"; }
 logged() { [ "$(grep -c "$2" "$data/edge.log")" -ge "$1" ]; }
-put() { cp "$mmdb/$1.mmdb" "$data/next" && mv -f "$data/next" "$data/places.mmdb"; }
+put() { cp "${2:-$mmdb}/$1.mmdb" "$data/next" && mv -f "$data/next" "$data/places.mmdb"; }
 short() { dig @127.0.0.1 -p "$port" +short "$@"; }
 sweden=+subnet=89.160.20.112/28
 swedes_get() { [ "$(short gateway.mesh.test $sweden)" = "$1" ]; }
 all_up() { [ "$(curl -sS "$(edge eu plain)/metrics" | grep -c '^portolan_dns_edge_up.* 1$')" = 3 ]; }
 
 echo "-- an edge as a name server"
+"$kit/pdns.sh" install
 "$portolan" up --port 0 --data "$data/mesh" >"$data/up.log" 2>&1 &
 started=($!)
 await grep -qs Ctrl-C "$data/up.log"
@@ -83,7 +85,7 @@ same "AAAA, TXT, CAA and ANY by kdig" "$(for type in AAAA TXT CAA ANY; do kdig @
 same "an unknown version of EDNS" "$(dig @127.0.0.1 -p "$port" mesh.test SOA +edns=1 +noednsnegotiation | grep -o BADVERS)" BADVERS
 
 echo "-- beside PowerDNS"
-"$kit/pdns.sh" start
+PDNS_MMDB=$mmdb/GeoLite2-City-Test.mmdb "$kit/pdns.sh" start
 # All of an answer but what a server chooses: lifetimes, timers, additional records, and the length of a scope above 0.
 told() {
     dig @127.0.0.1 -p "$@" +noall +comments +question +answer +authority +nottlid |
@@ -116,8 +118,9 @@ QUESTIONS
 
 echo "-- databases replaced while it answers"
 refused=0
-for broken in GeoIP2-City-Test-Broken-Double-Format MaxMind-DB-test-broken-search-tree-24 libmaxminddb-offset-integer-overflow; do
-    put $broken
+head -c 4000 "$mmdb/GeoLite2-Country-Test.mmdb" >"$data/truncated.mmdb"
+for broken in GeoIP2-City-Test-Broken-Double-Format MaxMind-DB-test-broken-search-tree-24 truncated; do
+    if [ $broken = truncated ]; then put $broken "$data"; else put $broken; fi
     await logged $((refused += 1)) "stay as they were"
     await swedes_get 127.0.0.11
     echo "PASS refused: $broken"
@@ -140,6 +143,10 @@ await swedes_get 127.0.0.12
 echo "PASS a killed edge left the answers after $(($(date +%s%3N) - killed)) ms"
 
 echo "-- held-out round trips"
+if [ ! -d "$trips" ]; then
+    echo "SKIPPED held-out round trips: $trips is missing; tests/real/README.md says where to get it"
+    exit "$failed"
+fi
 # `cargo test` has built it.
 held_out=("$(dirname "$portolan")/examples/held_out")
 [ -x "${held_out[0]}" ] || held_out=(cargo run -p zone --example held_out --locked --quiet)

@@ -2,14 +2,10 @@
 # Every real client against every real server that has its capability, by each path: from the server's own region, through a peer
 # region, and relayed by central. Ends with the table of docs/dialects.md.
 #   matrix.sh [quick | full [BACKEND...]]
-# `quick` leaves out the heavy servers and clients, and the paths take turns. Without ../shared it says SKIPPED.
+# `quick` leaves out the heavy servers and clients, and the paths take turns.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-kit=$PWD/../shared/real
-if [ ! -d "$kit" ]; then
-    echo "SKIPPED the matrix: ../shared/real is not there"
-    exit 0
-fi
+kit=$PWD/tests/real/peers
 mode=${1:-quick}
 backends="chat messages responses mapping embed stt triton-rest triton-grpc triton-chat own"
 chatters="openai anthropic gemini ws"
@@ -22,7 +18,7 @@ fi
 [ $# -le 1 ] || backends=${*:2}
 [ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
 portolan=${PORTOLAN:-$PWD/${CARGO_TARGET_DIR:-target}/debug/portolan}
-home=${REAL_HOME:-$HOME/.cache/real-peers}
+home=${REAL_HOME:-$HOME/.cache/portolan/peers}
 data=$(mktemp -d)
 pids=()
 failed=0
@@ -74,7 +70,7 @@ noted() { # client, then the command
 smoke() { # groups, then variables
     for group in $1; do noted "$group" env "${@:2}" bash "$kit/clients/smoke.sh" "$group"; done
 }
-own() { noted openai env PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$kit/clients" "$home/venv-clients/bin/python" tests/real/own_checks.py "$@"; }
+own() { noted openai bash "$kit/clients/smoke.sh" script tests/real/own_checks.py "$@"; }
 text='price: {input: 0.1, output: 0.3}, context: 2048, output_cap: 512'
 converse() { # dialect, url, further fields, checks that it cannot serve
     serve smollm2-135m "$1" "$2" "$text, ${3:-}"

@@ -1,13 +1,9 @@
 #!/usr/bin/env bash
 # The process driver starts llama.cpp in one region, moves it to another and swaps its version, while callers of three regions ask
-# without a pause. No call may fail. Needs ../shared, as run.sh does.
+# without a pause. No call may fail.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-kit=$PWD/../shared/real
-if [ ! -d "$kit" ]; then
-    echo "SKIPPED real placement: ../shared is not there"
-    exit 0
-fi
+kit=$PWD/tests/real/peers
 [ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
 portolan=${PORTOLAN:-$PWD/${CARGO_TARGET_DIR:-target}/debug/portolan}
 data=$(mktemp -d)

@@ -1,13 +1,9 @@
 #!/usr/bin/env bash
 # Checks against programs that nobody of this project wrote: real model servers behind the mesh, real clients and proxies in
-# front of it. They come from ../shared; without it this suite says SKIPPED.
+# front of it. README.md says what it installs.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-kit=$PWD/../shared/real
-if [ ! -d "$kit" ]; then
-    echo "SKIPPED real peers: ../shared/real is not there"
-    exit 0
-fi
+kit=$PWD/tests/real/peers
 command -v jq >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends jq; }
 command -v curl >/dev/null || apt-get install -y -qq --no-install-recommends curl
 
@@ -37,7 +33,7 @@ EMBED_KEY='' "$kit/embed.sh" start
 # The open server's tokenizer as a tokenizer.json, for edges. Its GGUF file is read with what the kit makes others with.
 mkdir "$data/tokenizers"
 tokenizer=$data/tokenizers/smollm2.json
-home=${REAL_HOME:-$HOME/.cache/real-peers}
+home=${REAL_HOME:-$HOME/.cache/portolan/peers}
 reader=$home/venv-gguf/bin/python
 if ! { [ -x "$reader" ] && "$reader" tests/real/tokenizer.py "$home/models/smollm2-135m.gguf" >"$tokenizer"; }; then
     echo "SKIPPED counts by tokenizer.json: the model's file cannot be read"
