@@ -33,7 +33,7 @@ use stored::StoredObjects;
 #[derive(Debug)]
 pub(crate) struct EndpointRequest {
     pub(crate) edge: Arc<Edge>,
-    pub(crate) kept: Arc<StoredObjects>,
+    pub(crate) objects: Arc<StoredObjects>,
     pub(crate) request: RequestId,
     pub(crate) key: Result<KeyHash, AuthError>,
     pub(crate) connection: Arc<ConnectionInfo>,

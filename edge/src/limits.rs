@@ -171,10 +171,10 @@ impl LimitPermits {
             Vec::new()
         };
         let mut rate_limits = RateLimitStatus::default();
-        for (_wish, limiter) in limit_requests
+        for (_request, limiter) in limit_requests
             .iter()
             .zip(&limiters)
-            .filter(|(limit_request, _gate)| limit_request.level != LimitLevel::Node)
+            .filter(|(limit_request, _limiter)| limit_request.level != LimitLevel::Node)
         {
             limiter.rate_statuses(now).for_each(|(per, status)| rate_limits.add(per, status));
         }
@@ -260,27 +260,28 @@ mod tests {
         let limit_queue = LimitQueue::new(&runtime::Host::real(), &telemetry::metrics::EdgeMetrics::new());
         let tenant = gate(Limits { requests_per_min: Some(10), concurrency: Some(5), ..Limits::default() });
         let key = gate(Limits { tokens_per_min: Some(60), ..Limits::default() });
-        let (passes, rate_limits) =
-            LimitPermits::acquire(&limit_queue, &wishes(&tenant, &key), Mono::ZERO).unwrap();
+        let (permits, rate_limits) =
+            LimitPermits::acquire(&limit_queue, &requests_of(&tenant, &key), Mono::ZERO).unwrap();
         let left =
             (rate_limits.requests.map(|rate| rate.remaining), rate_limits.tokens.map(|rate| rate.remaining));
         assert_eq!(left, (Some(9), Some(20)));
-        let limited = LimitPermits::acquire(&limit_queue, &wishes(&tenant, &key), Mono::ZERO).unwrap_err();
+        let limited =
+            LimitPermits::acquire(&limit_queue, &requests_of(&tenant, &key), Mono::ZERO).unwrap_err();
         assert_eq!((limited.level, limited.model), (LimitLevel::Key, None));
         assert_eq!(limited.rate_limits.requests.map(|rate| rate.remaining), Some(9));
         assert_eq!(tenant.lock().in_progress(), (1, 0));
 
         // Not settled: nothing was consumed.
-        drop(passes);
+        drop(permits);
         assert_eq!(tenant.lock().in_progress(), (0, 0));
-        let (mut passes, rate_limits) =
-            LimitPermits::acquire(&limit_queue, &wishes(&tenant, &key), Mono::ZERO).unwrap();
+        let (mut permits, rate_limits) =
+            LimitPermits::acquire(&limit_queue, &requests_of(&tenant, &key), Mono::ZERO).unwrap();
         assert_eq!(rate_limits.requests.map(|rate| rate.remaining), Some(9));
         // Settled: one request and its actual tokens are consumed.
-        passes.settle(5);
-        drop(passes);
-        let (_passes, rate_limits) =
-            LimitPermits::acquire(&limit_queue, &wishes(&tenant, &key), Mono::ZERO).unwrap();
+        permits.settle(5);
+        drop(permits);
+        let (_permits, rate_limits) =
+            LimitPermits::acquire(&limit_queue, &requests_of(&tenant, &key), Mono::ZERO).unwrap();
         let left =
             (rate_limits.requests.map(|rate| rate.remaining), rate_limits.tokens.map(|rate| rate.remaining));
         assert_eq!(left, (Some(8), Some(15)));
@@ -291,8 +292,9 @@ mod tests {
         let limit_queue = LimitQueue::new(&runtime::Host::real(), &telemetry::metrics::EdgeMetrics::new());
         let tenant = gate(Limits { requests_per_min: Some(1), ..Limits::default() });
         let key = gate(Limits { requests_per_s: Some(1), concurrency: Some(1), ..Limits::default() });
-        let _passes = LimitPermits::acquire(&limit_queue, &wishes(&tenant, &key), Mono::ZERO).unwrap();
-        let limited = LimitPermits::acquire(&limit_queue, &wishes(&tenant, &key), Mono::ZERO).unwrap_err();
+        let _permits = LimitPermits::acquire(&limit_queue, &requests_of(&tenant, &key), Mono::ZERO).unwrap();
+        let limited =
+            LimitPermits::acquire(&limit_queue, &requests_of(&tenant, &key), Mono::ZERO).unwrap_err();
         let minute = Mono::ZERO + Duration::from_secs(60);
         let expected = (LimitLevel::Tenant, LimitExceeded::Rate(RateKind::RequestsPerMin, minute));
         assert_eq!((limited.level, limited.refused), expected);
@@ -302,7 +304,7 @@ mod tests {
         Arc::new(Lock::new(Limiter::new(limits)))
     }
 
-    fn wishes(tenant: &SharedLimiter, key: &SharedLimiter) -> Vec<LimitRequest> {
+    fn requests_of(tenant: &SharedLimiter, key: &SharedLimiter) -> Vec<LimitRequest> {
         let limit_request =
             |level, limiter: &SharedLimiter| LimitRequest { level, limiter: Arc::clone(limiter), cost: CALL };
         vec![limit_request(LimitLevel::Tenant, tenant), limit_request(LimitLevel::Key, key)]

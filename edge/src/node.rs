@@ -249,18 +249,22 @@ impl BoundEdge {
             lame_duck: AtomicBool::new(false),
             draining: drain.clone(),
         });
-        let kept = Arc::new(StoredObjects::new(&edge, &config));
-        start_background_tasks(&edge, &kept, &config, geo, &view, background).await?;
+        let objects = Arc::new(StoredObjects::new(&edge, &config));
+        start_background_tasks(&edge, &objects, &config, geo, &view, background).await?;
         start_watchers(&edge, credentials, &config, view, background).await;
         let egress = edge.dispatcher.egress().clone();
-        let serving =
-            PeerServer { edge: Arc::clone(&edge), kept: Arc::clone(&kept), egress, calls: calls.clone() };
+        let serving = PeerServer {
+            edge: Arc::clone(&edge),
+            objects: Arc::clone(&objects),
+            egress,
+            calls: calls.clone(),
+        };
         drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving)));
         let (leaving, leave) = StopHandle::new();
         let control = host.spawn("link", link.run(leave));
         let (closing, close) = StopHandle::new();
         let budget_writer = host.spawn("purse", writer.run(close));
-        let listening = host.spawn("listeners", listen(listeners, Arc::clone(&edge), kept, drain.clone()));
+        let listening = host.spawn("listeners", listen(listeners, Arc::clone(&edge), objects, drain.clone()));
         Ok(RunningEdge {
             host,
             edge,
@@ -279,7 +283,7 @@ impl BoundEdge {
 /// Starts the tasks that run alongside calls.
 async fn start_background_tasks(
     edge: &Arc<Edge>,
-    kept: &Arc<StoredObjects>,
+    objects: &Arc<StoredObjects>,
     config: &Config,
     geo: Option<geodns::GeoService>,
     view: &LinkView,
@@ -297,7 +301,7 @@ async fn start_background_tasks(
         egress: edge.dispatcher.egress().clone(),
     };
     regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, background.clone()).await;
-    drop(host.spawn("kept", stored::maintain(Arc::clone(kept))));
+    drop(host.spawn("kept", stored::maintain(Arc::clone(objects))));
     dns::start(geo, edge, edge.dispatcher.mesh(), background);
     watch_tokenizers(edge, config.tokenizers.clone(), background.clone());
     drop(host.spawn(
@@ -377,10 +381,10 @@ async fn egress_options(
 }
 
 /// Serves clients until `drain`.
-async fn listen(listeners: Listeners, edge: Arc<Edge>, kept: Arc<StoredObjects>, drain: StopToken) {
+async fn listen(listeners: Listeners, edge: Arc<Edge>, objects: Arc<StoredObjects>, drain: StopToken) {
     let metrics = edge.metrics.edge().clone();
     let handler: RequestHandler = Arc::new(move |request, via| {
-        Box::pin(router::handle(Arc::clone(&edge), Arc::clone(&kept), request, Arc::clone(via)))
+        Box::pin(router::handle(Arc::clone(&edge), Arc::clone(&objects), request, Arc::clone(via)))
     });
     listeners.run(&handler, &metrics, drain).await;
 }

@@ -2,17 +2,16 @@
 //! HTTP version.
 
 mod bad_input;
+mod body_memory;
 mod caller;
 mod debugging;
 mod detours;
+mod disconnects;
 mod fallback;
 pub(crate) mod fixtures;
 mod framing;
 mod golden;
-mod holding;
 mod instances;
-mod kept;
-mod leaving;
 mod lifecycle;
 mod limits;
 mod northbound;
@@ -29,6 +28,7 @@ mod shortfall;
 mod sockets;
 mod spending;
 mod stage;
+mod stored;
 mod tensors;
 mod uploads;
 mod usage;

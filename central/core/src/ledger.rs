@@ -84,7 +84,7 @@ pub struct Ledger {
     clock: LogMs,
     /// Hours since 1970 at the last sweep of old windows.
     swept_hour: u64,
-    books: SharedMap<BudgetId, BudgetAccounts>,
+    budgets: SharedMap<BudgetId, BudgetAccounts>,
     edges: BTreeMap<Name, EdgeIncarnations>,
     /// Operators' decisions, oldest first.
     decisions: VecDeque<DecisionRecord>,
@@ -142,11 +142,11 @@ pub struct ClosedIncarnation {
 impl Ledger {
     /// Adds or updates a budget. The unit and the kind of window of a budget ID never change.
     pub fn set_budget(&mut self, budget: &Budget) {
-        if let Some(book) = self.books.get_mut(&budget.id) {
-            book.budget.clone_from(budget);
-            book.removed = false;
+        if let Some(budget_accounts) = self.budgets.get_mut(&budget.id) {
+            budget_accounts.budget.clone_from(budget);
+            budget_accounts.removed = false;
         } else {
-            self.books.insert(
+            self.budgets.insert(
                 budget.id,
                 BudgetAccounts { budget: budget.clone(), removed: false, accounts: BTreeMap::new() },
             );
@@ -155,8 +155,8 @@ impl Ledger {
 
     /// Stops granting from a budget. Existing leases are still settled, and its spending is retained.
     pub fn remove_budget(&mut self, id: BudgetId) {
-        if let Some(book) = self.books.get_mut(&id) {
-            book.removed = true;
+        if let Some(budget_accounts) = self.budgets.get_mut(&id) {
+            budget_accounts.removed = true;
         }
     }
 
@@ -197,7 +197,7 @@ impl Ledger {
 
     /// The scope of an account's budget, even if the budget was removed.
     pub(crate) fn scope(&self, account: BudgetId) -> Option<&BudgetScope> {
-        self.books.get(&account.budget()).map(|book| &book.budget.scope)
+        self.budgets.get(&account.budget()).map(|budget_accounts| &budget_accounts.budget.scope)
     }
 
     /// The log clock at the last entry that carried reports.
@@ -216,28 +216,30 @@ impl Ledger {
         let now = self.now;
         let window = match charge.window {
             WindowId::OPEN => {
-                let Some(book) = self.accounts_of(charge.budget) else { return };
-                let open = book.budget.window_at(now);
-                if !book.has_capacity((charge.budget.user(), open)) {
+                let Some(budget_accounts) = self.accounts_of(charge.budget) else { return };
+                let open = budget_accounts.budget.window_at(now);
+                if !budget_accounts.has_capacity((charge.budget.user(), open)) {
                     return;
                 }
-                book.accounts.entry((charge.budget.user(), open)).or_default();
+                budget_accounts.accounts.entry((charge.budget.user(), open)).or_default();
                 open
             }
-            told => told,
+            known => known,
         };
         if let Some(account) = self.account(charge.budget, window) {
             account.charge(&HolderId::new(edge, incarnation), charge.amount, charge.overrun);
         }
-        if let Some(book) = self.accounts_of(charge.budget) {
-            book.evict_if_settled(now, (charge.budget.user(), window));
+        if let Some(budget_accounts) = self.accounts_of(charge.budget) {
+            budget_accounts.evict_if_settled(now, (charge.budget.user(), window));
         }
     }
 
     /// The budget of an account, if both are per-user or both are not.
     fn accounts_of(&mut self, account: BudgetId) -> Option<&mut BudgetAccounts> {
         let is_per_user = account.user() != 0;
-        self.books.get_mut(&account.budget()).filter(|book| book.budget.is_per_user() == is_per_user)
+        self.budgets
+            .get_mut(&account.budget())
+            .filter(|budget_accounts| budget_accounts.budget.is_per_user() == is_per_user)
     }
 
     fn account(&mut self, budget: BudgetId, window: WindowId) -> Option<&mut LedgerAccount> {
@@ -251,8 +253,8 @@ impl Ledger {
             report.rows.iter().map(|(budget, window, spent)| ((*budget, *window), *spent)).collect();
         let holder_id = HolderId::new(edge, incarnation);
         let mut crash = Vec::new();
-        for (id, book) in self.books.iter_mut() {
-            for ((user, window), account) in &mut book.accounts {
+        for (id, budget_accounts) in self.budgets.iter_mut() {
+            for ((user, window), account) in &mut budget_accounts.accounts {
                 let id = id.of_user(*user);
                 let reported = spent.get(&(id, *window)).copied().unwrap_or_default();
                 let (amount, overrun) = account.close(&holder_id, reported);
@@ -274,8 +276,8 @@ impl Ledger {
         let hour = self.now.as_millis() / SWEEP_INTERVAL_MS;
         if hour != self.swept_hour {
             self.swept_hour = hour;
-            for book in self.books.values_mut() {
-                book.sweep(self.now);
+            for budget_accounts in self.budgets.values_mut() {
+                budget_accounts.sweep(self.now);
             }
         }
     }

@@ -24,7 +24,7 @@ pub(super) async fn files(endpoint: &EndpointRequest, body: RequestBody) -> Hand
     match (endpoint.head.method.as_str(), segments(endpoint).as_slice()) {
         ("POST", []) => {
             let form = MultipartForm::read(&endpoint.edge, &caller, &endpoint.head.headers, body).await?;
-            Ok(info::json(stored::upload(&endpoint.kept, &caller, form).await?.to_string().into()))
+            Ok(info::json(stored::upload(&endpoint.objects, &caller, form).await?.to_string().into()))
         }
         ("GET", []) => list(endpoint, StoredOperation::Files, 10_000).await,
         ("GET", [id]) => query(endpoint, id, StoredOperation::File).await,

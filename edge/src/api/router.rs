@@ -23,7 +23,7 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 /// Routes one HTTP request to its endpoint. Every response, including an error, carries the request id.
 pub(crate) async fn handle(
     edge: Arc<Edge>,
-    kept: Arc<StoredObjects>,
+    objects: Arc<StoredObjects>,
     request: Request<RequestBody>,
     connection: Arc<ConnectionInfo>,
 ) -> Response<ResponseBody> {
@@ -51,7 +51,7 @@ pub(crate) async fn handle(
                     pipeline::call(&edge, Arrival { debug, client_sees_headers: true, ..arrival }, body)
                         .await
                         .map(|response| match resumable {
-                            Some(key) => stored::resumable(&kept, id, key, response),
+                            Some(key) => stored::resumable(&objects, id, key, response),
                             None => response,
                         })
                 }
@@ -61,7 +61,7 @@ pub(crate) async fn handle(
         Ok(PathMatch::Endpoint(endpoint)) => {
             let endpoint_request = EndpointRequest {
                 edge: Arc::clone(&edge),
-                kept,
+                objects,
                 request: id,
                 key,
                 connection: Arc::clone(&connection),

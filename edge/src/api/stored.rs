@@ -55,10 +55,10 @@ impl StoredObjects {
 }
 
 /// Resumes the batches of an earlier process and removes expired objects, until the node drains.
-pub(crate) async fn maintain(kept: Arc<StoredObjects>) {
-    let edge = &kept.edge;
+pub(crate) async fn maintain(objects: Arc<StoredObjects>) {
+    let edge = &objects.edge;
     loop {
-        if let Err(error) = async { ObjectStore::open(&kept).await?.sweep().await }.await {
+        if let Err(error) = async { ObjectStore::open(&objects).await?.sweep().await }.await {
             tracing::warn!(%error, "cannot use the files directory");
         }
         edge.stale_cache.sweep(edge.host.now());
@@ -104,7 +104,7 @@ pub(crate) async fn query(
         .iter()
         .find(|node| node.role == Role::Edge && node.name.as_str() == owner_edge && node.name != edge.node);
     let Some(other) = other.filter(|other| may_fetch(edge, &caller, other)) else {
-        return execute(&endpoint.kept, request).await;
+        return execute(&endpoint.objects, request).await;
     };
     let reply = edge.host.timeout(PEER_TIMEOUTS.1, query_peer(edge, other, &request)).await.ok().flatten();
     let mut receiver = reply.ok_or_else(|| {
@@ -126,7 +126,7 @@ pub(crate) async fn query(
 
 /// Serves another edge's request.
 pub(crate) async fn serve(
-    kept: &Arc<StoredObjects>,
+    objects: &Arc<StoredObjects>,
     peer: &mesh::NodeIdentity,
     mut sender: FrameSender,
     mut receiver: FrameReceiver,
@@ -135,8 +135,8 @@ pub(crate) async fn serve(
         return Ok(());
     }
     let request: StoredRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
-    let result = if kept.edge.snapshots.may_send(&request.api_key, &peer.region) {
-        execute(kept, request).await
+    let result = if objects.edge.snapshots.may_send(&request.api_key, &peer.region) {
+        execute(objects, request).await
     } else {
         Err(identity::AuthError::ResidencyDenied.into())
     };
@@ -166,22 +166,24 @@ async fn query_peer(
 }
 
 async fn execute(
-    kept: &Arc<StoredObjects>,
+    objects: &Arc<StoredObjects>,
     StoredRequest { api_key, operation }: StoredRequest,
 ) -> Result<ResponseBody, Rejection> {
-    let edge = &kept.edge;
+    let edge = &objects.edge;
     let caller = identity::identify(Ok(api_key), &edge.snapshots, edge.host.now())?;
-    let (owner, own) = (ObjectOwner::of(&caller), Arc::clone(kept));
+    let (owner, own) = (ObjectOwner::of(&caller), Arc::clone(objects));
     let json = match operation {
-        StoredOperation::Resume(request, after) => return resumable::attach(kept, (request, api_key), after),
-        StoredOperation::Content(id) => return files::content(kept, &owner, &id).await,
-        StoredOperation::Files => ObjectStore::open(kept).await?.list(&owner, files::PREFIX),
-        StoredOperation::Batches => ObjectStore::open(kept).await?.list(&owner, batch::PREFIX),
+        StoredOperation::Resume(request, after) => {
+            return resumable::attach(objects, (request, api_key), after);
+        }
+        StoredOperation::Content(id) => return files::content(objects, &owner, &id).await,
+        StoredOperation::Files => ObjectStore::open(objects).await?.list(&owner, files::PREFIX),
+        StoredOperation::Batches => ObjectStore::open(objects).await?.list(&owner, batch::PREFIX),
         StoredOperation::File(id) => {
-            ObjectStore::open(kept).await?.find(&owner, files::PREFIX, &id)?.to_json()
+            ObjectStore::open(objects).await?.find(&owner, files::PREFIX, &id)?.to_json()
         }
         StoredOperation::Batch(id) => {
-            ObjectStore::open(kept).await?.find(&owner, batch::PREFIX, &id)?.to_json()
+            ObjectStore::open(objects).await?.find(&owner, batch::PREFIX, &id)?.to_json()
         }
         StoredOperation::Delete(id) => run_to_completion(edge, files::delete(own, owner, id)).await?,
         StoredOperation::Cancel(id) => run_to_completion(edge, batch::cancel(own, owner, id)).await?,

@@ -69,13 +69,13 @@ pub(crate) async fn report_health(
 ) {
     // Sent ahead of call bodies, so that a busy link is not mistaken for a silent one.
     sender.set_priority(1);
-    while let Some(vitals) = edge.upgrade().map(|edge| health(&edge)) {
-        if sender.send(FrameKind::RPC_REPLY, &vitals).await.is_err() {
+    while let Some(report) = edge.upgrade().map(|edge| health(&edge)) {
+        if sender.send(FrameKind::RPC_REPLY, &report).await.is_err() {
             return;
         }
         tokio::select! {
             biased;
-            () = draining.requested(), if vitals.ready => {}
+            () = draining.requested(), if report.ready => {}
             () = host.sleep(REPORT_INTERVAL) => {}
         }
     }

@@ -22,7 +22,7 @@ use crate::pipeline::services::{Edge, WaitGroup};
 pub(crate) struct PeerServer {
     pub(crate) egress: Egress,
     pub(crate) edge: Arc<Edge>,
-    pub(crate) kept: Arc<StoredObjects>,
+    pub(crate) objects: Arc<StoredObjects>,
     pub(crate) calls: WaitGroup,
 }
 
@@ -101,10 +101,10 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 }));
             }
             StreamPurpose::Stored => {
-                let (kept, peer, permit) =
-                    (Arc::clone(&server.kept), connection.peer().clone(), server.calls.try_enter());
+                let (objects, peer, permit) =
+                    (Arc::clone(&server.objects), connection.peer().clone(), server.calls.try_enter());
                 drop(host.spawn("kept", async move {
-                    if let Err(error) = stored::serve(&kept, &peer, sender, receiver).await {
+                    if let Err(error) = stored::serve(&objects, &peer, sender, receiver).await {
                         tracing::debug!(%error, "failed to serve a stored object");
                     }
                     drop(permit);

@@ -248,8 +248,8 @@ fn model_limit_requests<'a>(
         }
         ended = model.is_none();
         before.extend(model.as_ref().map(|model| model.index));
-        let wishes = limit_requests(edge, caller, route, model.as_deref());
-        Some(ModelLimitRequest { model: model.map(|model| model.index), limit_requests: wishes })
+        let requests = limit_requests(edge, caller, route, model.as_deref());
+        Some(ModelLimitRequest { model: model.map(|model| model.index), limit_requests: requests })
     })
 }
 
@@ -294,10 +294,10 @@ pub(crate) fn check_caller_limits(
         limit_request(LimitLevel::App, &principal.app_limiter),
         limit_request(LimitLevel::Key, &principal.key_limiter),
     ];
-    let (mut passes, allowance) = LimitPermits::acquire(&edge.limit_queue, &limit_requests, edge.host.now())
+    let (mut permits, allowance) = LimitPermits::acquire(&edge.limit_queue, &limit_requests, edge.host.now())
         .map_err(AdmissionError::Limit)?;
-    passes.settle(0);
-    Ok((passes, allowance))
+    permits.settle(0);
+    Ok((permits, allowance))
 }
 
 /// The call's request to the limiter of one model of its route.

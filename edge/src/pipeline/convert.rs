@@ -378,8 +378,8 @@ impl ParsedCall {
                     .unwrap_or_default(),
             ))
         });
-        let (priced, passes) = (self.priced(), self.can_pass_through(model));
-        let input = if passes && priced.has_stored_input() { Err("thread") } else { input };
+        let (priced, is_passthrough) = (self.priced(), self.can_pass_through(model));
+        let input = if is_passthrough && priced.has_stored_input() { Err("thread") } else { input };
         CallSize {
             input: input.ok(),
             unbounded: input.err(),
@@ -391,7 +391,7 @@ impl ParsedCall {
                 && facts.files == 0
                 && (facts.images == 0 || model.image_tokens.is_some()),
             cap: priced.cap(self.scanned.cap, model),
-            extras: priced.extras(model, passes),
+            extras: priced.extras(model, is_passthrough),
             choices: if self.disabled_features.contains(&CallFeature::Choices) {
                 1
             } else {

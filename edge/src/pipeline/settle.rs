@@ -12,18 +12,18 @@
 //!
 //! The charge is the usage that the upstream reported, or else an estimate (`estimate`); the hold's bound is never
 //! billed. A call that fails before its first byte costs the client nothing, nor does one that is cancelled before an
-//! upstream can have seen it. A realtime session is billed per response (`instalments`), and a crash is covered by the
+//! upstream can have seen it. A realtime session is billed per response (`per_response`), and a crash is covered by the
 //! intent log (`intent`).
 
 mod attempt;
 mod bill;
 mod disconnect;
 mod estimate;
-mod instalments;
 mod intent;
 mod metered;
 mod output;
 mod overhead;
+mod per_response;
 mod risk;
 pub(crate) mod scenarios;
 
@@ -99,7 +99,7 @@ pub(crate) struct OpenCall {
     pub(crate) status: u16,
     pub(crate) sent: SentBody,
     /// The part of a realtime session that earlier receipts cover.
-    paid: instalments::PaidInstalments,
+    paid: per_response::PaidInstalments,
     /// The stream's running cost, if a strict budget pays.
     meter: Option<CostMeter>,
     /// The response's text so far, if it is text.
@@ -177,7 +177,7 @@ impl CallState {
             notes: Vec::new(),
             status: 0,
             sent: SentBody::default(),
-            paid: instalments::PaidInstalments::default(),
+            paid: per_response::PaidInstalments::default(),
             meter: None,
             output: None,
             progress_due: Mono::ZERO,

@@ -231,7 +231,7 @@ fn set_limiter<N: Ord + Clone>(
         (None, Some(limits)) => {
             drop(limiters.insert(name.clone(), Arc::new(Lock::new(Limiter::new(limits)))));
         }
-        (_gate, None) => drop(limiters.remove(name)),
+        (_limiter, None) => drop(limiters.remove(name)),
     }
 }
 

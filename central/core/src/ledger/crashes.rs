@@ -103,15 +103,18 @@ impl Ledger {
         }
         let mut credited: BTreeMap<(BudgetId, WindowId), Amount> = BTreeMap::new();
         for ((account, window), charged) in charges {
-            let Some(book) = self.accounts_of(account) else { continue };
+            let Some(budget_accounts) = self.accounts_of(account) else { continue };
             // A charge without credit went to the window that was open when its receipt arrived.
-            let window = if window == WindowId::OPEN { book.budget.window_at(charged_at) } else { window };
-            let Some(spent) = book.accounts.get(&(account.user(), window)).map(super::LedgerAccount::spent)
+            let window =
+                if window == WindowId::OPEN { budget_accounts.budget.window_at(charged_at) } else { window };
+            let Some(spent) =
+                budget_accounts.accounts.get(&(account.user(), window)).map(super::LedgerAccount::spent)
             else {
                 continue;
             };
             let amount = charged.min(spent);
-            if amount > Amount::ZERO && book.correct(now, account.user(), Some(window), amount, true).is_ok()
+            if amount > Amount::ZERO
+                && budget_accounts.correct(now, account.user(), Some(window), amount, true).is_ok()
             {
                 let sum = credited.entry((account.budget(), window)).or_default();
                 *sum = sum.saturating_add(amount);

@@ -134,7 +134,7 @@ impl Ledger {
     /// Looks up a budget, even if it was removed.
     #[must_use]
     pub fn budget(&self, id: BudgetId) -> Option<&Budget> {
-        self.books.get(&id.budget()).map(|book| &book.budget)
+        self.budgets.get(&id.budget()).map(|budget_accounts| &budget_accounts.budget)
     }
 
     /// Applies a decision. Repeating its ID returns the earlier result.
@@ -185,9 +185,9 @@ impl Ledger {
         let mut rows = Vec::new();
         for incarnation in incarnations {
             let holder_id = HolderId::new(edge, incarnation);
-            for (id, book) in self.books.iter_mut() {
+            for (id, budget_accounts) in self.budgets.iter_mut() {
                 let mut windows: BTreeMap<WindowId, Amount> = BTreeMap::new();
-                for ((_user, window), account) in &mut book.accounts {
+                for ((_user, window), account) in &mut budget_accounts.accounts {
                     let amount = account.write_off(&holder_id, refund);
                     if amount > Amount::ZERO {
                         let sum = windows.entry(*window).or_default();
@@ -214,13 +214,13 @@ impl Ledger {
         amount: Amount,
         credit: bool,
     ) -> Result<DecisionEntry, DecisionError> {
-        let (id, book) = self
-            .books
+        let (id, budget_accounts) = self
+            .budgets
             .iter_mut()
-            .find(|(_id, book)| !book.removed && book.budget.name == *budget)
+            .find(|(_id, budget_accounts)| !budget_accounts.removed && budget_accounts.budget.name == *budget)
             .ok_or_else(|| DecisionError::NoBudget(budget.clone()))?;
         let user = user.map_or(0, |user| user.0);
-        let window = book.correct(self.now, user, window, amount, credit)?;
+        let window = budget_accounts.correct(self.now, user, window, amount, credit)?;
         Ok(DecisionEntry { budget: id.of_user(user), window, incarnation: None, amount })
     }
 }

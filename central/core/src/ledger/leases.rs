@@ -53,28 +53,31 @@ pub struct LeaseScan {
 impl Ledger {
     /// All leases, including holders that only request credit, ordered by budget, user and window.
     pub fn leases(&self) -> impl Iterator<Item = LeaseRow> {
-        self.accounts_after(None).flat_map(|(cursor, book, account)| self.holders(cursor, book, account))
+        self.accounts_after(None)
+            .flat_map(|(cursor, budget_accounts, account)| self.holders(cursor, budget_accounts, account))
     }
 
     /// The leases of one account, in all windows.
     pub fn leases_of(&self, account: BudgetId) -> impl Iterator<Item = LeaseRow> {
         let (id, user) = (account.budget(), account.user());
-        let book = self.books.get(&id).into_iter();
-        let accounts = book.flat_map(move |book| {
-            let windows = book
+        let budget_accounts = self.budgets.get(&id).into_iter();
+        let accounts = budget_accounts.flat_map(move |budget_accounts| {
+            let windows = budget_accounts
                 .accounts
                 .range((user, WindowId::default())..)
                 .take_while(move |(slot, _)| slot.0 == user);
-            windows.map(move |(slot, account)| (*slot, book, account))
+            windows.map(move |(slot, account)| (*slot, budget_accounts, account))
         });
-        accounts.flat_map(move |(slot, book, account)| self.holders((id, slot), book, account))
+        accounts.flat_map(move |(slot, budget_accounts, account)| {
+            self.holders((id, slot), budget_accounts, account)
+        })
     }
 
     /// Scans up to `max_accounts` more accounts. Returns whether the scan is complete.
     pub fn scan_leases(&self, listing: &mut LeaseScan, max_accounts: usize) -> bool {
         let (mut visited, mut after) = (0, listing.after);
-        for (cursor, book, account) in self.accounts_after(listing.after).take(max_accounts) {
-            listing.rows.extend(self.holders(cursor, book, account));
+        for (cursor, budget_accounts, account) in self.accounts_after(listing.after).take(max_accounts) {
+            listing.rows.extend(self.holders(cursor, budget_accounts, account));
             (visited, after) = (visited + 1, Some(cursor));
         }
         listing.after = after;
@@ -84,13 +87,13 @@ impl Ledger {
     fn holders<'a>(
         &'a self,
         (_budget, (user, window)): ScanCursor,
-        book: &'a BudgetAccounts,
+        budget_accounts: &'a BudgetAccounts,
         account: &'a LedgerAccount,
     ) -> impl Iterator<Item = LeaseRow> + 'a {
         account.holders.iter().map(move |(holder_id, holder)| LeaseRow {
-            budget: book.budget.id,
-            name: book.budget.name.clone(),
-            unit: book.budget.unit,
+            budget: budget_accounts.budget.id,
+            name: budget_accounts.budget.name.clone(),
+            unit: budget_accounts.budget.unit,
             user,
             window,
             edge: holder_id.edge.clone(),

@@ -41,8 +41,8 @@ impl Ledger {
             self.merge_report(edge, report, &mut responses, &mut requested);
         }
         for budget in requested {
-            if let Some(book) = self.books.get_mut(&budget.budget()) {
-                book.distribute(budget, self.now, self.clock, &self.edges, &mut responses);
+            if let Some(budget_accounts) = self.budgets.get_mut(&budget.budget()) {
+                budget_accounts.distribute(budget, self.now, self.clock, &self.edges, &mut responses);
             }
         }
         let mut sums = BTreeMap::new();
@@ -70,20 +70,23 @@ impl Ledger {
         let named: BTreeSet<_> = report.rows.iter().map(|row| (row.budget, row.window)).collect();
         for row in &report.rows {
             let (user, now) = (row.budget.user(), self.now);
-            let Some(book) = self.accounts_of(row.budget) else { continue };
-            let known = book.merge(&holder_id, row);
+            let Some(budget_accounts) = self.accounts_of(row.budget) else { continue };
+            let known = budget_accounts.merge(&holder_id, row);
             if row.evicted {
-                book.mark_evicted(&holder_id, row);
+                budget_accounts.mark_evicted(&holder_id, row);
                 continue;
             }
-            let is_late =
-                |open| user != 0 && row.sequence < last_eviction && !book.has_lease((user, open), &holder_id);
-            let open = book
+            let is_late = |open| {
+                user != 0
+                    && row.sequence < last_eviction
+                    && !budget_accounts.has_lease((user, open), &holder_id)
+            };
+            let open = budget_accounts
                 .open_window(now)
-                .filter(|open| may_request && book.has_capacity((user, *open)) && !is_late(*open));
+                .filter(|open| may_request && budget_accounts.has_capacity((user, *open)) && !is_late(*open));
             // Every row of a final report's page is acknowledged.
             let is_page = !may_request && row.sequence == u64::MAX;
-            if known || row.window != WindowId(0) || book.removed || is_page {
+            if known || row.window != WindowId(0) || budget_accounts.removed || is_page {
                 rows.insert((row.budget, row.window));
             }
             // A row of an ended window requests credit in the open window, unless that has its own row.
@@ -92,14 +95,16 @@ impl Ledger {
             if let Some(open) = open
                 && (row.window == open || (requests_credit && !named.contains(&(row.budget, open))))
             {
-                book.record_demand((user, open), &holder_id, row, now);
+                budget_accounts.record_demand((user, open), &holder_id, row, now);
                 rows.insert((row.budget, open));
-            } else if let Some(open) = open.filter(|open| book.has_lease((user, *open), &holder_id)) {
+            } else if let Some(open) =
+                open.filter(|open| budget_accounts.has_lease((user, *open), &holder_id))
+            {
                 // An earlier response that granted credit in the next window may have been lost.
                 rows.insert((row.budget, open));
             }
             requested.insert(row.budget);
-            book.evict_if_settled(now, (user, row.window));
+            budget_accounts.evict_if_settled(now, (user, row.window));
         }
         let evictions = report.rows.iter().filter(|row| row.evicted);
         if let (Some(last), Some(of)) = (evictions.map(|row| row.sequence).max(), self.edges.get_mut(edge)) {
@@ -117,11 +122,17 @@ impl Ledger {
         let holder_id = HolderId::new(&edge, incarnation);
         let live = is_live(&holder_id, &self.edges);
         let row = |(budget, window): &(BudgetId, WindowId)| {
-            let book = self.books.get(&budget.budget())?;
+            let budget_accounts = self.budgets.get(&budget.budget())?;
             let sums = sums
                 .entry((*budget, *window))
-                .or_insert_with(|| book.sums((budget.user(), *window), &self.edges));
-            Some(book.grant_row(*budget, *window, self.now, Reporter { holder_id: &holder_id, live }, *sums))
+                .or_insert_with(|| budget_accounts.sums((budget.user(), *window), &self.edges));
+            Some(budget_accounts.grant_row(
+                *budget,
+                *window,
+                self.now,
+                Reporter { holder_id: &holder_id, live },
+                *sums,
+            ))
         };
         let rows = rows.iter().filter_map(row).collect();
         (edge, CreditGrants { era: self.era, incarnation, rows })

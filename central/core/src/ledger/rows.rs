@@ -92,10 +92,10 @@ impl Ledger {
     /// Scans up to `max_accounts` more accounts. Returns whether the scan is complete.
     pub fn scan_balances(&self, check: &mut BalanceScan, max_accounts: usize) -> bool {
         let (mut visited, mut after) = (0, check.after);
-        for (cursor, book, account) in self.accounts_after(check.after).take(max_accounts) {
+        for (cursor, budget_accounts, account) in self.accounts_after(check.after).take(max_accounts) {
             let (_budget, (_user, window)) = cursor;
-            let open = book.open_window(self.now) == Some(window);
-            check.add(row(book, window, open, account, &self.edges));
+            let open = budget_accounts.open_window(self.now) == Some(window);
+            check.add(row(budget_accounts, window, open, account, &self.edges));
             (visited, after) = (visited + 1, Some(cursor));
         }
         check.after = after;
@@ -108,15 +108,16 @@ impl Ledger {
         after: Option<ScanCursor>,
     ) -> impl Iterator<Item = (ScanCursor, &BudgetAccounts, &LedgerAccount)> {
         let (first, slot) = after.unzip();
-        let books = self.books.iter_from(&first.unwrap_or_default());
-        books.flat_map(move |(id, book)| {
+        let budgets = self.budgets.iter_from(&first.unwrap_or_default());
+        budgets.flat_map(move |(id, budget_accounts)| {
             let from = match slot {
                 Some(slot) if first == Some(*id) => Bound::Excluded(slot),
                 Some(_) | None => Bound::Unbounded,
             };
-            book.accounts
+            budget_accounts
+                .accounts
                 .range((from, Bound::Unbounded))
-                .map(move |(slot, account)| ((*id, *slot), book, account))
+                .map(move |(slot, account)| ((*id, *slot), budget_accounts, account))
         })
     }
 }
@@ -125,10 +126,10 @@ impl Ledger {
     /// The balance of one account's open window; `None` if no credit was requested in it yet.
     #[must_use]
     pub fn current_row(&self, account: BudgetId) -> Option<LedgerRow> {
-        let book = self.books.get(&account.budget())?;
-        let window = book.open_window(self.now)?;
-        let standing = book.accounts.get(&(account.user(), window))?;
-        Some(row(book, window, true, standing, &self.edges))
+        let budget_accounts = self.budgets.get(&account.budget())?;
+        let window = budget_accounts.open_window(self.now)?;
+        let standing = budget_accounts.accounts.get(&(account.user(), window))?;
+        Some(row(budget_accounts, window, true, standing, &self.edges))
     }
 }
 
@@ -158,7 +159,7 @@ impl LedgerRow {
 }
 
 fn row(
-    book: &BudgetAccounts,
+    budget_accounts: &BudgetAccounts,
     window: WindowId,
     open: bool,
     account: &LedgerAccount,
@@ -180,13 +181,13 @@ fn row(
     }
     let parts = totals.receipts + totals.crash + settling + outstanding + orphaned + written_off;
     LedgerRow {
-        budget: book.budget.id,
-        name: book.budget.name.clone(),
-        unit: book.budget.unit,
+        budget: budget_accounts.budget.id,
+        name: budget_accounts.budget.name.clone(),
+        unit: budget_accounts.budget.unit,
         window,
         accounts: 1,
         open,
-        limit: book.budget.limit,
+        limit: budget_accounts.budget.limit,
         granted: totals.granted,
         returned: totals.returned,
         receipts: saturating_amount(totals.receipts),
@@ -198,7 +199,7 @@ fn row(
         overrun: saturating_amount(totals.overrun),
         corrected: totals.corrected,
         spent: account.spent(),
-        left: if open { account.pool(account.limit(&book.budget)) } else { Amount::ZERO },
+        left: if open { account.pool(account.limit(&budget_accounts.budget)) } else { Amount::ZERO },
         balanced: totals.granted.checked_sub(totals.returned) == Some(parts),
     }
 }

@@ -179,13 +179,13 @@ impl BatchJob {
 }
 
 pub(super) async fn submit(
-    kept: Arc<StoredObjects>,
+    objects: Arc<StoredObjects>,
     owner: ObjectOwner,
     api_key: KeyHash,
     order: BatchRequest,
     attribution: Vec<(String, Vec<u8>)>,
 ) -> Result<Value, Rejection> {
-    let store = ObjectStore::open(&kept).await?;
+    let store = ObjectStore::open(&objects).await?;
     let _changing = store.lock_changes().await;
     store.find(&owner, files::PREFIX, &order.input_file_id)?;
     let running = store.running();
@@ -197,9 +197,10 @@ pub(super) async fn submit(
             "Too many batches are in progress. Wait for one to finish, or cancel one.",
         ));
     }
-    let within_an_eighth = kept.config.tenant_bytes as u64 / 8 / MIN_ACCOUNTED_BYTES;
+    let within_an_eighth = objects.config.tenant_bytes as u64 / 8 / MIN_ACCOUNTED_BYTES;
     store.prune_batches(&owner.tenant, within_an_eighth.try_into().unwrap_or(usize::MAX)).await?;
-    let results = [(); 2].map(|()| ResultFile { id: new_id(&kept.edge, files::PREFIX), lines: 0, bytes: 0 });
+    let results =
+        [(); 2].map(|()| ResultFile { id: new_id(&objects.edge, files::PREFIX), lines: 0, bytes: 0 });
     let batch = BatchJob {
         order,
         api_key,
@@ -209,25 +210,25 @@ pub(super) async fn submit(
         errors: Vec::new(),
         progress: BatchProgress { results, ..BatchProgress::default() },
     };
-    let id = new_id(&kept.edge, PREFIX);
+    let id = new_id(&objects.edge, PREFIX);
     let json = store
         .add(
             store.entry(id.clone(), owner, RETENTION_S, StoredObject::Batch(Box::new(batch))),
-            &kept.config,
+            &objects.config,
             async { Ok(()) },
         )
         .await?;
-    runner::start(&kept, id);
+    runner::start(&objects, id);
     Ok(json)
 }
 
 /// Cancels a batch; a finished one is unchanged.
 pub(super) async fn cancel(
-    kept: Arc<StoredObjects>,
+    objects: Arc<StoredObjects>,
     owner: ObjectOwner,
     id: String,
 ) -> Result<Value, Rejection> {
-    let store = ObjectStore::open(&kept).await?;
+    let store = ObjectStore::open(&objects).await?;
     store.find(&owner, PREFIX, &id)?;
     let cancel = |batch: &mut BatchJob| {
         if batch.status() < BatchStatus::Cancelling {

@@ -38,7 +38,7 @@ impl StoredFile {
 
 /// Stores the file of a multipart form.
 pub(crate) async fn upload(
-    kept: &Arc<StoredObjects>,
+    objects: &Arc<StoredObjects>,
     caller: &Caller,
     form: MultipartForm,
 ) -> Result<Value, Rejection> {
@@ -57,7 +57,7 @@ pub(crate) async fn upload(
     let filename = part.head.filename.iter().flat_map(|name| name.chars()).take(255).collect();
     let file = StoredFile { filename, purpose: purpose.to_owned(), bytes: part.size() };
     let (mut chunks, owner, own) =
-        (form.stored.read(part.range.clone(), CHUNK_BYTES), ObjectOwner::of(caller), Arc::clone(kept));
+        (form.stored.read(part.range.clone(), CHUNK_BYTES), ObjectOwner::of(caller), Arc::clone(objects));
     let storing = async move {
         let (store, id) = (ObjectStore::open(&own).await?, super::new_id(&own.edge, PREFIX));
         let copying = async {
@@ -73,7 +73,7 @@ pub(crate) async fn upload(
             .add(store.entry(id.clone(), owner, retention_s, StoredObject::File(file)), &own.config, copying)
             .await
     };
-    super::run_to_completion(&kept.edge, storing).await
+    super::run_to_completion(&objects.edge, storing).await
 }
 
 /// A file's retention in seconds: the `given` value if it is valid, else the default.
@@ -85,13 +85,13 @@ pub(super) fn retention_secs(field: &str, given: Option<u64>) -> Result<u64, Con
 }
 
 pub(super) async fn content(
-    kept: &Arc<StoredObjects>,
+    objects: &Arc<StoredObjects>,
     owner: &ObjectOwner,
     id: &str,
 ) -> Result<ResponseBody, Rejection> {
-    let (data, size) = open(kept, &ObjectStore::open(kept).await?.find(owner, PREFIX, id)?.id).await?;
+    let (data, size) = open(objects, &ObjectStore::open(objects).await?.find(owner, PREFIX, id)?.id).await?;
     let mut chunks = data.read(0..size, CHUNK_BYTES);
-    Ok(ResponseBody::streaming(&kept.edge.stall_monitor, |sender| async move {
+    Ok(ResponseBody::streaming(&objects.edge.stall_monitor, |sender| async move {
         while let Some(chunk) = chunks.next().await {
             let Ok(chunk) = chunk else { return BodyEnd::Aborted };
             sender.send(chunk).await;
@@ -101,20 +101,23 @@ pub(super) async fn content(
 }
 
 /// Opens a file's data and returns it with its recorded size.
-pub(super) async fn open(kept: &StoredObjects, id: &str) -> io::Result<(StoredBytes, u64)> {
-    let store = &kept.store;
+pub(super) async fn open(objects: &StoredObjects, id: &str) -> io::Result<(StoredBytes, u64)> {
+    let store = &objects.store;
     let Some(StoredEntry { object: StoredObject::File(file), .. }) = store.get(id) else {
         return Err(io::ErrorKind::NotFound.into());
     };
-    Ok((StoredBytes::of(kept.edge.host.disk().open(&store.data_path(id), OpenMode::Read).await?), file.bytes))
+    Ok((
+        StoredBytes::of(objects.edge.host.disk().open(&store.data_path(id), OpenMode::Read).await?),
+        file.bytes,
+    ))
 }
 
 pub(super) async fn delete(
-    kept: Arc<StoredObjects>,
+    objects: Arc<StoredObjects>,
     owner: ObjectOwner,
     id: String,
 ) -> Result<Value, Rejection> {
-    let store = ObjectStore::open(&kept).await?;
+    let store = ObjectStore::open(&objects).await?;
     let _changing = store.lock_changes().await;
     store.find(&owner, PREFIX, &id)?;
     if store.is_in_use(&id) {

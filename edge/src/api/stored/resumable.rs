@@ -88,13 +88,13 @@ pub(crate) fn is_resumable(headers: &HeaderMap) -> bool {
 
 /// Makes a response resumable, if it is an event stream and a slot is free.
 pub(crate) fn resumable(
-    kept: &Arc<StoredObjects>,
+    objects: &Arc<StoredObjects>,
     request: RequestId,
     api_key: KeyHash,
     mut response: Response<ResponseBody>,
 ) -> Response<ResponseBody> {
-    let edge = &kept.edge;
-    let shares = respond::is_event_stream(response.headers()).then(|| shares(kept, api_key)).flatten();
+    let edge = &objects.edge;
+    let shares = respond::is_event_stream(response.headers()).then(|| shares(objects, api_key)).flatten();
     let is_resumable = if shares.is_some() { "true" } else { "false" };
     response.headers_mut().insert(headers::RESUMABLE, HeaderValue::from_static(is_resumable));
     let Some((slot, memory)) = shares else { return response };
@@ -112,16 +112,19 @@ pub(crate) fn resumable(
             memory,
             _slot: slot,
         }));
-        kept.streams.all.lock().insert((request, api_key), Arc::clone(&stream));
-        drop(edge.host.spawn("resumable", expire(Arc::clone(kept), (request, api_key), Arc::clone(&stream))));
+        objects.streams.all.lock().insert((request, api_key), Arc::clone(&stream));
+        drop(
+            edge.host
+                .spawn("resumable", expire(Arc::clone(objects), (request, api_key), Arc::clone(&stream))),
+        );
         StreamReader { edge: Arc::clone(edge), stream, number: 0, seen: 0 }.into_body()
     })
 }
 
 /// A stream slot for the key's tenant, and that tenant's share of event memory.
-fn shares(kept: &StoredObjects, api_key: KeyHash) -> Option<(BodyBuffer, MemoryBudget)> {
-    let caller = identity::identify(Ok(api_key), &kept.edge.snapshots, kept.edge.host.now()).ok()?;
-    let (streams, tenant) = (&kept.streams, &caller.principal().tenant);
+fn shares(objects: &StoredObjects, api_key: KeyHash) -> Option<(BodyBuffer, MemoryBudget)> {
+    let caller = identity::identify(Ok(api_key), &objects.edge.snapshots, objects.edge.host.now()).ok()?;
+    let (streams, tenant) = (&objects.streams, &caller.principal().tenant);
     Some((streams.slots.for_tenant(tenant).reserve(1).ok()?, streams.memory.for_tenant(tenant)))
 }
 
@@ -149,14 +152,14 @@ pub(crate) async fn resume(endpoint: &EndpointRequest) -> HandlerResult {
 
 /// Attaches a reader to a local stream, after its first `seen` events.
 pub(super) fn attach(
-    kept: &Arc<StoredObjects>,
+    objects: &Arc<StoredObjects>,
     key: StreamKey,
     seen: u64,
 ) -> Result<ResponseBody, Rejection> {
-    let stream = kept.streams.all.lock().get(&key).cloned();
+    let stream = objects.streams.all.lock().get(&key).cloned();
     let reader = stream.and_then(|stream| {
         let number = stream.lock().take_over(seen)?;
-        Some(StreamReader { edge: Arc::clone(&kept.edge), stream, number, seen })
+        Some(StreamReader { edge: Arc::clone(&objects.edge), stream, number, seen })
     });
     reader.map(StreamReader::into_body).ok_or_else(|| {
         Rejection::new(
@@ -167,8 +170,8 @@ pub(super) fn attach(
 }
 
 /// Abandons a stream that has had no reader for the resume timeout. A drain waits until its call is settled.
-async fn expire(kept: Arc<StoredObjects>, key: StreamKey, stream: Arc<Lock<ResumableStream>>) {
-    let edge = &kept.edge;
+async fn expire(objects: Arc<StoredObjects>, key: StreamKey, stream: Arc<Lock<ResumableStream>>) {
+    let edge = &objects.edge;
     let (host, timeout, mut awaited) =
         (&edge.host, edge.node_limits.resume_timeout, edge.pending_settlements.try_enter());
     let source = loop {
@@ -182,7 +185,7 @@ async fn expire(kept: Arc<StoredObjects>, key: StreamKey, stream: Arc<Lock<Resum
             break std::mem::replace(&mut stream.source, Err(BodyEnd::Aborted));
         }
     };
-    kept.streams.all.lock().remove(&key);
+    objects.streams.all.lock().remove(&key);
     if let Ok(mut source) = source {
         let _ended_or_not = host
             .timeout(DRAIN_TIMEOUT, async { while let Ok(Some(_unread)) = source.next_chunk().await {} })
@@ -193,7 +196,7 @@ async fn expire(kept: Arc<StoredObjects>, key: StreamKey, stream: Arc<Lock<Resum
 impl ResumableStream {
     /// Registers a new reader and returns its number; `None` unless all events after `seen` are buffered.
     fn take_over(&mut self, seen: u64) -> Option<u64> {
-        seen.checked_sub(self.evicted).filter(|kept| *kept <= self.events.len() as u64)?;
+        seen.checked_sub(self.evicted).filter(|objects| *objects <= self.events.len() as u64)?;
         self.waker.take().into_iter().for_each(Waker::wake);
         (self.reader, self.unread_since) = (self.reader + 1, None);
         Some(self.reader)
@@ -245,11 +248,11 @@ impl StreamReader {
         if stream.reader != self.number {
             return Poll::Ready(Err(BodyEnd::Aborted));
         }
-        if let Some(kept) =
+        if let Some(objects) =
             usize::try_from(self.seen - stream.evicted).ok().and_then(|at| stream.events.get(at))
         {
             self.seen += 1;
-            return Poll::Ready(Ok(kept.clone()));
+            return Poll::Ready(Ok(objects.clone()));
         }
         stream.waker = Some(cx.waker().clone());
         let chunk = ready!(stream.source.as_mut().map_err(|end| *end)?.poll_chunk(cx));

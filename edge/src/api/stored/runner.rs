@@ -67,9 +67,9 @@ struct BatchRunner<'a> {
 type LineResult = (u64, String, Result<Bytes, Rejection>);
 
 /// Runs a batch until it finishes or the node drains. A drain waits for its open calls.
-pub(super) fn start(kept: &Arc<StoredObjects>, id: String) {
-    let own = Arc::clone(kept);
-    drop(kept.edge.host.spawn("batch", async move {
+pub(super) fn start(objects: &Arc<StoredObjects>, id: String) {
+    let own = Arc::clone(objects);
+    drop(objects.edge.host.spawn("batch", async move {
         let _awaited = own.edge.pending_settlements.try_enter();
         while let Err(error) = Box::pin(run(&own, &id)).await {
             tracing::warn!(batch = id, %error, "batch failed on a disk error; retrying");
@@ -80,13 +80,14 @@ pub(super) fn start(kept: &Arc<StoredObjects>, id: String) {
     }));
 }
 
-async fn run(kept: &Arc<StoredObjects>, id: &str) -> io::Result<()> {
-    let store = &kept.store;
+async fn run(objects: &Arc<StoredObjects>, id: &str) -> io::Result<()> {
+    let store = &objects.store;
     let Some((batch, entry)) = store.get(id).and_then(|entry| Some((entry.running()?.clone(), entry))) else {
         return Ok(());
     };
-    let input =
-        files::open(kept, &batch.order.input_file_id).await.map(|(data, size)| BatchInput { data, size })?;
+    let input = files::open(objects, &batch.order.input_file_id)
+        .await
+        .map(|(data, size)| BatchInput { data, size })?;
     if !batch.history.contains_key(&BatchStatus::InProgress) {
         let found = input.validate(&batch.order.endpoint).await?;
         let status = if found.1.is_empty() { BatchStatus::InProgress } else { BatchStatus::Failed };
@@ -100,8 +101,8 @@ async fn run(kept: &Arc<StoredObjects>, id: &str) -> io::Result<()> {
     }
     let [successes, failures] = &batch.progress.results;
     let (results, progress) =
-        ([reopen(kept, successes).await?, reopen(kept, failures).await?], batch.progress.clone());
-    let (endpoint, backoff) = (batch_endpoint(kept, &batch), (Mono::ZERO, Duration::ZERO));
+        ([reopen(objects, successes).await?, reopen(objects, failures).await?], batch.progress.clone());
+    let (endpoint, backoff) = (batch_endpoint(objects, &batch), (Mono::ZERO, Duration::ZERO));
     BatchRunner {
         store,
         endpoint,
@@ -170,7 +171,7 @@ impl BatchRunner<'_> {
 
     fn may_begin(&self) -> bool {
         let (edge, config, hour) =
-            (&self.endpoint.edge, &self.endpoint.kept.config, self.store.now() / 3_600 % 24);
+            (&self.endpoint.edge, &self.endpoint.objects.config, self.store.now() / 3_600 % 24);
         self.progress.open.len() < self.concurrency
             && edge.host.now() >= self.backoff.0
             && !edge.draining.is_requested()
@@ -332,8 +333,8 @@ impl BatchRunner<'_> {
 }
 
 /// Opens a result file and truncates anything written after the last commit.
-async fn reopen(kept: &StoredObjects, results: &ResultFile) -> io::Result<Box<dyn DiskFile>> {
-    let (disk, path) = (kept.edge.host.disk(), kept.store.data_path(&results.id));
+async fn reopen(objects: &StoredObjects, results: &ResultFile) -> io::Result<Box<dyn DiskFile>> {
+    let (disk, path) = (objects.edge.host.disk(), objects.store.data_path(&results.id));
     let file = match disk.open(&path, OpenMode::Write).await {
         Err(absent) if absent.kind() == io::ErrorKind::NotFound && results.bytes == 0 => {
             disk.open(&path, OpenMode::Create).await?
@@ -343,7 +344,7 @@ async fn reopen(kept: &StoredObjects, results: &ResultFile) -> io::Result<Box<dy
     file.set_len(results.bytes).await.map(|()| file)
 }
 
-fn batch_endpoint(kept: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointRequest {
+fn batch_endpoint(objects: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointRequest {
     let (mut head, ()) = Request::new(()).into_parts();
     let header = |(name, value): &(String, Vec<u8>)| {
         name.parse::<HeaderName>().ok().zip(HeaderValue::from_bytes(value).ok())
@@ -359,8 +360,8 @@ fn batch_endpoint(kept: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointReques
         share: None,
     });
     EndpointRequest {
-        edge: Arc::clone(&kept.edge),
-        kept: Arc::clone(kept),
+        edge: Arc::clone(&objects.edge),
+        objects: Arc::clone(objects),
         request: RequestId::default(),
         key: Ok(batch.api_key),
         connection,

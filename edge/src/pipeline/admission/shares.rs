@@ -81,9 +81,9 @@ fn acquire_caller_limits(edge: &Edge, caller: &Caller) -> Result<LimitPermits, A
     let cost = Cost { is_new_call: true, ..Cost::default() };
     let limit_requests =
         limiters.map(|(level, limiter)| LimitRequest { level, limiter: Arc::clone(limiter), cost });
-    let (passes, _allowance) = LimitPermits::acquire(&edge.limit_queue, &limit_requests, edge.host.now())
+    let (permits, _allowance) = LimitPermits::acquire(&edge.limit_queue, &limit_requests, edge.host.now())
         .map_err(AdmissionError::Limit)?;
-    Ok(passes)
+    Ok(permits)
 }
 
 fn has_other_tenants(caller: &Caller) -> bool {

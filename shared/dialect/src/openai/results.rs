@@ -31,8 +31,8 @@ pub fn check(
     let Ok(members) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(body) else {
         let is_transcript =
             operation.takes_audio() && !media_type.contains("html") && !body.starts_with(b"{");
-        let is_sound = operation == Operation::Speech && may_be_audio(media_type) && !body.is_empty();
-        return if is_transcript || is_sound { Ok(None) } else { Err(BadResponseError::Malformed) };
+        let is_audio = operation == Operation::Speech && may_be_audio(media_type) && !body.is_empty();
+        return if is_transcript || is_audio { Ok(None) } else { Err(BadResponseError::Malformed) };
     };
     let member = |name| members.get(name).copied().filter(|raw| raw.get() != "null");
     if member("error").is_some() || member("object").is_some_and(|kind| kind.get() == "\"error\"") {
