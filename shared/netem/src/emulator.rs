@@ -3,7 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicBool, Ordering as Memory};
+use std::sync::atomic::{AtomicBool, Ordering as AtomicOrdering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -14,35 +14,36 @@ use crate::loopback::DatagramSockets;
 use crate::medium::{PacketIo, SentPacket};
 use crate::{EmulatorStats, ForwardedPorts, Loopback, NetemError, RelayedHost, streams};
 
-/// Packets read from one host before the others have their turn.
-const BATCH: usize = 64;
+/// Maximum number of packets read from one host before the other hosts are served.
+const READ_BATCH: usize = 64;
 /// The largest packet, in bytes.
-const PACKET: usize = 65_536;
-/// Packets that may be under way; more are dropped.
-const UNDER_WAY: usize = 262_144;
-/// How soon a change of links or the end is noticed without traffic.
-const LOOK: Duration = Duration::from_millis(2);
+const MAX_PACKET_BYTES: usize = 65_536;
+/// Maximum number of packets in flight; further packets are dropped.
+const MAX_IN_FLIGHT: usize = 262_144;
+/// Longest wait for packets. It bounds the time to notice a link change or a stop request when there is no traffic.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The emulator's decision for one packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PacketFate {
-    /// It arrives at this time since the emulator's start.
+    /// The packet arrives at this time since the emulator's start.
     Arrives(Duration),
-    /// It arrives twice.
+    /// The packet is duplicated, and arrives at both times.
     Twice(Duration, Duration),
-    /// It is lost.
+    /// The packet is lost.
     Lost,
-    /// It waits until the links change, and its fate is asked for again.
+    /// The packet is held until the links change; the link model then decides again.
     Held,
 }
 
 /// Decides whether and when each packet is delivered. Hosts are identified by their index in the emulator's host list.
 pub trait LinkModel: Send + 'static {
-    /// The fate of a packet of `bytes` bytes sent at `now` (since the emulator's start). `is_datagram`: it is UDP.
+    /// Decides the delivery of a packet of `bytes` bytes sent at `now` (since the emulator's start). `is_datagram` is
+    /// true for UDP.
     fn fate(&mut self, from: usize, to: usize, bytes: usize, is_datagram: bool, now: Duration) -> PacketFate;
 }
 
-/// A running emulator. Dropping it stops it.
+/// A running emulator, which stops when dropped.
 #[derive(Debug)]
 pub struct Emulator<F> {
     shared: Arc<EmulatorShared<F>>,
@@ -53,112 +54,116 @@ pub struct Emulator<F> {
 /// State shared by all emulator threads.
 #[derive(Debug)]
 pub(crate) struct EmulatorShared<F> {
-    fates: Mutex<F>,
+    link_model: Mutex<F>,
     changed: AtomicBool,
     stopping: AtomicBool,
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl<F> EmulatorShared<F> {
-    pub(crate) fn fates(&self) -> MutexGuard<'_, F> {
-        self.fates.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn link_model(&self) -> MutexGuard<'_, F> {
+        self.link_model.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
-        self.stopping.load(Memory::Acquire)
+        self.stopping.load(AtomicOrdering::Acquire)
     }
 
     /// Time since the emulator's start.
     pub(crate) fn elapsed(&self) -> Duration {
-        self.begun.elapsed()
+        self.started_at.elapsed()
     }
 }
 
 impl<F: LinkModel> Emulator<F> {
-    /// Starts to carry datagrams and streams between hosts of the loopback device. See [`Self::over`] for `raise_priority`.
+    /// Starts forwarding datagrams and streams between hosts of the loopback device. See [`Self::over`] for `raise_priority`.
     ///
     /// # Errors
-    /// [`NetemError`] when an address is taken or the kernel refuses.
+    /// [`NetemError`] when an address is in use or a system call fails.
     pub fn on_loopback(
         loopback: Loopback,
         ports: &ForwardedPorts<'_>,
-        fates: F,
+        link_model: F,
         raise_priority: fn() -> bool,
     ) -> Result<Self, NetemError> {
         let datagrams = DatagramSockets::bind(&loopback.relayed(ports.datagrams))?;
-        let mut emulator = Self::over(datagrams, fates, raise_priority)?;
+        let mut emulator = Self::over(datagrams, link_model, raise_priority)?;
         emulator.streams = Some(streams::serve(loopback, ports.streams, &emulator.shared)?);
         Ok(emulator)
     }
 
-    /// Starts to carry datagrams between `hosts`.
+    /// Starts forwarding datagrams between `hosts`.
     ///
     /// # Errors
-    /// [`NetemError`] when an address is taken or the kernel refuses.
-    pub fn between(hosts: &[RelayedHost], fates: F) -> Result<Self, NetemError> {
-        Self::over(DatagramSockets::bind(hosts)?, fates, || false)
+    /// [`NetemError`] when an address is in use or a system call fails.
+    pub fn between(hosts: &[RelayedHost], link_model: F) -> Result<Self, NetemError> {
+        Self::over(DatagramSockets::bind(hosts)?, link_model, || false)
     }
 
-    /// Starts to carry packets over `medium`.
+    /// Starts forwarding packets over `packet_io`.
     ///
     /// The emulator's thread first calls `raise_priority`, which returns whether that thread now has real-time priority.
     ///
     /// # Errors
     /// [`NetemError`] when the devices cannot be polled or the thread cannot be started.
-    pub fn over(medium: impl PacketIo, fates: F, raise_priority: fn() -> bool) -> Result<Self, NetemError> {
+    pub fn over(
+        packet_io: impl PacketIo,
+        link_model: F,
+        raise_priority: fn() -> bool,
+    ) -> Result<Self, NetemError> {
         let shared = Arc::new(EmulatorShared {
-            fates: Mutex::new(fates),
+            link_model: Mutex::new(link_model),
             changed: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
-            begun: Instant::now(),
+            started_at: Instant::now(),
         });
         let poll = epoll::create(epoll::CreateFlags::CLOEXEC);
         let poll = poll.map_err(|error| NetemError::kernel("polling devices")(error.into()))?;
-        for (device, number) in medium.devices().into_iter().zip(0..) {
+        for (device, number) in packet_io.devices().into_iter().zip(0..) {
             let data = epoll::EventData::new_u64(number);
             epoll::add(&poll, device, data, epoll::EventFlags::IN)
                 .map_err(|error| NetemError::kernel("polling a device")(error.into()))?;
         }
-        let wires = EmulatorLoop {
+        let event_loop = EmulatorLoop {
             shared: Arc::clone(&shared),
-            medium: Box::new(medium),
+            packet_io: Box::new(packet_io),
             poll,
             heap: BinaryHeap::new(),
             held: Vec::new(),
             sequence: 0,
-            lateness: EmulatorStats::new(),
+            stats: EmulatorStats::new(),
         };
         let thread = std::thread::Builder::new().name("links".to_owned());
         let thread = thread
-            .spawn(move || wires.run(raise_priority()))
+            .spawn(move || event_loop.run(raise_priority()))
             .map_err(NetemError::kernel("starting a thread"))?;
         Ok(Self { shared, thread: Some(thread), streams: None })
     }
 
-    /// Changes the links. What was held is asked for again.
+    /// Changes the link model. Held packets are then submitted to the model again.
     pub fn change<T>(&self, change: impl FnOnce(&mut F) -> T) -> T {
-        let changed = change(&mut self.shared.fates());
-        self.shared.changed.store(true, Memory::Release);
+        let changed = change(&mut self.shared.link_model());
+        self.shared.changed.store(true, AtomicOrdering::Release);
         changed
     }
 
-    /// Stops, and tells how late packets were.
+    /// Stops the emulator and returns its statistics.
     ///
     /// # Errors
-    /// [`NetemError::Ended`] when the thread ended before.
+    /// [`NetemError::Ended`] when the emulator's thread ended early.
     pub fn stop(mut self) -> Result<EmulatorStats, NetemError> {
-        self.shared.stopping.store(true, Memory::Release);
+        self.shared.stopping.store(true, AtomicOrdering::Release);
         let thread = self.thread.take().ok_or(NetemError::Ended)?;
-        // Its streams end with it, in `drop`.
+        // `drop` joins the thread that accepts streams.
         thread.join().map_err(|_panic| NetemError::Ended)
     }
 }
 
 impl<F> Drop for Emulator<F> {
     fn drop(&mut self) {
-        self.shared.stopping.store(true, Memory::Release);
+        self.shared.stopping.store(true, AtomicOrdering::Release);
         if let Some(thread) = self.thread.take() {
-            // Whether it ended well has been told or is of no interest any more.
+            // `drop` cannot report the thread's result; `stop` does.
             drop(thread.join());
         }
         if let Some(streams) = self.streams.take() {
@@ -171,70 +176,71 @@ impl<F> Drop for Emulator<F> {
 struct InFlightPacket {
     due: Duration,
     sequence: u64,
-    taken: SentPacket,
+    sent: SentPacket,
 }
 
 /// State of the emulator's thread.
 struct EmulatorLoop<F> {
     shared: Arc<EmulatorShared<F>>,
-    medium: Box<dyn PacketIo>,
+    packet_io: Box<dyn PacketIo>,
     poll: OwnedFd,
     heap: BinaryHeap<Reverse<InFlightPacket>>,
     held: Vec<InFlightPacket>,
     sequence: u64,
-    lateness: EmulatorStats,
+    stats: EmulatorStats,
 }
 
 impl<F: LinkModel> EmulatorLoop<F> {
-    fn run(mut self, is_urgent: bool) -> EmulatorStats {
-        self.lateness.set_urgent(is_urgent);
-        let mut events = Vec::with_capacity(self.medium.devices().len());
-        let mut buffer = vec![0; PACKET].into_boxed_slice();
+    fn run(mut self, is_real_time: bool) -> EmulatorStats {
+        self.stats.set_real_time(is_real_time);
+        let mut events = Vec::with_capacity(self.packet_io.devices().len());
+        let mut buffer = vec![0; MAX_PACKET_BYTES].into_boxed_slice();
         while !self.shared.is_stopping() {
             let now = self.shared.elapsed();
-            let next = self.heap.peek().map_or(LOOK, |Reverse(packet)| packet.due.saturating_sub(now));
-            let wait = Timespec::try_from(next.min(LOOK)).unwrap_or_default();
+            let next =
+                self.heap.peek().map_or(POLL_INTERVAL, |Reverse(packet)| packet.due.saturating_sub(now));
+            let wait = Timespec::try_from(next.min(POLL_INTERVAL)).unwrap_or_default();
             events.clear();
-            // An interrupted wait is a wait that ended early.
+            // An interrupted wait is treated as an early timeout.
             let _interrupted =
                 epoll::wait(&self.poll, rustix::buffer::spare_capacity(&mut events), Some(&wait));
             for event in &events {
                 self.read(usize::try_from(event.data.u64()).unwrap_or(usize::MAX), &mut buffer);
             }
-            if self.shared.changed.swap(false, Memory::AcqRel) {
+            if self.shared.changed.swap(false, AtomicOrdering::AcqRel) {
                 for packet in std::mem::take(&mut self.held) {
-                    self.carry(packet);
+                    self.schedule(packet);
                 }
             }
             self.deliver();
         }
-        self.lateness
+        self.stats
     }
 
-    /// Takes what a host sent.
+    /// Reads a batch of packets from one host and schedules them.
     fn read(&mut self, device: usize, buffer: &mut [u8]) {
-        for _packet in 0..BATCH {
-            let Some(taken) = self.medium.take(device, buffer) else { return };
-            let Some(taken) = taken else { continue };
-            if self.heap.len() + self.held.len() >= UNDER_WAY {
-                self.lateness.drop_one();
+        for _packet in 0..READ_BATCH {
+            let Some(sent) = self.packet_io.take(device, buffer) else { return };
+            let Some(sent) = sent else { continue };
+            if self.heap.len() + self.held.len() >= MAX_IN_FLIGHT {
+                self.stats.record_drop();
                 continue;
             }
-            self.carry(InFlightPacket { due: Duration::ZERO, sequence: 0, taken });
+            self.schedule(InFlightPacket { due: Duration::ZERO, sequence: 0, sent });
         }
     }
 
-    /// Asks for a packet's fate.
-    fn carry(&mut self, packet: InFlightPacket) {
+    /// Queues, holds or discards a packet, as the link model decides.
+    fn schedule(&mut self, packet: InFlightPacket) {
         let now = self.shared.elapsed();
-        let SentPacket { from, to, is_datagram, bytes } = &packet.taken;
-        let fate = self.shared.fates().fate(*from, *to, bytes.len(), *is_datagram, now);
+        let SentPacket { from, to, is_datagram, bytes } = &packet.sent;
+        let fate = self.shared.link_model().fate(*from, *to, bytes.len(), *is_datagram, now);
         match fate {
             PacketFate::Arrives(due) => self.push(InFlightPacket { due, ..packet }),
             PacketFate::Twice(first, second) => {
-                let again = InFlightPacket { due: second, sequence: 0, taken: packet.taken.clone() };
+                let duplicate = InFlightPacket { due: second, sequence: 0, sent: packet.sent.clone() };
                 self.push(InFlightPacket { due: first, ..packet });
-                self.push(again);
+                self.push(duplicate);
             }
             PacketFate::Held => self.held.push(packet),
             PacketFate::Lost => {}
@@ -246,7 +252,7 @@ impl<F: LinkModel> EmulatorLoop<F> {
         self.heap.push(Reverse(InFlightPacket { sequence: self.sequence, ..packet }));
     }
 
-    /// Hands over what is due.
+    /// Delivers all packets that are due.
     fn deliver(&mut self) {
         loop {
             let now = self.shared.elapsed();
@@ -255,9 +261,9 @@ impl<F: LinkModel> EmulatorLoop<F> {
                 Some(_) | None => return,
             }
             let Some(Reverse(packet)) = self.heap.pop() else { return };
-            match self.medium.deliver(&packet.taken) {
-                Ok(()) => self.lateness.note(now.saturating_sub(packet.due)),
-                Err(_no_room_or_host_gone) => self.lateness.drop_one(),
+            match self.packet_io.deliver(&packet.sent) {
+                Ok(()) => self.stats.record_delivery(now.saturating_sub(packet.due)),
+                Err(_buffer_full_or_host_gone) => self.stats.record_drop(),
             }
         }
     }

@@ -3,80 +3,82 @@
 use std::fmt;
 use std::time::Duration;
 
-/// Lateness beyond this at the 99th percentile makes a run void.
-const BEARABLE: Duration = Duration::from_millis(5);
+/// A run is invalid if the 99th percentile of lateness exceeds this limit.
+const MAX_P99_LATENESS: Duration = Duration::from_millis(5);
 
-/// Width of a bucket.
-const STEP: Duration = Duration::from_micros(10);
+/// Width of a histogram bucket.
+const BUCKET_WIDTH: Duration = Duration::from_micros(10);
 
-/// Buckets: up to 100 ms, and one for all above.
+/// Number of buckets: enough for 100 ms, plus one for all larger values.
 const BUCKETS: usize = 10_001;
 
 /// Packet counts and delivery lateness of an emulator.
 #[derive(Clone, Debug)]
 pub struct EmulatorStats {
-    /// Packets by how many [`STEP`]s late they were.
-    late: Vec<u64>,
+    /// Packet counts by lateness, in buckets of [`BUCKET_WIDTH`].
+    histogram: Vec<u64>,
     delivered: u64,
     dropped: u64,
-    is_urgent: bool,
+    is_real_time: bool,
 }
 
 impl EmulatorStats {
     pub(crate) fn new() -> Self {
-        Self { late: vec![0; BUCKETS], delivered: 0, dropped: 0, is_urgent: false }
+        Self { histogram: vec![0; BUCKETS], delivered: 0, dropped: 0, is_real_time: false }
     }
 
-    pub(crate) fn note(&mut self, late: Duration) {
-        let bucket = usize::try_from(late.as_micros() / STEP.as_micros()).unwrap_or(BUCKETS).min(BUCKETS - 1);
-        if let Some(count) = self.late.get_mut(bucket) {
+    pub(crate) fn record_delivery(&mut self, late: Duration) {
+        let bucket =
+            usize::try_from(late.as_micros() / BUCKET_WIDTH.as_micros()).unwrap_or(BUCKETS).min(BUCKETS - 1);
+        if let Some(count) = self.histogram.get_mut(bucket) {
             *count += 1;
         }
         self.delivered += 1;
     }
 
-    pub(crate) const fn drop_one(&mut self) {
+    pub(crate) const fn record_drop(&mut self) {
         self.dropped += 1;
     }
 
-    pub(crate) const fn set_urgent(&mut self, is_urgent: bool) {
-        self.is_urgent = is_urgent;
+    pub(crate) const fn set_real_time(&mut self, is_real_time: bool) {
+        self.is_real_time = is_real_time;
     }
 
     /// Whether the emulator ran at real-time priority.
     #[must_use]
     pub const fn is_urgent(&self) -> bool {
-        self.is_urgent
+        self.is_real_time
     }
 
-    /// Packets delivered.
+    /// The number of packets delivered.
     #[must_use]
     pub const fn delivered(&self) -> u64 {
         self.delivered
     }
 
-    /// Packets dropped for want of room in the emulator or in a host, beside those that a link was to lose.
+    /// The number of packets dropped because the emulator's queue was full or delivery to a host failed. Emulated
+    /// packet loss is not counted.
     #[must_use]
     pub const fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// The lateness that so many of a thousand packets stayed within, rounded up to 10 µs; at most 100 ms.
+    /// The lateness at the quantile `per_mille` / 1,000, rounded up to 10 µs and capped at 100 ms.
     #[must_use]
     pub fn within(&self, per_mille: u64) -> Duration {
-        let wanted = self.delivered.saturating_mul(per_mille).div_ceil(1_000);
+        let rank = self.delivered.saturating_mul(per_mille).div_ceil(1_000);
         let mut seen = 0;
-        let bucket = self.late.iter().position(|count| {
+        let bucket = self.histogram.iter().position(|count| {
             seen += count;
-            seen >= wanted
+            seen >= rank
         });
-        STEP * u32::try_from(bucket.unwrap_or(BUCKETS - 1) + 1).unwrap_or(u32::MAX)
+        BUCKET_WIDTH * u32::try_from(bucket.unwrap_or(BUCKETS - 1) + 1).unwrap_or(u32::MAX)
     }
 
-    /// Whether the machine was too busy for the run to count.
+    /// Whether the machine was too busy for the run's results to be valid.
     #[must_use]
     pub fn is_void(&self) -> bool {
-        self.within(990) > BEARABLE
+        self.within(990) > MAX_P99_LATENESS
     }
 }
 
@@ -90,7 +92,7 @@ impl fmt::Display for EmulatorStats {
             self.within(990),
             self.within(999),
             self.dropped,
-            if self.is_urgent { "real-time" } else { "normal" }
+            if self.is_real_time { "real-time" } else { "normal" }
         )
     }
 }
@@ -100,11 +102,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_is_void_when_one_packet_in_a_hundred_is_late() {
-        let mut lateness = EmulatorStats::new();
-        (0..99).for_each(|_packet| lateness.note(Duration::from_micros(35)));
-        assert_eq!((lateness.within(500), lateness.is_void()), (Duration::from_micros(40), false));
-        (0..2).for_each(|_packet| lateness.note(Duration::from_secs(1)));
-        assert!(lateness.is_void(), "{lateness}");
+    fn a_run_is_invalid_when_one_packet_in_a_hundred_is_late() {
+        let mut stats = EmulatorStats::new();
+        (0..99).for_each(|_packet| stats.record_delivery(Duration::from_micros(35)));
+        assert_eq!((stats.within(500), stats.is_void()), (Duration::from_micros(40), false));
+        (0..2).for_each(|_packet| stats.record_delivery(Duration::from_secs(1)));
+        assert!(stats.is_void(), "{stats}");
     }
 }

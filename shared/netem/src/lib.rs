@@ -1,7 +1,7 @@
 //! A network emulator for real processes: one thread delays, drops, duplicates or holds every packet between two hosts.
 //!
 //! Packets come from a [`PacketIo`]. This package relays sockets on the loopback device, which needs no privilege and is what
-//! `portolan up --wan` uses. The simulator adds a medium of TUN devices. [`EmulatorStats`] reports how far behind schedule
+//! `portolan up --wan` uses. The simulator adds an implementation over TUN devices. [`EmulatorStats`] reports how far behind schedule
 //! packets were delivered, so that a run on an overloaded machine can be discarded.
 
 mod emulator;
@@ -26,7 +26,7 @@ pub enum NetemError {
         /// The operating system's error.
         source: std::io::Error,
     },
-    /// The emulator's thread ended.
+    /// The emulator's thread ended before it was stopped.
     #[error("the link emulator's thread ended early")]
     Ended,
 }

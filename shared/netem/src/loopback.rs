@@ -1,6 +1,6 @@
 //! Hosts without namespaces, for unprivileged users. Each host is a pair of loopback addresses. A process binds its
-//! host's private address (`seat`) and is reached at the public one (`face`), where the emulator accepts datagrams and
-//! streams and forwards them to the private address.
+//! host's private address and is reached at the public one, where the emulator accepts datagrams and streams and
+//! forwards them to the private address.
 //!
 //! Datagrams cross the emulated links as packets. Streams use the kernel's TCP up to the public address, so packet loss
 //! shows as delay, and connecting to a port without a listener shows as a closed connection. A stream from a process
@@ -13,77 +13,78 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 use crate::NetemError;
 use crate::medium::{PacketIo, SentPacket};
 
-/// Most hosts: those of one byte.
-const MOST: usize = 250;
-/// The second byte of faces and seats: of the process's number, six bits are added, and its low byte is the third.
-const FACES: u8 = 64;
-const SEATS: u8 = 128;
+/// Maximum number of hosts: a host's number must fit the last byte of its addresses.
+const MAX_HOSTS: usize = 250;
+/// Bases of the second byte of public and private addresses. Six bits of the process id are added to the base, and
+/// the id's low byte is the address's third byte.
+const PUBLIC_BASE: u8 = 64;
+const PRIVATE_BASE: u8 = 128;
 
 /// Loopback addresses for a list of hosts, by index. They differ from the addresses that most other processes choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loopback {
     hosts: usize,
-    number: [u8; 2],
+    pid_bits: [u8; 2],
 }
 
 /// Ports that the emulator forwards to every host.
 #[derive(Clone, Copy, Debug)]
 pub struct ForwardedPorts<'a> {
-    /// The port of datagrams.
+    /// The UDP port.
     pub datagrams: u16,
-    /// Ports of streams.
+    /// The TCP ports.
     pub streams: &'a [u16],
 }
 
 /// A host whose datagrams the emulator forwards.
 #[derive(Clone, Copy, Debug)]
 pub struct RelayedHost {
-    /// Where others reach it; the emulator binds this.
+    /// The address at which other hosts reach this host. The emulator binds it.
     pub face: SocketAddr,
-    /// What it binds itself, at an IP address that no other host has.
+    /// The address that the host itself binds. No other host may have the same IP address.
     pub seat: SocketAddr,
 }
 
 impl Loopback {
-    /// Addresses for so many hosts, 250 at most.
+    /// Chooses addresses for `hosts` hosts, at most 250.
     #[must_use]
     pub fn new(hosts: usize) -> Self {
         let [.., high, low] = std::process::id().to_be_bytes();
-        Self { hosts: hosts.min(MOST), number: [high % 64, low] }
+        Self { hosts: hosts.min(MAX_HOSTS), pid_bits: [high % 64, low] }
     }
 
-    /// How many hosts there are.
+    /// The number of hosts.
     #[must_use]
     pub const fn hosts(self) -> usize {
         self.hosts
     }
 
-    /// Where others reach a host.
+    /// The public address of a host, at which other hosts reach it.
     #[must_use]
     pub fn face(self, host: usize) -> Ipv4Addr {
-        self.at(FACES, host)
+        self.address(PUBLIC_BASE, host)
     }
 
-    /// What a host's processes bind.
+    /// The private address of a host, which its processes bind.
     #[must_use]
     pub fn seat(self, host: usize) -> Ipv4Addr {
-        self.at(SEATS, host)
+        self.address(PRIVATE_BASE, host)
     }
 
-    /// Every host, with its datagrams at `port`.
+    /// The addresses of every host, with UDP port `port`.
     pub(crate) fn relayed(self, port: u16) -> Vec<RelayedHost> {
         let one =
             |host| RelayedHost { face: (self.face(host), port).into(), seat: (self.seat(host), port).into() };
         (0..self.hosts).map(one).collect()
     }
 
-    /// Whose seat an address is.
-    pub(crate) fn seated(self, address: IpAddr) -> Option<usize> {
+    /// The index of the host that has this private address.
+    pub(crate) fn host_index(self, address: IpAddr) -> Option<usize> {
         (0..self.hosts).find(|host| IpAddr::from(self.seat(*host)) == address)
     }
 
-    fn at(self, kind: u8, host: usize) -> Ipv4Addr {
-        let [high, low] = self.number;
+    fn address(self, kind: u8, host: usize) -> Ipv4Addr {
+        let [high, low] = self.pid_bits;
         Ipv4Addr::new(127, kind + high, low, u8::try_from(host + 1).unwrap_or(u8::MAX))
     }
 }
@@ -91,7 +92,7 @@ impl Loopback {
 /// The UDP sockets at the public addresses of all hosts.
 #[derive(Debug)]
 pub(crate) struct DatagramSockets {
-    seats: Vec<SocketAddr>,
+    private_addrs: Vec<SocketAddr>,
     sockets: Vec<UdpSocket>,
 }
 
@@ -105,7 +106,7 @@ impl DatagramSockets {
             bound.map_err(NetemError::kernel(format!("binding {at}")))
         };
         let sockets = hosts.iter().map(|host| bind(host.face)).collect::<Result<_, _>>()?;
-        Ok(Self { seats: hosts.iter().map(|host| host.seat).collect(), sockets })
+        Ok(Self { private_addrs: hosts.iter().map(|host| host.seat).collect(), sockets })
     }
 }
 
@@ -116,19 +117,20 @@ impl PacketIo for DatagramSockets {
 
     fn take(&self, device: usize, buffer: &mut [u8]) -> Option<Option<SentPacket>> {
         let (len, source) = match self.sockets.get(device)?.recv_from(buffer) {
-            Ok(taken) => taken,
-            // Somebody whom a datagram was carried on to has gone: the kernel says so once.
+            Ok(received) => received,
+            // The destination of an earlier forwarded datagram has closed its socket. The kernel reports that once.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Some(None),
             Err(_none) => return None,
         };
         let bytes = buffer.get(..len).unwrap_or_default().into();
-        let from = self.seats.iter().position(|seat| seat.ip() == source.ip());
+        let from = self.private_addrs.iter().position(|address| address.ip() == source.ip());
         Some(from.map(|from| SentPacket { from, to: device, is_datagram: true, bytes }))
     }
 
     fn deliver(&self, packet: &SentPacket) -> io::Result<()> {
         let socket = self.sockets.get(packet.from).ok_or(io::ErrorKind::NotConnected)?;
-        socket.send_to(&packet.bytes, self.seats.get(packet.to).ok_or(io::ErrorKind::NotConnected)?)?;
+        socket
+            .send_to(&packet.bytes, self.private_addrs.get(packet.to).ok_or(io::ErrorKind::NotConnected)?)?;
         Ok(())
     }
 }
@@ -138,13 +140,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_host_has_a_face_and_a_seat_of_its_own() {
+    fn every_host_has_distinct_public_and_private_addresses() {
         let loopback = Loopback::new(40);
         let addresses = (0..40).flat_map(|host| [loopback.face(host), loopback.seat(host)]);
         let different: std::collections::BTreeSet<_> = addresses.collect();
         assert_eq!(different.len(), 80);
         assert!(different.iter().all(Ipv4Addr::is_loopback));
-        assert_eq!(loopback.seated(loopback.seat(7).into()), Some(7));
-        assert_eq!(loopback.seated(loopback.face(7).into()), None);
+        assert_eq!(loopback.host_index(loopback.seat(7).into()), Some(7));
+        assert_eq!(loopback.host_index(loopback.face(7).into()), None);
     }
 }

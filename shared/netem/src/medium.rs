@@ -6,27 +6,28 @@ use std::os::fd::BorrowedFd;
 /// A packet that a host sent.
 #[derive(Clone, Debug)]
 pub struct SentPacket {
-    /// The place of the host that sent it.
+    /// Index of the sending host.
     pub from: usize,
-    /// The place of the host it goes to.
+    /// Index of the destination host.
     pub to: usize,
-    /// Whether it is UDP.
+    /// Whether the packet is UDP.
     pub is_datagram: bool,
-    /// All of it.
+    /// The packet's contents.
     pub bytes: Box<[u8]>,
 }
 
 /// Reads packets from hosts and delivers packets to them.
 pub trait PacketIo: Send + 'static {
-    /// What can be read, a descriptor that does not block for each host.
+    /// One non-blocking descriptor for each host, which the emulator polls for packets.
     fn devices(&self) -> Vec<BorrowedFd<'_>>;
 
-    /// Takes one packet from a device; `None` when it has no more, `Some(None)` for one that goes nowhere.
+    /// Reads one packet from a device. Returns `None` when the device has no more, and `Some(None)` for a packet that
+    /// cannot be routed.
     fn take(&self, device: usize, buffer: &mut [u8]) -> Option<Option<SentPacket>>;
 
-    /// Hands a packet to the host it goes to.
+    /// Delivers a packet to its destination host.
     ///
     /// # Errors
-    /// The kernel's: no room, or the host is gone.
+    /// The kernel's error when a buffer is full or the host no longer exists.
     fn deliver(&self, packet: &SentPacket) -> io::Result<()>;
 }

@@ -15,28 +15,29 @@ use rustix::event::{Timespec, epoll};
 use crate::emulator::{EmulatorShared, LinkModel, PacketFate};
 use crate::{Loopback, NetemError};
 
-/// Bytes carried as one.
-const PIECE: usize = 16 * 1024;
-/// Pieces of one direction that may be under way; the sender waits for more.
-const UNDER_WAY: usize = 64;
-/// Streams at a time; more are closed.
-const STREAMS: usize = 512;
-/// What a link lost comes after this.
-const AGAIN: Duration = Duration::from_millis(200);
-/// How soon a freed link, the end of the run or of a stream is noticed.
-const LOOK: Duration = Duration::from_millis(20);
-/// What opens a stream counts as so many bytes.
-const OPENING: usize = 40;
+/// Maximum size of a forwarded chunk, in bytes.
+const MAX_CHUNK_BYTES: usize = 16 * 1024;
+/// Maximum number of queued chunks in one direction; the sender blocks beyond it.
+const MAX_QUEUED_CHUNKS: usize = 64;
+/// Maximum number of concurrent streams; further ones are closed.
+const MAX_STREAMS: usize = 512;
+/// Delay before a chunk that the link lost is sent again.
+const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
+/// Interval between checks for a restored link, a stop request or the end of a stream.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Size in bytes that the link model is given for opening a stream, and the minimum for any chunk.
+const MIN_PACKET_BYTES: usize = 40;
 
 /// A listener at a host's public address, and the address to which it forwards.
 #[derive(Debug)]
 struct HostListener {
     listener: TcpListener,
     host: usize,
-    seat: SocketAddr,
+    private_addr: SocketAddr,
 }
 
-/// The thread that accepts, and all that carry.
+/// Binds `ports` at every host's public address and starts the thread that accepts streams. That thread starts the
+/// forwarding threads.
 pub(crate) fn serve<F: LinkModel>(
     loopback: Loopback,
     ports: &[u16],
@@ -44,7 +45,7 @@ pub(crate) fn serve<F: LinkModel>(
 ) -> Result<JoinHandle<()>, NetemError> {
     let poll = epoll::create(epoll::CreateFlags::CLOEXEC);
     let poll = poll.map_err(|error| NetemError::kernel("polling listeners")(error.into()))?;
-    let mut doors = Vec::new();
+    let mut listeners = Vec::new();
     for (host, port) in (0..loopback.hosts()).flat_map(|host| ports.iter().map(move |port| (host, *port))) {
         let at = SocketAddr::from((loopback.face(host), port));
         let bound = TcpListener::bind(at).and_then(|listener| {
@@ -52,51 +53,54 @@ pub(crate) fn serve<F: LinkModel>(
             Ok(listener)
         });
         let listener = bound.map_err(NetemError::kernel(format!("listening at {at}")))?;
-        let data = epoll::EventData::new_u64(doors.len() as u64);
+        let data = epoll::EventData::new_u64(listeners.len() as u64);
         epoll::add(&poll, &listener, data, epoll::EventFlags::IN)
             .map_err(|error| NetemError::kernel("polling a listener")(error.into()))?;
-        doors.push(HostListener { listener, host, seat: (loopback.seat(host), port).into() });
+        listeners.push(HostListener { listener, host, private_addr: (loopback.seat(host), port).into() });
     }
     let shared = Arc::clone(shared);
     let thread = thread::Builder::new().name("streams".to_owned());
     thread
-        .spawn(move || accept(loopback, &poll, &doors, &shared))
+        .spawn(move || accept(loopback, &poll, &listeners, &shared))
         .map_err(NetemError::kernel("starting a thread"))
 }
 
 fn accept<F: LinkModel>(
     loopback: Loopback,
     poll: &OwnedFd,
-    doors: &[HostListener],
+    listeners: &[HostListener],
     shared: &Arc<EmulatorShared<F>>,
 ) {
     let open = Arc::new(AtomicUsize::new(0));
-    let mut events = Vec::with_capacity(doors.len());
-    let wait = Timespec::try_from(LOOK).unwrap_or_default();
+    let mut events = Vec::with_capacity(listeners.len());
+    let wait = Timespec::try_from(POLL_INTERVAL).unwrap_or_default();
     while !shared.is_stopping() {
         events.clear();
-        // An interrupted wait is a wait that ended early.
+        // An interrupted wait is treated as an early timeout.
         let _interrupted = epoll::wait(poll, rustix::buffer::spare_capacity(&mut events), Some(&wait));
         for event in &events {
-            let Some(door) = usize::try_from(event.data.u64()).ok().and_then(|at| doors.get(at)) else {
+            let Some(entry) = usize::try_from(event.data.u64()).ok().and_then(|at| listeners.get(at)) else {
                 continue;
             };
-            while let Ok((stream, source)) = door.listener.accept() {
-                if open.load(Ordering::Relaxed) >= STREAMS {
+            while let Ok((stream, source)) = entry.listener.accept() {
+                if open.load(Ordering::Relaxed) >= MAX_STREAMS {
                     continue;
                 }
-                let from = loopback.seated(source.ip());
-                let link =
-                    StreamLink { from: from.unwrap_or(door.host), to: door.host, shared: Arc::clone(shared) };
-                let (seat, open) = (door.seat, Arc::clone(&open));
+                let from = loopback.host_index(source.ip());
+                let link = StreamLink {
+                    from: from.unwrap_or(entry.host),
+                    to: entry.host,
+                    shared: Arc::clone(shared),
+                };
+                let (private_addr, open) = (entry.private_addr, Arc::clone(&open));
                 open.fetch_add(1, Ordering::Relaxed);
-                let counted = StreamCountGuard(open);
+                let guard = StreamCountGuard(open);
                 let thread = thread::Builder::new().name("stream".to_owned());
-                // Without a thread the stream is closed.
+                // If no thread can be started, the stream is closed.
                 drop(thread.spawn(move || {
-                    let _counted = counted;
-                    // A stream that breaks is closed on both sides.
-                    let _broken = carry(stream, seat, &link);
+                    let _guard = guard;
+                    // After an error, both connections are closed.
+                    let _broken = forward(stream, private_addr, &link);
                 }));
             }
         }
@@ -112,7 +116,7 @@ impl Drop for StreamCountGuard {
     }
 }
 
-/// A directed link that carries streams.
+/// One direction of an emulated link, as streams use it.
 struct StreamLink<F> {
     from: usize,
     to: usize,
@@ -120,19 +124,20 @@ struct StreamLink<F> {
 }
 
 impl<F: LinkModel> StreamLink<F> {
-    fn back(&self) -> Self {
+    fn reversed(&self) -> Self {
         Self { from: self.to, to: self.from, shared: Arc::clone(&self.shared) }
     }
 
-    /// When what is sent now arrives; `None` when the run ends before.
+    /// The arrival time of `bytes` bytes sent now; `None` if the emulator stops first. Blocks while the link loses or
+    /// holds them.
     fn arrival(&self, bytes: usize) -> Option<Duration> {
         while !self.shared.is_stopping() {
             let now = self.shared.elapsed();
-            let fate = self.shared.fates().fate(self.from, self.to, bytes, false, now);
+            let fate = self.shared.link_model().fate(self.from, self.to, bytes, false, now);
             match fate {
                 PacketFate::Arrives(due) | PacketFate::Twice(due, _) => return Some(due),
-                PacketFate::Lost => thread::sleep(AGAIN),
-                PacketFate::Held => thread::sleep(LOOK),
+                PacketFate::Lost => thread::sleep(RETRANSMIT_DELAY),
+                PacketFate::Held => thread::sleep(POLL_INTERVAL),
             }
         }
         None
@@ -143,21 +148,25 @@ impl<F: LinkModel> StreamLink<F> {
     }
 }
 
-/// Connects to the seat and carries both directions until both have ended.
-fn carry<F: LinkModel>(stream: TcpStream, seat: SocketAddr, link: &StreamLink<F>) -> io::Result<()> {
+/// Connects to the destination's private address and forwards both directions until both have ended.
+fn forward<F: LinkModel>(
+    stream: TcpStream,
+    private_addr: SocketAddr,
+    link: &StreamLink<F>,
+) -> io::Result<()> {
     stream.set_nonblocking(false)?;
-    let Some(due) = link.arrival(OPENING) else { return Ok(()) };
+    let Some(due) = link.arrival(MIN_PACKET_BYTES) else { return Ok(()) };
     link.wait_until(due);
-    let seated = TcpStream::connect(seat)?;
-    for end in [&stream, &seated] {
+    let destination = TcpStream::connect(private_addr)?;
+    for end in [&stream, &destination] {
         end.set_nodelay(true)?;
-        end.set_read_timeout(Some(LOOK))?;
+        end.set_read_timeout(Some(POLL_INTERVAL))?;
     }
-    let back = link.back();
+    let reverse = link.reversed();
     thread::scope(|scope| {
-        for (link, source, sink) in [(link, &stream, &seated), (&back, &seated, &stream)] {
-            let (pieces, arriving) = mpsc::sync_channel(UNDER_WAY);
-            scope.spawn(move || read(link, source, &pieces));
+        for (link, source, sink) in [(link, &stream, &destination), (&reverse, &destination, &stream)] {
+            let (chunks, arriving) = mpsc::sync_channel(MAX_QUEUED_CHUNKS);
+            scope.spawn(move || read(link, source, &chunks));
             scope.spawn(move || write(link, &arriving, source, sink));
         }
     });
@@ -167,8 +176,8 @@ fn carry<F: LinkModel>(stream: TcpStream, seat: SocketAddr, link: &StreamLink<F>
 /// A chunk of a stream and its arrival time. An empty chunk marks the end of the stream.
 type TimedChunk = (Duration, Vec<u8>);
 
-fn read<F: LinkModel>(link: &StreamLink<F>, mut source: &TcpStream, pieces: &SyncSender<TimedChunk>) {
-    let mut buffer = vec![0; PIECE];
+fn read<F: LinkModel>(link: &StreamLink<F>, mut source: &TcpStream, chunks: &SyncSender<TimedChunk>) {
+    let mut buffer = vec![0; MAX_CHUNK_BYTES];
     while !link.shared.is_stopping() {
         let len = match source.read(&mut buffer) {
             Ok(len) => len,
@@ -177,9 +186,9 @@ fn read<F: LinkModel>(link: &StreamLink<F>, mut source: &TcpStream, pieces: &Syn
             }
             Err(_reset) => 0,
         };
-        let Some(due) = link.arrival(len.max(OPENING)) else { return };
-        let piece = buffer.get(..len).unwrap_or_default().to_vec();
-        if pieces.send((due, piece)).is_err() || len == 0 {
+        let Some(due) = link.arrival(len.max(MIN_PACKET_BYTES)) else { return };
+        let chunk = buffer.get(..len).unwrap_or_default().to_vec();
+        if chunks.send((due, chunk)).is_err() || len == 0 {
             return;
         }
     }
@@ -191,15 +200,15 @@ fn write<F: LinkModel>(
     source: &TcpStream,
     mut sink: &TcpStream,
 ) {
-    // The reader goes when the run ends.
-    while let Ok((due, piece)) = arriving.recv() {
+    // The reading thread drops its sender when the emulator stops.
+    while let Ok((due, chunk)) = arriving.recv() {
         link.wait_until(due);
-        if piece.is_empty() {
-            // An end that is closed already needs no closing.
+        if chunk.is_empty() {
+            // The error is ignored: the socket may be closed already.
             let _closed = sink.shutdown(Shutdown::Write);
             return;
         }
-        if sink.write_all(&piece).is_err() {
+        if sink.write_all(&chunk).is_err() {
             break;
         }
     }
