@@ -6,7 +6,7 @@
     clippy::unwrap_used,
     clippy::print_stdout,
     clippy::panic,
-    reason = "a benchmark: it stops when it cannot set up, and says what it found"
+    reason = "a benchmark panics if its setup fails, and prints its results"
 )]
 
 use std::collections::BTreeMap;

@@ -119,7 +119,7 @@ pub enum BudgetError {
     Busy { budget: BudgetId },
     /// The tenant has too many calls that wait for credit.
     QueueFull {
-        /// The budget that this one would wait for.
+        /// The budget that this call would wait for.
         budget: BudgetId,
     },
     /// The edge has credit, but the journal write that allows spending it took too long.
@@ -278,7 +278,8 @@ impl Budgets {
         let attempt = match self.shared.fast.take(amounts, now) {
             FastPathResult::All(held) => HoldAttempt::Held(held),
             FastPathResult::Low(held) => {
-                // Not worth a wait: the next hold, settlement or tick under these budgets raises them as well.
+                // Skip this if the lock is busy: the next hold, settlement or tick under these budgets also raises
+                // their ceilings.
                 if let Some(mut state) = self.shared.state.try_lock() {
                     state.wallet.raise_ceilings(&held);
                     self.unlock(state);
@@ -379,7 +380,7 @@ fn budget_status(payer: &PayingBudget, needed: Amount, status: BudgetStatus, now
 #[derive(Debug)]
 enum HoldAttempt {
     Held(WalletHold),
-    /// Unless it waits `for_credit`, it waits only for the journal.
+    /// The call must wait: for credit if `for_credit` is set, otherwise only for the journal.
     Waiting {
         waiting: PendingHold,
         for_credit: bool,

@@ -67,7 +67,7 @@ impl Caller {
         &self.residency
     }
 
-    /// Narrows the residency by the client's location (GEO-3).
+    /// Narrows the residency by the client's location.
     pub(crate) fn with_location(
         self,
         location: ClientLocation,

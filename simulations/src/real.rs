@@ -276,7 +276,7 @@ impl RealRun<'_> {
         let names =
             first.iter().cloned().chain(spares).chain(actors(topology)).chain(["operator".to_owned()]);
         let (machines, directory) = RealMachines::make(self.ground, names)?;
-        let seated = |(place, name): (usize, &String)| Some((name.clone(), machines.seat(place)?));
+        let seated = |(place, name): (usize, &String)| Some((name.clone(), machines.private_addr(place)?));
         let seats: BTreeMap<_, _> = directory.keys().enumerate().filter_map(seated).collect();
         let directory = Arc::new(directory);
         let provisions = NodeProvisioner::new(self.host, root, self.logs)?;

@@ -24,7 +24,7 @@ pub struct NodeRegistry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct EdgeNode {
-    /// The region in its certificate.
+    /// The region in the edge's certificate.
     pub region: RegionName,
     /// Address of its mesh endpoint.
     pub mesh: SocketAddr,

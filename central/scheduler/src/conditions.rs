@@ -50,7 +50,7 @@ pub struct SiteSupply {
 }
 
 /// Rounds a rate to the nearest integer, saturating.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is meant to saturate")]
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast is meant to saturate")]
 pub(crate) fn round(rate: f64) -> u32 {
     rate.round() as u32
 }

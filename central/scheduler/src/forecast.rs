@@ -1,4 +1,4 @@
-//! Forecasts demand from its daily and weekly pattern and from today's deviation from that pattern (PLC-5).
+//! Forecasts demand from its daily and weekly pattern and from today's deviation from that pattern.
 //!
 //! Uses exponential smoothing with two seasons, after Taylor, "Short-term electricity demand forecasting using double
 //! seasonal exponential smoothing" (2003). Some demand has little pattern, so a predicted change is scaled by how well

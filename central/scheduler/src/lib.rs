@@ -1,5 +1,5 @@
 //! The leader's traffic scheduler: decides from reports which regions are down, where calls should go, and where
-//! replicas should run (PLC-2, PLC-3, PLC-5, PLC-6).
+//! replicas should run.
 //!
 //! A [`MeshMonitor`] turns reports into [`MeshConditions`]; a [`Planner`] turns those into a [`RoutingPlan`]. Only the
 //! plan goes into the log: followers never run the solver. [`DemandForecast`] and [`placement`] work on a scale of

@@ -1,4 +1,4 @@
-//! Derives demand, capacity and region failures from the reports that the leader receives (PLC-1, PLC-6).
+//! Derives demand, capacity and region failures from the reports that the leader receives.
 //!
 //! Central losing contact does not mark a region down: edges in other regions must agree. A report cannot raise
 //! capacity above what was placed, and reports for unconfigured pools or classes are dropped. None of this state is

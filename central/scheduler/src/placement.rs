@@ -1,11 +1,14 @@
-//! Decides how many replicas of each model run in each region (PLC-3).
+//! Decides how many replicas of each model run in each region.
 //!
 //! A placement's cost is measured in time: each work token per second pays its round trip and [`CONGESTION`], or
 //! [`UNSERVED_COST`]. GPUs and moves are priced in the same unit, token-microseconds per second. A [`PlacementSearch`]
 //! lowers the cost step by step while its caller has time, and ends in a [`PlacementProposal`]. This module starts and
 //! stops no server.
 
-#![expect(clippy::indexing_slicing, reason = "every index is a model or a region of the one problem")]
+#![expect(
+    clippy::indexing_slicing,
+    reason = "every index is a model or a region of the same problem, so it is in bounds"
+)]
 
 mod cost;
 mod packing;

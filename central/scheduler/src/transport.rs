@@ -5,7 +5,10 @@
 //! flow of a source that may use both. Each sink has a price, and every source's flow goes where cost plus price is
 //! lowest.
 
-#![expect(clippy::indexing_slicing, reason = "every index is a source or a sink of the one problem")]
+#![expect(
+    clippy::indexing_slicing,
+    reason = "every index is a source or a sink of the same problem, so it is in bounds"
+)]
 
 /// Larger than any sum of amounts or costs.
 pub(crate) const INFINITE: i64 = i64::MAX / 4;

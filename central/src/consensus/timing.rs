@@ -4,7 +4,7 @@
 //! interval must exceed the slowest round trip by a margin, and drift must be detected ([`RaftTiming::classify_rtt`]).
 //!
 //! A silent leader is replaced after the lease, during which its followers refuse to vote. A follower starts an
-//! election after missing three heartbeats. Because of pre-vote, the leader is deposed only if a majority missed them.
+//! election once the lease has passed. Because of pre-vote, the leader is deposed only if a majority lost contact.
 //! Members may use different timing: safety does not depend on it.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The leader latches targets until an operator returns them, if the model's configuration requests it (RES-7):
+//! The leader latches targets until an operator returns them, if the model's configuration requests it:
 //! replicas that edges have given up on, sites that overbill, and regions that are down.
 
 use std::collections::BTreeMap;

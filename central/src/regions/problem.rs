@@ -1,5 +1,4 @@
-//! Builds the placement problem from the GPUs that edges report, the replicas on them, and the coming hour's demand
-//! (PLC-3, PLC-5).
+//! Builds the placement problem from the GPUs that edges report, the replicas on them, and the coming hour's demand.
 //!
 //! A region that is down or drained by an order is excluded: others take its demand, and its replicas are left running
 //! for its return.

@@ -1,4 +1,4 @@
-//! The gates that keep a mesh of two releases at a format level that all of its nodes can read.
+//! Tests of the checks that keep a mesh of two releases at a format level that all of its nodes can read.
 
 use base::Only;
 use central::api;

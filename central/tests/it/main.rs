@@ -1,6 +1,6 @@
 //! Tests one central node over loopback, through its edge and admin interfaces.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 mod configuration;
 mod levels;

@@ -1,6 +1,6 @@
 //! Measures receipts per second into a file-backed store, in batches like those of a busy node.
 
-#![expect(clippy::unwrap_used, reason = "a benchmark that fails to set up shall stop")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics if its setup fails")]
 
 use std::sync::Arc;
 

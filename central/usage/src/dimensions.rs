@@ -25,7 +25,7 @@ pub enum Dimension {
     Scenario,
     /// The model that served the call, or the requested name if none was tried.
     Model,
-    /// The provider, when central served it.
+    /// The provider, when central served the call.
     Provider,
     /// The provider key that served the call.
     ProviderKey,

@@ -9,7 +9,7 @@
     clippy::disallowed_methods,
     clippy::disallowed_types,
     clippy::panic,
-    reason = "a benchmark: it stops when it cannot set up, says what it found, and measures real time"
+    reason = "a benchmark panics if its setup fails, prints its results and measures real time"
 )]
 
 use std::collections::BTreeMap;

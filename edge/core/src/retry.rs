@@ -1,11 +1,11 @@
-//! Retry policy: whether and when a failed attempt is followed by another (RES-3).
+//! Retry policy: whether and when a failed attempt is followed by another.
 //!
 //! - Nothing is retried once a byte of the response has reached the client.
 //! - An attempt that never reached an upstream (no connection, broken link) fails over immediately, up to
 //!   [`MAX_ATTEMPTS`] attempts.
 //! - After a 429, a 5xx or a timeout from an upstream, at most [`MAX_UPSTREAM_RETRIES`] retries follow. Another target
 //!   is tried immediately, since a backoff protects only the upstream that failed. The same target is retried only for
-//!   429 and 503, after a backoff.
+//!   429, 503 and connection failures, after a backoff.
 //! - Any other 4xx is the client's error and is final.
 //! - A node that does not know the model gets one retry after a backoff, because configuration does not reach all nodes
 //!   at once.
@@ -20,10 +20,10 @@ use base::{Code, Elsewhere, Mono};
 /// Maximum attempts per call, including the first.
 pub const MAX_ATTEMPTS: u16 = 6;
 
-/// Maximum retries after attempts that an upstream may have started to process (RES-3).
+/// Maximum retries after attempts that an upstream may have started to process.
 pub const MAX_UPSTREAM_RETRIES: u16 = 2;
 
-/// Initial backoff before retrying the same target (RES-3); doubles with each attempt.
+/// Initial backoff before retrying the same target; doubles with each attempt.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(300);
 
 /// The longest backoff or `Retry-After` that is worth keeping a client waiting for.

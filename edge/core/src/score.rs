@@ -1,4 +1,4 @@
-//! Orders the models of a scored group for one call (RTE-6).
+//! Orders the models of a scored group for one call.
 //!
 //! Each term ranges from 0 to 1 (best), and the score is their weighted mean. The first model is chosen at random among
 //! those within [`SCORE_MARGIN`] of the best, so that edges with the same data do not all pick the same model. The

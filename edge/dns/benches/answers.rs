@@ -2,7 +2,12 @@
 //!
 //! Uses twelve regions, clients from all over IPv4, and the databases given as arguments or else a synthetic one.
 
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, clippy::print_stdout, reason = "a measurement")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::print_stdout,
+    reason = "a benchmark panics on failure and prints its results"
+)]
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
@@ -65,7 +70,7 @@ fn handler(host: &Host, config: &DnsConfig, file: &[u8], queries: &[Vec<u8>]) {
 }
 
 /// The client never sleeps, because waking it would cost the server time that a remote client would not.
-#[expect(clippy::disallowed_methods, reason = "the asker stands outside of every node")]
+#[expect(clippy::disallowed_methods, reason = "the benchmark's client runs outside any node")]
 fn loopback(host: &Host, server: SocketAddr, queries: &[Vec<u8>]) {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     socket.connect(server).unwrap();

@@ -67,7 +67,7 @@ impl Hold {
         self.renew(amounts).await
     }
 
-    /// The credit that it holds; `None` once it is settled.
+    /// The held credit; `None` once the hold is settled.
     pub(crate) const fn held(&self) -> Option<&WalletHold> {
         self.held.as_ref()
     }
@@ -136,7 +136,7 @@ impl BudgetsState {
 pub(super) struct PendingHold {
     budgets: Budgets,
     id: WaitId,
-    /// The time of its next review.
+    /// The time of the call's next review.
     until: Mono,
     decision: Option<oneshot::Receiver<Result<WalletHold, HoldRejection>>>,
 }

@@ -156,7 +156,7 @@ async fn a_full_disk_stops_strict_calls_until_it_has_room_again() {
     let world = World::on(host, dir.path(), 100).await;
     let (hold, ()) = tokio::join!(world.hold(10), world.exchange());
     full.store(true, Ordering::Relaxed);
-    // Its receipt claims the spool's first segment, for which there is no room.
+    // The hold's receipt needs the spool's first segment, for which the disk has no space.
     drop(hold.unwrap().settle(receipt(1), &[(BUDGET, Amount(7))]));
     world.settled().await;
     assert_eq!(world.hold(10).await.unwrap_err(), BudgetError::StorageFull);

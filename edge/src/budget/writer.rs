@@ -106,7 +106,7 @@ async fn write_journal(
             let image = budgets.shared.state.lock().wallet.journal_snapshot();
             match journal.rewrite(last, &image).await {
                 Ok(()) => {}
-                // Tried again after the next write.
+                // The operation is retried after the next write.
                 Err(error) if error.is_full() => {}
                 Err(error) => return Err(error),
             }

@@ -28,7 +28,7 @@ pub struct PlacementConfig {
     pub driver: PlacementDriver,
 }
 
-/// The mechanism that starts and stops replicas (PLC-4).
+/// The mechanism that starts and stops replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlacementDriver {
     /// Programs on this machine.

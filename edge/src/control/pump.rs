@@ -82,7 +82,7 @@ async fn write(host: &Host, session: &ControlSession, sender: &mut FrameSender) 
         }
         if session.has_left() {
             sender.finish()?;
-            // Central reads to the end or is gone; either way nothing more can be done.
+            // The result is ignored: central either reads to the end or has disconnected, and nothing more can be done.
             let _acknowledged = host.timeout(CLOSE_TIMEOUT, sender.stopped()).await;
             return Ok(());
         }

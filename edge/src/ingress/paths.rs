@@ -33,7 +33,7 @@ pub(crate) enum PathMatch {
     Endpoint(Endpoint),
     /// The list of models.
     Models,
-    /// One entry of that list.
+    /// One entry of the model list.
     Model(String),
     /// Liveness check.
     Health,

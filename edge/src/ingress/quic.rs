@@ -309,7 +309,7 @@ impl<B: Buf> quic::SendStream<B> for H3SendStream<B> {
     }
 }
 
-#[expect(clippy::expect_used, reason = "both number streams in 62 bits (RFC 9000 §2.1)")]
+#[expect(clippy::expect_used, reason = "both types hold 62-bit stream ids (RFC 9000 §2.1)")]
 fn stream_id(id: quinn::StreamId) -> StreamId {
     StreamId::try_from(u64::from(id)).expect("62 bits")
 }

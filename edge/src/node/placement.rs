@@ -1,4 +1,4 @@
-//! Carries out central's placement plan in this region (PLC-4, PLC-7).
+//! Carries out central's placement plan in this region.
 //!
 //! `run_replica` is a replica's whole lifecycle: the driver starts it, it serves warm-up inferences, and central lists
 //! it. Later central unlists it, its last call at any edge of the region ends, and the driver stops it. `roster`

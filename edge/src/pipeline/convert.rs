@@ -233,7 +233,7 @@ impl ParsedCall {
         }
     }
 
-    /// The fields that affect its price.
+    /// The fields that affect the request's price.
     fn priced(&self) -> &PricedFields {
         self.foreign.as_ref().map_or(&self.scanned.priced, ForeignCall::priced)
     }

@@ -1,4 +1,4 @@
-//! Fallbacks for a call whose targets have all failed (RES-6): a cached response to the same request, else the route's
+//! Fallbacks for a call whose targets have all failed: a cached response to the same request, else the route's
 //! fallback model (`last_resort`), else the error.
 //!
 //! A route opts into each. Admission considers only the regular targets; the fallback model is routed and its budgets

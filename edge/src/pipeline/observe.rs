@@ -85,7 +85,7 @@ pub(crate) struct RequestDetails {
     pub(crate) bytes_in: u64,
     /// Hash of the path and body, if the call has an idempotency key or its route caches responses.
     pub(crate) fingerprint: Option<ShortDigest>,
-    /// The budget that refused it.
+    /// The budget that refused the call.
     pub(crate) budget: Option<Name>,
     /// The limit that refused it.
     pub(crate) limit: Option<String>,

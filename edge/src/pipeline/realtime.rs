@@ -39,7 +39,7 @@ struct RealtimeRelay {
     session: RealtimeSession,
     /// An event for the server; nothing more is read from the client until it is sent.
     unsent: Option<Bytes>,
-    /// Whether the budgets hold for another response.
+    /// Whether credit is held for another response.
     is_held: bool,
     /// The error that ended the session, if any.
     code: Option<Code>,

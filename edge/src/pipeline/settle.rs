@@ -104,7 +104,7 @@ pub(crate) struct OpenCall {
     meter: Option<CostMeter>,
     /// The response's text so far, if it is text.
     output: Option<OutputText>,
-    /// When its progress is next recorded in the intent log.
+    /// The time at which the call's progress is next recorded in the intent log.
     progress_due: Mono,
     /// Whether the upstream finished its response after the client had disconnected.
     finished_after_leaving: bool,

@@ -1,5 +1,4 @@
-//! Detects sites that repeatedly report more tokens than calls can have used, so that the model can be latched there
-//! (RES-7).
+//! Detects sites that repeatedly report more tokens than calls can have used, so that the model can be latched there.
 //!
 //! One tenant can make a provider read more than was sent, through that provider's own tools. An alarm therefore needs
 //! calls of two tenants, unless the mesh has only one.
@@ -43,7 +42,7 @@ impl RegionSteering {
             .filter(|model| model.serving.latch_on.contains(&LatchAlarm::Overbilling))?;
         let operation =
             receipt.operation.filter(|_| !receipt.estimated && receipt.usage.input > Tokens(0))?;
-        // Servers count a few tokens of their own, and round.
+        // Allow a margin, because servers add a few tokens of their own and round their counts.
         let exceeds = |billed: Tokens, most: Option<Tokens>| {
             most.is_some_and(|Tokens(most)| billed.0 > most.saturating_add(most / 10).saturating_add(16))
         };

@@ -1,4 +1,4 @@
-//! A snapshot compiled from its predecessor against one compiled from nothing.
+//! Compares a snapshot compiled from its predecessor with one compiled from scratch.
 
 use base::{Amount, BudgetId, TenantName, Unit};
 use proptest::prelude::*;

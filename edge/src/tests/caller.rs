@@ -226,7 +226,7 @@ impl TestClient {
     /// Sends bytes on a fresh cleartext connection and reads until the node closes it, which it must `within` a time.
     pub(super) async fn raw(&self, bytes: &[u8], within: Duration) -> String {
         let mut stream = self.stream(Transport::Plain1).await;
-        // The node may close before it has them all.
+        // The node may close the connection before all bytes are written.
         drop(stream.write_all(bytes).await);
         let mut read = Vec::new();
         // The node may close or reset; only the bytes before that matter.

@@ -203,7 +203,7 @@ async fn change(world: &TestEdge, how: impl FnOnce(&mut Catalog)) {
     world.install(2, catalog).await;
 }
 
-/// A strict budget of so many nano-dollars.
+/// A strict budget with the given limit in nano-dollars.
 async fn limit(world: &TestEdge, scope: BudgetScope, most: u64) -> runtime::AbortOnDrop<()> {
     fund(world, Budget { scope, limit: Amount(most), ..fixtures::budget("some", Unit::NanoUsd) }).await
 }

@@ -121,7 +121,7 @@ async fn headers_beyond_the_limit_are_refused_with_a_code_over_every_version() {
             let name = format!("x-{number}").parse::<header::HeaderName>().unwrap();
             request.headers_mut().insert(name, "a".repeat(20).parse().unwrap());
         }
-        // hyper takes 100 over HTTP/1.1.
+        // hyper accepts 100 headers over HTTP/1.1.
         if !matches!(over, Transport::Plain1 | Transport::Secure1) {
             assert_eq!(caller.over(over, request).await.error().0, 431, "{over:?}: many small ones");
         }
@@ -221,11 +221,11 @@ async fn a_connection_carries_as_many_calls_at_once_as_it_may_and_the_next_waits
     server.open(0).await;
 }
 
-/// Two calls are with the server, the third is not, until one of the two has ended.
+/// Checks that two calls reach the server, and the third only after one of them has ended.
 async fn two_and_then_the_third(world: &TestEdge, server: &MockServer, end_one: impl FnOnce()) {
     server.open(2).await;
     let before = server.asked().len();
-    // Long enough for the third: another connection's whole call.
+    // A complete call on another connection takes long enough for the third call to arrive, were it not blocked.
     server.does(Behaviour::Complete);
     assert_eq!(world.caller().chat(CHAT).await.status, 200);
     assert_eq!(server.asked().len(), before + 1);

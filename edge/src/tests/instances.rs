@@ -135,7 +135,7 @@ async fn batch_work_yields_to_whoever_waits_for_an_answer_and_a_key_may_be_for_b
     assert!(page.contains(counted), "{page}");
 }
 
-/// Waits until so many calls wait for a server.
+/// Waits until the given number of calls are queued for a server.
 pub(super) async fn waiting(world: &TestEdge, priority: &str, many: u32) {
     let line = format!("portolan_queue_depth{{queue=\"server\",priority=\"{priority}\"}} {many}\n");
     let seen = async {

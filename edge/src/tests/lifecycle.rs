@@ -30,7 +30,7 @@ async fn a_caller_that_leaves_before_the_head_cancels_its_call_over_every_versio
     }
     let (mut stream, connection) = caller.begin_http3(caller.post("/v1/chat/completions", CHAT)).await;
     server.open(1).await;
-    // Only the stream is given up; the connection stays.
+    // Cancel only the stream; the connection stays open.
     stream.stop_sending(h3::error::Code::H3_REQUEST_CANCELLED);
     gone(&world, &server).await;
     drop((stream, connection));
@@ -59,7 +59,7 @@ async fn a_caller_that_leaves_mid_stream_cancels_the_upstream() {
     stream.recv_data().await.unwrap().unwrap();
     stream.stop_sending(h3::error::Code::H3_REQUEST_CANCELLED);
     gone(&world, &server).await;
-    // With its whole connection.
+    // Next, the client closes its whole connection.
     drop((stream, connection));
     let (mut stream, connection) = caller.begin_http3(caller.post("/v1/chat/completions", STREAM)).await;
     stream.recv_response().await.unwrap();
@@ -135,7 +135,7 @@ async fn a_drain_ends_no_stream_takes_nothing_new_and_says_so() {
     }
     assert_eq!(edge.limiter.lock().in_progress().0, 3, "calls in progress go on");
     assert!(!drained.is_finished());
-    // A request that had begun to come in is answered.
+    // A partly received request still gets a response.
     asking.write_all(b"\r\n").await.unwrap();
     let mut told = String::new();
     asking.read_to_string(&mut told).await.unwrap();

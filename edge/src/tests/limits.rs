@@ -122,13 +122,13 @@ async fn a_higher_limit_lets_those_pass_who_wait() {
     assert_eq!(next.await.unwrap(), 200);
 }
 
-/// A call that asks for a stream, and its status.
+/// Sends a streaming request and returns its status.
 fn streams(world: &TestEdge) -> runtime::Task<u16> {
     let caller = world.caller();
     world.host.spawn("stream", async move { caller.chat(STREAM).await.status.as_u16() })
 }
 
-/// Waits until so many calls wait under limits.
+/// Waits until the given number of calls are queued at limiters.
 async fn waiting(world: &TestEdge, many: u32) {
     let line = format!("portolan_queue_depth{{queue=\"limit\",priority=\"interactive\"}} {many}\n");
     let seen = async {
@@ -288,7 +288,7 @@ fn refused(answer: &TestResponse, level: LimitLevel, code: &str) {
     assert_eq!(answer.headers["retry-after"], "1", "{level:?}");
 }
 
-/// Opens a stream and reads its first piece.
+/// Opens a stream and reads its first chunk.
 async fn stream(caller: &TestClient) -> Incoming {
     let mut body =
         caller.open(Transport::Plain1, caller.post("/v1/chat/completions", STREAM)).await.into_body();

@@ -1,4 +1,4 @@
-//! Callers of Anthropic's and of Gemini's API, and a model whose server speaks OpenAI's.
+//! Clients of Anthropic's and Gemini's APIs call a model whose server uses OpenAI's API.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const MESSAGES: &str = "/v1/messages";
 const GENERATE: &str = "/v1beta/models/tiny:generateContent";
 const STREAM: &str = "/v1beta/models/tiny:streamGenerateContent";
 
-/// A stream that ends without saying why.
+/// A stream that ends without a finish reason.
 const BEGUN: &str = "data: {\"id\":\"c1\",\"object\":\"chat.completion.chunk\",\"choices\":[{\"index\":0,\"delta\":{\"content\":\"hel\"}}]}\n\n";
 
 fn message(more: &Value) -> String {
@@ -42,7 +42,7 @@ async fn world(act: Behaviour) -> (MockServer, TestEdge, TestClient) {
     (server, world, caller)
 }
 
-/// The same with a budget that pays, so that calls leave receipts.
+/// Starts a server and an edge with a budget, so that calls produce receipts.
 async fn paid(act: Behaviour) -> (MockServer, TestEdge, TestClient, AbortOnDrop<()>) {
     let server = MockServer::start(&runtime::Host::real(), act).await;
     let limit = Amount(1_000_000);

@@ -188,7 +188,7 @@ impl Pair {
         Self::on(Host::real(), act, adjust).await
     }
 
-    /// A pair whose edge here has this host.
+    /// A pair of edges in which the edge of region `here` runs on the given host.
     pub(super) async fn on(host: Host, act: Behaviour, adjust: impl FnOnce(&mut Catalog)) -> Self {
         let mesh =
             pki::create_authority(&host, &"test".parse().unwrap(), Duration::from_secs(3_600)).unwrap();

@@ -53,7 +53,7 @@ async fn a_caller_that_reads_slowly_is_not_cut() {
         let mut body = caller.open(over, caller.post("/v1/chat/completions", STREAM)).await.into_body();
         let mut read = 0;
         while world.host.now().since(begun) < 3 * stall {
-            // More than what is on the way each time, or the writer would not see that it is read.
+            // Read more than the buffered amount each time; otherwise the writer would see no progress.
             let mut taken = 0;
             while taken < HELD {
                 taken += body.frame().await.expect("it goes on").unwrap().into_data().unwrap().len();

@@ -1,4 +1,4 @@
-//! A call is charged by the price in force when it came, each kind of token at its own rate.
+//! A call is charged by the price in force when it arrived, each kind of token at its own rate.
 
 mod fields;
 

@@ -88,7 +88,7 @@ async fn a_budget_that_cannot_bound_a_call_is_named_in_its_record() {
     let budget = fixtures::budget("acme-money", Unit::NanoUsd);
     let world = TestEdge::start(&server.url, |_, catalog| {
         catalog.budgets.insert(budget.name.clone(), budget.clone());
-        // Without a price nothing bounds what a call costs.
+        // Without a price, a call's cost has no upper bound.
         catalog.models.values_mut().for_each(|model| model.price = None);
     })
     .await;

@@ -24,19 +24,19 @@ pub(super) enum Behaviour {
     Complete,
     /// An event stream of these words, a finish, usage and the end mark.
     Words(&'static [&'static str]),
-    /// These words, then silence.
+    /// Streams these words, then sends nothing more.
     Hang(&'static [&'static str]),
     /// These words; after [`MockServer::go_on`], the connection breaks.
     Break(&'static [&'static str]),
     /// A complete chat completion, after [`MockServer::go_on`].
     Late,
-    /// These events and the end.
+    /// Streams these events, then ends the stream.
     Events(&'static [&'static str]),
     /// The first events; after [`MockServer::go_on`], the second ones and the end.
     Paused(Vec<String>, Vec<String>),
-    /// Events without end, as fast as they are taken.
+    /// Streams events endlessly, as fast as they are read.
     Flood,
-    /// Nothing at all.
+    /// Never responds.
     Silent,
     /// An error of this status and body.
     Fail(u16, &'static str),
@@ -92,17 +92,17 @@ impl MockServer {
         self.state.go_on.send_replace(true);
     }
 
-    /// Bodies it was sent.
+    /// The request bodies received.
     pub(super) fn asked(&self) -> Vec<serde_json::Value> {
         self.state.asked.lock().iter().map(|body| serde_json::from_slice(body).unwrap()).collect()
     }
 
-    /// Bodies it was sent, as they came.
+    /// The request bodies received, unparsed.
     pub(super) fn asked_bytes(&self) -> Vec<Bytes> {
         self.state.asked.lock().clone()
     }
 
-    /// Headers it was sent.
+    /// The request headers received.
     pub(super) fn headers(&self) -> Vec<http::HeaderMap> {
         self.state.headers.lock().clone()
     }
@@ -112,7 +112,7 @@ impl MockServer {
         self.state.flooded.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many of its answers are in progress.
+    /// Waits until exactly `wanted` responses are in progress.
     pub(super) async fn open(&self, wanted: u32) {
         self.state.open.subscribe().wait_for(|open| *open == wanted).await.unwrap();
     }
@@ -228,7 +228,7 @@ fn events(open: OpenResponseGuard, words: &'static [&'static str], ending: Endin
     })
 }
 
-/// An event stream that `produce` makes; the answer is open as long as it is produced.
+/// An event stream written by `produce`. The response counts as open while `produce` runs.
 fn flow<F>(
     open: OpenResponseGuard,
     produce: impl FnOnce(Arc<State>, BodySender) -> F,

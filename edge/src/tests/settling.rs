@@ -1,4 +1,5 @@
-//! The charge is the model server's own count whenever the client closes, and a close, marked estimate without one.
+//! The charge is the model server's own count whenever the client disconnects. Without that count, it is a close
+//! estimate that is marked as estimated.
 
 use base::{NanoUsd, Price, Rates, Tokens, Unit};
 use http_body_util::BodyExt as _;
@@ -168,7 +169,7 @@ async fn close_at(world: &TestEdge, marker: &str) {
     }
 }
 
-/// For each API: the path, the body, and where its answer has usage, input and output.
+/// For each API: the path, the body, and the location of the usage, input and output counts in its response.
 fn requests(stream: bool) -> [(String, String, [&'static str; 3]); 4] {
     let body = |rest: &str| format!(r#"{{"model":"tiny","stream":{stream},{rest}}}"#);
     let options = if stream { r#""stream_options":{"include_usage":true},"# } else { "" };

@@ -27,7 +27,7 @@ async fn five_dollars_serve_twenty_calls_at_once_with_their_full_cap() {
 #[tokio::test]
 async fn calls_that_queue_for_long_or_may_not_queue_share_the_budget_with_lower_caps() {
     for policy in [WhenShort::Auto, WhenShort::LowerCap] {
-        // The first five hold all but 50 cents until a call with a lowered cap has joined them.
+        // The first five calls hold all but 50 cents until a call with a lowered cap has started too.
         let (answers, caps) = burst(53 * DOLLAR / 10, policy, 6, |_waiting| true).await;
         assert!(answers.iter().all(|answer| answer.status == 200), "{policy:?}");
         let lowered = caps.iter().filter(|cap| **cap < 64_000).count();
@@ -69,7 +69,8 @@ async fn a_budget_that_only_queues_never_lowers_a_cap() {
     assert_eq!(world.caller().chat(CHAT).await.error(), (402, "budget_exceeded".to_owned()));
 }
 
-/// Twenty calls at once. The server answers once it has `started` of them and the number of waiting calls is as wanted.
+/// Sends twenty calls at once. The server responds once it has received `started` of them and the number of waiting
+/// calls satisfies the predicate.
 async fn burst(
     limit: u64,
     policy: WhenShort,

@@ -126,7 +126,7 @@ async fn a_model_behind_a_socket_is_whole_only_where_it_says_so() {
     }
 }
 
-/// As a browser does, with the key of RFC 6455 §1.3.
+/// Opens a WebSocket as a browser does, with the sample key of RFC 6455 §1.3.
 async fn connect(stage: &TwoEdgeSetup, path: &str) -> UpgradedSocket {
     let headers = [
         ("connection", "Upgrade"),
@@ -160,7 +160,7 @@ async fn say(socket: &mut UpgradedSocket, event: Value) {
     socket.send(format!("{event:#}").into()).await.unwrap();
 }
 
-/// An event, or the code that the socket is closed with.
+/// Receives the next event, or the socket's close code.
 async fn hear(socket: &mut UpgradedSocket) -> Value {
     loop {
         match soon(socket.next()).await.unwrap().unwrap() {

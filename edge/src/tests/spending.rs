@@ -1,4 +1,4 @@
-//! A stream that would cost more than its strict budgets hold is ended, and settled at what was written.
+//! A stream that would cost more than its strict budgets hold is ended, and charged for the output so far.
 
 use std::time::Duration;
 
@@ -132,7 +132,7 @@ async fn without_a_strict_budget_a_stream_runs_as_long_as_its_model_writes() {
     assert_eq!((answer.matches(LINE).count(), answer.ends_with("data: [DONE]\n\n")), (80, true));
 }
 
-/// A node with credit of a strict budget in `unit`, and whose model is asked for 64 tokens.
+/// Starts an edge with credit of a strict budget in `unit`. Its model is called with a cap of 64 tokens.
 async fn world(server: &MockServer, unit: Unit, tokenizer: Option<&str>) -> (TestEdge, AbortOnDrop<()>) {
     world_of(server, (unit, tokenizer, Dialect::Openai)).await
 }

@@ -27,7 +27,7 @@ use super::world::TestEdge;
 use crate::config::Config;
 use crate::tests::fixtures;
 
-/// A nano-dollar for each token read, ten for each written.
+/// One nano-dollar per input token, ten per output token.
 pub(super) const PRICE: &str = "price: {input: 0.001, output: 0.01}";
 pub(super) const JSON: &str = "application/json";
 pub(super) const EVENTS: &str = "text/event-stream";
@@ -51,12 +51,12 @@ pub(super) struct UpstreamRequest {
 pub(super) struct UpstreamBody(pub(super) mpsc::UnboundedSender<io::Result<Frame<Bytes>>>);
 
 impl TwoEdgeSetup {
-    /// `model`: its fields, as in a file.
+    /// Starts the setup. `model` holds the model's fields, as in a configuration file.
     pub(super) async fn start(model: &str) -> Self {
         Self::with(model, "http", u64::MAX / 4, |_config| {}).await
     }
 
-    /// `limit`: of a strict budget, in nano-dollars.
+    /// Starts the setup with a strict budget of `limit` nano-dollars.
     pub(super) async fn with(
         model: &str,
         scheme: &str,
@@ -90,7 +90,7 @@ impl TwoEdgeSetup {
         self.here.caller().post(path, body)
     }
 
-    /// A form of these parts, each the rest of its `Content-Disposition` and its content.
+    /// A multipart request. Each part is given as the rest of its `Content-Disposition` header and its content.
     pub(super) fn form(&self, path: &str, parts: &[(&str, &[u8])]) -> Request<Full<Bytes>> {
         let part = |(name, content): &(&str, &[u8])| {
             [
@@ -166,7 +166,7 @@ impl OpenResponse {
         TestResponse { status: head.status, headers: head.headers, body: body.to_bytes() }
     }
 
-    /// Reads on until there is `wanted`.
+    /// Reads until `wanted` has been received.
     pub(super) async fn until(&mut self, wanted: &str) -> String {
         let mut read = String::new();
         while !read.contains(wanted) {
@@ -232,7 +232,7 @@ pub(super) async fn until<T>(mut look: impl AsyncFnMut() -> Option<T>) -> T {
     .await
 }
 
-/// With another tenant, whose key is `sk-other`, and what `yaml` says.
+/// A configuration with the objects in `yaml` and a second tenant, whose key is `sk-other`.
 pub(super) fn catalog(yaml: &str) -> Catalog {
     let other = format!(
         "tenants: [{{name: other}}]\napps: [{{tenant: other, name: web}}]\nkeys: [{{name: k3, tenant: other, app: web, secret: {:x<48}}}]",

@@ -117,7 +117,7 @@ async fn outside_its_hours_a_batch_makes_no_call() {
         TwoEdgeSetup::with(PRICE, "http", 1, |config| config.files.batch_hours = Some(vec![night])).await;
     let batch = submit(&stage, &line("a", "nobody")).await;
     comes_to(&stage, &batch, "status", json!("in_progress")).await;
-    // A whole other batch comes and goes meanwhile.
+    // Another batch is submitted and ends in the meantime.
     comes_to(&stage, &submit(&stage, "?").await, "status", json!("failed")).await;
     assert_eq!(ask(&stage, Method::GET, &batch, "").await.json()["request_counts"]["failed"], 0);
 }
@@ -142,7 +142,7 @@ async fn a_bad_file_fails_its_batch_whole_and_names_its_lines() {
     assert!(stage.is_unasked().await);
 }
 
-/// A resumable stream after its first event, and the id of that.
+/// Returns a resumable stream after its first event, and that event's id.
 async fn begin(stage: &TwoEdgeSetup) -> (OpenResponse, UpstreamBody, String) {
     let request = stage.post(
         CHAT,

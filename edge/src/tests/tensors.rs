@@ -175,7 +175,7 @@ async fn b123_b125_b128_a_conversation_ends_with_the_final_response_with_an_erro
     saying.cancelled().await;
 }
 
-/// Requests of these ids by a method.
+/// Calls the gRPC `method` with one request for each of `ids`.
 async fn call(stage: &TwoEdgeSetup, method: &str, ids: &[&str]) -> TestResponse {
     let framed = |id| {
         LengthPrefix::Grpc

@@ -1,4 +1,4 @@
-//! Usage is always asked of the model, and reaches only the callers who asked for it.
+//! Usage is always requested from the model, and is sent only to clients that requested it.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::tests::fixtures;
 const STREAM: &str = r#"{"model":"tiny","messages":[{"role":"user","content":"hi"}],"stream":true"#;
 
 const TEXT: &str = "data: {\"choices\":[{\"index\":0,\"delta\":{\"content\":\"hi\"}}]}\n\n";
-/// Some servers report on the chunk that ends the answer, some on each.
+/// Some servers report usage in the last chunk of the response, others in every chunk.
 const END: &str = "data: {\"choices\": [{\"index\":0,\"delta\":{},\"finish_reason\":\"stop\"}],\"usage\":{\"prompt_tokens\":7,\"completion_tokens\":2,\"total_tokens\":9},\"x\" : 1.50}\n\n";
 const HIDDEN: &str =
     "data: {\"choices\": [{\"index\":0,\"delta\":{},\"finish_reason\":\"stop\"}],\"x\" : 1.50}\n\n";

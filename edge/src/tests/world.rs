@@ -61,7 +61,7 @@ impl TestEdge {
         Self::join_on(Host::real(), mesh, region, catalog, adjust).await
     }
 
-    /// The same on a host of its own.
+    /// Like [`Self::join`], on the given host.
     pub(super) async fn join_on(
         host: Host,
         mesh: &pki::IssuedCertificate,
@@ -159,7 +159,7 @@ impl TestEdge {
         self.host.spawn("central", granting).abort_on_drop()
     }
 
-    /// Receipts on the disk, once there are as many as wanted.
+    /// Waits until the expected number of receipts is on disk, and returns them.
     pub(super) async fn receipts(&self, wanted: usize) -> Vec<Receipt> {
         let written = async {
             loop {

@@ -6,7 +6,7 @@
     clippy::print_stdout,
     reason = "a benchmark reads the clock and prints results"
 )]
-#![expect(clippy::indexing_slicing, reason = "indices are drawn below the lengths")]
+#![expect(clippy::indexing_slicing, reason = "random indices are always in bounds")]
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};

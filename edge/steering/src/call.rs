@@ -35,7 +35,7 @@ impl SteeringRequest {
     }
 }
 
-/// The decode time and money that a tenant trades for one second less to the first byte (RTE-6).
+/// The decode time and money that a tenant trades for one second less to the first byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SteeringPreferences {
     /// Extra time for the rest of the response; one minute by default.

@@ -1,4 +1,4 @@
-//! The circuit breaker for one pool at one site: up, suspect, down, probing, ramping (PLC-6, RES-1).
+//! The circuit breaker for one pool at one site: up, suspect, down, probing, ramping.
 //!
 //! Slowness and missing reports only make a site suspect. It goes down through failures, its own report, or central's
 //! verdict. Every state except the latch ends by time or by periodic probes, so a lost probe blocks nothing.

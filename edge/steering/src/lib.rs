@@ -1,5 +1,5 @@
 //! Cross-region load balancing and circuit breaking: which region or provider an edge sends a call to, and when it
-//! considers one unhealthy (PLC-2, PLC-6, SEC-2).
+//! considers one unhealthy.
 //!
 //! An edge has one [`PlanState`], which tracks central's traffic plan and its age, and one [`PoolRouter`] per pool. A
 //! router receives load reports and call outcomes, and decides from those and the plan alone. The terms *site*, *pool*,

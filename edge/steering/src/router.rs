@@ -28,7 +28,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 pub struct RouterOptions {
     /// Interval between load reports; default 250 ms. A site is suspect after two missed reports.
     pub report_period: Duration,
-    /// Limit on the 99th percentile of the time to first byte; default 3 s (RES-1).
+    /// Limit on the 99th percentile of the time to first byte; default 3 s.
     pub slow: Duration,
     /// Input tokens that are as much work as one output token; default 10.
     pub output_weight: u64,

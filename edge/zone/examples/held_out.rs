@@ -5,7 +5,12 @@
 //! cross-validation holds out either pairs, or clients with all their pairs. A client's choice is scored once per
 //! held-out pair.
 
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, clippy::print_stdout, reason = "a measurement")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::print_stdout,
+    reason = "a measurement tool, not part of a node"
+)]
 
 use std::collections::BTreeMap;
 use std::io;

@@ -51,7 +51,7 @@ impl DnsConfig {
 /// A region that clients can be sent to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsRegion {
-    /// As in its edges' certificates.
+    /// The region's name, as in its edges' certificates.
     pub name: RegionName,
     /// The region's geographic position.
     pub point: GeoPoint,
@@ -62,7 +62,7 @@ pub struct DnsRegion {
 /// An edge that clients can be sent to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsEdge {
-    /// As in its certificate.
+    /// The edge's name, as in its certificate.
     pub name: Name,
     /// The addresses for clients: at most one IPv4 and one IPv6.
     pub addresses: Vec<IpAddr>,

@@ -126,7 +126,7 @@ codes! {
     UpstreamError = "upstream_error", 502, Upstream, Yes;
     /// The upstream rejected the gateway's credentials.
     UpstreamAuth = "upstream_auth", 502, Operator, Yes;
-    /// The upstream exceeded the first-byte, idle or total timeout.
+    /// The upstream exceeded the first-byte or idle timeout.
     UpstreamTimeout = "upstream_timeout", 504, Upstream, Yes;
     /// The upstream's response was interrupted after its first byte.
     UpstreamCut = "upstream_cut", 502, Upstream, No;

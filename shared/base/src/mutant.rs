@@ -107,7 +107,7 @@ mutants! {
     ChargedKeyFreed,
     /// A call whose client left is settled without waiting for its usage.
     UsageNotAwaited,
-    /// A call waits for its grant for one review only.
+    /// A call stops waiting for its grant after one review.
     GrantNotAwaited,
     /// An idle edge keeps no standing credit.
     NoStandingCredit,

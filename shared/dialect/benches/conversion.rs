@@ -1,7 +1,7 @@
 //! Measures conversion overhead for each pair of APIs: a 2 KB request with its response, and one stream event. Also
 //! measures an event that is only metered, as when client and upstream use the same API.
 
-#![expect(clippy::unwrap_used, reason = "a benchmark that fails to set up shall stop")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics if its setup fails")]
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};

@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The emulator's decision for one packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PacketFate {
+pub enum PacketDecision {
     /// The packet arrives at this time since the emulator's start.
     Arrives(Duration),
     /// The packet is duplicated, and arrives at both times.
@@ -40,7 +40,14 @@ pub enum PacketFate {
 pub trait LinkModel: Send + 'static {
     /// Decides the delivery of a packet of `bytes` bytes sent at `now` (since the emulator's start). `is_datagram` is
     /// true for UDP.
-    fn fate(&mut self, from: usize, to: usize, bytes: usize, is_datagram: bool, now: Duration) -> PacketFate;
+    fn fate(
+        &mut self,
+        from: usize,
+        to: usize,
+        bytes: usize,
+        is_datagram: bool,
+        now: Duration,
+    ) -> PacketDecision;
 }
 
 /// A running emulator, which stops when dropped.
@@ -236,14 +243,14 @@ impl<F: LinkModel> EmulatorLoop<F> {
         let SentPacket { from, to, is_datagram, bytes } = &packet.sent;
         let fate = self.shared.link_model().fate(*from, *to, bytes.len(), *is_datagram, now);
         match fate {
-            PacketFate::Arrives(due) => self.push(InFlightPacket { due, ..packet }),
-            PacketFate::Twice(first, second) => {
+            PacketDecision::Arrives(due) => self.push(InFlightPacket { due, ..packet }),
+            PacketDecision::Twice(first, second) => {
                 let duplicate = InFlightPacket { due: second, sequence: 0, sent: packet.sent.clone() };
                 self.push(InFlightPacket { due: first, ..packet });
                 self.push(duplicate);
             }
-            PacketFate::Held => self.held.push(packet),
-            PacketFate::Lost => {}
+            PacketDecision::Held => self.held.push(packet),
+            PacketDecision::Lost => {}
         }
     }
 

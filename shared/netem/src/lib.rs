@@ -10,7 +10,7 @@ mod loopback;
 mod medium;
 mod streams;
 
-pub use emulator::{Emulator, LinkModel, PacketFate};
+pub use emulator::{Emulator, LinkModel, PacketDecision};
 pub use lateness::EmulatorStats;
 pub use loopback::{ForwardedPorts, Loopback, RelayedHost};
 pub use medium::{PacketIo, SentPacket};

@@ -40,9 +40,9 @@ pub struct ForwardedPorts<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct RelayedHost {
     /// The address at which other hosts reach this host. The emulator binds it.
-    pub face: SocketAddr,
+    pub public_addr: SocketAddr,
     /// The address that the host itself binds. No other host may have the same IP address.
-    pub seat: SocketAddr,
+    pub private_addr: SocketAddr,
 }
 
 impl Loopback {
@@ -61,26 +61,28 @@ impl Loopback {
 
     /// The public address of a host, at which other hosts reach it.
     #[must_use]
-    pub fn face(self, host: usize) -> Ipv4Addr {
+    pub fn public_addr(self, host: usize) -> Ipv4Addr {
         self.address(PUBLIC_BASE, host)
     }
 
     /// The private address of a host, which its processes bind.
     #[must_use]
-    pub fn seat(self, host: usize) -> Ipv4Addr {
+    pub fn private_addr(self, host: usize) -> Ipv4Addr {
         self.address(PRIVATE_BASE, host)
     }
 
     /// The addresses of every host, with UDP port `port`.
     pub(crate) fn relayed(self, port: u16) -> Vec<RelayedHost> {
-        let one =
-            |host| RelayedHost { face: (self.face(host), port).into(), seat: (self.seat(host), port).into() };
+        let one = |host| RelayedHost {
+            public_addr: (self.public_addr(host), port).into(),
+            private_addr: (self.private_addr(host), port).into(),
+        };
         (0..self.hosts).map(one).collect()
     }
 
     /// The index of the host that has this private address.
     pub(crate) fn host_index(self, address: IpAddr) -> Option<usize> {
-        (0..self.hosts).find(|host| IpAddr::from(self.seat(*host)) == address)
+        (0..self.hosts).find(|host| IpAddr::from(self.private_addr(*host)) == address)
     }
 
     fn address(self, kind: u8, host: usize) -> Ipv4Addr {
@@ -105,8 +107,8 @@ impl DatagramSockets {
             });
             bound.map_err(NetemError::kernel(format!("binding {at}")))
         };
-        let sockets = hosts.iter().map(|host| bind(host.face)).collect::<Result<_, _>>()?;
-        Ok(Self { private_addrs: hosts.iter().map(|host| host.seat).collect(), sockets })
+        let sockets = hosts.iter().map(|host| bind(host.public_addr)).collect::<Result<_, _>>()?;
+        Ok(Self { private_addrs: hosts.iter().map(|host| host.private_addr).collect(), sockets })
     }
 }
 
@@ -142,11 +144,11 @@ mod tests {
     #[test]
     fn every_host_has_distinct_public_and_private_addresses() {
         let loopback = Loopback::new(40);
-        let addresses = (0..40).flat_map(|host| [loopback.face(host), loopback.seat(host)]);
+        let addresses = (0..40).flat_map(|host| [loopback.public_addr(host), loopback.private_addr(host)]);
         let different: std::collections::BTreeSet<_> = addresses.collect();
         assert_eq!(different.len(), 80);
         assert!(different.iter().all(Ipv4Addr::is_loopback));
-        assert_eq!(loopback.host_index(loopback.seat(7).into()), Some(7));
-        assert_eq!(loopback.host_index(loopback.face(7).into()), None);
+        assert_eq!(loopback.host_index(loopback.private_addr(7).into()), Some(7));
+        assert_eq!(loopback.host_index(loopback.public_addr(7).into()), None);
     }
 }

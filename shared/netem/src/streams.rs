@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rustix::event::{Timespec, epoll};
 
-use crate::emulator::{EmulatorShared, LinkModel, PacketFate};
+use crate::emulator::{EmulatorShared, LinkModel, PacketDecision};
 use crate::{Loopback, NetemError};
 
 /// Maximum size of a forwarded chunk, in bytes.
@@ -47,7 +47,7 @@ pub(crate) fn serve<F: LinkModel>(
     let poll = poll.map_err(|error| NetemError::kernel("polling listeners")(error.into()))?;
     let mut listeners = Vec::new();
     for (host, port) in (0..loopback.hosts()).flat_map(|host| ports.iter().map(move |port| (host, *port))) {
-        let at = SocketAddr::from((loopback.face(host), port));
+        let at = SocketAddr::from((loopback.public_addr(host), port));
         let bound = TcpListener::bind(at).and_then(|listener| {
             listener.set_nonblocking(true)?;
             Ok(listener)
@@ -56,7 +56,11 @@ pub(crate) fn serve<F: LinkModel>(
         let data = epoll::EventData::new_u64(listeners.len() as u64);
         epoll::add(&poll, &listener, data, epoll::EventFlags::IN)
             .map_err(|error| NetemError::kernel("polling a listener")(error.into()))?;
-        listeners.push(HostListener { listener, host, private_addr: (loopback.seat(host), port).into() });
+        listeners.push(HostListener {
+            listener,
+            host,
+            private_addr: (loopback.private_addr(host), port).into(),
+        });
     }
     let shared = Arc::clone(shared);
     let thread = thread::Builder::new().name("streams".to_owned());
@@ -135,9 +139,9 @@ impl<F: LinkModel> StreamLink<F> {
             let now = self.shared.elapsed();
             let fate = self.shared.link_model().fate(self.from, self.to, bytes, false, now);
             match fate {
-                PacketFate::Arrives(due) | PacketFate::Twice(due, _) => return Some(due),
-                PacketFate::Lost => thread::sleep(RETRANSMIT_DELAY),
-                PacketFate::Held => thread::sleep(POLL_INTERVAL),
+                PacketDecision::Arrives(due) | PacketDecision::Twice(due, _) => return Some(due),
+                PacketDecision::Lost => thread::sleep(RETRANSMIT_DELAY),
+                PacketDecision::Held => thread::sleep(POLL_INTERVAL),
             }
         }
         None

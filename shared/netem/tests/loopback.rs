@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
-use netem::{Emulator, ForwardedPorts, LinkModel, Loopback, PacketFate};
+use netem::{Emulator, ForwardedPorts, LinkModel, Loopback, PacketDecision};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -19,8 +19,8 @@ impl LinkModel for UniformLinks {
         _bytes: usize,
         _is_datagram: bool,
         now: Duration,
-    ) -> PacketFate {
-        self.0.map_or(PacketFate::Held, |delay| PacketFate::Arrives(now + delay))
+    ) -> PacketDecision {
+        self.0.map_or(PacketDecision::Held, |delay| PacketDecision::Arrives(now + delay))
     }
 }
 
@@ -29,14 +29,14 @@ fn datagrams_come_from_the_face_of_their_sender_after_the_delay() {
     let (loopback, port) = (Loopback::new(2), 7_931);
     let ports = ForwardedPorts { datagrams: port, streams: &[] };
     let emulator = Emulator::on_loopback(loopback, &ports, UniformLinks(Some(30 * MS)), || false).unwrap();
-    let [one, other] = [0, 1].map(|host| UdpSocket::bind((loopback.seat(host), port)).unwrap());
+    let [one, other] = [0, 1].map(|host| UdpSocket::bind((loopback.private_addr(host), port)).unwrap());
     let sent = Instant::now();
-    one.send_to(b"hello", (loopback.face(1), port)).unwrap();
+    one.send_to(b"hello", (loopback.public_addr(1), port)).unwrap();
     let mut buffer = [0; 16];
     let (len, from) = other.recv_from(&mut buffer).unwrap();
     assert_eq!(&buffer[..len], b"hello");
     assert!(sent.elapsed() >= 30 * MS);
-    assert_eq!(from, (loopback.face(0), port).into(), "who answers finds the way back");
+    assert_eq!(from, (loopback.public_addr(0), port).into(), "who answers finds the way back");
     other.send_to(b"back", from).unwrap();
     let (len, _from) = one.recv_from(&mut buffer).unwrap();
     assert_eq!(&buffer[..len], b"back");
@@ -48,8 +48,8 @@ fn streams_are_carried_in_order_held_by_a_cut_link_and_end_as_their_sender_does(
     let (loopback, port) = (Loopback::new(2), 7_932);
     let ports = ForwardedPorts { datagrams: port, streams: &[port] };
     let emulator = Emulator::on_loopback(loopback, &ports, UniformLinks(Some(MS)), || false).unwrap();
-    let listener = TcpListener::bind((loopback.seat(1), port)).unwrap();
-    let mut caller = TcpStream::connect((loopback.face(1), port)).unwrap();
+    let listener = TcpListener::bind((loopback.private_addr(1), port)).unwrap();
+    let mut caller = TcpStream::connect((loopback.public_addr(1), port)).unwrap();
     let (mut called, _relay) = listener.accept().unwrap();
     let sent: Vec<u8> = (0..200_000u32).flat_map(u32::to_le_bytes).collect();
     let mut received = vec![0; sent.len()];

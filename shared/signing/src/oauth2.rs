@@ -24,7 +24,7 @@ const ERRORS: [&str; 6] = [
 ];
 
 /// A request for a token.
-#[expect(missing_debug_implementations, reason = "all of it is secret")]
+#[expect(missing_debug_implementations, reason = "every field is secret")]
 pub struct TokenRequest {
     /// The body, as `application/x-www-form-urlencoded`.
     pub form: String,

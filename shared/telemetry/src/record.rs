@@ -52,7 +52,7 @@ pub struct CallRecord {
     pub stream: bool,
     /// The last attempt's path: `local`, `peer:REGION`, `relay:NODE` or `direct`.
     pub served_by: Option<String>,
-    /// The provider, when central served it.
+    /// The provider, when central served the call.
     pub provider: Option<Name>,
     /// The name of the provider key used.
     pub provider_key: Option<Name>,

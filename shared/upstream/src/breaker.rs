@@ -1,5 +1,4 @@
-//! A circuit breaker for one instance: closed, open, half-open, or latched until an operator resets it (RES-1, RES-5,
-//! RES-7).
+//! A circuit breaker for one instance: closed, open, half-open, or latched until an operator resets it.
 //!
 //! The half-open state has no probe slot that could leak. A probe is due every second regardless of earlier ones, and a
 //! response to any of them closes the breaker, however late it is. Outcomes of calls that started before the breaker
@@ -13,13 +12,13 @@ use crate::{Backoff, BreakerOutcome, OutcomeWindow, TripReason};
 
 /// How long the breaker stays open. It starts short, because a restarted model server is back within seconds.
 const OPEN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration::from_secs(30) };
-/// A closed breaker requests a probe after this long without a response (RES-5).
+/// A closed breaker requests a probe after this long without a response.
 const CLOSED_PROBE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Probe interval while half-open, and after a failure.
 const HALF_OPEN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Slow start: traffic shares after recovery, for two seconds each (RES-5: start at a tenth and double).
+/// Slow start: traffic shares after recovery, for two seconds each (starting at a tenth and doubling).
 const SLOW_START_SHARES: [f64; 4] = [0.1, 0.2, 0.4, 0.8];
 
 /// The backoff resets after the breaker has been closed for this long.
@@ -28,9 +27,9 @@ const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(30);
 /// Circuit breaker settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BreakerOptions {
-    /// Limit for the 99th percentile of time to first byte. Defaults to 3 s (RES-1).
+    /// Limit for the 99th percentile of time to first byte. Defaults to 3 s.
     pub slow: Duration,
-    /// The breaker latches if it keeps reopening for this long (RES-7 suggests two minutes). Defaults to never.
+    /// The breaker latches if it keeps reopening for this long. Defaults to never.
     pub latch_after: Option<Duration>,
 }
 

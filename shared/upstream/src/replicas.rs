@@ -1,5 +1,5 @@
 //! Prefix-aware load balancing among a region's replicas. A call goes to the replica that has its prefix cached unless
-//! that one is saturated, and otherwise to the one with the least uncached input in flight (RTE-7).
+//! that one is saturated, and otherwise to the one with the least uncached input in flight.
 //!
 //! Input is weighted by its prefill time ([`ModelSpeed`]), which makes it comparable to a wait for a slot. Load is
 //! counted locally; a server's own report can only add to it. [`crate::InstanceLimiter`] enforces rate and concurrency

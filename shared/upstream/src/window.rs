@@ -1,4 +1,4 @@
-//! A sliding window of the last ten seconds' outcomes, and the rules that trip a circuit breaker (RES-1).
+//! A sliding window of the last ten seconds' outcomes, and the rules that trip a circuit breaker.
 //!
 //! The window keeps exact counts, because a decaying mean hides a short burst of failures. The same rules apply to
 //! instances, providers and regions.

@@ -45,7 +45,7 @@ struct Entry {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Appends of these lengths, together or one by one, then waits for all.
+    /// Appends records of these lengths, together or one by one, then waits for all of them.
     Append(Vec<usize>, bool),
     /// Purges below the acknowledged record at this position in the log, in eighths.
     Purge(usize),

@@ -136,7 +136,7 @@ pub struct AttemptNote {
     pub status: Option<u16>,
     /// The upstream's error message, truncated and with possible secrets redacted; empty if there was none.
     pub message: String,
-    /// The usage that it reported despite the failure.
+    /// The usage that the upstream reported despite the failure.
     pub usage: Since<2, Option<Usage>>,
 }
 

@@ -179,7 +179,7 @@ pub struct Replica {
     pub requests_per_min: Option<u32>,
     /// Input and output tokens per minute from each edge, with a burst of one minute's worth.
     pub tokens_per_min: Option<u64>,
-    /// Whether it is called with a credential.
+    /// Whether the replica is called with a credential.
     #[serde(default)]
     pub authenticated: base::Since<2, bool>,
 }

@@ -128,7 +128,7 @@ pub enum ToEdge {
 /// A part of a configuration or of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogPart {
-    /// Whether it belongs to a snapshot, and so builds on an empty configuration.
+    /// Whether the part belongs to a snapshot, and so builds on an empty configuration.
     pub is_snapshot: bool,
     /// Changes, in order.
     pub changes: Vec<Change>,
@@ -145,7 +145,7 @@ pub struct Hello {
     pub boot: u64,
     /// The incarnation this process already spends under, after a start without central or a lost session.
     pub resume: Option<Incarnation>,
-    /// The highest incarnation in its journal.
+    /// The highest incarnation in the edge's journal.
     pub last: Option<Incarnation>,
     /// Address of its mesh endpoint.
     pub mesh: SocketAddr,
@@ -189,7 +189,7 @@ pub struct MissingTokenizer {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct NodeAddr {
-    /// The name in its certificate.
+    /// The name in the node's certificate.
     pub name: Name,
     pub role: Role,
     pub region: RegionName,

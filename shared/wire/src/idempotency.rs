@@ -83,7 +83,7 @@ pub enum ClaimResponse {
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ClaimHolder {
     pub request: RequestId,
-    /// The hash of its path and body.
+    /// The hash of the request's path and body.
     pub fingerprint: ShortDigest,
     /// The edge that accepted the request.
     pub edge: Name,

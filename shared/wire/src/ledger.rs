@@ -178,9 +178,9 @@ pub struct Receipt {
     pub operation: Option<Operation>,
     /// The region of the edge that accepted the call.
     pub region: RegionName,
-    /// The region, or central, that served it.
+    /// The region, or central, that served the call.
     pub served_by: Option<String>,
-    /// The provider, when central served it.
+    /// The provider, when central served the call.
     pub provider: Option<Name>,
     /// The name of the provider key that was used.
     pub provider_key: Option<Name>,
@@ -240,7 +240,7 @@ impl Receipt {
 pub struct ReceiptBatch {
     /// The incarnation that wrote them.
     pub incarnation: Incarnation,
-    /// Position of the first in that incarnation's spool, from 0.
+    /// Position of the first receipt in that incarnation's spool, from 0.
     pub first: u64,
     pub receipts: Vec<Receipt>,
 }

@@ -23,18 +23,18 @@ pub(crate) struct MemberConfig {
     pub(crate) mesh: SocketAddr,
 }
 
-/// The file of the central node numbered `id`, which listens at `seat`.
+/// The file of the central node numbered `id`, which listens at `private_addr`.
 pub(crate) fn central(
     root: &str,
-    seat: Ipv4Addr,
+    private_addr: Ipv4Addr,
     id: u64,
     round_trip: Duration,
     members: &[MemberConfig],
 ) -> String {
     let mut text = format!(
         "data = \"{root}{DATA}\"\nid = {id}\nseal_keys = \"{root}{SEAL_KEYS}\"\nround_trip_ms = {}\n\
-         [mesh]\nlisten = \"{seat}:{MESH}\"\ncredentials = \"{root}{CREDENTIALS}\"\n\
-         [admin]\nlisten = \"{seat}:{ADMIN}\"\n",
+         [mesh]\nlisten = \"{private_addr}:{MESH}\"\ncredentials = \"{root}{CREDENTIALS}\"\n\
+         [admin]\nlisten = \"{private_addr}:{ADMIN}\"\n",
         round_trip.as_millis(),
     );
     for MemberConfig { id, name, region, mesh } in members {
@@ -47,14 +47,14 @@ pub(crate) fn central(
     text
 }
 
-/// The file of an edge that listens at `seat` and whose mesh endpoint others reach `at`; `centrals` are written with
+/// The file of an edge that listens at `private_addr` and whose mesh endpoint others reach `at`; `centrals` are written with
 /// their ports.
-pub(crate) fn edge(root: &str, seat: Ipv4Addr, at: SocketAddr, centrals: &[String]) -> String {
+pub(crate) fn edge(root: &str, private_addr: Ipv4Addr, at: SocketAddr, centrals: &[String]) -> String {
     let seeds: Vec<String> = centrals.iter().map(|central| format!("\"{central}\"")).collect();
     format!(
         "data = \"{root}{DATA}\"\ncentral = [{}]\n\
-         [mesh]\nlisten = \"{seat}:{MESH}\"\nadvertise = \"{at}\"\ncredentials = \"{root}{CREDENTIALS}\"\n\
-         [[ingress]]\nlisten = \"{seat}:{CALLS}\"\n",
+         [mesh]\nlisten = \"{private_addr}:{MESH}\"\nadvertise = \"{at}\"\ncredentials = \"{root}{CREDENTIALS}\"\n\
+         [[ingress]]\nlisten = \"{private_addr}:{CALLS}\"\n",
         seeds.join(", "),
     )
 }

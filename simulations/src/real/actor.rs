@@ -35,9 +35,9 @@ pub(super) struct ActorProcess {
 }
 
 impl ActorProcess {
-    /// Starts one in `namespace`, or at `seat`, with nothing to do, and gives its host, whose clock is `clock`.
+    /// Starts one in `namespace`, or at `private_addr`, with nothing to do, and gives its host, whose clock is `clock`.
     pub(super) fn start(
-        (namespace, seat): (Option<&Namespace>, Option<Ipv4Addr>),
+        (namespace, private_addr): (Option<&Namespace>, Option<Ipv4Addr>),
         clock: &Arc<dyn HostClock>,
         directory: &HostDirectory,
     ) -> Result<(Self, Host), ChaosError> {
@@ -52,7 +52,7 @@ impl ActorProcess {
         let mut parts = Host::real().parts().clone();
         parts.clock = Arc::clone(clock);
         parts.tasks = Arc::new(RuntimeTasks(handle.clone()));
-        parts.net = Arc::new(DirectoryNet { directory: Arc::clone(directory), seat, net: parts.net });
+        parts.net = Arc::new(DirectoryNet { directory: Arc::clone(directory), private_addr, net: parts.net });
         Ok((Self { handle, _end: end, paused: None, _thread: thread }, Host::from_parts(parts)))
     }
 
@@ -89,7 +89,7 @@ impl TaskSpawner for RuntimeTasks {
 #[derive(Debug)]
 struct DirectoryNet {
     directory: HostDirectory,
-    seat: Option<Ipv4Addr>,
+    private_addr: Option<Ipv4Addr>,
     net: Arc<dyn HostNetwork>,
 }
 
@@ -99,16 +99,16 @@ impl HostNetwork for DirectoryNet {
     }
 
     fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>> {
-        let ip = self.seat.filter(|_| at.ip().is_unspecified()).map_or_else(|| at.ip(), Into::into);
+        let ip = self.private_addr.filter(|_| at.ip().is_unspecified()).map_or_else(|| at.ip(), Into::into);
         self.net.listen((ip, at.port()).into())
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<ByteStream>> {
         Box::pin(async move {
-            match (self.directory.get(host), self.seat) {
-                (Some(address), Some(seat)) => {
+            match (self.directory.get(host), self.private_addr) {
+                (Some(address), Some(private_addr)) => {
                     let socket = TcpSocket::new_v4()?;
-                    socket.bind((seat, 0).into())?;
+                    socket.bind((private_addr, 0).into())?;
                     let stream = socket.connect((*address, port).into()).await?;
                     stream.set_nodelay(true)?;
                     Ok(Box::new(stream) as ByteStream)

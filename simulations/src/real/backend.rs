@@ -208,7 +208,7 @@ impl Backend for RealBackend {
         let started = {
             let state = self.state.lock();
             let (place, machines) = (*self.places.get(name)?, state.machines.as_ref()?);
-            let on = (machines.namespace(place), machines.seat(place));
+            let on = (machines.namespace(place), machines.private_addr(place));
             actor::ActorProcess::start(on, &self.clock, &self.directory)
         };
         self.set_power(name, true);

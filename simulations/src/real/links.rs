@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::Mono;
-use netem::{LinkModel, PacketFate};
+use netem::{LinkModel, PacketDecision};
 use simulation_hooks::Random;
 
 use crate::engine::{self, Link, LinkState};
@@ -41,19 +41,26 @@ impl RealLinks {
 }
 
 impl LinkModel for RealLinks {
-    fn fate(&mut self, from: usize, to: usize, bytes: usize, is_datagram: bool, now: Duration) -> PacketFate {
+    fn fate(
+        &mut self,
+        from: usize,
+        to: usize,
+        bytes: usize,
+        is_datagram: bool,
+        now: Duration,
+    ) -> PacketDecision {
         let is_off = |host: usize| self.without_power.get(host).copied().unwrap_or(true);
         if is_off(from) || is_off(to) {
-            return PacketFate::Lost;
+            return PacketDecision::Lost;
         }
-        let Some(path) = self.paths.get_mut(from * self.hosts + to) else { return PacketFate::Lost };
+        let Some(path) = self.paths.get_mut(from * self.hosts + to) else { return PacketDecision::Lost };
         let len = if is_datagram { bytes.saturating_sub(HEADERS) } else { bytes };
         let since = |at: Mono| at.since(Mono::ZERO);
         match path.fate(Mono::ZERO + now, len, is_datagram, &mut self.random) {
-            engine::LinkDecision::Lost => PacketFate::Lost,
-            engine::LinkDecision::Held => PacketFate::Held,
-            engine::LinkDecision::Arrives(due) => PacketFate::Arrives(since(due)),
-            engine::LinkDecision::ArrivesTwice(due, again) => PacketFate::Twice(since(due), since(again)),
+            engine::LinkDecision::Lost => PacketDecision::Lost,
+            engine::LinkDecision::Held => PacketDecision::Held,
+            engine::LinkDecision::Arrives(due) => PacketDecision::Arrives(since(due)),
+            engine::LinkDecision::ArrivesTwice(due, again) => PacketDecision::Twice(since(due), since(again)),
         }
     }
 }
@@ -70,17 +77,24 @@ mod tests {
         let mut links = RealLinks::new(2, Random::new(1));
         links.set(0, 1, Link { delay: 20 * MS, ..Link::default() });
         links.set(1, 0, Link { cut: Some(CutMode::Hold), ..Link::default() });
-        assert_eq!(links.fate(0, 1, 1_228, true, 5 * MS), PacketFate::Arrives(25 * MS));
-        assert_eq!(links.fate(1, 0, 1_228, true, 5 * MS), PacketFate::Held);
-        assert_eq!(links.fate(0, 1, 1_501, true, 5 * MS), PacketFate::Lost, "larger than an Ethernet frame");
+        assert_eq!(links.fate(0, 1, 1_228, true, 5 * MS), PacketDecision::Arrives(25 * MS));
+        assert_eq!(links.fate(1, 0, 1_228, true, 5 * MS), PacketDecision::Held);
+        assert_eq!(
+            links.fate(0, 1, 1_501, true, 5 * MS),
+            PacketDecision::Lost,
+            "larger than an Ethernet frame"
+        );
     }
 
     #[test]
     fn a_host_without_power_neither_sends_nor_hears() {
         let mut links = RealLinks::new(2, Random::new(1));
         links.set_power(1, false);
-        assert_eq!([links.fate(0, 1, 100, true, MS), links.fate(1, 0, 100, true, MS)], [PacketFate::Lost; 2]);
+        assert_eq!(
+            [links.fate(0, 1, 100, true, MS), links.fate(1, 0, 100, true, MS)],
+            [PacketDecision::Lost; 2]
+        );
         links.set_power(1, true);
-        assert_eq!(links.fate(0, 1, 100, true, MS), PacketFate::Arrives(2 * MS));
+        assert_eq!(links.fate(0, 1, 100, true, MS), PacketDecision::Arrives(2 * MS));
     }
 }

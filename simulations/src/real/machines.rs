@@ -41,7 +41,7 @@ impl RealMachines {
         if ground == NetworkMode::Loopback {
             let loopback = Loopback::new(directory.len());
             for (place, address) in directory.values_mut().enumerate() {
-                *address = loopback.face(place);
+                *address = loopback.public_addr(place);
             }
             return Ok((Self::Loopback(loopback), directory));
         }
@@ -79,10 +79,10 @@ impl RealMachines {
     }
 
     /// What processes of a machine bind; any address in a namespace.
-    pub(super) fn seat(&self, place: usize) -> Option<Ipv4Addr> {
+    pub(super) fn private_addr(&self, place: usize) -> Option<Ipv4Addr> {
         match self {
             Self::Namespaces(_) => None,
-            Self::Loopback(loopback) => Some(loopback.seat(place)),
+            Self::Loopback(loopback) => Some(loopback.private_addr(place)),
         }
     }
 }

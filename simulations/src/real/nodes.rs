@@ -68,14 +68,14 @@ impl<'a> NodeProvisioner<'a> {
         centrals.chain(plan.edges.iter().map(named("edge"))).collect()
     }
 
-    /// Lays out what nodes need; those without a seat listen at any address.
+    /// Lays out what nodes need; those without a private address listen at any address.
     pub(super) fn lay_out(
         &self,
         plan: &DeploymentPlan,
         directory: &HostDirectory,
         seats: &BTreeMap<String, Ipv4Addr>,
     ) -> Result<(), RealError> {
-        let seat = |name: &String| seats.get(name).copied().unwrap_or(Ipv4Addr::UNSPECIFIED);
+        let private_addr = |name: &String| seats.get(name).copied().unwrap_or(Ipv4Addr::UNSPECIFIED);
         let at = |name: &str| {
             let address = directory.get(name).copied().unwrap_or(Ipv4Addr::UNSPECIFIED);
             SocketAddr::from((address, deployment::MESH))
@@ -97,14 +97,14 @@ impl<'a> NodeProvisioner<'a> {
             let seal_keys = root.join(configs::SEAL_KEYS.trim_start_matches('/'));
             write(&seal_keys, configs::seal_keys().as_bytes())?;
             let root_text = root.display().to_string();
-            let text = configs::central(&root_text, seat(name), member.id, plan.round_trip, listed);
+            let text = configs::central(&root_text, private_addr(name), member.id, plan.round_trip, listed);
             write(&root.join("node.toml"), text.as_bytes())?;
         }
         let seeds: Vec<_> = members.iter().map(|member| member.mesh.to_string()).collect();
         for spot in &plan.edges {
             let root = self.root(&spot.name).display().to_string();
             self.enrol(&spot.name, &format!("edge/{}/{}", spot.region, spot.name))?;
-            let mut text = configs::edge(&root, seat(&spot.name), at(&spot.name), &seeds);
+            let mut text = configs::edge(&root, private_addr(&spot.name), at(&spot.name), &seeds);
             if let Some(records) = plan.records {
                 text += &configs::records(&format!("{root}{records}"));
             }

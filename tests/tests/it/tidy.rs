@@ -272,6 +272,13 @@ fn links_between_documents_lead_somewhere() {
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
+#[test]
+fn documents_hold_no_conflict_markers() {
+    let has_marker = |file: &PathBuf| fs::read_to_string(file).unwrap().contains("\n<<<<<<< ");
+    let marked: Vec<_> = walk(&root().join("docs")).into_iter().filter(has_marker).collect();
+    assert!(marked.is_empty(), "{marked:#?}");
+}
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }

@@ -22,21 +22,21 @@ pub const MAX_SIZE_AT_LEVEL_1: usize = MAX_MESSAGE - MAX_MESSAGE / 64;
 /// A configuration or a change is too large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CatalogSizeError {
-    /// More than [`MAX_OBJECTS`].
+    /// The configuration has more than [`MAX_OBJECTS`] objects.
     #[error(
         "the configuration would have {0} objects, and the limit is {MAX_OBJECTS}; remove unused objects"
     )]
     Objects(usize),
-    /// More than [`MAX_SIZE`].
+    /// The configuration is larger than [`MAX_SIZE`].
     #[error("the configuration would take {0} bytes, and the limit is {MAX_SIZE}; remove unused objects")]
     Size(usize),
-    /// More than a node at level 1 can load.
+    /// The configuration is larger than a node at level 1 can load.
     #[error(
         "the configuration would take {0} bytes, and the limit at level 1 is {MAX_SIZE_AT_LEVEL_1}; upgrade every node, \
          then run `portolan level 2`"
     )]
     SizeAtLevel1(usize),
-    /// More than a node at level 1 can read from one log entry.
+    /// The change is larger than a node at level 1 can read from one log entry.
     #[error(
         "the change takes {0} bytes, and the limit at level 1 is {MAX_SIZE_AT_LEVEL_1}; apply it in parts, or upgrade \
          every node and run `portolan level 2`"

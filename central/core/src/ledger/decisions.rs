@@ -76,7 +76,7 @@ pub struct DecisionRecord {
     /// The ledger's time when it was applied.
     pub at: WallMs,
     pub decision: Decision,
-    /// The accounts that it changed.
+    /// The accounts that the decision changed.
     pub rows: Vec<DecisionEntry>,
 }
 

@@ -48,7 +48,7 @@ impl ReplicatedState {
         effects.push(StateEffect::Closed { edge: edge.clone(), incarnation, crash });
     }
 
-    /// Books the crash receipts among those of an edge that were just applied.
+    /// Records the crash receipts among an edge's receipts that were just applied.
     pub(super) fn record_crash_receipts(
         &mut self,
         now: ApplyTime,

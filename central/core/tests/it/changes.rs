@@ -1,6 +1,6 @@
 //! Changes of a large configuration: the incremental check, changes in parts, and size limits.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

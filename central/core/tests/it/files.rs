@@ -1,6 +1,6 @@
 //! Configuration files: parsing, errors and their positions, and that an export can be applied again.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Golden bytes of log entries. An entry that an older build wrote must read back: when this fails, add a new variant at
 //! the end instead of editing one.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The rules of the state machine, tested through `apply`.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail loudly, as tests do")]
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 mod crashes;
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use base::RegionName;
-use netem::{Emulator, LinkModel, NetemError, PacketFate, RelayedHost};
+use netem::{Emulator, LinkModel, NetemError, PacketDecision, RelayedHost};
 
 use super::layout::{LocalMeshLayout, MAX_REGIONS};
 use crate::failure::CliError;
@@ -44,8 +44,11 @@ pub(super) fn start(layout: &LocalMeshLayout) -> Result<Emulator<NodeLocations>,
     let centrals = layout.centrals.iter().map(|node| (&node.region, node.mesh, node.listen));
     let edges = layout.edges.iter().map(|node| (&node.region, node.mesh, node.listen));
     let sites = sites(&layout.regions);
-    let nodes = centrals.chain(edges).filter_map(|(region, face, seat)| {
-        Some((sites.iter().find(|site| site.region == *region)?.clone(), RelayedHost { face, seat }))
+    let nodes = centrals.chain(edges).filter_map(|(region, public_addr, private_addr)| {
+        Some((
+            sites.iter().find(|site| site.region == *region)?.clone(),
+            RelayedHost { public_addr, private_addr },
+        ))
     });
     let (sites, hosts): (_, Vec<_>) = nodes.unzip();
     Emulator::between(&hosts, NodeLocations(sites)).map_err(|error| emulator_error(&error))
@@ -74,9 +77,9 @@ impl LinkModel for NodeLocations {
         _bytes: usize,
         _is_datagram: bool,
         now: Duration,
-    ) -> PacketFate {
+    ) -> PacketDecision {
         let ends = self.0.get(from).zip(self.0.get(to));
-        ends.map_or(PacketFate::Lost, |(from, to)| PacketFate::Arrives(now + from.round_trip(to) / 2))
+        ends.map_or(PacketDecision::Lost, |(from, to)| PacketDecision::Arrives(now + from.round_trip(to) / 2))
     }
 }
 

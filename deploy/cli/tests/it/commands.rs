@@ -4,7 +4,7 @@
     clippy::disallowed_methods,
     reason = "these tests run the executable from outside any node's runtime"
 )]
-#![expect(clippy::unwrap_used, reason = "a failure here is the test's failure")]
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 use std::net::{TcpListener, UdpSocket};
 use std::path::Path;

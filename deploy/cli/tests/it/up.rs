@@ -5,9 +5,9 @@
     clippy::disallowed_methods,
     reason = "these tests run the executable from outside any node's runtime"
 )]
-#![expect(clippy::unwrap_used, reason = "a failure here is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
-#![expect(clippy::panic, reason = "a failure here is the test's failure")]
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
+#![expect(clippy::indexing_slicing, reason = "a missing field should fail the test")]
+#![expect(clippy::panic, reason = "test helpers panic on failure")]
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;

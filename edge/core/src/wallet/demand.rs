@@ -96,7 +96,7 @@ impl BudgetDemand {
             self.spending.add(self.charged, now);
         }
         if self.held > 0 {
-            // Halves in three minutes of steady use.
+            // The peak halves in three minutes of steady use.
             self.peak = Amount(self.peak.0 - self.peak.0 / 1_024).max(self.latest);
         }
         let rate = |sum: u128| sum.saturating_mul(1_000_000_000) / ns;

@@ -53,7 +53,7 @@ struct BatchRunner<'a> {
     batch: BatchJob,
     input: BatchInput,
     results: [Box<dyn DiskFile>; 2],
-    /// Ahead of `batch.progress` until it is committed.
+    /// Current progress, which is ahead of `batch.progress` until the next commit.
     progress: BatchProgress,
     unreachable_tries: BTreeMap<u64, u8>,
     /// The offset from which deferred lines are retried next.

@@ -113,8 +113,8 @@ impl IntentLog {
         });
     }
 
-    /// The spool made its entry `number`, after which the entry's incarnation has `next` receipts. Entries below
-    /// `durable` are synced.
+    /// Records that the spool added entry `number`, after which the entry's incarnation has `next` receipts. Entries
+    /// below `durable` are synced.
     pub(crate) fn spooled(&self, (number, entry): (u64, &SpoolEntry), next: u64, durable: u64) {
         self.with(|log| {
             log.table.synced(durable);

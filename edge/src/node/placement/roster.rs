@@ -84,7 +84,7 @@ impl ReplicaRoster {
         self.0.last().cloned()
     }
 
-    /// Retires one replica of each model that has too many, and names those that need one more.
+    /// Retires one replica of each model that has too many, and returns the models that need one more.
     pub(super) fn reconcile<'a>(
         &mut self,
         catalog: &'a Catalog,

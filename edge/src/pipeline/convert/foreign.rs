@@ -23,7 +23,7 @@ use crate::ingress::{CallKind, CallTarget};
 pub(super) struct ForeignCall {
     canonical: Result<CanonicalRequest, ConversionError>,
     native: Option<Box<PassthroughRequest>>,
-    /// The fields that affect its price.
+    /// The fields that affect the request's price.
     priced: PricedFields,
     /// Fields lost in parsing.
     parse_losses: LossReport,
@@ -85,17 +85,17 @@ impl ForeignCall {
         self.openai_losses.as_ref().err()
     }
 
-    /// The fields that affect its price.
+    /// The fields that affect the request's price.
     pub(super) const fn priced(&self) -> &PricedFields {
         &self.priced
     }
 
-    /// Whether its model and cap can be patched in place.
+    /// Whether the request's model and output cap can be patched in place.
     pub(super) const fn is_scanned(&self) -> bool {
         self.native.is_some()
     }
 
-    /// Whether it must be converted even for a `model` of its own API.
+    /// Whether the request must be converted even for a `model` of the same API.
     pub(super) fn needs_rewrite(
         &self,
         (model, bound): (&Model, &CostBound),
@@ -134,7 +134,7 @@ impl ForeignCall {
         ))
     }
 
-    /// The conversation, if it is one.
+    /// The conversation, if this is a chat request.
     pub(super) fn chat(&self) -> Option<&canon::ChatCall> {
         match self.canonical.as_ref().ok()? {
             CanonicalRequest::Chat(call) => Some(call),
@@ -146,7 +146,7 @@ impl ForeignCall {
     /// gets unparsed fields of any length; others get earlier reasoning. Signatures count, because they contain
     /// encrypted reasoning.
     pub(super) fn extra_bytes(&self, natively: bool, form: &InputSize) -> u64 {
-        // Tools that may not be called are not in the form.
+        // `form` does not count tools that the model may not call.
         let is_narrowed =
             self.chat().is_some_and(|call| matches!(call.tool_choice, Some(ToolChoice::Named(_))));
         if natively && (is_narrowed || !self.parse_losses.is_empty()) {
@@ -167,7 +167,7 @@ impl ForeignCall {
         reasoning_bytes.max(if natively { self.body.len().saturating_sub(form.bytes) } else { 0 }) as u64
     }
 
-    /// Length of its body in bytes.
+    /// Length of the request body in bytes.
     pub(super) const fn len(&self) -> usize {
         self.body.len()
     }

@@ -1,4 +1,4 @@
-//! Builds a model's health check: its smallest call, converted like a client's (RES-5).
+//! Builds a model's health check: its smallest call, converted like a client's.
 
 use base::WallMs;
 use edge_core::bound::CostBound;

@@ -1,4 +1,4 @@
-//! Hedging and failover of an attempt before its first byte (PLC-6). Three futures race, and the losers are cancelled
+//! Hedging and failover of an attempt before its first byte. Three futures race, and the losers are cancelled
 //! by being dropped:
 //!
 //! - The original attempt.

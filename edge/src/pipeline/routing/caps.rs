@@ -8,13 +8,13 @@ use crate::pipeline::convert::ParsedCall;
 use crate::snapshot::budgets::PayingBudget;
 
 impl CallRoute {
-    /// The most output tokens that any of its models may write; zero if the call takes no output cap.
+    /// The most output tokens that any of the route's models may write; zero if the call takes no output cap.
     pub(crate) fn max_output(&self, call: &ParsedCall) -> Tokens {
         let outputs = self.bounds.iter().filter_map(|(_model, bound)| bound.output);
         outputs.max().filter(|_most| call.operation().is_capped()).unwrap_or_default()
     }
 
-    /// Whether a budget pays for only some of its models, so that the call can go on without that budget.
+    /// Whether a budget pays for only some of the route's models, so that the call can continue without that budget.
     pub(crate) fn has_optional_payer(&self) -> bool {
         self.payers.iter().any(|payer| self.bounds.iter().any(|(model, _bound)| !payer.pays_for(*model)))
     }

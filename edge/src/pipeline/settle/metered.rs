@@ -80,7 +80,7 @@ impl CostMeter {
         self.uncounted.push_str(text);
     }
 
-    /// Whether enough text waits for a count.
+    /// Whether enough uncounted text has accumulated to run the tokenizer.
     pub(super) fn is_due(&self) -> bool {
         self.uncounted.len() >= MIN_BATCH_BYTES
             && (self.token_counter.is_built(&self.tokenizer)

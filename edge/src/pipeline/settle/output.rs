@@ -6,7 +6,7 @@ use tokens::{TokenEstimator, Tokenizer};
 
 /// Bytes at the start of the text that a built-in tokenizer counts, in about 0.1 ms.
 const SAMPLE: usize = 4 * 1024;
-/// The same for a tokenizer from a file, which is up to 60 times slower.
+/// The sample size in bytes for a tokenizer from a file, which is up to 60 times slower.
 const SAMPLE_BY_FILE: usize = 1024;
 
 /// The text of one response. Only its start is retained, and that is tokenized only on demand.

@@ -14,7 +14,7 @@ use crate::pipeline::observe;
 pub(super) struct PaidInstalments {
     pub(super) tokens: Tokens,
     pub(super) busy_ms: u32,
-    /// When the last response ended, and its input, which the next one reads again.
+    /// The end time and input tokens of the last response. The next response reads that input again.
     pub(super) last: Option<(Mono, Tokens)>,
 }
 

@@ -1,4 +1,5 @@
-//! Request fields that affect the price: what the server is sent, what the caller is told, and what is held and charged.
+//! Request fields that affect the price: the upstream request, the losses reported to the client, the hold and the
+//! charge.
 
 use base::{NanoUsd, ServiceTier};
 use edge_core::plan::RouteTable;
@@ -12,7 +13,8 @@ const MESSAGES: &str = "/v1/messages";
 const GENERATE: &str = "/v1beta/models/m:generateContent";
 const LIMITS: &str = "output_cap: 50, context: 1000";
 
-/// A token in costs 1 nano-dollar and a token out 10, so that 10 in and 2 out cost 30 at the standard tier.
+/// An input token costs 1 nano-dollar and an output token 10, so 10 input and 2 output tokens cost 30 at the standard
+/// tier.
 const TIERED: &str = "price: {input: 0.001, output: 0.01, web_search: 0.000001, \
                       service_tiers: {flex: {times: 0.5}, priority: {times: 3}, fast: {times: 2}}}";
 

@@ -36,7 +36,7 @@ impl ThinkingMode {
     /// Infers the mode from the version in the model name. Servers of non-Claude models accept a budget, if anything.
     #[must_use]
     pub fn for_model(model: &str) -> Self {
-        // Longer numbers are dates.
+        // Numbers of more than two digits are dates, not versions.
         let digits = model.split(|character: char| !character.is_ascii_digit());
         let mut version =
             digits.filter(|digits| digits.len() <= 2).filter_map(|digits| digits.parse::<u8>().ok());

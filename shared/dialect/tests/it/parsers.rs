@@ -2,7 +2,7 @@
 //! runs each harness for a second; `BOLERO_RANDOM_TEST_TIME_MS` overrides that.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
+#![expect(clippy::indexing_slicing, reason = "a missing field should fail the test")]
 
 use bytes::Bytes;
 use dialect::framing::multipart::{self, MultipartItem, MultipartParser, PartHeader};

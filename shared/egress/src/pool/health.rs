@@ -1,4 +1,4 @@
-//! Active health checks and load reporting. Idle and failed instances are probed with a one-token inference (RES-5),
+//! Active health checks and load reporting. Idle and failed instances are probed with a one-token inference,
 //! outliers are ejected, metrics are scraped, and the load is reported for region steering. Each instance has at most
 //! one probe and one scrape in progress.
 

@@ -341,7 +341,7 @@ pub(crate) struct InstancePermit {
     first_token: Duration,
 }
 
-/// A seat at the chosen instance, with the replica set that takes it back if the instance refuses the call.
+/// A slot at the chosen instance, with the replica set that takes it back if the instance refuses the call.
 pub(crate) struct ChosenSeat<'a> {
     pub(crate) replicas: &'a mut ReplicaBalancer,
     pub(crate) replica_ticket: ReplicaTicket,

@@ -114,7 +114,7 @@ pub(super) enum Step {
     Endless(&'static str),
     /// Waits.
     Wait(Duration),
-    /// Does nothing more, and notes when the other side closes.
+    /// Sends nothing more, and records when the peer closes the connection.
     Hang,
     /// Closes.
     Close,

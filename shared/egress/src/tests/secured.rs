@@ -30,7 +30,7 @@ async fn secured(host: &Host, protocol: &str, version: Version) -> TlsServer {
     resetting(host, protocol, version, None).await
 }
 
-/// The same server, which resets the second stream of a connection for `reason`.
+/// Starts a TLS server that resets the second stream of a connection with `reason`.
 async fn resetting(host: &Host, protocol: &str, version: Version, reason: Option<h2::Reason>) -> TlsServer {
     let authority = pki::create_listener_authority(host, &node("test"), DAY).unwrap();
     let names = [IpAddr::from(Ipv4Addr::LOCALHOST).to_string()];

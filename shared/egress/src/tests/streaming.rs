@@ -117,7 +117,7 @@ async fn a_caller_that_does_not_read_holds_the_upstream_back() {
     assert!(fake.written() < 100_000, "{}", fake.written());
 }
 
-/// Case B029: a server that ignores `stream`, or mislabels what it sends.
+/// Case B029: a server that ignores `stream`, or mislabels its response.
 #[tokio::test(start_paused = true)]
 async fn b029_an_answer_of_the_other_kind_is_made_into_the_one_asked_for() {
     let events = [TEXT, FINISH, USAGE, DONE].concat();

@@ -1,4 +1,4 @@
-//! Outlier detection: ejects a replica that is slow (RES-1).
+//! Outlier detection: ejects a replica that is slow.
 //!
 //! A slow replica still serves, and ejecting it adds load to the others. So at most a third are ejected, and none is
 //! when most are slow, which indicates overload.

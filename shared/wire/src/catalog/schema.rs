@@ -24,7 +24,7 @@ pub struct TensorSpec {
     pub datatype: Datatype,
     /// The dimensions, including the batch dimension; -1 matches any size.
     pub shape: Vec<i64>,
-    /// Whether a call may leave it out.
+    /// Whether a call may omit the tensor.
     pub optional: bool,
 }
 

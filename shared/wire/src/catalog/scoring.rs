@@ -1,4 +1,4 @@
-//! Scoring, by which a group ranks its models instead of using their listed order (RTE-6).
+//! Scoring, by which a group ranks its models instead of using their listed order.
 
 use std::collections::BTreeMap;
 

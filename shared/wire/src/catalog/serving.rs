@@ -1,4 +1,4 @@
-//! Load balancing, health checking and placement of a model's servers (RTE-7, RES-1, RES-5, RES-7, PLC-3).
+//! Load balancing, health checking and placement of a model's servers.
 
 use std::collections::BTreeSet;
 
@@ -123,7 +123,7 @@ impl LatchAlarm {
 /// A model's resource profile.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceProfile {
-    /// GPU memory of its weights, in GB.
+    /// GPU memory of the model's weights, in GB.
     pub weights_gb: u32,
     /// GPU memory of a replica's KV cache, in GB.
     pub cache_gb: u32,
@@ -147,7 +147,7 @@ impl Model {
 }
 
 impl Replica {
-    /// Whether placement started it, rather than an operator.
+    /// Whether placement, rather than an operator, started the replica.
     #[must_use]
     pub fn is_placed(&self) -> bool {
         self.name.as_str().starts_with(PLACED_PREFIX)

@@ -1,4 +1,4 @@
-//! A tenant's data residency and routing preferences (SEC-2, GEO-3, RTE-6).
+//! A tenant's data residency and routing preferences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

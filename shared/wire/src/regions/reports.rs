@@ -60,7 +60,7 @@ pub enum SiteStatus {
     Probing,
     /// Ramps from a tenth to all of its calls within a minute. New suspicion sets it back to a quarter.
     Ramping,
-    /// Gets no calls until an operator returns it (RES-7).
+    /// Gets no calls until an operator returns it.
     Latched,
 }
 
@@ -90,7 +90,7 @@ pub struct ReplicaOutage {
     pub reason: Option<String>,
 }
 
-/// A target that is out of service until an operator returns it (RES-7).
+/// A target that is out of service until an operator returns it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Latch {

@@ -36,7 +36,7 @@ pub struct ClassWeights {
 pub struct TrafficTable {
     /// Position of the log entry that holds the plan.
     pub stamp: Stamp,
-    /// Central's time when it was made.
+    /// Central's time when the plan was made.
     pub at: WallMs,
     pub rows: BTreeMap<ClassId, ClassWeights>,
     /// Regions that central found to be down.

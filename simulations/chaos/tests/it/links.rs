@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use netem::{LinkModel, PacketFate};
+use netem::{LinkModel, PacketDecision};
 use simulation_chaos::{ChaosError, HostSpec, Namespace};
 
 const MS: Duration = Duration::from_millis(1);
@@ -17,7 +17,7 @@ const MS: Duration = Duration::from_millis(1);
 #[derive(Clone, Copy)]
 struct SymmetricLink {
     delay: Duration,
-    cut: Option<PacketFate>,
+    cut: Option<PacketDecision>,
 }
 
 impl LinkModel for SymmetricLink {
@@ -28,8 +28,8 @@ impl LinkModel for SymmetricLink {
         _bytes: usize,
         _is_datagram: bool,
         now: Duration,
-    ) -> PacketFate {
-        self.cut.unwrap_or(PacketFate::Arrives(now + self.delay))
+    ) -> PacketDecision {
+        self.cut.unwrap_or(PacketDecision::Arrives(now + self.delay))
     }
 }
 
@@ -87,11 +87,11 @@ fn what_the_kernel_sends_is_delayed_held_and_lost() {
     assert!(ping() >= 40 * MS);
 
     // What is held passes when the link is whole again, and what is lost never.
-    links.change(|link| link.cut = Some(PacketFate::Lost));
+    links.change(|link| link.cut = Some(PacketDecision::Lost));
     client.send(b"lost").unwrap();
     echo.set_read_timeout(Some(100 * MS)).unwrap();
     assert!(echo.recv(&mut [0; 16]).is_err());
-    links.change(|link| link.cut = Some(PacketFate::Held));
+    links.change(|link| link.cut = Some(PacketDecision::Held));
     client.send(b"held").unwrap();
     assert!(echo.recv(&mut [0; 16]).is_err());
     links.change(|link| link.cut = None);

@@ -22,7 +22,7 @@ pub(crate) struct AttemptIntent {
     pub(crate) incarnation: Option<Incarnation>,
     /// The crash receipt as of the dispatch: the estimated input, no output, no cost and no charges.
     pub(crate) receipt: Receipt,
-    /// When it was dispatched, in milliseconds since the process started.
+    /// The dispatch time, in milliseconds since the process started.
     pub(crate) begun_ms: u64,
     /// Whether the model may not have started on it: it waits in a queue, or is a session between responses. The client
     /// then pays only once there is progress.
@@ -44,9 +44,9 @@ pub(crate) struct HeldBudget {
     pub(crate) window: WindowId,
     pub(crate) held: Amount,
     pub(crate) unit: Unit,
-    /// Whether it pays for this attempt's response.
+    /// Whether the budget pays for this attempt's response.
     pub(crate) pays_response: bool,
-    /// Whether it is a budget of this attempt's provider.
+    /// Whether the budget belongs to this attempt's provider.
     pub(crate) of_provider: bool,
 }
 

@@ -26,7 +26,7 @@ pub(super) struct IntentFiles {
     generation: u64,
     /// The checksum of the active file's header.
     seed: u32,
-    /// Offsets in the active file: of the next record, and of the end of its room.
+    /// Offsets in the active file: of the next record, and of the end of the usable space.
     end: u64,
     limit: u64,
 }

@@ -30,7 +30,7 @@ pub(super) struct IntentTable {
     pub(super) last: Option<Incarnation>,
     /// Open incarnations whose every attempt and receipt went through the log.
     pub(super) itemized: BTreeSet<Incarnation>,
-    /// Those of them that an earlier process left.
+    /// The subset of those incarnations that an earlier process left.
     pub(super) recovered: BTreeSet<Incarnation>,
     /// Receipts ever spooled, by incarnation.
     pub(super) counts: BTreeMap<Incarnation, u64>,

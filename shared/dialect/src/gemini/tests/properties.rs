@@ -76,7 +76,7 @@ fn exchange() -> impl Strategy<Value = Vec<ChatTurn>> {
     (asked, said, vec(called(), 0..3)).prop_map(|(asked, mut said, calls)| {
         let mut results = Vec::new();
         for (name, arguments, signature, given, failed) in calls {
-            // Numbered when the whole conversation is known.
+            // Ids are assigned once the whole conversation is known.
             let call = ToolCall { id: String::new(), name: name.clone(), arguments, signature, cache: false };
             said.push(ContentPart::ToolCall(call));
             let parts = vec![ContentPart::text(given)];

@@ -82,7 +82,7 @@ fn parts_are_told_by_what_they_are() {
     assert!(matches!(&said[4], ContentPart::Media(_)));
     assert_eq!(said.len(), 5);
     assert_eq!((answer.id.as_str(), answer.model.as_str()), ("r", "gemini-x"));
-    // Written and read again, it is the same.
+    // The response is unchanged by a round trip.
     assert_eq!(read_response(&write_response(&answer, &STAMP)), Ok(answer));
 }
 

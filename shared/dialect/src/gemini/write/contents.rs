@@ -93,7 +93,7 @@ impl ContentsWriter<'_> {
             self.contents.push(GeminiContent { role, results: Vec::new(), rest: Vec::new() });
         }
         let last = self.contents.len().saturating_sub(1);
-        #[expect(clippy::indexing_slicing, reason = "one was pushed where there was none")]
+        #[expect(clippy::indexing_slicing, reason = "an element was just pushed if there was none")]
         &mut self.contents[last]
     }
 

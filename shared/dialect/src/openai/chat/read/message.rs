@@ -140,7 +140,7 @@ fn tool(
 ) -> Result<(), ConversionError> {
     let id = message.require_string("tool_call_id")?;
     let parts = content::read_parts(message, losses)?;
-    // Some clients repeat the tool's name; the call has it.
+    // Some clients repeat the tool's name, which the tool call already has.
     message.take("name");
     let result =
         ContentPart::ToolResult(ToolResult { id, name: String::new(), parts, failed: None, cache: false });
