@@ -118,6 +118,7 @@ pub struct Consensus {
     shared: Arc<ConsensusInner>,
 }
 
+/// The Raft instance, log and peer links that all clones of the consensus handle share.
 struct ConsensusInner {
     host: Host,
     options: ConsensusOptions,

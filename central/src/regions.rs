@@ -33,6 +33,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// Interval between plans, and between confirmations of an unchanged plan.
 const PLAN_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Connects the scheduling algorithms to edge observations and the Raft log, and publishes the committed result.
 #[derive(Debug)]
 pub(crate) struct RegionScheduler {
     host: Host,

@@ -20,6 +20,7 @@ pub(crate) struct ProviderRelay {
     shared: Arc<RelayInner>,
 }
 
+/// State that all clones of the relay share.
 #[derive(Debug)]
 struct RelayInner {
     consensus: Consensus,

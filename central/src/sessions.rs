@@ -40,6 +40,7 @@ pub(crate) struct EdgeSessions {
     shared: Arc<SessionsInner>,
 }
 
+/// State that all control sessions of this node share.
 #[derive(Debug)]
 struct SessionsInner {
     host: Host,

@@ -73,6 +73,7 @@ struct KeyModelView {
     tokens_left: Option<u64>,
 }
 
+/// One edge's epoch and health, as seen by a central node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct EdgeView {
     edge: Name,

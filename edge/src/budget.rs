@@ -47,6 +47,7 @@ pub struct Budgets {
     shared: Arc<BudgetsInner>,
 }
 
+/// State that calls share with the journal writer, the spool writer and the control session.
 #[derive(Debug)]
 struct BudgetsInner {
     host: Host,
@@ -66,6 +67,7 @@ struct BudgetsInner {
     spool_full: AtomicBool,
 }
 
+/// The wallet, the spool and the calls that wait for credit, which change together under one lock.
 #[derive(Debug)]
 struct BudgetsState {
     wallet: Wallet,

@@ -135,6 +135,7 @@ impl ConfigSnapshot {
 #[derive(Clone, Debug)]
 pub struct SnapshotStore(Arc<SnapshotStoreInner>);
 
+/// The current snapshot and node list, shared by all clones of a `SnapshotStore`.
 #[derive(Debug)]
 struct SnapshotStoreInner {
     home: RegionName,

@@ -50,6 +50,7 @@ const MAX_CALIBRATED_MODELS: usize = 16 * 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct TokenCounter(Arc<TokenCounterInner>);
 
+/// Cached counts, calibrations and tokenizers, shared by all clones of a `TokenCounter`.
 #[derive(Debug)]
 struct TokenCounterInner {
     counts: Lock<TokenCountCache>,

@@ -43,6 +43,7 @@ pub(crate) struct ClaimTable<const TENANT: usize = MAX_TENANT_KEYS, const ALL: u
     released_by_age: VecDeque<(LogMs, RequestId)>,
 }
 
+/// The request that holds an idempotency key, and the log time of its claim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ClaimEntry {
     holder: ClaimHolder,

@@ -171,6 +171,7 @@ impl ParsedConfig {
     }
 }
 
+/// Accumulates the objects and errors of one parse, with the current catalog as context.
 struct ConfigReader<'a> {
     level: u16,
     current: &'a Catalog,

@@ -66,6 +66,7 @@ pub struct MeshMonitor {
     down: SiteSet,
 }
 
+/// One edge's view of one pool: demand per class, and the sites that it finds down or slow.
 #[derive(Clone, Debug, Default)]
 struct EdgeObservation {
     origin: Site,

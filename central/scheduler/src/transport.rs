@@ -16,6 +16,7 @@ pub(crate) const INFINITE: i64 = i64::MAX / 4;
 /// A sink's cost curve as (load limit, unit cost) pairs, both increasing. The last limit is the sink's capacity.
 pub(crate) type CostSegments = Vec<(i64, i64)>;
 
+/// Amounts to send from sources to sinks, with a cost for each pair and a cost for each sink that rises with its load.
 #[derive(Clone, Debug)]
 pub(crate) struct TransportProblem {
     /// The last sink absorbs unserved flow.
@@ -25,6 +26,7 @@ pub(crate) struct TransportProblem {
     costs: Vec<i64>,
 }
 
+/// The flow from each source to each sink, and the resulting load of each sink.
 #[derive(Clone, Debug)]
 pub(crate) struct FlowSolution {
     /// Same layout as the costs.
@@ -126,6 +128,7 @@ impl FlowSolution {
     }
 }
 
+/// Working state while one `TransportProblem` is solved.
 struct FlowSolver<'a> {
     problem: &'a TransportProblem,
     solution: FlowSolution,

@@ -21,6 +21,7 @@ use super::{Consensus, LEADER_RETRY_DELAY, MemberStatus};
 /// A learner that lags by more entries than this is not promoted, because commits might have to wait for it.
 const MAX_LAG: u64 = 64;
 
+/// The current leader: this node, or another member and its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LeaderLocation {
     Here,

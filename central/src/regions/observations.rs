@@ -21,6 +21,7 @@ const PRICE_WEIGHT_US: u64 = 100;
 
 pub(super) type Forecasts = BTreeMap<(Site, ClassId), DemandForecast>;
 
+/// The scheduler's inputs as this node sees them: edge digests, forecasts and the mesh's layout.
 #[derive(Debug)]
 pub(super) struct MeshObservations {
     pub(super) edges: BTreeMap<Name, ObservedEdge>,
@@ -38,6 +39,7 @@ pub(super) struct MeshObservations {
     next_refresh: Mono,
 }
 
+/// An edge's latest digest and the time at which it arrived.
 #[derive(Debug)]
 pub(super) struct ObservedEdge {
     pub(super) region: RegionName,

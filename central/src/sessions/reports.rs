@@ -35,6 +35,7 @@ pub(super) struct ReportBatcher {
     _proposer: AbortOnDrop<()>,
 }
 
+/// Counter reports that wait to be proposed to the log.
 #[derive(Debug, Default)]
 struct ReportQueue {
     reports: Lock<PendingReports>,

@@ -53,6 +53,7 @@ pub(crate) struct AttachedEdge {
     pub(crate) missing: Vec<MissingTokenizer>,
 }
 
+/// One edge process's control session: its outgoing queue and the versions sent to it.
 #[derive(Debug)]
 struct SessionEntry {
     serial: u64,
@@ -63,6 +64,7 @@ struct SessionEntry {
     status: AttachedEdge,
 }
 
+/// The control sessions attached to this node.
 #[derive(Debug, Default)]
 pub(super) struct SessionTable {
     serial: u64,

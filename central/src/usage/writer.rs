@@ -19,6 +19,7 @@ const LINGER: Duration = Duration::from_millis(100);
 /// Delay before retrying a failed store.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Buffers the receipts of log entries and writes them to the usage store in batches.
 #[derive(Debug)]
 pub(super) struct UsageWriter {
     host: Host,

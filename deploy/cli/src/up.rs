@@ -54,6 +54,7 @@ pub(crate) fn run(arguments: &Up) -> CliResult {
     })
 }
 
+/// The layout, generated files and optional real upstream of the local mesh.
 struct MeshSetup<'a> {
     layout: &'a LocalMeshLayout,
     mesh: &'a files::GeneratedFiles,

@@ -37,6 +37,7 @@ pub struct ModelStats {
     failures_updated: Mono,
 }
 
+/// A model's time to first byte and its waiting attempts, tracked separately for streaming and non-streaming calls.
 #[derive(Clone, Copy, Debug, Default)]
 struct LatencyStats {
     /// Moving average of the time to first byte, in seconds.

@@ -31,6 +31,7 @@ pub enum GeoFileError {
     Aborted,
 }
 
+/// The largest accepted size of a file, and how many of its last bytes are checksummed to detect a change.
 #[derive(Clone, Copy)]
 pub(crate) struct FileLimits {
     max_bytes: usize,

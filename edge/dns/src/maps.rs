@@ -29,6 +29,7 @@ impl GeoLocator {
     }
 }
 
+/// A GeoIP database and a proximity map that are replaced together.
 #[derive(Debug)]
 pub(crate) struct GeoMaps {
     atlas: GeoDatabase,

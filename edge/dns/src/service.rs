@@ -42,6 +42,7 @@ pub struct GeoService {
     listeners: Vec<DnsListener>,
 }
 
+/// The TCP listener and UDP socket bound to one address.
 #[derive(Debug)]
 struct DnsListener {
     at: SocketAddr,

@@ -27,6 +27,7 @@ const MAX_QUEUED_CALLS: usize = 8;
 
 type MessageSink = SplitSink<UpgradedSocket, Message>;
 
+/// Reads the client's WebSocket messages and queues those that wait for their turn.
 struct MessageReader<'a> {
     endpoint: &'a EndpointRequest,
     messages: &'a mut SplitStream<UpgradedSocket>,

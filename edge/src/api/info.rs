@@ -26,6 +26,7 @@ type SentKey = Result<KeyHash, AuthError>;
 /// The `owned_by` value of models served by replicas.
 const DEFAULT_OWNER: &str = "portolan";
 
+/// One model in the model list, in OpenAI's format.
 #[derive(Serialize)]
 struct ModelEntry<'a> {
     id: &'a str,

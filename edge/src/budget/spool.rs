@@ -70,6 +70,7 @@ struct IncarnationQueue {
     items: VecDeque<QueuedReceipt>,
 }
 
+/// A receipt that central has not applied yet.
 #[derive(Debug)]
 struct QueuedReceipt {
     receipt: Arc<Receipt>,

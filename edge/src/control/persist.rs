@@ -30,6 +30,7 @@ const HEADER: usize = 12;
 /// Interval at which the confirmation time is saved when nothing else changes.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Contents of the snapshot file at level 1, the only form that the first release reads.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SnapshotFileV1 {
     stamp: Stamp,

@@ -39,6 +39,7 @@ pub(super) struct ControlSession {
     level_raised: Notify,
 }
 
+/// The edge's side of the control protocol: the configuration received, and the receipts and reports sent.
 #[derive(Debug, Default)]
 struct SessionState {
     welcomed: bool,

@@ -84,6 +84,7 @@ pub(crate) struct Listeners {
     geo: Option<GeoLocator>,
 }
 
+/// The sockets and TLS settings of one client listener, bound before serving starts.
 #[derive(Debug)]
 struct BoundListener {
     tcp: Box<dyn StreamListener>,

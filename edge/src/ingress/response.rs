@@ -34,6 +34,7 @@ pub(crate) struct BodyAbortedError;
 #[derive(Debug)]
 pub(crate) struct ResponseBody(BodyKind);
 
+/// The source of a response body's bytes.
 #[derive(Debug)]
 enum BodyKind {
     Buffered(Option<Bytes>),
@@ -53,6 +54,7 @@ impl std::fmt::Debug for UpgradeHandler {
     }
 }
 
+/// The reading end of a streamed response body.
 #[derive(Debug)]
 struct BodyStream {
     producer: Arc<BodyProducer>,

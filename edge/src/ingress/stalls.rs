@@ -27,6 +27,7 @@ type ProducerFuture = Pin<Box<dyn Future<Output = BodyEnd> + Send>>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StallMonitor(Arc<StallMonitorInner>);
 
+/// The monitor's tick counter and the streaming responses that it watches.
 #[derive(Debug, Default)]
 struct StallMonitorInner {
     /// Never [`NOT_WAITING`] once ticking.

@@ -47,6 +47,7 @@ pub(crate) async fn start(
     current
 }
 
+/// Receives the region's credentials from central nodes and publishes the newest set.
 #[derive(Clone)]
 struct CredentialSubscriber {
     host: Host,

@@ -32,6 +32,7 @@ pub(crate) struct ResponseCache<K> {
     pub(crate) copying: MemoryBudget,
 }
 
+/// Cached responses, indexed by key and by age, and their total size in bytes.
 #[derive(Debug)]
 struct CacheEntries<K> {
     /// Each response with its insertion and expiry times.

@@ -93,6 +93,7 @@ pub(crate) struct ParsedCall {
     disabled_features: BTreeSet<CallFeature>,
 }
 
+/// The uploaded files or tensors that accompany a call.
 #[derive(Debug)]
 enum Attachment {
     Files(UploadedFiles),

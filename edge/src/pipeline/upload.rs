@@ -59,6 +59,7 @@ pub(crate) struct MultipartForm {
     digest: Option<Digest>,
 }
 
+/// One part of a multipart form: its header and the byte range of its content.
 #[derive(Debug)]
 pub(crate) struct FormPart {
     pub(crate) head: PartHeader,
@@ -67,6 +68,7 @@ pub(crate) struct FormPart {
     pub(crate) text: Option<String>,
 }
 
+/// Stores a form's parts as they arrive, and hashes the form if the call has an idempotency key.
 struct FormReader<'a> {
     parts: Vec<FormPart>,
     writer: UploadWriter<'a>,

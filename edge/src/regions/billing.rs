@@ -19,6 +19,7 @@ use super::RegionSteering;
 const ALARM_THRESHOLD: u8 = 3;
 const ALARM_WINDOW: Duration = Duration::from_secs(60);
 
+/// Counts recent overbilled calls per model and site.
 #[derive(Debug, Default)]
 pub(super) struct OverbillingAudit(BTreeMap<Latch, OverbillingCount>);
 

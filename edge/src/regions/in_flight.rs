@@ -14,9 +14,11 @@ use super::routers::ModelRouter;
 use super::{PlannedAttempt, RegionSteering};
 // Keeps an attempt counted as in flight at its site.
 
+/// Counts an attempt as in flight at its site until the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct InFlightGuard(Box<InFlightAttempt>);
 
+/// The data that an `InFlightGuard` needs to report its attempt to the router.
 #[derive(Debug)]
 struct InFlightAttempt {
     regions: Arc<RegionSteering>,

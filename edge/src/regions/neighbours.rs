@@ -25,12 +25,14 @@ const CONNECT_GRACE: Duration = Duration::from_secs(3);
 /// How long an edge's report of its calls in flight stays valid.
 const IN_FLIGHT_TTL: Duration = Duration::from_secs(2);
 
+/// The last contact with other nodes and the loads that they reported, by node name.
 #[derive(Debug, Default)]
 pub(crate) struct Neighbours {
     all: BTreeMap<Name, Neighbour>,
     last_check: Mono,
 }
 
+/// The last contact with one other node and the loads that it reported.
 #[derive(Debug, Default)]
 struct Neighbour {
     packets: u64,

@@ -39,6 +39,7 @@ pub(crate) struct PlannedAttempt {
     pub(super) steered: Option<Box<RouterDecision>>,
 }
 
+/// A router's choice of site for one call, with the inputs that it was made from.
 #[derive(Clone, Debug)]
 pub(super) struct RouterDecision {
     pub(super) pool: Arc<ModelRouter>,

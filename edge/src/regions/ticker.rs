@@ -66,6 +66,7 @@ pub(crate) async fn start(edge: LocalEdge, regions: Arc<RegionSteering>, data: &
     }));
 }
 
+/// State that the periodic steering task carries from one tick to the next.
 struct RegionTicker {
     edge: LocalEdge,
     regions: Arc<RegionSteering>,

@@ -26,6 +26,7 @@ const FAILURE_DECAY_S: f64 = 5.0;
 /// How long a sample counts as recent.
 const RECENT: Duration = Duration::from_secs(10);
 
+/// The factor by which a site's predicted latency is corrected, and the site's failure rate.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LatencyCorrection {
     /// The factor minus one.

@@ -29,6 +29,7 @@ const REGAIN: Duration = Duration::from_secs(5);
 /// Duration of the ramp-up after recovery, while caches are cold.
 const RAMP: Duration = Duration::from_secs(60);
 
+/// An input to the state machine of a `SiteBreaker`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BreakerEvent {
     /// The outcome of a call or probe, and its start time.
@@ -42,6 +43,7 @@ pub(crate) enum BreakerEvent {
     Release,
 }
 
+/// The circuit breaker of one pool at one site.
 #[derive(Clone, Debug)]
 pub(crate) struct SiteBreaker {
     status: SiteStatus,

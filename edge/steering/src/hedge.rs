@@ -17,6 +17,7 @@ const MIN_SAMPLES: usize = 20;
 const MAX_SAMPLES: usize = 256;
 const REFRESH: Duration = Duration::from_secs(3);
 
+/// Limits the share of calls that are hedged, and derives the hedging delay from recent times to first byte.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HedgeBudget {
     calls: u32,

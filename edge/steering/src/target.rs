@@ -57,6 +57,7 @@ impl SiteProfile {
     }
 }
 
+/// An edge's load estimate, latency correction and circuit breaker for one pool at one site.
 #[derive(Clone, Debug)]
 pub(crate) struct SiteTarget {
     pub(crate) site: Site,

@@ -22,6 +22,7 @@ use zone::config::DnsRegion;
 const SEEDS: u64 = 20;
 const FOLDS: u64 = 5;
 
+/// The measurements hidden from the predictor: single pairs, whole clients, or all of them.
 #[derive(Clone, Copy)]
 enum HeldOut {
     Pairs,
@@ -29,6 +30,7 @@ enum HeldOut {
     All,
 }
 
+/// A cloud site with its measured round-trip times to other sites, in milliseconds.
 struct Site {
     name: String,
     place: GeoLocation,

@@ -24,6 +24,7 @@ pub(crate) struct EdgePool {
     members: Vec<PoolMember>,
 }
 
+/// One address of an edge that a DNS answer may contain.
 #[derive(Debug)]
 struct PoolMember {
     edge: usize,

@@ -62,6 +62,7 @@ pub struct EdgeHealthTracker {
     edges: Vec<TrackedEdge>,
 }
 
+/// An edge's last health report, and the DNS state and load shedding derived from its reports.
 #[derive(Debug)]
 struct TrackedEdge {
     region: RegionName,
@@ -72,6 +73,7 @@ struct TrackedEdge {
     shed: LoadShedder,
 }
 
+/// The share of clients that DNS steers away from an edge, in thousandths, adjusted in steps.
 #[derive(Debug, Default)]
 struct LoadShedder {
     per_mille: u16,

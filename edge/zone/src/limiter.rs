@@ -38,6 +38,7 @@ pub struct ResponseRateLimiter {
     slots: Vec<RateSlot>,
 }
 
+/// Rate limit state of the networks that hash to one slot.
 #[derive(Clone, Debug, Default)]
 struct RateSlot {
     spent_until: Mono,

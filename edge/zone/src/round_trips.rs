@@ -35,6 +35,7 @@ pub struct RttModel {
     networks: BTreeSet<u32>,
 }
 
+/// A client location with measured round-trip times to some of the regions.
 #[derive(Debug)]
 struct MeasuredLocation {
     country: Country,
@@ -44,6 +45,7 @@ struct MeasuredLocation {
     trips: Vec<Option<MeasuredRtt>>,
 }
 
+/// The round-trip time from one location to one region, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 struct MeasuredRtt {
     ms: f64,

@@ -345,6 +345,7 @@ where
     }
 }
 
+/// The serde visitor that deserializes a shared map.
 struct MapVisitor<K, V>(PhantomData<(K, V)>);
 
 impl<'de, K, V> Visitor<'de> for MapVisitor<K, V>

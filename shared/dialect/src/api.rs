@@ -219,6 +219,7 @@ pub struct StreamTranslator {
     broken: bool,
 }
 
+/// Writes canonical events as a stream in the client's API.
 #[derive(Debug)]
 enum ClientStreamWriter {
     Openai(openai::chat::OpenaiStreamWriter),

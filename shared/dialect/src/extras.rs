@@ -49,6 +49,7 @@ pub struct DestinationModel<'a> {
     pub passthrough: bool,
 }
 
+/// One field found in a request that can change its price, model or output cap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct PricedField {
     location: FieldLocation,
@@ -57,6 +58,7 @@ struct PricedField {
     kind: PricedFieldKind,
 }
 
+/// The position of a priced field in the request body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum FieldLocation {
     /// A top-level field of the body.
@@ -69,6 +71,7 @@ enum FieldLocation {
     InTool(usize, String),
 }
 
+/// The way in which a request field affects the price.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PricedFieldKind {
     /// A service tier.

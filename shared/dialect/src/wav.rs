@@ -40,6 +40,7 @@ pub struct WavConversion {
     pub data: Range<u64>,
 }
 
+/// The sample format, sample rate in hertz and channel count of uncompressed audio.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct PcmFormat {
     sample: SampleFormat,

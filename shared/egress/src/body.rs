@@ -32,6 +32,7 @@ pub struct UpstreamBody {
     bytes: u64,
 }
 
+/// The source of an upstream response body: an upstream of this node, or another node.
 #[derive(Debug)]
 enum BodyOrigin {
     Local(Box<LocalBody>),
@@ -52,6 +53,7 @@ struct LocalBody {
     content: LocalContent,
 }
 
+/// A local upstream's body: an event stream, an opaque stream, or buffered bytes with their usage.
 #[derive(Debug)]
 enum LocalContent {
     Events(Box<UpstreamEvents>),

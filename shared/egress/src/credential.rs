@@ -23,6 +23,7 @@ const MIN_SECRET_LEN: usize = 8;
 #[derive(Clone)]
 pub struct Credential(Arc<CredentialInner>);
 
+/// The authentication scheme, secret and cached access token that all clones of a `Credential` share.
 struct CredentialInner {
     auth: Auth,
     secret: String,

@@ -53,6 +53,7 @@ pub(crate) struct ForwardedBody {
     end: Option<Result<CallTail, Code>>,
 }
 
+/// A forwarded call's timeouts and the timer that enforces its deadline.
 struct CallDeadline {
     timer: DeadlineTimer,
     timeouts: AttemptTimeouts,
@@ -139,6 +140,7 @@ impl Egress {
     }
 }
 
+/// The serving node's response to a forwarded call: a response head or an error.
 enum ForwardResult {
     Reply(ReplyHead, Vec<AttemptNote>),
     Failed(Box<CallError>),

@@ -28,6 +28,7 @@ pub struct Payload {
     kind: PayloadKind,
 }
 
+/// The source of a request body's bytes, which determines whether it can be sent again.
 #[derive(Clone)]
 enum PayloadKind {
     Buffered(Bytes),

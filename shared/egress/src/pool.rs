@@ -156,6 +156,7 @@ pub struct Egress {
     pub(crate) shared: Arc<EgressState>,
 }
 
+/// The upstream instances and provider accounts that all clones of `Egress` share.
 #[derive(Debug)]
 pub(crate) struct EgressState {
     pub(crate) host: Host,

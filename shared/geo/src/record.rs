@@ -4,6 +4,7 @@ use serde::Deserialize;
 
 use crate::{Country, GeoLocation, GeoPoint};
 
+/// The country, coordinates and autonomous system of one network, in either database layout.
 #[derive(Deserialize)]
 pub(crate) struct GeoRecord<'a> {
     #[serde(borrow)]
@@ -17,11 +18,13 @@ pub(crate) struct GeoRecord<'a> {
     autonomous_system_number: Option<u32>,
 }
 
+/// A country object in MaxMind's nested layout.
 #[derive(Deserialize)]
 struct CountryRecord<'a> {
     iso_code: Option<&'a str>,
 }
 
+/// The `location` object in MaxMind's nested layout.
 #[derive(Deserialize)]
 struct CoordinatesRecord {
     latitude: Option<Degrees>,

@@ -4,6 +4,7 @@
 
 use std::net::IpAddr;
 
+/// One child of a node in the database's binary search tree: nothing, another node or a data record.
 #[derive(Clone, Copy)]
 enum Branch {
     Empty,

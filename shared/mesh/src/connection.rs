@@ -46,6 +46,7 @@ impl WeakConnection {
     }
 }
 
+/// The QUIC connection and peer identity that all clones of a `MeshConnection` share.
 #[derive(Debug)]
 struct ConnectionInner {
     host: Host,

@@ -44,6 +44,7 @@ pub struct NodeCredentials {
     shared: Arc<CredentialsInner>,
 }
 
+/// The current keyring and its directory, shared by all clones of `NodeCredentials`.
 struct CredentialsInner {
     host: Host,
     dir: Option<PathBuf>,
@@ -62,6 +63,7 @@ pub(crate) struct Keyring {
     key: PrivateKeyDer<'static>,
 }
 
+/// The unparsed contents of the certificate, key and CA files.
 #[derive(Clone, PartialEq, Eq)]
 struct PemFiles {
     certificate: Bytes,

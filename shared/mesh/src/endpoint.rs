@@ -45,6 +45,7 @@ pub struct MeshEndpoint {
     shared: Arc<EndpointInner>,
 }
 
+/// The QUIC endpoint and its background tasks, shared by all clones of a `MeshEndpoint`.
 #[derive(Debug)]
 struct EndpointInner {
     host: Host,

@@ -40,6 +40,7 @@ pub struct PeerLinks {
     shared: Arc<LinksInner>,
 }
 
+/// The links by node name, shared by all clones of `PeerLinks`.
 #[derive(Debug)]
 struct LinksInner {
     endpoint: MeshEndpoint,
@@ -47,6 +48,7 @@ struct LinksInner {
     links: Lock<BTreeMap<Name, Arc<PeerLink>>>,
 }
 
+/// The connection to one node, and the state of dialling it.
 #[derive(Debug)]
 struct PeerLink {
     to: NodeAddr,
@@ -66,6 +68,7 @@ struct PendingDial {
     done: watch::Receiver<Option<Result<MeshConnection, MeshError>>>,
 }
 
+/// The failed dials to one node: their count, the last error and the earliest time of the next attempt.
 #[derive(Debug, Default)]
 struct DialBackoff {
     count: u32,

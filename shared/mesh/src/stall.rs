@@ -22,6 +22,7 @@ pub(crate) struct StallDetector {
     samples: Arc<Lock<ClockSamples>>,
 }
 
+/// The stall detector's last clock reading and the end of the last stall.
 #[derive(Debug)]
 struct ClockSamples {
     last: Mono,

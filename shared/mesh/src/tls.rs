@@ -37,7 +37,7 @@ pub fn client_config(
     alpn: &[&[u8]],
 ) -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(provider::default_provider());
-    let verifier = ExpectedServer {
+    let verifier = ServerIdentityVerifier {
         credentials: credentials.clone(),
         expect: expect.clone(),
         provider: provider.clone(),
@@ -63,7 +63,8 @@ pub fn server_config(
     alpn: &[&[u8]],
 ) -> Result<ServerConfig, rustls::Error> {
     let provider = Arc::new(provider::default_provider());
-    let verifier = AllowedClients { credentials: credentials.clone(), roles, provider: provider.clone() };
+    let verifier =
+        ClientIdentityVerifier { credentials: credentials.clone(), roles, provider: provider.clone() };
     let mut config =
         ServerConfig::builder_with_details(provider, Arc::new(HostTime(credentials.host().clone())))
             .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -111,14 +112,15 @@ impl ResolvesServerCert for OwnCertificate {
     }
 }
 
+/// The TLS verifier that accepts a server's certificate only if it identifies the expected peer.
 #[derive(Debug)]
-struct ExpectedServer {
+struct ServerIdentityVerifier {
     credentials: NodeCredentials,
     expect: ExpectedPeer,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for ExpectedServer {
+impl ServerCertVerifier for ServerIdentityVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -162,14 +164,15 @@ impl ServerCertVerifier for ExpectedServer {
     }
 }
 
+/// The TLS verifier that accepts a client's certificate only if it has one of the allowed roles.
 #[derive(Debug)]
-struct AllowedClients {
+struct ClientIdentityVerifier {
     credentials: NodeCredentials,
     roles: &'static [Role],
     provider: Arc<CryptoProvider>,
 }
 
-impl ClientCertVerifier for AllowedClients {
+impl ClientCertVerifier for ClientIdentityVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -34,6 +34,7 @@ impl quinn::Runtime for QuicRuntime {
     }
 }
 
+/// Adapts a tokio sleep to quinn's timer interface.
 #[derive(Debug)]
 struct Timer(Pin<Box<tokio::time::Sleep>>);
 

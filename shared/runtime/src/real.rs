@@ -23,6 +23,7 @@ pub(crate) fn parts() -> HostParts {
     }
 }
 
+/// The real clock, whose monotonic time counts from `start`.
 #[derive(Debug)]
 struct SystemClock {
     start: tokio::time::Instant,
@@ -39,6 +40,7 @@ impl HostClock for SystemClock {
     }
 }
 
+/// Spawns a host's tasks on the tokio runtime.
 #[derive(Debug)]
 struct TokioTasks;
 

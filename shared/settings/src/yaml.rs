@@ -135,6 +135,7 @@ impl<'de> Deserialize<'de> for RawYaml {
     }
 }
 
+/// The serde visitor that builds the value tree from any YAML value.
 struct RawVisitor;
 
 impl<'de> Visitor<'de> for RawVisitor {

@@ -223,6 +223,7 @@ impl CallRecorder {
     }
 }
 
+/// Writes access log records to the configured sink and counts those that are dropped.
 struct RecordWriter {
     host: Host,
     sink: RecordSink,

@@ -13,6 +13,7 @@ const PREFIX_TTL: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug)]
 pub struct AffinityTable<T>(Vec<Option<AffinityEntry<T>>>);
 
+/// The target that last served a key and the tokens probably cached there, valid until `until`.
 #[derive(Clone, Copy, Debug)]
 struct AffinityEntry<T> {
     key: u64,

@@ -92,6 +92,7 @@ struct TenantFlow<T> {
     tags: BTreeMap<ResourceId, [u64; 2]>,
 }
 
+/// A queued item with its arrival time, its deadline and the resource that it waits for.
 #[derive(Debug)]
 struct QueueEntry<T> {
     id: QueueEntryId,

@@ -74,6 +74,7 @@ pub struct Occupancy {
     pub memory_percent: Option<u8>,
 }
 
+/// The balancer's view of one replica: its circuit breaker, load and observed speed.
 #[derive(Clone, Debug)]
 struct ReplicaState {
     breaker: CircuitBreaker,

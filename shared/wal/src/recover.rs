@@ -113,6 +113,7 @@ struct LastSegment {
     end: usize,
 }
 
+/// Accumulates the records and segments found while a log is recovered.
 #[derive(Debug)]
 struct LogReader<'a> {
     dir: &'a Path,

@@ -20,6 +20,7 @@ const MAGIC: [u8; 8] = *b"PORTOWAL";
 const FORMAT: u32 = 1;
 const CHECKSUMMED_LEN: usize = HEADER_LEN - 4;
 
+/// The header of a segment file, which links the segment to its predecessor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     /// Consecutive from 1.

@@ -48,6 +48,7 @@ pub(crate) fn size(records: &[(u8, Bytes)]) -> usize {
     records.iter().map(|(_, payload)| frame::size(payload.len())).sum()
 }
 
+/// The task that appends to the log, with one write and one sync per batch.
 #[derive(Debug)]
 pub(crate) struct WalWriter {
     disk: Arc<dyn Disk>,

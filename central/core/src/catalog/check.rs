@@ -79,6 +79,7 @@ pub fn missing_credentials(catalog: &Catalog, sealed: impl Fn(&CredentialId) -> 
     keys.filter_map(problem_for).chain(replicas).collect()
 }
 
+/// Collects the problems found while one catalog is checked.
 struct Checker<'a> {
     catalog: &'a Catalog,
     problems: Vec<CatalogProblem>,

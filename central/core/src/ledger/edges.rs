@@ -22,6 +22,7 @@ pub(super) struct EdgeIncarnations {
     open: BTreeMap<Incarnation, OpenIncarnation>,
 }
 
+/// Ledger state of an incarnation that may still send receipts or a final report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct OpenIncarnation {
     /// Number of applied receipts, which is also the position of the next.

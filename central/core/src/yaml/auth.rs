@@ -10,6 +10,7 @@ use wire::catalog::{Auth, ClientAuth, Hmac, Jwt, Oauth2, SignatureEncoding, Sigv
 use super::values::{header_name, header_value, text_template, token, variant};
 use crate::catalog::url;
 
+/// The scheme that a provider's `auth` names, without the scheme's settings.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum AuthSchemeName {

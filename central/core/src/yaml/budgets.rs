@@ -244,6 +244,7 @@ fn share(value: &SettingValue) -> Result<u16, String> {
     }
 }
 
+/// A threshold's action as named in YAML, before it is combined with its settings into a `ThresholdAction`.
 enum ActionName {
     Warn,
     Downgrade,

@@ -10,6 +10,7 @@ use crate::transport::TransportProblem;
 /// Cache entries over all models: some tens of megabytes.
 const MAX_CACHE_ENTRIES: usize = 400_000;
 
+/// Cost of one model as a function of its replica counts per region, with a bounded cache of results.
 #[derive(Debug)]
 pub(super) struct ModelCosts<'a> {
     model: &'a ModelProfile,

@@ -21,6 +21,7 @@ const MAX_IN_FLIGHT: usize = 64;
 
 type AppendReply = StreamAppendResult<Types>;
 
+/// One stream of pipelined append requests to a peer.
 struct AppendSession<'s, S> {
     peer: &'s RaftClient,
     open_timeout: Duration,
@@ -34,6 +35,7 @@ struct AppendSession<'s, S> {
     waiting_since: Mono,
 }
 
+/// The next event of an append session: a request to send, the end of the requests, or a response.
 enum AppendStep {
     Send(Option<AppendEntriesRequest<Types>>),
     Response(Result<RaftResponse<AppendReply>, MeshError>),

@@ -64,6 +64,7 @@ impl QueuedWrite {
     }
 }
 
+/// The task that owns the write-ahead log and publishes its storage state.
 pub(super) struct LogWriter {
     host: Host,
     wal: Wal,

@@ -6,6 +6,7 @@ use time::OffsetDateTime;
 use usage_store::{Dimension, Dimensions, PositionedReceipt};
 use wire::ledger::Charge;
 
+/// One receipt as a table row; the field names are the column names.
 #[derive(Serialize)]
 struct ClickHouseRow<'a> {
     day: String,

@@ -152,6 +152,7 @@ pub(crate) struct ColumnMapping {
     pub(crate) ignored: BTreeSet<String>,
 }
 
+/// The meaning of a column in a provider's bill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Column {
     Time,

@@ -33,6 +33,7 @@ const EXPECTATIONS: [(&str, &str); 12] = [
 const STAMP: OpenaiResponseDefaults<'_> =
     OpenaiResponseDefaults { id: "fixture", created: 0, model: "fixture" };
 
+/// One test case for an API adapter: an input and the values expected from converting it.
 pub(super) struct MappingFixture {
     pub(super) name: String,
     adapter: ApiAdapter,
@@ -43,6 +44,7 @@ pub(super) struct MappingFixture {
     expect: BTreeMap<String, Value>,
 }
 
+/// The request, response or stream that a fixture converts.
 enum FixtureInput {
     /// An OpenAI request; for a multipart request, its fields.
     Request(Value),

@@ -30,6 +30,7 @@ pub(super) struct ChildProcesses {
     running: Vec<RunningChild>,
 }
 
+/// The name, arguments and log file of a child process to be started.
 struct ChildSpec {
     name: String,
     arguments: Vec<OsString>,

@@ -33,6 +33,7 @@ const BLOCK: usize = 40;
 /// File in which the chosen ports are saved.
 const PORTS_FILE: &str = "ports.json";
 
+/// The name, region and addresses of one central node of the local mesh.
 #[derive(Clone, Debug)]
 pub(super) struct CentralLayout {
     pub(super) number: u64,
@@ -45,6 +46,7 @@ pub(super) struct CentralLayout {
     pub(super) admin: SocketAddr,
 }
 
+/// The name, region and addresses of one edge of the local mesh.
 #[derive(Clone, Debug)]
 pub(super) struct EdgeLayout {
     pub(super) name: String,
@@ -57,6 +59,7 @@ pub(super) struct EdgeLayout {
     pub(super) plain: SocketAddr,
 }
 
+/// The name, region and address of one demo upstream of the local mesh.
 #[derive(Clone, Debug)]
 pub(super) struct DemoLayout {
     pub(super) name: String,

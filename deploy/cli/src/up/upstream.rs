@@ -29,6 +29,7 @@ pub(super) struct DemoUpstream {
     models: Vec<ModelName>,
 }
 
+/// The body of the upstream's model list, reduced to the model ids.
 #[derive(Deserialize)]
 struct ModelListResponse {
     data: Vec<ListedModel>,

@@ -32,6 +32,7 @@ const SAME_LOCATION_RTT_MS: u64 = 20;
 /// The location of each node, in the emulator's order.
 pub(super) struct NodeLocations(Vec<RegionLocation>);
 
+/// The location that determines a region's emulated latency.
 #[derive(Clone)]
 struct RegionLocation {
     region: RegionName,

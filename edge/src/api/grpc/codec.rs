@@ -14,6 +14,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use crate::ingress::{BodyError, RequestBody};
 use crate::rejection::Rejection;
 
+/// Passes gRPC messages through as bytes and reserves memory for those received.
 #[derive(Clone)]
 pub(super) struct RawCodec {
     memory: MemoryBudget,

@@ -21,6 +21,7 @@ use crate::rejection::Rejection;
 /// Further requests of a stream are not read while this many are in progress.
 const MAX_CONCURRENT_CALLS: usize = 32;
 
+/// State that the requests of one `ModelStreamInfer` stream share.
 struct InferStream {
     endpoint: EndpointRequest,
     out: mpsc::Sender<Bytes>,

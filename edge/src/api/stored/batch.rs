@@ -90,6 +90,7 @@ pub(super) struct BatchProgress {
     pub(super) results: [ResultFile; 2],
 }
 
+/// The id and current size of a batch's file of successes or of failures.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ResultFile {
     pub(super) id: String,

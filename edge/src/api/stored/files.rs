@@ -20,6 +20,7 @@ use crate::rejection::Rejection;
 
 pub(super) const PREFIX: &str = "file-";
 
+/// Metadata of a batch input or result file, without its content.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct StoredFile {
     pub(super) filename: String,

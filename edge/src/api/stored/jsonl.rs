@@ -19,6 +19,7 @@ const MAX_LINE_BYTES: usize = 8 << 20;
 
 const MAX_REPORTED_ERRORS: usize = 20;
 
+/// The stored JSONL file that holds a batch's requests.
 pub(super) struct BatchInput {
     pub(super) data: StoredBytes,
     pub(super) size: u64,
@@ -33,6 +34,7 @@ pub(super) struct BatchLine {
     pub(super) body: Box<RawValue>,
 }
 
+/// The `stream` field of a batch line's body, read to reject streaming requests.
 #[derive(Deserialize)]
 struct StreamFlag {
     stream: Option<bool>,

@@ -39,6 +39,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// A call, and the key that made it.
 type StreamKey = (RequestId, KeyHash);
 
+/// This edge's resumable streams, with the limits on their number and memory.
 #[derive(Debug)]
 pub(super) struct ResumableStreams {
     all: Lock<BTreeMap<StreamKey, Arc<Lock<ResumableStream>>>>,
@@ -46,6 +47,7 @@ pub(super) struct ResumableStreams {
     memory: MemoryBudget,
 }
 
+/// A response stream and its latest events, buffered so that a client can reconnect.
 #[derive(Debug)]
 struct ResumableStream {
     /// Prefix of the stream's event ids.
@@ -64,6 +66,7 @@ struct ResumableStream {
     _slot: BodyBuffer,
 }
 
+/// One client's position in a resumable stream; a newer reader supersedes it.
 struct StreamReader {
     edge: Arc<Edge>,
     stream: Arc<Lock<ResumableStream>>,

@@ -46,6 +46,7 @@ const INTERRUPTED: (&str, &str) = (
     "The node stopped during this call, which may have been charged. It was not made again.",
 );
 
+/// State of one running batch: its open files, uncommitted progress and backoff.
 struct BatchRunner<'a> {
     store: &'a ObjectStore,
     endpoint: EndpointRequest,

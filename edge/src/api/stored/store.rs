@@ -55,6 +55,7 @@ pub(super) struct StoredEntry {
     pub(super) object: StoredObject,
 }
 
+/// The metadata of a stored file or batch.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum StoredObject {

@@ -32,6 +32,7 @@ pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IntentLog(Option<Arc<Lock<IntentLogInner>>>);
 
+/// The in-memory table of intents and the files that persist it.
 #[derive(Debug)]
 struct IntentLogInner {
     table: IntentTable,

@@ -22,6 +22,7 @@ const HEADER: &[u8; 8] = b"PSNP\0\0\0\x02";
 /// Bytes that may be appended to any file, however small its whole configuration is.
 const SLACK_BYTES: u64 = 256 * 1024;
 
+/// One record of the snapshot file from level 2 on.
 #[derive(Debug, Serialize, Deserialize)]
 struct SnapshotRecord {
     stamp: Stamp,
@@ -31,6 +32,7 @@ struct SnapshotRecord {
     body: RecordBody,
 }
 
+/// A full configuration, or the changes since the previous record.
 #[derive(Debug, Serialize, Deserialize)]
 enum RecordBody {
     Whole(Catalog),

@@ -16,6 +16,7 @@ use crate::config::placement::PlacementConfig;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ReplicaRoster(Vec<RosterEntry>);
 
+/// A placed replica with the node, GPUs and port assigned to it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct RosterEntry {
     pub(super) placed: PlacedReplica,

@@ -33,6 +33,7 @@ pub(super) struct ForeignCall {
     body: Bytes,
 }
 
+/// A client's chat or embeddings request in the canonical form, independent of its API.
 #[derive(Debug)]
 enum CanonicalRequest {
     Chat(Box<canon::ChatCall>),

@@ -11,6 +11,7 @@ use wire::catalog::{Dialect, Model};
 use super::SerializedCall;
 use crate::ingress::{CallKind, CallTarget};
 
+/// A parsed KServe V2 request, with the client's original bytes and their encoding.
 #[derive(Debug)]
 pub(super) struct TensorRequest {
     request: InferMessage,

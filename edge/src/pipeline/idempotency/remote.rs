@@ -38,6 +38,7 @@ pub(crate) struct IdempotencyClient {
     outbox: watch::Sender<VecDeque<PendingConclusion>>,
 }
 
+/// The outcome of a claim, queued until central has committed it.
 #[derive(Debug)]
 struct PendingConclusion {
     claim: KeyClaim,

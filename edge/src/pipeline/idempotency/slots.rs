@@ -14,6 +14,7 @@ const MAX_CLAIMS_PER_TENANT: usize = 128;
 /// A tenant permit and a node permit, released on drop.
 pub(super) type ClaimSlot<'a> = (OwnedSemaphorePermit, SemaphorePermit<'a>);
 
+/// Semaphores that limit concurrent idempotency claims, in total and per tenant.
 #[derive(Debug)]
 pub(super) struct ClaimSlots {
     all: Semaphore,

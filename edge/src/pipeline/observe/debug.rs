@@ -15,6 +15,7 @@ use crate::pipeline::observe;
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::{CallState, CallTimes};
 
+/// The JSON value of the debug response header.
 #[derive(Serialize)]
 struct DebugInfo<'a> {
     node: &'a str,

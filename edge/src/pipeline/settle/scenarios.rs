@@ -17,6 +17,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 #[derive(Debug, Default)]
 pub(crate) struct ScenarioLimiter(Lock<HourlyScenarios>);
 
+/// The scenario names that each tenant has used in the current hour.
 #[derive(Debug, Default)]
 struct HourlyScenarios {
     began: Mono,

@@ -27,6 +27,7 @@ pub struct StreamTranscoder {
     fault: Option<StreamReadError>,
 }
 
+/// Splits an upstream's stream into payloads, in the framing that its API uses.
 #[derive(Debug)]
 enum FrameSplitter {
     Sse(sse::SseSplitter),
@@ -35,6 +36,7 @@ enum FrameSplitter {
     Aws(eventstream::AwsEventStreamSplitter),
 }
 
+/// The stream reader of each adapted API, with its state if it has any.
 #[derive(Debug)]
 enum AdapterReader {
     Responses(responses::ResponsesStreamReader),

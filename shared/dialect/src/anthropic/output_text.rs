@@ -6,6 +6,7 @@ use serde::Deserialize;
 
 use crate::framing::sse::read_event;
 
+/// An Anthropic stream event, reduced to the fields that can hold generated text.
 #[derive(Deserialize)]
 struct Payload<'a> {
     #[serde(borrow, default)]
@@ -14,6 +15,7 @@ struct Payload<'a> {
     delta: Option<GeneratedFields<'a>>,
 }
 
+/// The fields of a content block or delta that hold generated text.
 #[derive(Deserialize)]
 struct GeneratedFields<'a> {
     #[serde(borrow, default)]

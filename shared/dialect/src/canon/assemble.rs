@@ -31,6 +31,7 @@ pub struct ResponseAssembler {
     ended: bool,
 }
 
+/// A choice under assembly: its parts by number, each with whether it is still open.
 #[derive(Debug, Default)]
 struct PartialChoice {
     parts: BTreeMap<u32, (ContentPart, bool)>,

@@ -23,6 +23,7 @@ pub(crate) struct EventBuilder {
     ended: bool,
 }
 
+/// The part number of a streamed tool call, and whether the call is open and has arguments yet.
 #[derive(Debug)]
 struct ToolCallState {
     part: u32,

@@ -40,6 +40,7 @@ pub struct MultipartParser {
     state: MultipartState,
 }
 
+/// The section of the form that the parser expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MultipartState {
     Preamble,

@@ -120,6 +120,7 @@ pub fn write_embeddings_call(
     Ok(json!({"requests": requests}).to_string().into_bytes())
 }
 
+/// The response body of `embedContent` or `batchEmbedContents`.
 #[derive(Deserialize)]
 struct GeminiEmbeddingsBody {
     #[serde(default)]
@@ -130,6 +131,7 @@ struct GeminiEmbeddingsBody {
     usage: Option<Value>,
 }
 
+/// One embedding vector in a Gemini response.
 #[derive(Deserialize)]
 struct ContentEmbedding {
     values: Vec<f32>,

@@ -7,24 +7,28 @@ use serde_json::value::RawValue;
 
 use crate::framing::sse::read_event;
 
+/// A Gemini stream event, reduced to the fields that can hold generated text.
 #[derive(Deserialize)]
 struct Response<'a> {
     #[serde(borrow, default)]
     candidates: Vec<Candidate<'a>>,
 }
 
+/// An entry of `candidates`, reduced to its content.
 #[derive(Deserialize)]
 struct Candidate<'a> {
     #[serde(borrow, default)]
     content: Option<Content<'a>>,
 }
 
+/// A candidate's `content`, reduced to its parts.
 #[derive(Deserialize)]
 struct Content<'a> {
     #[serde(borrow, default)]
     parts: Vec<Part<'a>>,
 }
 
+/// An entry of `parts`, reduced to its text or function call.
 #[derive(Deserialize)]
 struct Part<'a> {
     #[serde(borrow, default)]
@@ -33,6 +37,7 @@ struct Part<'a> {
     call: Option<Call<'a>>,
 }
 
+/// The name and arguments of a function call that the model generated.
 #[derive(Deserialize)]
 struct Call<'a> {
     #[serde(borrow, default)]

@@ -76,6 +76,7 @@ pub(super) fn to_subset(
     writer.node(schema, path).map(Value::Object)
 }
 
+/// Rewrites a JSON Schema in Gemini's `OpenAPI` subset, inlining references and recording what is lost.
 struct SubsetWriter<'a> {
     root: &'a Value,
     losses: &'a mut LossReport,

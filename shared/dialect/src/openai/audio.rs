@@ -74,12 +74,14 @@ impl AudioInput {
     }
 }
 
+/// A message's content part, reduced to `input_audio`.
 #[derive(Deserialize)]
 struct Part<'a> {
     #[serde(borrow)]
     input_audio: Input<'a>,
 }
 
+/// The `input_audio` object, reduced to the encoded audio.
 #[derive(Deserialize)]
 struct Input<'a> {
     #[serde(borrow)]

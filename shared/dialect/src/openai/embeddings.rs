@@ -106,6 +106,7 @@ pub fn write_embeddings_call(embed: &EmbeddingsCall, losses: &mut LossReport) ->
     Value::Object(body).to_string().into_bytes()
 }
 
+/// The body of an OpenAI embeddings response.
 #[derive(Deserialize)]
 struct OpenaiEmbeddingsBody {
     #[serde(default)]
@@ -113,6 +114,7 @@ struct OpenaiEmbeddingsBody {
     data: Vec<EmbeddingItem>,
 }
 
+/// An entry of `data` in an embeddings response.
 #[derive(Deserialize)]
 struct EmbeddingItem {
     #[serde(default)]
@@ -120,6 +122,7 @@ struct EmbeddingItem {
     embedding: EncodedVector,
 }
 
+/// An embedding as a JSON array of numbers or as a base64 string.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum EncodedVector {

@@ -69,6 +69,7 @@ pub(super) struct FeatureSpans {
 /// A replacement of a part of a body.
 pub(super) type BodyEdit = (Range<usize>, Cow<'static, str>);
 
+/// A request's `thinking` object, reduced to its type.
 #[derive(Deserialize)]
 struct ThinkingField<'a> {
     #[serde(borrow, default, rename = "type")]

@@ -112,6 +112,7 @@ fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
+/// A chat message, reduced to the fields that the input bound depends on.
 #[derive(Deserialize)]
 struct Message<'a> {
     #[serde(borrow, default)]
@@ -120,6 +121,7 @@ struct Message<'a> {
     cache_control: Option<&'a RawValue>,
 }
 
+/// A message's content part, reduced to its type and `cache_control`.
 #[derive(Deserialize)]
 struct Part<'a> {
     #[serde(borrow, default, rename = "type")]

@@ -6,12 +6,14 @@ use serde::Deserialize;
 
 use crate::framing::sse::read_event;
 
+/// A streamed completion chunk, reduced to the fields that can hold generated text.
 #[derive(Deserialize)]
 struct Chunk<'a> {
     #[serde(borrow, default)]
     choices: Vec<Choice<'a>>,
 }
 
+/// An entry of a chunk's `choices`, reduced to its delta or text.
 #[derive(Deserialize)]
 struct Choice<'a> {
     #[serde(borrow, default)]
@@ -36,12 +38,14 @@ struct Delta<'a> {
     tool_calls: Option<Vec<ToolCall<'a>>>,
 }
 
+/// An entry of a delta's `tool_calls`, reduced to its function.
 #[derive(Deserialize)]
 struct ToolCall<'a> {
     #[serde(borrow, default)]
     function: Option<Function<'a>>,
 }
 
+/// The fragments of a tool call's name and arguments in one chunk.
 #[derive(Deserialize)]
 struct Function<'a> {
     #[serde(borrow, default)]

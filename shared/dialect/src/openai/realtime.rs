@@ -43,6 +43,7 @@ pub struct MeteredServerEvent {
     pub usage: Option<Usage>,
 }
 
+/// The fields that session tracking reads from a Realtime event or from the `response` nested in it.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct RealtimeEvent<'a> {

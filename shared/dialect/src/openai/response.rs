@@ -18,6 +18,7 @@ pub enum BadResponseError {
     Empty,
 }
 
+/// The top-level fields of a response that validation and metering read, left unparsed.
 #[derive(Deserialize)]
 struct RawResponse<'a> {
     #[serde(borrow, default)]
@@ -34,6 +35,7 @@ struct RawResponse<'a> {
     service_tier: Option<&'a RawValue>,
 }
 
+/// An entry of a response's `choices`, reduced to its message and finish reason.
 #[derive(Deserialize)]
 struct Choice<'a> {
     #[serde(borrow, default)]
@@ -85,6 +87,7 @@ fn read(body: &[u8]) -> Result<RawResponse<'_>, BadResponseError> {
     Ok(reply)
 }
 
+/// The fields of a response's message that can hold output.
 #[derive(Deserialize)]
 struct Message<'a> {
     #[serde(borrow, default)]
@@ -113,6 +116,7 @@ pub(super) fn is_empty_list(raw: &RawValue) -> bool {
 /// Exclusive bound on a token count. Faulty servers report -1 as an unsigned number, which would exhaust any budget.
 pub(crate) const MAX_PLAUSIBLE_TOKENS: u64 = 1_000_000_000;
 
+/// A response's `usage` object, with each field left unparsed.
 #[derive(Deserialize)]
 struct RawUsage<'a> {
     #[serde(borrow, default)]

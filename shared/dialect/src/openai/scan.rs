@@ -84,12 +84,14 @@ pub(crate) fn span(whole: &[u8], part: &RawValue) -> Range<usize> {
     start..start.saturating_add(part.get().len())
 }
 
+/// The values found for both lists of names, and a name that occurred more than once, if any.
 struct ScanResult<'a, const N: usize, const M: usize> {
     values: ScannedFields<'a, N>,
     more: ScannedFields<'a, M>,
     repeated: Option<&'static str>,
 }
 
+/// The serde visitor that picks the fields in two lists of names from a JSON object's top level.
 struct TopLevelVisitor<const N: usize, const M: usize> {
     names: &'static [&'static str; N],
     more: &'static [&'static str; M],

@@ -49,6 +49,7 @@ pub struct ChatChunkMeter {
     fault: Option<StreamReadError>,
 }
 
+/// The top-level fields of a chat chunk that metering reads, left unparsed.
 #[derive(Deserialize)]
 struct Chunk<'a> {
     #[serde(borrow, default)]

@@ -29,6 +29,7 @@ pub struct InputText<'a> {
     pub raw: &'a str,
 }
 
+/// A chat request, reduced to the fields whose text counts as input.
 #[derive(Deserialize)]
 struct Chat<'a> {
     #[serde(borrow)]
@@ -37,6 +38,7 @@ struct Chat<'a> {
     tools: Option<&'a RawValue>,
 }
 
+/// A chat message, reduced to the fields whose text counts as input.
 #[derive(Deserialize)]
 struct Message<'a> {
     #[serde(borrow, default)]
@@ -47,12 +49,14 @@ struct Message<'a> {
     tool_calls: Option<&'a RawValue>,
 }
 
+/// A message's content part, reduced to its text.
 #[derive(Deserialize)]
 struct Part<'a> {
     #[serde(borrow, default)]
     text: Option<&'a RawValue>,
 }
 
+/// The fields that hold the input text of requests other than chat.
 #[derive(Deserialize)]
 struct Inputs<'a> {
     #[serde(borrow, default)]

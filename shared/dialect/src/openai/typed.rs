@@ -13,6 +13,7 @@ use crate::framing::sse::{EventAction, read_event};
 const FINAL_EVENT_TYPES: [&str; 4] =
     ["transcript.text.done", "speech.audio.done", "image_generation.completed", "image_edit.completed"];
 
+/// Records the usage and the completion of a transcription, speech or image stream.
 #[derive(Debug, Default)]
 pub(crate) struct TypedEventMeter {
     pub(crate) tokens_per_s: Option<u32>,
@@ -22,6 +23,7 @@ pub(crate) struct TypedEventMeter {
     pub(crate) fault: Option<StreamReadError>,
 }
 
+/// A transcription, speech or image event, reduced to the fields that metering reads.
 #[derive(Deserialize)]
 struct TypedEvent<'a> {
     #[serde(default)]

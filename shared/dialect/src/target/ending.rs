@@ -7,6 +7,7 @@ use super::meter::DONE;
 use super::{UpstreamApi, UpstreamStreamMeter};
 use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
 
+/// A stream event, reduced to the fields that show whether the response finished.
 #[derive(Deserialize)]
 struct Payload<'a> {
     #[serde(borrow, default)]
@@ -15,6 +16,7 @@ struct Payload<'a> {
     delta: Option<Delta<'a>>,
 }
 
+/// An Anthropic event's `delta`, reduced to its stop reason.
 #[derive(Deserialize)]
 struct Delta<'a> {
     #[serde(borrow, default)]

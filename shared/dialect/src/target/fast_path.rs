@@ -20,6 +20,7 @@ pub(super) struct TextFastPath {
     written: [u64; 2],
 }
 
+/// An Anthropic event that appends to a content block.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct BlockDelta<'a> {
@@ -29,12 +30,14 @@ struct BlockDelta<'a> {
     delta: Text<'a>,
 }
 
+/// The text that an Anthropic delta or a Gemini part appends.
 #[derive(Deserialize)]
 struct Text<'a> {
     #[serde(borrow, alias = "thinking", alias = "partial_json")]
     text: Cow<'a, str>,
 }
 
+/// A Gemini stream event with exactly one candidate; any other fails to parse.
 #[derive(Deserialize)]
 struct Response<'a> {
     #[serde(borrow)]
@@ -44,6 +47,7 @@ struct Response<'a> {
     error: Option<IgnoredAny>,
 }
 
+/// The only candidate of a Gemini event, with the fields that show whether it does more than append text.
 #[derive(Deserialize)]
 struct Candidate<'a> {
     #[serde(default)]
@@ -56,6 +60,7 @@ struct Candidate<'a> {
     grounding: Option<IgnoredAny>,
 }
 
+/// A Gemini candidate's `content` with exactly one text part.
 #[derive(Deserialize)]
 struct Content<'a> {
     #[serde(borrow)]

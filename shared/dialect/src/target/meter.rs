@@ -19,6 +19,7 @@ pub(super) const DONE: &[u8] = b"[DONE]";
 #[derive(Debug)]
 pub struct UpstreamStreamMeter(MeterKind);
 
+/// The meter for each format of upstream stream.
 #[derive(Debug)]
 enum MeterKind {
     /// Most chat chunks are never parsed.
@@ -29,6 +30,7 @@ enum MeterKind {
     Typed(typed::TypedEventMeter),
 }
 
+/// Meters an Anthropic or Gemini stream by parsing it into canonical events.
 #[derive(Debug)]
 struct ParsingMeter {
     reader: UpstreamStreamReader,

@@ -36,6 +36,7 @@ pub(crate) enum AccessTokenError {
     Unavailable(String),
 }
 
+/// Caches one credential's access token, so that concurrent calls share one fetch.
 #[derive(Default)]
 pub(super) struct TokenCache {
     state: Lock<CacheState>,
@@ -43,6 +44,7 @@ pub(super) struct TokenCache {
     fetch_lock: Arc<Mutex<()>>,
 }
 
+/// The cached access token and the last failure to fetch one.
 #[derive(Default)]
 struct CacheState {
     token: Option<AccessToken>,
@@ -50,6 +52,7 @@ struct CacheState {
     failed: Option<(AccessTokenError, Mono)>,
 }
 
+/// A fetched access token with the times at which it is renewed and expires.
 #[derive(Clone)]
 struct AccessToken {
     value: Arc<str>,

@@ -35,20 +35,22 @@ pub struct MemoryFullError;
 /// A limit on buffered bytes. Cheap to clone; clones share the budget.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
-    inner: Arc<BudgetInner>,
+    inner: Arc<MemoryBudgetState>,
     /// The tenant's reserved bytes, if this handle is scoped to a tenant.
     tenant: Option<Arc<AtomicUsize>>,
 }
 
+/// A memory budget's limit and current use, in bytes, shared by all of its handles.
 #[derive(Debug)]
-struct BudgetInner {
+struct MemoryBudgetState {
     limit: usize,
     held: AtomicUsize,
-    tenants: Lock<TenantUsage>,
+    tenants: Lock<TenantMemory>,
 }
 
+/// The bytes of the memory budget that each tenant holds.
 #[derive(Debug, Default)]
-struct TenantUsage {
+struct TenantMemory {
     held: BTreeMap<TenantName, Arc<AtomicUsize>>,
     /// Number of tenants after the last pruning.
     active: usize,
@@ -58,7 +60,7 @@ impl MemoryBudget {
     /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        let space = BudgetInner { limit, held: AtomicUsize::new(0), tenants: Lock::default() };
+        let space = MemoryBudgetState { limit, held: AtomicUsize::new(0), tenants: Lock::default() };
         Self { inner: Arc::new(space), tenant: None }
     }
 
@@ -93,7 +95,7 @@ impl MemoryBudget {
     }
 }
 
-impl TenantUsage {
+impl TenantMemory {
     fn add(&mut self, tenant: &TenantName) -> Arc<AtomicUsize> {
         if self.held.len() >= MIN_TENANTS_TO_PRUNE.max(2 * self.active) {
             self.held.retain(|_tenant, held| Arc::strong_count(held) > 1);

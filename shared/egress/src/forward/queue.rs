@@ -23,6 +23,7 @@ pub struct FairQueue<T, S> {
     state: Lock<QueueState<T, S>>,
 }
 
+/// The waiting calls and the time of their next dispatch.
 #[derive(Debug)]
 struct QueueState<T, S> {
     queue: WeightedFairQueue<QueuedCall<T, S>>,
@@ -30,6 +31,7 @@ struct QueueState<T, S> {
     next_wakeup: Mono,
 }
 
+/// A waiting call's request, and the channel on which it receives the resource.
 #[derive(Debug)]
 struct QueuedCall<T, S> {
     request: T,

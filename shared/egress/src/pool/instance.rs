@@ -53,6 +53,7 @@ impl SchemaValidators {
     }
 }
 
+/// The mutable state of one upstream instance: its limiter, connections and health checks.
 #[derive(Debug)]
 struct InstanceRuntime {
     state: Lock<upstream::InstanceLimiter>,

@@ -33,6 +33,7 @@ pub(crate) struct ProviderAccount {
     shared: Arc<AccountState>,
 }
 
+/// A provider account's key pool, shared by all of its models.
 #[derive(Debug)]
 struct AccountState {
     state: Lock<KeyPool>,

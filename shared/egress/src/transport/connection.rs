@@ -38,6 +38,7 @@ pub(crate) enum UpstreamConnection {
     Http2(http2::SendRequest<OutgoingBody>),
 }
 
+/// An HTTP/1.1 connection to an upstream, with the state that decides whether it can be reused.
 pub(crate) struct Http1Connection {
     sender: http1::SendRequest<OutgoingBody>,
     /// `None` once the connection has closed.

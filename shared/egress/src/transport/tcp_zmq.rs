@@ -19,6 +19,7 @@ const READY: &[u8] = b"\x04\x19\x05READY\x0bSocket-Type\0\0\0\x03REQ";
 const MORE: u8 = 1;
 const COMMAND: u8 = 4;
 
+/// A byte stream that carries length-prefixed messages.
 struct FramedStream {
     stream: ByteStream,
     splitter: PrefixedSplitter,

@@ -121,6 +121,7 @@ fn restrict(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// A file lock that is held for as long as the file stays open.
 #[derive(Debug)]
 struct SystemLock {
     _file: fs::File,

@@ -36,6 +36,7 @@ pub(super) struct LineWriter<'a> {
     is_audit: bool,
 }
 
+/// A message to the thread that writes the log.
 #[derive(Debug)]
 enum LogQueueItem {
     Line(Vec<u8>),
@@ -43,6 +44,7 @@ enum LogQueueItem {
     FlushMarker(#[expect(dead_code, reason = "its drop is the message")] Sender<()>),
 }
 
+/// The bytes that wait in the log queue, and the number of lines dropped.
 #[derive(Debug, Default)]
 struct QueueCounters {
     waiting: AtomicUsize,

@@ -11,6 +11,7 @@ use super::{
 use crate::limits::UpstreamRates;
 use crate::{HealthSignal, ProviderQuota};
 
+/// One provider key in a key pool, with its settings, rate limits and health.
 #[derive(Clone, Debug)]
 pub(super) struct PooledKey {
     pub(super) settings: KeySettings,

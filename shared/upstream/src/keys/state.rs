@@ -5,6 +5,7 @@ use base::Mono;
 use super::SUSPENSION_BACKOFF;
 use crate::HealthSignal;
 
+/// Whether a key's credential is usable, suspended or being probed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CredentialState {
     /// The provider accepts the credential, as far as is known.

@@ -71,6 +71,7 @@ impl Catalog {
     }
 }
 
+/// The removals and puts collected while two configurations are compared.
 #[derive(Default)]
 struct Changes {
     removals: Vec<Change>,

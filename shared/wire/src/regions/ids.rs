@@ -148,6 +148,7 @@ impl IdMap {
     }
 }
 
+/// Assigns 16-bit IDs to keys; a key retains its ID for as long as it is in use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct IdAllocator<K: Ord> {
     given: BTreeMap<K, u16>,

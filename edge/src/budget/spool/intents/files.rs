@@ -18,6 +18,7 @@ const HEADER: usize = 16;
 /// Bytes that are allocated for each file. It is used up to here, or to twice its checkpoint if that is more.
 const ALLOCATED_BYTES: u64 = 1024 * 1024;
 
+/// The intent log's active and spare files, and the write position in the active one.
 #[derive(Debug)]
 pub(super) struct IntentFiles {
     host: Host,

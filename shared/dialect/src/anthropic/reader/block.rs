@@ -12,6 +12,7 @@ pub(super) struct IncomingBlock {
     kind: IncomingBlockKind,
 }
 
+/// The type of a content block that is being streamed from an upstream.
 #[derive(Debug)]
 enum IncomingBlockKind {
     Text,

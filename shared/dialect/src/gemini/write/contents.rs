@@ -52,6 +52,7 @@ pub(super) fn contents(
     Ok((instructions, contents.collect()))
 }
 
+/// Builds a Gemini request's `contents` from canonical turns.
 struct ContentsWriter<'a> {
     target: GeminiModelProfile,
     losses: &'a mut LossReport,

@@ -27,6 +27,7 @@ pub(super) struct OutputItem {
     encrypted: Option<String>,
 }
 
+/// The type of an item in the `output` of a Responses API response.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum OutputItemKind {
     Text,
@@ -35,6 +36,7 @@ pub(super) enum OutputItemKind {
     Call { id: String, name: String },
 }
 
+/// The `status` of an item in a response's `output`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum OutputStatus {

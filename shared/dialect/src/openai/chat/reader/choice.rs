@@ -26,6 +26,7 @@ pub(super) struct OpenaiChoiceState {
     ended: bool,
 }
 
+/// The kind of text in a choice's open part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TextKind {
     Text,

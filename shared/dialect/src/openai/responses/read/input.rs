@@ -37,6 +37,7 @@ pub(super) fn read(
     Ok(())
 }
 
+/// Adds the items of a Responses API request's `input` to a canonical call.
 struct InputReader<'a> {
     call: &'a mut ChatCall,
     losses: &'a mut LossReport,
