@@ -46,6 +46,12 @@ pub enum SealError {
 }
 
 impl SealKeys {
+    /// Whether `sealed` is encrypted under the key that new seals use.
+    #[must_use]
+    pub const fn is_newest(&self, sealed: &SealedSecret) -> bool {
+        sealed.key == self.first
+    }
+
     /// Loads a key file.
     ///
     /// # Errors

@@ -241,7 +241,7 @@ impl AdminState {
         .await
     }
 
-    /// Returns the credentials that differ from the stored ones.
+    /// Returns the credentials that differ from the stored ones, or are stored under an older sealing key.
     fn new_credentials(&self, given: &[PlainCredential]) -> Result<Vec<PlainCredential>, AdminError> {
         if given.is_empty() {
             return Ok(Vec::new());
@@ -253,7 +253,7 @@ impl AdminState {
         })?;
         let known = self.consensus.read(|state| state.credentials().clone());
         let same = |credential: &PlainCredential| {
-            let sealed = known.get(&credential.of);
+            let sealed = known.get(&credential.of).filter(|sealed| keys.is_newest(sealed));
             let opened = sealed.and_then(|sealed| keys.open(&credential.of, sealed).ok());
             opened.as_ref() == Some(&credential.secret)
         };
