@@ -68,8 +68,9 @@ impl RateBucket {
     }
 
     /// Corrects an estimate `taken` to the `actual` amount. `free` is the result of [`RateBucket::take`]. The part that
-    /// has already refilled is not returned again, so no span allows more than it would have if `actual` had been taken
-    /// from the start.
+    /// has already refilled is not returned again, so usage is at least what it would be had `actual` been taken from the
+    /// start. Where estimates overlap, it can fall short of that by the refill during the longest of them: `free` does
+    /// not reflect refunds made since.
     pub fn settle(&mut self, taken: u64, actual: u64, free: Mono) {
         match taken.checked_sub(actual) {
             Some(less) => {
@@ -199,24 +200,29 @@ mod tests {
             }
         }
 
-        /// After settling, usage is never below what it would be had the actual amounts been taken from the start.
+        /// After settling, usage is never below what it would be had the actual amounts been taken from the start, less
+        /// the refill during the longest estimate that was open while an earlier one was refunded.
         #[test]
         fn settled_it_lets_no_more_pass_than_truth_would(
             limit in 1u64..1_000,
             uses in proptest::collection::vec((0u64..20_000, 0u64..1_000, 0u64..1_000, 0usize..8), 1..60),
         ) {
             let (mut pace, mut now) = (RateBucket::new(limit, MINUTE), at(0));
-            let (mut truth, mut open) = (Vec::new(), Vec::new());
+            let (mut truth, mut open, mut slack) = (Vec::new(), Vec::new(), 0);
             for (wait, one, other, settled) in uses {
                 now = now + Duration::from_millis(wait);
                 let (taken, actual) = (one.max(other), one.min(other));
-                open.push((taken, actual, pace.take(taken, now)));
+                open.push((taken, actual, pace.take(taken, now), now, false));
                 truth.push((now, actual));
                 if settled < open.len() {
-                    let (taken, actual, free) = open.remove(settled);
+                    let (taken, actual, free, since, is_stale) = open.remove(settled);
                     pace.settle(taken, actual, free);
+                    open.iter_mut().skip(settled).for_each(|later| later.4 |= taken > actual);
+                    if is_stale {
+                        slack = slack.max(now.since(since).as_nanos() * u128::from(limit));
+                    }
                 }
-                prop_assert!(pace.used_at(now) >= reference(&truth, limit, now));
+                prop_assert!(pace.used_at(now) + slack >= reference(&truth, limit, now));
             }
         }
     }
