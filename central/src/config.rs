@@ -305,7 +305,7 @@ mesh = "127.0.0.1:7001"
         let ConfigError(faults) = read(wrong).unwrap_err();
         let told: Vec<_> = faults.iter().map(ToString::to_string).collect();
         for expected in [
-            "usage.clickhouse.url: \"rows:8123\" is not the URL",
+            "usage.clickhouse.url: \"rows:8123\" is not a valid upstream URL",
             "usage.clickhouse.table: \"a`b\" is not a valid name",
             "keep_untaken_days: must be between 0",
         ] {

@@ -276,10 +276,18 @@ async fn nothing_passes_that_a_server_might_read_in_place_of_what_was_held() {
     });
     for (path, body, told) in [
         (gemini, narrowed.to_string(), "budget"),
-        (gemini, r#"{"contents":[{"parts":[{"text":"long"}],"parts":[{"text":"a"}]}]}"#.into(), "twice"),
-        ("/v2/models/m/infer", r#"{"inputs":[],"parameters":{"a":1},"parameters":{}}"#.into(), "twice"),
-        ("/v1/chat/completions", chat("Model"), "capitals"),
-        ("/v1/chat/completions", chat("max_to\u{212a}ens"), "capitals"),
+        (
+            gemini,
+            r#"{"contents":[{"parts":[{"text":"long"}],"parts":[{"text":"a"}]}]}"#.into(),
+            "duplicate key",
+        ),
+        (
+            "/v2/models/m/infer",
+            r#"{"inputs":[],"parameters":{"a":1},"parameters":{}}"#.into(),
+            "duplicate key",
+        ),
+        ("/v1/chat/completions", chat("Model"), "letter case"),
+        ("/v1/chat/completions", chat("max_to\u{212a}ens"), "letter case"),
         ("/v1/chat/completions", chat("n_predict"), "send `max_tokens`"),
         ("/v1/completions", chat("max_completion_tokens"), "send `max_tokens`"),
     ] {

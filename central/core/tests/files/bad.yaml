@@ -7,7 +7,7 @@ tenants:
       concurrency: 1.5 #! must be a whole number
       streams: 99999999999 #! is too large
       tokens_per_min: lots #! must be a whole number
-    priority: vip #! known are interactive and batch
+    priority: vip #! expected interactive or batch
   - acme #! must be a mapping of fields, found a string
   - name: acme2
     limits: [] #! must be a mapping of fields, found a list
@@ -39,7 +39,7 @@ keys:
 providers:
   - base_url: https://x.example #! name: is required
   - name: p
-    dialect: smtp #! known are openai, anthropic, gemini
+    dialect: smtp #! expected openai, anthropic, gemini
     base_url: https://x.example
     credential: "with space" #! visible ASCII
   - name: q
@@ -54,7 +54,7 @@ providers:
       - {name: a, secret: sk-two} #! no such field
 models:
   - name: m
-    operations: [chat, dance] #! known are chat, embeddings
+    operations: [chat, dance] #! expected chat, embeddings
     price: {input: 1e3, output: 1} #! not an amount of dollars
     context: lots #! must be a whole number
     upstream_model: "" #! must not be empty
@@ -69,7 +69,7 @@ models:
   - name: p
     price: {input: 99999999999, output: 1} #! exceeds the largest amount
   - name: q
-    price: {input: 1, output: 1, from: tomorrow} #! not an instant such as
+    price: {input: 1, output: 1, from: tomorrow} #! not a timestamp such as
   - name: r
     price: [{input: 1, output: 1, from: 2027-01-01T00:00:00Z}, {input: 1, output: 1}] #! sort them by `from`
   - name: s
@@ -83,25 +83,25 @@ groups:
   - {name: g, models: ["a b"]} #! may not contain ' '
 routes:
   - name: r
-    strategy: random #! known are ordered and weighted
+    strategy: random #! expected ordered or weighted
     targets:
       - {weight: 1} #! model: is required
       - [x] #! must be a string
 budgets:
-  - {name: b1, unit: usd, window: day, limit: 1} #! say which calls
-  - {name: b2, tenant: acme, unit: euro, window: day, limit: 1} #! known are usd, tokens, input_tokens
-  - {name: b3, tenant: acme, unit: usd, window: week, limit: 1} #! known are minute, hour, day, month, total
+  - {name: b1, unit: usd, window: day, limit: 1} #! set the budget's scope
+  - {name: b2, tenant: acme, unit: euro, window: day, limit: 1} #! expected usd, tokens, input_tokens
+  - {name: b3, tenant: acme, unit: usd, window: week, limit: 1} #! expected minute, hour, day, month, total
   - {name: b4, tenant: acme, unit: tokens, window: day, limit: 1.5} #! must be a whole number
   - {name: b5, tenant: acme, unit: usd, window: day, limit: -3} #! not an amount of dollars
   - {name: b6, tenant: acme, unit: usd, window: day, limit: 3}
   - {name: b6, tenant: acme, unit: usd, window: day, limit: 3} #! is already given at mesh.yaml:96:5
-  - {name: b7, tenant: acme, unit: usd, window: rolling 5x, limit: 3} #! spans that move with time
-  - {name: b8, tenant: acme, unit: usd, window: day, time_zone: Mars/Olympus, limit: 3} #! is no time zone
-  - {name: b9, tenant: acme, unit: usd, window: hour, time_zone: Europe/Rome, limit: 3} #! only days and months
+  - {name: b7, tenant: acme, unit: usd, window: rolling 5x, limit: 3} #! or a rolling window such as
+  - {name: b8, tenant: acme, unit: usd, window: day, time_zone: Mars/Olympus, limit: 3} #! is not a time zone
+  - {name: b9, tenant: acme, unit: usd, window: hour, time_zone: Europe/Rome, limit: 3} #! only applies to `day` and `month`
   - {name: b11, tenant: acme, unit: usd, window: day, limit: 3, overdraft: 1} #! a strict budget is never overdrawn
-  - {name: b12, tenant: acme, unit: usd, window: day, limit: 3, mode: lax} #! known are strict and soft
-  - {name: b13, tenant: acme, each: team, unit: usd, window: day, limit: 3} #! known is user
-  - {name: b14, key: k, each: user, unit: usd, window: day, limit: 3} #! each user of whom
+  - {name: b12, tenant: acme, unit: usd, window: day, limit: 3, mode: lax} #! expected strict or soft
+  - {name: b13, tenant: acme, each: team, unit: usd, window: day, limit: 3} #! expected user
+  - {name: b14, key: k, each: user, unit: usd, window: day, limit: 3} #! a per-user budget needs `tenant`
   - name: b13
     tenant: acme
     unit: usd
@@ -109,11 +109,11 @@ budgets:
     limit: 3
     thresholds:
       - {at: 11, do: warn} #! at most 10
-      - {at: 0.5, do: panic} #! known are warn, downgrade and refuse
-      - {at: 0.5, do: downgrade} #! say how calls get cheaper
+      - {at: 0.5, do: panic} #! expected warn, downgrade or refuse
+      - {at: 0.5, do: downgrade} #! `downgrade` needs
       - {at: 0.5, do: warn, output_cap: 5} #! belong to `downgrade`
       - {at: 0.5, do: refuse, features_off: [n]} #! belong to `downgrade`
-      - {at: 0.5, do: downgrade, features_off: [smiles]} #! no feature that can be off
-  - {name: b10, app: chat, scenario: help, unit: usd, window: day, limit: 3} #! say which calls
+      - {at: 0.5, do: downgrade, features_off: [smiles]} #! not a feature that can be turned off
+  - {name: b10, app: chat, scenario: help, unit: usd, window: day, limit: 3} #! set the budget's scope
 tenant: #! did you mean "tenants"?
   - name: x

@@ -18,19 +18,19 @@ keys:
     tenant: acme
     app: chat
     secret: sk-0123456789abcdef0123456789 #! has the same secret
-    models: [] #! lets the key use nothing
+    models: [] #! allows no model
 providers:
   - name: ftp
     base_url: ftp://x.example #! must begin with http
   - name: leaky
-    base_url: https://me:secret@x.example #! may not hold a user
+    base_url: https://me:secret@x.example #! may not contain a user
   - name: pooled
     base_url: https://x.example
     keys:
       - {name: a} #! key a has no credential yet
       - {name: b, credential: sk-b, weight: 0} #! must be at least 1
       - {name: b, credential: sk-b} #! another key is called b
-      - {name: c, credential: sk-c, concurrency: 0} #! would let the key serve nothing
+      - {name: c, credential: sk-c, concurrency: 0} #! would block every call with this key
   - {name: claude, dialect: anthropic, base_url: "https://x.example"}
 models:
   - name: uncapped #! is required with `dialect: anthropic`
@@ -107,5 +107,5 @@ budgets:
     unit: usd
     window: day
     limit: 1
-    mode: soft #! each user's account is strict
-    thresholds: [{at: 0.5, do: warn}] #! each user's account has no thresholds
+    mode: soft #! a per-user budget must be strict
+    thresholds: [{at: 0.5, do: warn}] #! a per-user budget cannot have thresholds
