@@ -37,6 +37,26 @@ async fn calls_that_queue_for_long_or_may_not_queue_share_the_budget_with_lower_
 }
 
 #[tokio::test]
+async fn a_lowered_cap_fits_beside_the_holds_in_flight() {
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Late).await;
+    let (world, _central) = world(&server, 27 * DOLLAR / 10, WhenShort::LowerCap).await;
+    let caller = world.caller();
+    // No call ends before all three have started, so the third cannot wait for the others' holds.
+    let release = async {
+        while server.asked().len() < 3 {
+            world.host.sleep(Duration::from_millis(5)).await;
+        }
+        server.go_on();
+    };
+    let calls = async { tokio::join!(join_all((0..3).map(|_call| caller.chat(CHAT))), release).0 };
+    let answers = world.host.timeout(Duration::from_secs(15), calls).await.unwrap();
+    assert!(answers.iter().all(|answer| answer.status == 200));
+    let mut caps = caps(&server);
+    caps.sort_unstable();
+    assert_eq!(caps, [26_000, 64_000, 64_000], "half of the $0.78 that two holds leave");
+}
+
+#[tokio::test]
 async fn a_budget_smaller_than_one_hold_lowers_the_cap_and_says_so() {
     let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let (world, _central) = world(&server, DOLLAR / 2, WhenShort::Auto).await;

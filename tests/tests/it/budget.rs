@@ -154,7 +154,7 @@ async fn settled(mesh: &Mesh, budget: &str) -> Value {
             .find(|row| row["name"] == budget)
             .unwrap_or_else(|| panic!("no {budget} in {report}"))
             .clone();
-        if row["at_edges"].as_u64() == Some(0) {
+        if row["at_edges"].as_u64() == Some(0) && row["settling"].as_u64() == Some(0) {
             return row;
         }
         // Idle credit returns after two seconds; ask again until it has.

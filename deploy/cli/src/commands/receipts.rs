@@ -84,7 +84,7 @@ fn table(receipts: &[ReceiptRow], money: impl Fn(u64) -> String) -> out::Table {
     let heading: Vec<&str> = ["ended", "request", "edge", "user"]
         .into_iter()
         .chain(shown)
-        .chain(["input", "output", "cost"])
+        .chain(["input", "output", "cost", "estimated"])
         .collect();
     let mut table = out::Table::new(&heading);
     for receipt in receipts {
@@ -92,7 +92,8 @@ fn table(receipts: &[ReceiptRow], money: impl Fn(u64) -> String) -> out::Table {
         let user = receipt.user.clone().unwrap_or_default();
         let values = COLUMNS.iter().map(|one| receipt.values.get(one).cloned().flatten().unwrap_or_default());
         let sums = [receipt.input.0.to_string(), receipt.output.0.to_string(), money(receipt.cost.0)];
-        table.row(who.into_iter().chain([user]).chain(values).chain(sums).collect());
+        let estimated = if receipt.estimated { "yes" } else { "no" }.to_owned();
+        table.row(who.into_iter().chain([user]).chain(values).chain(sums).chain([estimated]).collect());
     }
     table
 }

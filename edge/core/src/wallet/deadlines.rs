@@ -25,6 +25,8 @@ pub(super) const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 pub struct BudgetCapacity {
     /// The largest hold that can be taken once all calls in progress have ended, if they cost nothing.
     pub payable: Amount,
+    /// The part of `payable` that no call in progress holds.
+    pub unheld: Amount,
     /// Calls that wait for this budget at this edge.
     pub waiting: usize,
 }
@@ -66,9 +68,14 @@ impl Wallet {
     /// The capacity of an account, as far as this edge knows.
     #[must_use]
     pub fn capacity(&self, account: BudgetId, now: Mono) -> BudgetCapacity {
-        self.budgets.get(&account).map_or_else(BudgetCapacity::default, |state| BudgetCapacity {
-            payable: if self.is_central_unreachable(now) { state.unspent() } else { state.attainable(now) },
-            waiting: state.waiting.len(),
+        self.budgets.get(&account).map_or_else(BudgetCapacity::default, |state| {
+            let payable =
+                if self.is_central_unreachable(now) { state.unspent() } else { state.attainable(now) };
+            BudgetCapacity {
+                payable,
+                unheld: payable.saturating_sub(state.status().held),
+                waiting: state.waiting.len(),
+            }
         })
     }
 
