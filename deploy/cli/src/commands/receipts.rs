@@ -46,10 +46,10 @@ pub(super) async fn show(admin: &AdminClient, options: &args::Receipts) -> CliRe
     }
     match options.chosen.format() {
         OutputFormat::Json => return super::print_json(&found),
-        OutputFormat::Csv => out::raw(&table(&found.receipts, |cost| cost.to_string()).csv()),
+        OutputFormat::Csv => out::raw(&table(&found.receipts, |receipt| receipt.cost.0.to_string()).csv()),
         OutputFormat::Table if found.receipts.is_empty() => out::line("no receipts"),
         OutputFormat::Table => {
-            out::raw(&table(&found.receipts, |cost| amount(Unit::NanoUsd, cost.into())).text(0));
+            out::raw(&table(&found.receipts, readable_cost).text(0));
         }
     }
     Ok(())
@@ -79,21 +79,25 @@ async fn fetch(
     }
 }
 
-fn table(receipts: &[ReceiptRow], money: impl Fn(u64) -> String) -> out::Table {
+fn table(receipts: &[ReceiptRow], cost: impl Fn(&ReceiptRow) -> String) -> out::Table {
     let shown = COLUMNS.iter().map(|one| one.as_str());
     let heading: Vec<&str> = ["ended", "request", "edge", "user"]
         .into_iter()
         .chain(shown)
-        .chain(["input", "output", "cost", "estimated"])
+        .chain(["input", "output", "cost"])
         .collect();
     let mut table = out::Table::new(&heading);
     for receipt in receipts {
         let who = [utc(receipt.at.as_millis()), receipt.request.clone(), receipt.edge.to_string()];
         let user = receipt.user.clone().unwrap_or_default();
         let values = COLUMNS.iter().map(|one| receipt.values.get(one).cloned().flatten().unwrap_or_default());
-        let sums = [receipt.input.0.to_string(), receipt.output.0.to_string(), money(receipt.cost.0)];
-        let estimated = if receipt.estimated { "yes" } else { "no" }.to_owned();
-        table.row(who.into_iter().chain([user]).chain(values).chain(sums).chain([estimated]).collect());
+        let sums = [receipt.input.0.to_string(), receipt.output.0.to_string(), cost(receipt)];
+        table.row(who.into_iter().chain([user]).chain(values).chain(sums).collect());
     }
     table
+}
+
+fn readable_cost(receipt: &ReceiptRow) -> String {
+    let cost = amount(Unit::NanoUsd, receipt.cost.0.into());
+    if receipt.estimated { format!("{cost} (estimated)") } else { cost }
 }

@@ -143,7 +143,7 @@ fn affordable_cap(
     (cap >= MIN_CAP).then(|| LoweredCap { cap, budget: budget.name.clone() })
 }
 
-/// A cap for a call that is blocked by other calls, chosen so that all waiting calls fit together.
+/// A cap for a call that is blocked by other calls, chosen so that all waiting calls fit beside their holds.
 fn fair_share_cap(
     account: BudgetId,
     policy: WhenShort,
@@ -155,12 +155,12 @@ fn fair_share_cap(
     let (payer, hold) =
         payer_and_hold(account, route).filter(|(payer, _hold)| yields_to_others(&payer.budget, policy))?;
     let capacity = budgets.capacity(account, now);
-    let cap = route.largest_cap(call, payer, share(capacity.payable, capacity.waiting)).max(USEFUL_CAP);
+    let cap = route.largest_cap(call, payer, share(capacity.unheld, capacity.waiting)).max(USEFUL_CAP);
     let helps = cap < route.max_output(call) && route.hold_at(call, payer, cap)? < hold;
     helps.then(|| LoweredCap { cap, budget: payer.budget.name.clone() })
 }
 
-/// One call's part of half of `payable`. The other half is left to calls in progress and to those that come next.
+/// One call's part of half of `payable`. The other half is left to other calls.
 const fn share(payable: Amount, waiting: usize) -> Amount {
     Amount(payable.0 / 2 / (waiting as u64).saturating_add(1))
 }
