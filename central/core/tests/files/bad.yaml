@@ -39,7 +39,7 @@ keys:
 providers:
   - base_url: https://x.example #! name: is required
   - name: p
-    dialect: smtp #! expected openai, anthropic, gemini
+    dialect: smtp #! expected one of openai, anthropic, gemini
     base_url: https://x.example
     credential: "with space" #! visible ASCII
   - name: q

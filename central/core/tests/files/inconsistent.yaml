@@ -29,7 +29,7 @@ providers:
     keys:
       - {name: a} #! key a has no credential yet
       - {name: b, credential: sk-b, weight: 0} #! must be at least 1
-      - {name: b, credential: sk-b} #! another key is called b
+      - {name: b, credential: sk-b} #! another key is already named b
       - {name: c, credential: sk-c, concurrency: 0} #! would block every call with this key
   - {name: claude, dialect: anthropic, base_url: "https://x.example"}
 models:

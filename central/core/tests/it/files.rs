@@ -135,12 +135,7 @@ fn each_bad_input_says_where_and_what() {
         text.lines().enumerate().filter_map(|(at, line)| Some((at + 1, line.split_once("#! ")?.1))).collect();
     assert!(expected.len() >= 30, "{}", expected.len());
     let got = faults(&Catalog::default(), text);
-    for (line, words) in &expected {
-        let place = format!("mesh.yaml:{line}:");
-        let here: Vec<_> = got.iter().filter(|fault| fault.starts_with(&place)).collect();
-        assert!(here.iter().any(|fault| fault.contains(words)), "{place} {words}\nhere: {here:#?}");
-    }
-    assert_eq!(got.len(), expected.len(), "{got:#?}");
+    assert_reported(&got, &expected);
 }
 
 #[test]
@@ -149,12 +144,7 @@ fn faults_of_the_whole_have_places_too() {
     let expected: Vec<_> =
         text.lines().enumerate().filter_map(|(at, line)| Some((at + 1, line.split_once("#! ")?.1))).collect();
     let got = faults(&Catalog::default(), text);
-    for (line, words) in &expected {
-        let place = format!("mesh.yaml:{line}:");
-        let here: Vec<_> = got.iter().filter(|fault| fault.starts_with(&place)).collect();
-        assert!(here.iter().any(|fault| fault.contains(words)), "{place} {words}\nhere: {here:#?}");
-    }
-    assert_eq!(got.len(), expected.len(), "{got:#?}");
+    assert_reported(&got, &expected);
 }
 
 #[test]
@@ -644,4 +634,16 @@ groups: [{name: g, models: [{model: a, quality: 90, weight: 3}, b], score: {qual
     ] {
         assert!(faults(&none, &text.replace(right, wrong)).concat().contains(told), "{wrong}");
     }
+}
+
+/// Asserts that there is exactly one error for each expected line, and that it contains the expected words.
+fn assert_reported(got: &[String], expected: &[(usize, &str)]) {
+    let mismatch = |(line, words): &(usize, &str)| {
+        let place = format!("mesh.yaml:{line}:");
+        let here: Vec<_> = got.iter().filter(|fault| fault.starts_with(&place)).collect();
+        (!here.iter().any(|fault| fault.contains(words))).then(|| format!("{place} {words}, but {here:?}"))
+    };
+    let mismatches: Vec<_> = expected.iter().filter_map(mismatch).collect();
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
+    assert_eq!(got.len(), expected.len(), "{got:#?}");
 }
