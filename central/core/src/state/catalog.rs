@@ -51,7 +51,16 @@ impl ReplicatedState {
             self.credentials.extend(change.credentials.iter().cloned());
             effects.push(StateEffect::CredentialsChanged);
         }
-        self.publish(now, next, ChangeAuthor { by: change.by.clone(), note: change.note.clone() }, effects)
+        match self.publish(
+            now,
+            next,
+            ChangeAuthor { by: change.by.clone(), note: change.note.clone() },
+            effects,
+        ) {
+            // Credentials are stored outside the epochs, so they can change without a new one.
+            CommandReply::Unchanged(_epoch) if !change.credentials.is_empty() => CommandReply::Done,
+            reply => reply,
+        }
     }
 
     /// Restores an earlier epoch. Revoked keys stay revoked, so that a rollback cannot make a leaked key valid again.

@@ -54,7 +54,7 @@ providers:
       - {name: a, secret: sk-two} #! no such field
 models:
   - name: m
-    operations: [chat, dance] #! expected chat, embeddings
+    operations: [chat, dance] #! expected one of chat, embeddings
     price: {input: 1e3, output: 1} #! not an amount of dollars
     context: lots #! must be a whole number
     upstream_model: "" #! must not be empty
@@ -94,7 +94,7 @@ budgets:
   - {name: b4, tenant: acme, unit: tokens, window: day, limit: 1.5} #! must be a whole number
   - {name: b5, tenant: acme, unit: usd, window: day, limit: -3} #! not an amount of dollars
   - {name: b6, tenant: acme, unit: usd, window: day, limit: 3}
-  - {name: b6, tenant: acme, unit: usd, window: day, limit: 3} #! is already given at mesh.yaml:96:5
+  - {name: b6, tenant: acme, unit: usd, window: day, limit: 3} #! is already defined at mesh.yaml:96:5
   - {name: b7, tenant: acme, unit: usd, window: rolling 5x, limit: 3} #! or a rolling window such as
   - {name: b8, tenant: acme, unit: usd, window: day, time_zone: Mars/Olympus, limit: 3} #! is not a time zone
   - {name: b9, tenant: acme, unit: usd, window: hour, time_zone: Europe/Rome, limit: 3} #! only applies to `day` and `month`

@@ -42,13 +42,13 @@ models:
     operations: [embeddings] #! has no embeddings
   - name: mistaken
     dialect: gemini
-    provider: claude #! speaks anthropic, and the model's `dialect` is gemini
+    provider: claude #! uses dialect anthropic, but the model's `dialect` is gemini
   - name: unserved #! nothing serves this model
   - name: twice
     provider: none #! no provider "none"
     context: 10
     output_cap: 20 #! exceeds the context
-    operations: [] #! serves nothing
+    operations: [] #! must not be empty
     replicas:
       - {name: a, region: eu, url: "http://x"}
       - name: a #! has this name already
