@@ -252,18 +252,12 @@ impl BoundEdge {
         let objects = Arc::new(StoredObjects::new(&edge, &config));
         start_background_tasks(&edge, &objects, &config, geo, &view, background).await?;
         start_watchers(&edge, credentials, &config, view, background).await;
-        let egress = edge.dispatcher.egress().clone();
-        let serving = PeerServer {
-            edge: Arc::clone(&edge),
-            objects: Arc::clone(&objects),
-            egress,
-            calls: calls.clone(),
-        };
+        let serving = PeerServer::new(&edge, &objects, &calls);
         drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving)));
         let (leaving, leave) = StopHandle::new();
         let control = host.spawn("link", link.run(leave));
         let (closing, close) = StopHandle::new();
-        let budget_writer = host.spawn("purse", writer.run(close));
+        let budget_writer = host.spawn("budget-writer", writer.run(close));
         let listening = host.spawn("listeners", listen(listeners, Arc::clone(&edge), objects, drain.clone()));
         Ok(RunningEdge {
             host,

@@ -26,6 +26,13 @@ pub(crate) struct PeerServer {
     pub(crate) calls: WaitGroup,
 }
 
+impl PeerServer {
+    pub(crate) fn new(edge: &Arc<Edge>, objects: &Arc<StoredObjects>, calls: &WaitGroup) -> Self {
+        let egress = edge.dispatcher.egress().clone();
+        Self { egress, edge: Arc::clone(edge), objects: Arc::clone(objects), calls: calls.clone() }
+    }
+}
+
 /// Serves other nodes until the endpoint is closed.
 pub(crate) async fn serve(host: Host, endpoint: MeshEndpoint, server: PeerServer) {
     while let Some(connection) = endpoint.accept().await {

@@ -54,7 +54,7 @@ impl Wallet {
         if self.current == Some(incarnation) || self.last >= Some(incarnation) {
             return;
         }
-        self.remember_standing_credit();
+        self.remember_standing_credit(welcome.level);
         self.end_current();
         (self.current, self.adopted) = (Some(incarnation), false);
         self.last = self.last.max(Some(incarnation));

@@ -8,9 +8,15 @@ use base::{Amount, Mono};
 
 use super::Wallet;
 
+/// Below this format level, the journal may be that of release 0.1.0, whose unspent credit was not standing credit.
+const RENEWAL_LEVEL: u16 = 2;
+
 impl Wallet {
-    /// Remembers the unspent credit of the current incarnation, which is about to end.
-    pub(super) fn remember_standing_credit(&mut self) {
+    /// Remembers the unspent credit of the current incarnation, which is about to end. `level` is the mesh's.
+    pub(super) fn remember_standing_credit(&mut self, level: u16) {
+        if level < RENEWAL_LEVEL {
+            return self.renewals.clear();
+        }
         let unspent = self.budgets.iter().map(|(id, line)| (*id, line.unspent()));
         self.renewals.extend(unspent.filter(|(_id, amount)| *amount > Amount::ZERO));
     }

@@ -20,7 +20,7 @@ fn an_edge_regains_standing_credit_after_a_crash_and_after_a_clean_stop() {
             world.close_former();
         }
         world.restart();
-        world.begin_incarnation();
+        world.begin_incarnation(2);
         assert_eq!(world.edges[0].unspent(), before, "clean: {clean}");
         assert_eq!(world.edges[0].wallet.active_accounts(), 0);
         let marks = world.edges[0].wallet.journal_snapshot();
@@ -39,7 +39,7 @@ fn repeated_restarts_neither_lose_nor_grow_standing_credit() {
     let before = world.edges[0].unspent();
     for _restart in 0..3 {
         world.restart();
-        world.begin_incarnation();
+        world.begin_incarnation(2);
         assert_eq!(world.edges[0].unspent(), before);
     }
 }
@@ -51,7 +51,7 @@ fn an_edge_that_restarted_during_an_outage_regains_standing_credit_when_central_
     assert!(world.edges[0].wallet.adopt());
     world.call(0, CALL);
     world.run(10_000);
-    world.begin_incarnation();
+    world.begin_incarnation(2);
     assert_eq!(world.served, 2);
     assert!(world.edges[0].unspent() >= 1_600, "{}", world.edges[0].unspent());
 }
@@ -84,10 +84,18 @@ fn a_restart_takes_no_credit_from_a_budget_that_ran_low_or_whose_credit_expired(
     expired.restart();
 
     for mut world in [low, expired] {
-        world.begin_incarnation();
+        world.begin_incarnation(2);
         assert_eq!(world.ledger.check()[0].outstanding, Amount::ZERO);
         assert_eq!(world.edges[0].wallet.active_accounts(), 0);
     }
+}
+
+#[test]
+fn a_restart_at_format_level_1_returns_all_credit() {
+    let mut world = idle_after_one_call();
+    world.restart();
+    world.begin_incarnation(1);
+    assert_eq!(world.ledger.check()[0].outstanding, Amount::ZERO);
 }
 
 fn idle_after_one_call() -> World {
@@ -108,7 +116,7 @@ impl World {
     }
 
     /// Central gives the first edge a new incarnation and closes the earlier ones.
-    fn begin_incarnation(&mut self) {
+    fn begin_incarnation(&mut self, level: u16) {
         let last = self.edges[0].wallet.last();
         let RegisterOutcome::Welcome { incarnation, .. } =
             self.ledger.register(&edge_name(0), self.ms, None, last)
@@ -116,7 +124,7 @@ impl World {
             panic!("the edge was superseded");
         };
         self.edges[0].cut = false;
-        self.edges[0].wallet.welcome(&Welcome { level: 1, era: Era(0), incarnation });
+        self.edges[0].wallet.welcome(&Welcome { level, era: Era(0), incarnation });
         self.run(100);
         self.close_former();
         self.run(3_000);
