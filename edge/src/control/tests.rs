@@ -83,8 +83,7 @@ async fn charge_for_an_undispatched_hold(keeps_intents: bool) -> Amount {
     assert!(central.superseded);
     central.talk(&second, 12).await;
     let row = central.row();
-    let renewed = wire::ledger::standing_limit(Amount(100), Amount(100 - 7 - row.crash.0));
-    assert_eq!((row.receipts, row.outstanding, row.orphaned), (Amount(7), renewed, Amount(0)));
+    assert_eq!((row.receipts, row.outstanding, row.orphaned), (Amount(7), Amount(0), Amount(0)));
     drop(in_flight);
     row.crash
 }
