@@ -52,6 +52,7 @@ mod fast_path;
 mod final_pages;
 mod hold;
 mod journal;
+mod mutants;
 mod recalls;
 mod renewal;
 mod serve;
@@ -368,16 +369,6 @@ impl Wallet {
     /// The parts of a hold, if every budget can cover its amount.
     fn fit(&self, amounts: &[(BudgetId, Amount)]) -> Option<Vec<HoldPart>> {
         amounts.iter().map(|(budget, amount)| self.part(*budget, *amount)).collect()
-    }
-
-    /// Injected fault: takes the available parts of a hold that does not fit completely.
-    fn take_some(&mut self, amounts: &[(BudgetId, Amount)]) {
-        for (budget, amount) in amounts {
-            let fits = self.part(*budget, *amount).is_some_and(|part| part.amount == *amount);
-            if let Some(state) = self.budgets.get_mut(budget).filter(|_line| fits) {
-                state.take(*amount);
-            }
-        }
     }
 
     /// Reserves `parts`, which must fit.

@@ -11,6 +11,7 @@
 
 mod first_byte;
 mod hedge;
+mod mutants;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -177,7 +178,7 @@ impl Dispatcher {
                         && let Ok(again) =
                             self.outbound(state, call, route, (&planned.attempt, &bound), queue_timeout)
                     {
-                        self.ask_again(again);
+                        self.send_duplicate(again);
                     }
                     return Ok(started);
                 }
@@ -288,15 +289,6 @@ impl Dispatcher {
                 Some(best)
             }
         }
-    }
-
-    /// Injected bug for mutation testing: a retry timer that the first response did not cancel.
-    fn ask_again(&self, outbound: OutboundCall) {
-        let (host, egress) = (self.host.clone(), self.egress.clone());
-        drop(self.host.spawn("asked-again", async move {
-            host.sleep(Duration::from_millis(200)).await;
-            drop(egress.serve(outbound.head, outbound.body, None).await);
-        }));
     }
 
     fn outbound(

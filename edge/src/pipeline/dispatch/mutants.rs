@@ -1,0 +1,16 @@
+//! Faults that the simulator can inject into dispatch (`base::mutant`). They never run otherwise.
+
+use std::time::Duration;
+
+use super::{Dispatcher, OutboundCall};
+
+impl Dispatcher {
+    /// Injected bug for mutation testing: a retry timer that the first response did not cancel.
+    pub(super) fn send_duplicate(&self, outbound: OutboundCall) {
+        let (host, egress) = (self.host.clone(), self.egress.clone());
+        drop(self.host.spawn("duplicate", async move {
+            host.sleep(Duration::from_millis(200)).await;
+            drop(egress.serve(outbound.head, outbound.body, None).await);
+        }));
+    }
+}
