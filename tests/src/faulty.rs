@@ -65,7 +65,7 @@ pub enum UpstreamFault {
     Empty,
     /// One byte of the reply each 200 ms.
     SlowDrip,
-    /// The first word of a stream, and the rest once it is [released](Faulty::release).
+    /// The first word of a stream, and the rest once it is [released](FaultyUpstream::release).
     Held,
 }
 

@@ -61,7 +61,7 @@ impl PurgeMarker {
 /// Reads the whole log in `dir`, truncates a torn tail and syncs the remainder.
 ///
 /// # Errors
-/// [`WalError::Corrupt`] for damage that a crash cannot explain, [`WalError::OpenMode`] for an I/O error.
+/// [`WalError::Corrupt`] for damage that a crash cannot explain, [`WalError::Open`] for an I/O error.
 pub(crate) async fn recover(disk: &dyn Disk, dir: &Path) -> Result<RecoveredLog, WalError> {
     let failed = WalError::opening(dir);
     let names = disk.list(dir).await.map_err(failed)?;

@@ -159,7 +159,7 @@ impl Machine {
     /// Runs `work` in the process, which must have been started, and waits for its result.
     ///
     /// # Errors
-    /// [`Gone`] when no process runs or it ends before the work does.
+    /// `JoinError` when no process runs or it ends before the work does.
     pub async fn run<F>(&self, name: &'static str, work: F) -> Result<F::Output, JoinError>
     where
         F: Future + Send + 'static,

@@ -54,7 +54,7 @@ impl IndexedCatalog {
         &self.catalog
     }
 
-    /// The result of [`check`] on the configuration.
+    /// The result of [`check()`] on the configuration.
     #[must_use]
     pub fn problems(&self) -> &[CatalogProblem] {
         &self.problems

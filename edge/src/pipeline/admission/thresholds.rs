@@ -36,7 +36,7 @@ pub(crate) struct ThresholdRefusal {
 /// The combined effects of thresholds on one call.
 #[derive(Debug, Default)]
 pub(crate) struct ThresholdEffects {
-    /// Values of [`headers::BUDGET`].
+    /// Values of the `x-portolan-budget` header.
     pub(crate) notices: Vec<HeaderValue>,
     pub(crate) downgrade: Downgrade,
     pub(crate) refused: Option<ThresholdRefusal>,

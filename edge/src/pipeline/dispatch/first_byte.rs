@@ -54,7 +54,7 @@ impl Drop for BodyGuard<'_> {
 /// read completely.
 ///
 /// # Errors
-/// [`Failed`] if the body is truncated within that part, or cannot be translated.
+/// [`egress::CallError`] if the body is truncated within that part, or cannot be translated.
 pub(super) async fn read_start(
     reply: UpstreamResponse,
     stream: bool,

@@ -1,7 +1,7 @@
 //! Recent refusals, kept in memory so that operators can look up the reason. Only authenticated calls are kept, so that
 //! anonymous traffic cannot evict them.
 //!
-//! [`refused`] and [`observe_rejection`] also emit the record, spans and metrics of a call that was not admitted.
+//! [`record_rejection`] and [`observe_rejection`] also emit the record, spans and metrics of a call that was not admitted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

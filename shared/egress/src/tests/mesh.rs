@@ -278,7 +278,7 @@ async fn a_node_that_says_nothing_leaves_it_open_how_far_a_call_came() {
     assert_eq!((tail.outcome, tail.reached_upstream), (Outcome::CallerGone, false));
 }
 
-/// The progress of a forwarded call that may queue for `place_ms` and is cancelled once `then` holds.
+/// The progress of a forwarded call that may queue for `queue_timeout_ms` and is cancelled once `then` holds.
 async fn leave(
     host: &Host,
     connection: &MeshConnection,
