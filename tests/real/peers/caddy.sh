@@ -15,7 +15,9 @@ start_server() {
     mkdir -p "$data"
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=localhost \
         -addext subjectAltName=IP:127.0.0.1 -keyout "$data/key.pem" -out "$data/cert.pem" 2>"$LOG/openssl.log"
-    launch caddy "$port" XDG_DATA_HOME="$data" XDG_CONFIG_HOME="$data" CADDY_PORT="$port" CADDY_DATA="$data" \
+    # Caddy 2.11.2 ignores tls_trust_pool over HTTP/3 and uses the system's roots, which SSL_CERT_FILE replaces.
+    launch caddy "$port" SSL_CERT_FILE="${CADDY_UPSTREAM_CA:?}" \
+        XDG_DATA_HOME="$data" XDG_CONFIG_HOME="$data" CADDY_PORT="$port" CADDY_DATA="$data" \
         CADDY_UPSTREAM="${CADDY_UPSTREAM:?}" CADDY_UPSTREAM_CA="${CADDY_UPSTREAM_CA:?}" \
         CADDY_UPSTREAM_VERSIONS="${CADDY_UPSTREAM_VERSIONS:-1.1 2}" caddy run --config "$PEERS/conf/Caddyfile" --adapter caddyfile
 }
