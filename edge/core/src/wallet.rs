@@ -134,7 +134,7 @@ pub struct Wallet {
 #[derive(Debug, Default)]
 struct FormerIncarnation {
     accounts: BTreeMap<(BudgetId, WindowId), LeaseAccount>,
-    /// Its end is durable, so its final report may be sent.
+    /// The incarnation's end is durable, so its final report may be sent.
     ended: bool,
 }
 

@@ -29,7 +29,7 @@ pub struct EdgeObservations {
     pub outages: Vec<ReplicaOutage>,
     /// Targets to latch because they repeatedly report more tokens than their calls can have used.
     pub overbilling: Vec<Latch>,
-    /// Its region's GPUs, if this edge runs their driver.
+    /// The GPUs of the edge's region, if this edge runs their driver.
     pub fleet: Option<Fleet>,
 }
 
