@@ -5,18 +5,24 @@
 //! no I/O.
 
 pub(crate) mod accounts;
+mod apis;
 mod auth;
 mod budgets;
+mod errors;
 mod export;
 mod groups;
 mod mapping;
 mod models;
+mod network;
 mod overrides;
 mod presets;
 mod prices;
 mod principals;
+mod profile;
+mod response;
 mod schemas;
 mod serving;
+mod traits;
 mod values;
 mod zones;
 

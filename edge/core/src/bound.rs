@@ -447,6 +447,7 @@ mod tests {
             timeouts: Timeouts::default(),
             limits: Limits::default(),
             serving: std::sync::Arc::default(),
+            profile: base::Since::default(),
         }
     }
 }

@@ -85,6 +85,7 @@ pub(crate) fn model(name: &str, url: &str) -> Model {
         timeouts: Timeouts::default(),
         limits: Limits::default(),
         serving: std::sync::Arc::default(),
+        profile: base::Since::default(),
     }
 }
 

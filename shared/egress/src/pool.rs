@@ -20,7 +20,9 @@ use telemetry::trace::Tracer;
 use upstream::{KeyBlock, QueueLimits, UpstreamLimits};
 use wire::call::{CallHead, ServeAt};
 use wire::catalog::mapping::PayloadEncoding;
-use wire::catalog::{Dialect, Mapping, ModelSchema, Operation, RequestOverrides, ServingPolicy};
+use wire::catalog::{
+    Dialect, Mapping, ModelSchema, Operation, RequestOverrides, ServingPolicy, UpstreamProfile,
+};
 
 use crate::pool::group::InstanceGroup;
 use crate::pool::instance::{InstancePermit, KeepAliveOptions, UpstreamInstance};
@@ -126,6 +128,8 @@ pub struct Upstream {
     pub region: Option<RegionName>,
     /// Load balancing and health settings, identical for all servers of a model.
     pub serving: Arc<ServingPolicy>,
+    /// What it accepts, and how its responses are read.
+    pub profile: Arc<UpstreamProfile>,
     /// The health check to run while the upstream is idle or ejected.
     pub probe: Option<HealthProbe>,
 }

@@ -45,6 +45,7 @@ pub fn provider_upstreams(
             // A health check would cost money that no budget covers.
             probe: None,
             serving: Arc::default(),
+            profile: model.profile_at(provider),
         })
         .collect()
 }

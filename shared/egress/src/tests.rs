@@ -127,6 +127,7 @@ fn upstream(name: &str, fake: &FakeUpstream) -> Upstream {
         limits: UpstreamLimits::default(),
         region: None,
         serving: Arc::default(),
+        profile: Arc::default(),
         probe: None,
     }
 }

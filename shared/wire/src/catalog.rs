@@ -11,20 +11,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::idempotency::IdempotencyFallback;
 
+pub mod apis;
 mod auth;
 mod budget;
 mod credit;
 mod dialect;
 mod diff;
+pub mod errors;
 pub mod mapping;
+pub mod network;
 mod operation;
 mod overrides;
 mod pricing;
+mod profile;
+pub mod response;
 pub mod schema;
 mod scoring;
 mod serving;
 mod steering;
 mod thresholds;
+pub mod traits;
 mod transport;
 
 pub use auth::{Auth, ClientAuth, Hmac, Jwt, JwtAlgorithm, Oauth2, SignatureEncoding, Sigv4};
@@ -36,6 +42,7 @@ pub use mapping::Mapping;
 pub use operation::Operation;
 pub use overrides::RequestOverrides;
 pub use pricing::{DefaultPrices, GUARDED_FIELDS, TIER_FIELDS, UnpricedAction, UnpricedPolicy};
+pub use profile::UpstreamProfile;
 pub use schema::ModelSchema;
 pub use scoring::{GroupScoring, ModelRating, ScoreTerm, ScoreWeights};
 pub use serving::{BalancePolicy, LatchAlarm, PLACED_PREFIX, ResourceProfile, ServingPolicy, SpeedProfile};
@@ -133,6 +140,12 @@ pub struct Provider {
     /// Regions whose edges get its credentials and call it directly, sorted by name.
     #[serde(default)]
     pub direct: base::Since<2, Vec<RegionName>>,
+    /// The behaviour of its models, unless they declare their own.
+    #[serde(default)]
+    pub profile: base::Since<2, Arc<UpstreamProfile>>,
+    /// How it is reached.
+    #[serde(default)]
+    pub network: base::Since<2, network::ProviderNetwork>,
 }
 
 impl Provider {
@@ -245,6 +258,9 @@ pub struct Model {
     pub schema: Arc<ModelSchema>,
     /// Load balancing, health checks and placement of its servers.
     pub serving: Arc<ServingPolicy>,
+    /// What its upstreams accept, and how their responses are read.
+    #[serde(default)]
+    pub profile: base::Since<2, Arc<UpstreamProfile>>,
 }
 
 impl Model {

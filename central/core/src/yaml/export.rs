@@ -11,7 +11,9 @@ use wire::catalog::{
     ProviderKey, Replica, Route, RouteStrategy, Tenant, Threshold, ThresholdAction, Window,
 };
 
-use super::{accounts, auth, groups, mapping, overrides, prices, serving};
+use super::{
+    accounts, apis, auth, errors, groups, mapping, network, overrides, prices, response, serving, traits,
+};
 
 /// The whole configuration, as one file.
 #[must_use]
@@ -120,6 +122,11 @@ fn provider_json(provider: &Provider) -> Value {
         "direct": (!provider.direct.is_empty()).then_some(&provider.direct),
         "auth": auth::to_json(&provider.auth),
         "request": overrides::to_json(&provider.request),
+        "traits": traits::to_json(&provider.profile.traits),
+        "apis": apis::to_json(&provider.profile.apis),
+        "errors": errors::to_json(&provider.profile.errors),
+        "response": response::to_json(&provider.profile.response),
+        "network": network::to_json(&provider.network),
         "default_prices": prices::defaults_json(&provider.default_prices),
         "keys": (!provider.keys.is_empty()).then(|| provider.keys.iter().map(provider_key_json).collect::<Vec<_>>()),
     })
@@ -150,6 +157,10 @@ fn model_json(model: &Model) -> Value {
         "upstream_model": model.upstream_model,
         "dialect": model.dialect.as_str(),
         "request": overrides::to_json(&model.request),
+        "traits": traits::to_json(&model.profile.traits),
+        "apis": apis::to_json(&model.profile.apis),
+        "errors": errors::to_json(&model.profile.errors),
+        "response": response::to_json(&model.profile.response),
         "schema": super::schemas::to_json(&model.schema),
         "mapping": model.mapping.as_deref().map(mapping::to_json),
         "operations": model.operations.iter().copied().map(Operation::as_str).collect::<Vec<_>>(),

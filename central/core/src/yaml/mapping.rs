@@ -63,7 +63,7 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, operation: Operation) -> Op
 pub(super) fn to_json(of: &Mapping) -> Json {
     let mut stream = json!(of.stream);
     if let Some(fields) = stream.as_object_mut()
-        && let Some(Json::Object(pointers)) = fields.remove("event")
+        && let Some(Json::Object(pointers)) = fields.shift_remove("event")
     {
         fields.extend(pointers);
     }

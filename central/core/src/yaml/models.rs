@@ -12,7 +12,10 @@ use wire::catalog::{
 };
 
 use super::principals::limits;
-use super::{PlainCredential, ReadContext, accounts, auth, mapping, overrides, prices, schemas, serving};
+use super::{
+    PlainCredential, ReadContext, accounts, auth, mapping, network, overrides, prices, profile, schemas,
+    serving,
+};
 use crate::CredentialId;
 
 pub(super) fn provider(
@@ -26,6 +29,7 @@ pub(super) fn provider(
     let direct = fields.list("direct", word);
     let (auth, request) = (auth::read(fields), overrides::read(fields));
     let default_prices = prices::read_defaults(fields);
+    let (profile, network) = (profile::read(fields), network::read(fields));
     let credential = credential(fields, auth.as_ref());
     let keys = fields.mappings("keys", |key| provider_key(key, auth.as_ref()));
     let limits = accounts::read(fields, name.as_ref());
@@ -55,6 +59,8 @@ pub(super) fn provider(
         region: region?,
         default_prices: default_prices?.into(),
         direct: Vec::from_iter(direct?.into_iter().flatten().collect::<BTreeSet<_>>()).into(),
+        profile: profile?,
+        network: network?.into(),
     }))
 }
 
@@ -110,6 +116,7 @@ pub(super) fn model(
         (overrides::read(fields), fields.mapping("mapping", |of| mapping::read(of, mapped)));
     let schema = fields.mapping("schema", schemas::read);
     let serving = fields.mapping("serving", serving::read);
+    let profile = profile::read(fields);
     Some(CatalogObject::Model(Model {
         name: name?,
         upstream_model: upstream_model?,
@@ -130,6 +137,7 @@ pub(super) fn model(
         mapping: mapping?.map(Arc::new),
         schema: Arc::new(schema?.unwrap_or_default()),
         serving: Arc::new(serving?.unwrap_or_default()),
+        profile: profile?,
     }))
 }
 

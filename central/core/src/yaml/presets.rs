@@ -21,8 +21,24 @@ pub(super) fn expand<'a>(
 ) -> Result<Cow<'a, SettingValue>, SettingError> {
     let (inherited, named): (&[&str], _) = match (list, field(fields(item.value), "preset")) {
         ("providers", Some(named)) if level < 2 => (&["dialect", "base_url", "auth", "request"], named),
-        ("providers", Some(named)) => (&["dialect", "base_url", "auth", "request", "default_prices"], named),
-        ("models", Some(named)) => (&["dialect", "request", "mapping"], named),
+        ("providers", Some(named)) => (
+            &[
+                "dialect",
+                "base_url",
+                "auth",
+                "request",
+                "default_prices",
+                "traits",
+                "apis",
+                "errors",
+                "response",
+            ],
+            named,
+        ),
+        ("models", Some(named)) if level < 2 => (&["dialect", "request", "mapping"], named),
+        ("models", Some(named)) => {
+            (&["dialect", "request", "mapping", "traits", "apis", "errors", "response"], named)
+        }
         _without => return Ok(Cow::Borrowed(item.value)),
     };
     let preset = text(named).ok().and_then(|name| field(&PARSED_PRESETS, &name)).ok_or_else(|| {

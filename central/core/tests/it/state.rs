@@ -254,6 +254,8 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
         keys: Vec::new(),
         region: None,
         default_prices: base::Since::default(),
+        profile: base::Since::default(),
+        network: base::Since::default(),
         direct: Vec::new().into(),
     };
     let of = CredentialId::of_provider(name.clone(), "default".parse().unwrap());
@@ -303,6 +305,8 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
             keys: keys.iter().map(|one| key(one)).collect(),
             region: None,
             default_prices: base::Since::default(),
+            profile: base::Since::default(),
+            network: base::Since::default(),
             direct: Vec::new().into(),
         }))
     };

@@ -42,6 +42,7 @@ impl ModelCandidate {
     fn new(index: usize, mut model: Model, catalog: &Catalog, home: &RegionName) -> Self {
         if let Some(provider) = model.provider.as_ref().and_then(|name| catalog.providers.get(name)) {
             model.inherit_pricing(provider);
+            model.profile.0 = model.profile_at(provider);
         }
         let provider_region =
             model.provider.as_ref().and_then(|name| catalog.providers.get(name)?.region.clone());

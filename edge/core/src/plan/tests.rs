@@ -279,5 +279,6 @@ fn model(title: &str, regions: &[&str], provider: bool) -> Model {
         timeouts: Timeouts::default(),
         limits: Limits::default(),
         serving: Arc::default(),
+        profile: base::Since::default(),
     }
 }

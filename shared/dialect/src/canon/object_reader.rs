@@ -47,7 +47,7 @@ impl ObjectReader {
 
     /// Takes a field of any type.
     pub fn take(&mut self, name: &str) -> Option<Value> {
-        self.remaining.remove(name).filter(|value| !value.is_null())
+        self.remaining.shift_remove(name).filter(|value| !value.is_null())
     }
 
     /// Takes a required field.

@@ -37,7 +37,7 @@ pub fn write_count(
     let mut request = write_body(call, target, losses)?;
     if target.vertex {
         // The tool choice has no tokens, and Vertex has no field for it here.
-        drop(request.remove("toolConfig"));
+        drop(request.shift_remove("toolConfig"));
         return Ok(Value::Object(request).to_string().into_bytes());
     }
     let model = call.model.as_str();

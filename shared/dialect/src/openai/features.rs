@@ -296,7 +296,7 @@ mod tests {
             let mut before: serde_json::Value = serde_json::from_slice(&text).unwrap();
             let object = before.as_object_mut().unwrap();
             for gone in ["tools", "tool_choice", "parallel_tool_calls"] {
-                object.remove(gone);
+                object.shift_remove(gone);
             }
             object.insert("n".to_owned(), 1.into());
             object.insert("reasoning_effort".to_owned(), "low".into());

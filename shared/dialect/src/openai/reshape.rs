@@ -57,7 +57,7 @@ pub fn response_to_stream(body: &[u8], with_usage: bool) -> Option<Bytes> {
     let mut chunk: Value = serde_json::from_slice(body).ok()?;
     let members = chunk.as_object_mut()?;
     members.insert("object".to_owned(), "chat.completion.chunk".into());
-    let usage = members.remove("usage").filter(|usage| with_usage && usage.is_object());
+    let usage = members.shift_remove("usage").filter(|usage| with_usage && usage.is_object());
     members.get_mut("choices")?.as_array_mut()?.iter_mut().for_each(message_to_delta);
     let mut stream = format!("data: {chunk}\n\n");
     if let (Some(usage), Some(members)) = (usage, chunk.as_object_mut()) {
@@ -105,12 +105,12 @@ fn add(members: &mut Vec<Value>, member: Value) {
 
 fn delta_to_message(choice: &mut Value) {
     let Some(choice) = choice.as_object_mut() else { return };
-    let mut message = choice.remove("delta").unwrap_or_else(|| Value::Object(Map::new()));
+    let mut message = choice.shift_remove("delta").unwrap_or_else(|| Value::Object(Map::new()));
     if let Some(message) = message.as_object_mut() {
         message.entry("role").or_insert_with(|| "assistant".into());
         message.entry("content").or_insert(Value::Null);
         for call in tool_calls(message) {
-            call.remove("index");
+            call.shift_remove("index");
         }
     }
     choice.insert("message".to_owned(), message);
@@ -118,7 +118,7 @@ fn delta_to_message(choice: &mut Value) {
 
 fn message_to_delta(choice: &mut Value) {
     let Some(choice) = choice.as_object_mut() else { return };
-    let mut delta = choice.remove("message").unwrap_or_else(|| Value::Object(Map::new()));
+    let mut delta = choice.shift_remove("message").unwrap_or_else(|| Value::Object(Map::new()));
     if let Some(delta) = delta.as_object_mut() {
         for (index, call) in tool_calls(delta).enumerate() {
             call.insert("index".to_owned(), index.into());

@@ -88,7 +88,7 @@ pub fn response_to_stream(operation: Operation, body: &[u8], with_usage: bool) -
         }
         _completion => {
             if let Some(members) = response.as_object_mut().filter(|_members| !with_usage) {
-                members.remove("usage");
+                members.shift_remove("usage");
             }
             return format!("data: {response}\n\ndata: [DONE]\n\n").into();
         }

@@ -109,6 +109,7 @@ async fn hops_of_two(server: &TlsServer, host: &Host, trusted: &str) -> Result<u
         limits: UpstreamLimits::default(),
         region: None,
         serving: Arc::default(),
+        profile: Arc::default(),
         probe: None,
     }]);
     let mut hops = 0;

@@ -473,6 +473,8 @@ fn group() -> ModelGroup {
 fn provider() -> Provider {
     Provider {
         default_prices: base::Since::default(),
+        profile: base::Since::default(),
+        network: base::Since::default(),
         name: "p".parse().unwrap(),
         dialect: Dialect::Openai,
         auth: Auth::Dialect,
@@ -520,6 +522,7 @@ fn model() -> Model {
         timeouts: Timeouts::default(),
         limits: Limits { tokens_per_min: Some(90_000), ..Limits::default() },
         serving: std::sync::Arc::default(),
+        profile: base::Since::default(),
     }
 }
 
