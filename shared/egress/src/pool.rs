@@ -1,5 +1,6 @@
 //! The pool of a node's upstreams, grouped by model, and its reconfiguration.
 
+pub(crate) mod connections;
 pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod instance;
@@ -24,8 +25,9 @@ use wire::catalog::{
     Dialect, Mapping, ModelSchema, Operation, RequestOverrides, ServingPolicy, UpstreamProfile,
 };
 
+use crate::pool::connections::KeepAliveOptions;
 use crate::pool::group::InstanceGroup;
-use crate::pool::instance::{InstancePermit, KeepAliveOptions, UpstreamInstance};
+use crate::pool::instance::{InstancePermit, UpstreamInstance};
 use crate::pool::provider::{KeySummary, ProviderAccount, UpstreamKey};
 use crate::pool::waiting::{SlotQueue, SlotRequest, TriedTargets};
 use crate::{Credential, HealthProbe, InstanceStatus, MemoryBudget, Origin, UpstreamTls};

@@ -15,7 +15,8 @@ use tokio::time::Sleep;
 use upstream::UpstreamFault;
 use wire::catalog::{Timeouts, Transport};
 
-use crate::pool::instance::{InstancePermit, KeepAliveOptions};
+use crate::pool::connections::KeepAliveOptions;
+use crate::pool::instance::InstancePermit;
 use crate::transport::connection::UpstreamConnection;
 
 /// How long a message stream may take to report usage after its finish reason.
