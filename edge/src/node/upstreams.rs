@@ -78,7 +78,7 @@ pub(crate) fn replica_upstream(model: &Model, replica: &Replica) -> Result<Upstr
         origin: replica.url.parse()?,
         region: Some(replica.region.clone()),
         serving: Arc::clone(&model.serving),
-        profile: Arc::clone(&model.profile),
+        profile: model.own_profile(),
         probe: crate::pipeline::convert::probe(model),
         keys: Vec::new(),
         credential: None,

@@ -43,6 +43,8 @@ impl ModelCandidate {
         if let Some(provider) = model.provider.as_ref().and_then(|name| catalog.providers.get(name)) {
             model.inherit_pricing(provider);
             model.profile.0 = model.profile_at(provider);
+        } else {
+            model.profile.0 = model.own_profile();
         }
         let provider_region =
             model.provider.as_ref().and_then(|name| catalog.providers.get(name)?.region.clone());

@@ -34,9 +34,19 @@ impl UpstreamProfile {
 }
 
 impl Model {
-    /// The model's profile, completed by its provider's.
+    /// The model's profile, completed by its provider's and by the shipped traits.
     #[must_use]
     pub fn profile_at(&self, provider: &Provider) -> Arc<UpstreamProfile> {
-        Arc::new(self.profile.merged_over(&provider.profile))
+        let traits = self.resolved_traits(Some(provider));
+        Arc::new(UpstreamProfile { traits, ..self.profile.merged_over(&provider.profile) })
+    }
+
+    /// The profile of a model without a provider, completed by the shipped traits.
+    #[must_use]
+    pub fn own_profile(&self) -> Arc<UpstreamProfile> {
+        Arc::new(UpstreamProfile {
+            traits: self.resolved_traits(None),
+            ..UpstreamProfile::clone(&self.profile)
+        })
     }
 }
