@@ -22,6 +22,7 @@ mod profile;
 mod response;
 mod schemas;
 mod serving;
+mod storage;
 mod traits;
 mod values;
 mod zones;

@@ -131,6 +131,7 @@ impl MeshAcceptor {
             StreamPurpose::Refusal
             | StreamPurpose::Replay
             | StreamPurpose::Stored
+            | StreamPurpose::Responses(_)
             | StreamPurpose::Health => Ok(()),
         };
         if let Err(error) = ended {
@@ -182,8 +183,10 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Credentials(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
         StreamPurpose::Ping(_) | StreamPurpose::Rpc | StreamPurpose::Status | StreamPurpose::Usage => true,
-        StreamPurpose::Refusal | StreamPurpose::Replay | StreamPurpose::Stored | StreamPurpose::Health => {
-            false
-        }
+        StreamPurpose::Refusal
+        | StreamPurpose::Replay
+        | StreamPurpose::Stored
+        | StreamPurpose::Responses(_)
+        | StreamPurpose::Health => false,
     }
 }

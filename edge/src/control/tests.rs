@@ -139,6 +139,7 @@ impl Central {
                 weight: 1,
                 priority: Priority::Interactive,
                 steering: std::sync::Arc::default(),
+                storage: base::Since::default(),
             }),
             CatalogObject::Budget(Budget {
                 id: BudgetId(0),

@@ -134,6 +134,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Claims
             | StreamPurpose::Credentials(_)
             | StreamPurpose::Detour(_)
+            | StreamPurpose::Responses(_)
             | StreamPurpose::Regions => {
                 tracing::warn!(peer = %connection.peer(), "rejected a kind of stream that edges do not serve");
             }

@@ -77,6 +77,7 @@ fn catalog() -> Catalog {
             weight: 1,
             priority: Priority::Interactive,
             steering: Arc::default(),
+            storage: base::Since::default(),
         },
     );
     let key: Name = "k1".parse().unwrap();

@@ -27,6 +27,7 @@ pub(crate) fn catalog() -> Catalog {
             weight: 1,
             priority: Priority::Interactive,
             steering: std::sync::Arc::default(),
+            storage: base::Since::default(),
         },
     );
     let app = App { tenant: tenant.clone(), name: "web".parse().unwrap(), limits };

@@ -11,6 +11,7 @@ mod queue;
 mod recalls;
 mod regions;
 mod runtime;
+mod store;
 
 pub use central::{BudgetLevels, CentralMetrics};
 pub use edge::{AttemptPath, BudgetGauges, EdgeMetrics, ModelMetrics, TenantMetrics};
@@ -19,6 +20,7 @@ pub use keys::{KeyCooldownLabel, KeyLevels, KeyMetrics, KeyResult};
 pub use queue::{QueueDepthGuard, QueueMetrics};
 pub use recalls::RecallMetrics;
 pub use regions::{PlanMetrics, SteeringMetrics};
+pub use store::StoreMetrics;
 
 use std::fmt;
 use std::sync::Arc;

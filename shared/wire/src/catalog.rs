@@ -29,6 +29,7 @@ pub mod schema;
 mod scoring;
 mod serving;
 mod steering;
+pub mod storage;
 mod thresholds;
 pub mod traits;
 mod transport;
@@ -84,6 +85,9 @@ pub struct Tenant {
     pub idempotency_fallback: IdempotencyFallback,
     /// Data residency and routing preferences.
     pub steering: Arc<TenantSteering>,
+    /// What edges store for it, and which objects at providers it may use.
+    #[serde(default)]
+    pub storage: base::Since<2, Arc<storage::TenantStorage>>,
 }
 
 /// One of a tenant's applications.

@@ -39,6 +39,8 @@ pub enum StreamPurpose {
     Detour(Only<2, ()>),
     /// A liveness check, answered with one empty frame.
     Ping(Only<2, ()>),
+    /// An edge sends another a [`crate::responses::StoreRequest`].
+    Responses(Only<2, ()>),
 }
 
 /// The destination of a forwarded stream.

@@ -16,6 +16,7 @@ pub mod idempotency;
 pub mod ledger;
 pub mod refusal;
 pub mod regions;
+pub mod responses;
 pub mod stored;
 
 /// The newest format level that this build supports; `Hello` carries it.

@@ -69,6 +69,8 @@ fn tenant_json(tenant: &Tenant) -> Value {
         "weight": tenant.weight,
         "priority": tenant.priority.as_str(),
         "idempotency_fallback": tenant.idempotency_fallback.as_str(),
+        "store_responses": tenant.storage.discards_responses.then_some(false),
+        "provider_ids": super::storage::grants_json(&tenant.storage),
         "residency": tenant.steering.residency,
         "callers": serving::callers_json(&tenant.steering),
         "second_worth": tenant.steering.second_worth.map(decimal::text),

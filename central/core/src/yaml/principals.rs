@@ -24,6 +24,7 @@ pub(super) fn tenant(
     let priority = fields.or("priority", priority, Priority::Interactive);
     let idempotency_fallback = fields.or("idempotency_fallback", fallback, IdempotencyFallback::Refuse);
     let steering = super::serving::steering(fields);
+    let storage = super::storage::read(fields);
     Some(CatalogObject::Tenant(Tenant {
         name: name?,
         limits: limits?,
@@ -32,6 +33,7 @@ pub(super) fn tenant(
         priority: priority?,
         idempotency_fallback: idempotency_fallback?,
         steering: steering?.into(),
+        storage: base::Since(storage?.into()),
     }))
 }
 

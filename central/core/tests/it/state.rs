@@ -60,6 +60,7 @@ fn tenant(name: &str) -> CatalogObject {
         weight: 1,
         priority: Priority::Interactive,
         steering: std::sync::Arc::default(),
+        storage: base::Since::default(),
     })
 }
 

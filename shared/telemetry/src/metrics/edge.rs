@@ -94,6 +94,8 @@ pub struct EdgeMetrics {
     pub geo: GeoMetrics,
     /// Keys of providers that the edge calls directly.
     pub keys: super::KeyMetrics,
+    /// Stored responses and provider ids.
+    pub store: super::StoreMetrics,
     /// Region selection.
     pub steering: SteeringMetrics,
     /// Calls in progress.
@@ -140,6 +142,7 @@ impl EdgeMetrics {
             rejections: by_code.collect(),
             refusals: Family::default(),
             idempotency: Family::default(),
+            store: super::StoreMetrics::default(),
             call_seconds: Family::new_with_constructor(SECONDS),
             first_byte: Family::new_with_constructor(SECONDS),
             chunk_gap: Family::new_with_constructor(SECONDS),
@@ -207,6 +210,7 @@ impl EdgeMetrics {
         self.geo.register(registry);
         self.steering.register(registry);
         self.keys.register(registry);
+        self.store.register(registry);
         register(registry, names::LINK_RTT_SECONDS, &self.link_rtt);
         register(registry, names::CONNECTIONS, &self.connections);
         register(registry, names::QUEUE_DEPTH, &self.queue_depth);

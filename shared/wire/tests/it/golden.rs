@@ -563,6 +563,7 @@ fn all_objects() -> Vec<CatalogObject> {
             weight: 3,
             priority: Priority::Interactive,
             steering: std::sync::Arc::default(),
+            storage: base::Since::default(),
         }),
         CatalogObject::App(App {
             tenant: "acme".parse().unwrap(),

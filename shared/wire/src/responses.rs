@@ -1,0 +1,68 @@
+//! Stored responses and the ownership of provider ids, as edges save them and exchange them (level 2).
+//!
+//! A [`StoreRequest`] is answered with an encoded [`StoreReply`] in data frames.
+
+use base::{ModelName, TenantName, WallMs};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::Residency;
+
+/// What one call left behind for its tenant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreRecord {
+    /// The only tenant that may use it.
+    pub tenant: TenantName,
+    /// The regions that it must stay in.
+    pub residency: Residency,
+    /// When the call ended.
+    pub created: WallMs,
+    /// The ids by which it is found. The first identifies it; of a turn, that is the response's id, and the others are
+    /// those of its output items.
+    pub ids: Vec<String>,
+    /// `None` if the record states only that the tenant owns these ids at a provider.
+    pub turn: Option<StoredTurn>,
+}
+
+/// One request and its response in the Responses API, as the client's JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredTurn {
+    /// The id of the response that it continues.
+    pub previous: Option<String>,
+    /// The input items that the request added.
+    pub input: Vec<Bytes>,
+    /// The response object.
+    pub response: Bytes,
+    /// The model whose upstream has stored the response too.
+    pub held_by: Option<ModelName>,
+}
+
+/// An edge's request to another, on behalf of a tenant that it has authenticated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct StoreRequest {
+    pub tenant: TenantName,
+    pub query: StoreQuery,
+}
+
+/// An operation on a tenant's records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StoreQuery {
+    /// Finds the records with these ids.
+    Find(Vec<String>),
+    /// Finds a response and those that it continues.
+    Chain(String),
+    /// Asks whether another tenant owns one of these ids.
+    Foreign(Vec<String>),
+    /// Deletes a response.
+    Delete(String),
+}
+
+/// The result of a [`StoreQuery`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreReply {
+    /// The records found; only some of them if they are large.
+    pub records: Vec<StoreRecord>,
+    /// The id that another tenant owns, or that was deleted.
+    pub matched: Option<String>,
+}
