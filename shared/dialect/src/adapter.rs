@@ -68,13 +68,16 @@ impl ApiAdapter {
     /// # Errors
     /// [`ConversionError`] names the field that the API cannot express.
     pub fn write_call(&self, call: &ChatCall, losses: &mut LossReport) -> Result<Vec<u8>, ConversionError> {
-        let body = match self {
+        let mut body = match self {
             Self::Responses => responses::write_call(call, losses)?,
             Self::Bedrock => bedrock::write_call(call, losses)?,
             Self::Cohere => cohere::write_call(call, losses)?,
             Self::Ollama => ollama::write_call(call, losses)?,
             Self::Mapped(mapping) => mapped::write_call(mapping, call, losses)?,
         };
+        if let (Some(fields), None) = (body.as_object_mut(), self.mapping()) {
+            crate::canon::put_conversation_last(fields);
+        }
         Ok(body.to_string().into_bytes())
     }
 

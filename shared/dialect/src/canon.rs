@@ -7,6 +7,7 @@
 
 mod assemble;
 mod call;
+mod conversation;
 mod embed;
 mod event;
 mod event_builder;
@@ -16,6 +17,7 @@ mod object_reader;
 mod part;
 mod response;
 mod results;
+pub mod signature;
 mod to_events;
 mod usage;
 mod usage_tracker;
@@ -25,6 +27,8 @@ pub use call::{
     ChatCall, ChatRole, ChatTurn, Effort, ReasoningConfig, ResponseFormat, SamplingParams, Schema,
     ToolChoice, ToolDefinition,
 };
+pub use conversation::{CacheMarkField, ChatExtensions, ConversationOptions};
+pub(crate) use conversation::{put_conversation_last, take_cache_mark};
 pub use embed::{EmbedInput, EmbeddingsCall, EmbeddingsResponse};
 pub use event::{ChatEvent, PartDelta, PartStart};
 pub(crate) use event_builder::EventBuilder;

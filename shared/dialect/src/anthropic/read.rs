@@ -6,7 +6,7 @@ mod turn;
 
 use serde_json::Value;
 
-use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader};
+use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader, take_cache_mark};
 use crate::openai::scan;
 
 /// Fields that change the meaning of the call and that no other API can serve.
@@ -66,7 +66,7 @@ fn read(
         call.system = block::texts(&body.path("system"), system, losses)?;
     }
     call.turns = turn::turns(body.items("messages")?, losses)?;
-    if options::mark(&mut body, losses)? {
+    if take_cache_mark(&mut body, losses)? {
         turn::mark_last_cached(&mut call.turns);
     }
     options::tools(&mut body, &mut call, losses)?;

@@ -8,7 +8,9 @@ mod turn;
 use serde_json::{Map, Value};
 
 use super::support::feature_support;
-use crate::canon::{ApiFeature, ChatCall, ConversionError, LossReport, ResponseFormat};
+use crate::canon::{
+    ApiFeature, ChatCall, ConversionError, LossReport, ResponseFormat, put_conversation_last,
+};
 
 /// First model version whose thinking is configured by effort.
 const FIRST_EFFORT_VERSION: (u8, u8) = (4, 6);
@@ -78,6 +80,7 @@ pub fn write_call(
         user,
         metadata,
         service_tier,
+        conversation,
     } = call;
     let mut body = AnthropicBodyBuilder::new(model, losses);
     body.put("max_tokens", max_tokens);
@@ -90,6 +93,9 @@ pub fn write_call(
     body.format(format)?;
     body.reject_unsupported(*choice_count, *logprobs)?;
     body.put_metadata(user.as_deref(), metadata, service_tier.as_deref())?;
+    if conversation.one_hour_cache {
+        body.cache_for_one_hour();
+    }
     Ok(body.into_bytes())
 }
 
@@ -120,6 +126,7 @@ pub fn write_count(
         user: _,
         metadata: _,
         service_tier: _,
+        conversation: _,
     } = call;
     let mut body = AnthropicBodyBuilder::new(model, losses);
     body.conversation(system, turns)?;
@@ -172,6 +179,7 @@ impl<'a> AnthropicBodyBuilder<'a> {
             let config = std::mem::take(&mut self.config);
             self.put("output_config", config);
         }
+        put_conversation_last(&mut self.fields);
         Value::Object(self.fields).to_string().into_bytes()
     }
 }

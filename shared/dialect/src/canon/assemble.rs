@@ -145,6 +145,7 @@ fn empty_part(opening: PartStart) -> ContentPart {
         PartStart::Text => ContentPart::text(""),
         PartStart::Reasoning => ContentPart::Reasoning { text: String::new(), signature: None },
         PartStart::EncryptedReasoning(data) => ContentPart::EncryptedReasoning { data },
+        PartStart::Media(media) => ContentPart::Media(*media),
         PartStart::Refusal => ContentPart::Refusal { text: String::new() },
         PartStart::ToolCall { id, name, signature } => {
             ContentPart::ToolCall(ToolCall { id, name, arguments: String::new(), signature, cache: false })

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Number, Value};
 
-use super::{ApiFeature, ContentPart};
+use super::{ApiFeature, ContentPart, ConversationOptions};
 
 /// An API-neutral chat request.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -44,6 +44,8 @@ pub struct ChatCall {
     pub metadata: Map<String, Value>,
     /// The requested service tier.
     pub service_tier: Option<String>,
+    /// Prompt caching and the return of earlier reasoning.
+    pub conversation: ConversationOptions,
 }
 
 impl ChatCall {

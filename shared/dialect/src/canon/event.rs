@@ -7,7 +7,7 @@
 
 use serde_json::Value;
 
-use super::{ReportedUsage, StopReason};
+use super::{Media, ReportedUsage, StopReason};
 
 /// One event of a streaming response.
 #[derive(Clone, Debug, PartialEq)]
@@ -77,6 +77,8 @@ pub enum PartStart {
     Reasoning,
     /// Complete reasoning that only the provider can read.
     EncryptedReasoning(String),
+    /// A complete picture or other media that the model generated.
+    Media(Box<Media>),
     /// A refusal.
     Refusal,
     /// A tool call.

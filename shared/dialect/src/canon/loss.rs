@@ -215,13 +215,14 @@ pub struct LossReport {
     fields: FieldPaths,
     listed: Vec<FieldLoss>,
     unlisted: usize,
+    has_opaque_content: bool,
 }
 
 impl LossReport {
     /// Creates an empty report for a client API with these field paths.
     #[must_use]
     pub const fn new(fields: FieldPaths) -> Self {
-        Self { fields, listed: Vec::new(), unlisted: 0 }
+        Self { fields, listed: Vec::new(), unlisted: 0, has_opaque_content: false }
     }
 
     /// Returns a feature's field path in the client's API; empty if that API has no such field.
@@ -259,6 +260,24 @@ impl LossReport {
         } else {
             self.unlisted = self.unlisted.saturating_add(1);
         }
+    }
+
+    /// Records that provider-specific content at `path` is dropped or replaced. Its own provider may expand such content,
+    /// so its length does not bound its tokens there.
+    pub fn drop_opaque(&mut self, path: impl Into<String>, note: &'static str) {
+        self.has_opaque_content = true;
+        self.drop(path, note);
+    }
+
+    /// Whether [`Self::drop_opaque`] was called.
+    #[must_use]
+    pub const fn has_opaque_content(&self) -> bool {
+        self.has_opaque_content
+    }
+
+    /// Removes the losses with this note, because their fields are sent after all.
+    pub fn retract_noted(&mut self, note: &str) {
+        self.listed.retain(|loss| loss.note != note);
     }
 
     /// Removes the loss for `path`, because the field is sent after all.

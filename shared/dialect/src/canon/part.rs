@@ -1,5 +1,7 @@
 //! The content of a turn: text, media, tool calls, tool results and reasoning.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 /// One piece of content in a turn.
@@ -55,6 +57,17 @@ impl ContentPart {
         }
     }
 
+    /// Returns the part's own cache mark, if it can have one.
+    pub(crate) const fn cache_mark(&mut self) -> Option<&mut bool> {
+        match self {
+            Self::Text { cache, .. }
+            | Self::Media(Media { cache, .. })
+            | Self::ToolCall(ToolCall { cache, .. })
+            | Self::ToolResult(ToolResult { cache, .. }) => Some(cache),
+            Self::Reasoning { .. } | Self::EncryptedReasoning { .. } | Self::Refusal { .. } => None,
+        }
+    }
+
     /// Returns the text of a text part, a refusal or a plain-text document.
     pub(crate) fn as_text(&self) -> Option<&str> {
         match self {
@@ -85,6 +98,18 @@ pub struct Media {
     pub detail: Option<String>,
     /// Whether the provider may cache the prompt up to this point.
     pub cache: bool,
+}
+
+impl Media {
+    /// Returns the media's URL, or its bytes as a data URL (RFC 2397).
+    pub(crate) fn to_url(&self, default_type: &str) -> String {
+        let media_type = self.media_type.as_deref().unwrap_or(default_type);
+        match &self.source {
+            MediaSource::Url(url) | MediaSource::Stored(url) => url.clone(),
+            MediaSource::Bytes(bytes) => format!("data:{media_type};base64,{}", STANDARD.encode(bytes)),
+            MediaSource::Text(text) => format!("data:{media_type};base64,{}", STANDARD.encode(text)),
+        }
+    }
 }
 
 /// The kind of a media part.

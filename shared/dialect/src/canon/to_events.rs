@@ -2,8 +2,7 @@
 
 use super::{ChatChoice, ChatEvent, ChatResponse, ContentPart, PartDelta, PartStart};
 
-/// Returns the events that would have streamed this response. Media and tool results, which no stream carries, are
-/// omitted.
+/// Returns the events that would have streamed this response. Tool results, which no stream carries, are omitted.
 #[must_use]
 pub fn response_to_events(answer: &ChatResponse) -> Vec<ChatEvent> {
     let start =
@@ -51,6 +50,7 @@ fn part_deltas(part: &ContentPart) -> Option<(PartStart, Vec<PartDelta>)> {
             };
             Some((opening, vec![PartDelta::Arguments(call.arguments.clone())]))
         }
-        ContentPart::Media(_) | ContentPart::ToolResult(_) => None,
+        ContentPart::Media(media) => Some((PartStart::Media(Box::new(media.clone())), Vec::new())),
+        ContentPart::ToolResult(_) => None,
     }
 }

@@ -1,6 +1,8 @@
 //! Parses one `GenerateContentResponse`, which is either a complete response or a stream chunk. Sharing the parser
 //! keeps both consistent.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::{finish, logprobs, media, names, usage};
@@ -44,7 +46,7 @@ pub(super) enum PartUpdate {
     StandaloneSignature(String),
     /// A tool is called.
     FunctionCall(FunctionCall),
-    /// Media, which no stream of another API carries.
+    /// Generated media.
     Media(Media),
 }
 
@@ -159,11 +161,16 @@ pub(super) fn arguments(call: &mut ObjectReader) -> Result<String, ConversionErr
 pub(super) struct ToolCallIdGenerator {
     prefix: String,
     next: u32,
+    /// The id and tool name of each call that came with an id.
+    seen: BTreeSet<(String, String)>,
 }
 
 impl ToolCallIdGenerator {
     /// Maximum characters taken from the response id; OpenAI allows 40 in total.
     const MAX_PREFIX_CHARS: usize = 24;
+    /// Limits on the calls that are remembered, and on the id and name of each.
+    const MAX_SEEN_CALLS: usize = 1_024;
+    const MAX_SEEN_BYTES: usize = 1_024;
 
     pub(super) fn new(response_id: &str, choice: u32) -> Self {
         let plain = response_id
@@ -177,7 +184,19 @@ impl ToolCallIdGenerator {
         if choice > 0 {
             prefix.push_str(&format!("{choice}_"));
         }
-        Self { prefix, next: 0 }
+        Self { prefix, next: 0, seen: BTreeSet::new() }
+    }
+
+    /// Whether the response already had this call. Gemini sometimes repeats a call in its last event, and a client
+    /// would run the tool twice.
+    pub(super) fn is_repeated(&mut self, call: &FunctionCall) -> bool {
+        let Some(id) = &call.id else { return false };
+        let key = (id.clone(), call.name.clone());
+        let is_repeated = self.seen.contains(&key);
+        if self.seen.len() < Self::MAX_SEEN_CALLS && id.len() + call.name.len() <= Self::MAX_SEEN_BYTES {
+            self.seen.insert(key);
+        }
+        is_repeated
     }
 
     pub(super) fn next_id(&mut self, given: Option<String>) -> String {

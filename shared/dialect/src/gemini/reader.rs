@@ -148,8 +148,11 @@ impl GeminiChoiceState {
                 self.close(events);
             }
             PartUpdate::FunctionCall(call) => self.call(call, events),
-            // Streams of other APIs neither carry nor request media.
-            PartUpdate::Media(_media) => self.close(events),
+            PartUpdate::Media(media) => {
+                self.close(events);
+                let part = self.begin(PartStart::Media(Box::new(media)), events);
+                events.push(ChatEvent::Close { choice: self.choice, part });
+            }
         }
     }
 
@@ -169,6 +172,9 @@ impl GeminiChoiceState {
     }
 
     fn call(&mut self, call: FunctionCall, events: &mut Vec<ChatEvent>) {
+        if self.ids.is_repeated(&call) {
+            return;
+        }
         self.close(events);
         self.called = true;
         let FunctionCall { id, name, arguments, signature } = call;

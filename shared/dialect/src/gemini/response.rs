@@ -73,6 +73,7 @@ fn parts(steps: Vec<PartUpdate>, mut ids: ToolCallIdGenerator) -> Vec<ContentPar
                 parts
                     .push(ContentPart::Reasoning { text: String::new(), signature: Some(thought_signature) });
             }
+            (PartUpdate::FunctionCall(call), _) if ids.is_repeated(&call) => {}
             (PartUpdate::FunctionCall(call), _) => parts.push(ContentPart::ToolCall(ToolCall {
                 id: ids.next_id(call.id),
                 name: call.name,

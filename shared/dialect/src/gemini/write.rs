@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::GeminiModelProfile;
 use super::support::feature_support;
-use crate::canon::{ApiFeature, ChatCall, ConversionError, LossReport};
+use crate::canon::{ApiFeature, ChatCall, ConversionError, LossReport, put_conversation_last};
 
 /// Writes a request body. The model and the streaming mode go in the URL.
 ///
@@ -46,6 +46,7 @@ pub(super) fn write_body(
         user,
         metadata,
         service_tier,
+        conversation: _,
     } = call;
     let mut body = Map::new();
     let (instructions, contents) = contents::contents(system, turns, target, losses)?;
@@ -72,5 +73,6 @@ pub(super) fn write_body(
             losses.check_feature(feature, feature_support(feature))?;
         }
     }
+    put_conversation_last(&mut body);
     Ok(body)
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use super::response::{GeminiResponseDefaults, add_finish, content, response_object};
-use super::{error_body, logprobs, parts};
+use super::{error_body, logprobs, media, parts};
 use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
 
 /// The framing of a streaming response.
@@ -77,7 +77,7 @@ impl GeminiStreamWriter {
     pub fn write(&mut self, event: &ChatEvent, out: &mut Vec<u8>) {
         match event {
             ChatEvent::Start { id, model, created: _ } => self.start(id, model),
-            ChatEvent::Open { choice, part, opening } => self.open(*choice, *part, opening),
+            ChatEvent::Open { choice, part, opening } => self.open(*choice, *part, opening, out),
             ChatEvent::Delta { choice, part, delta } => self.write_delta(*choice, *part, delta, out),
             ChatEvent::Close { choice, part } => self.close(*choice, *part, out),
             ChatEvent::Logprobs { choice, logprobs } => self.logprobs(*choice, logprobs, out),
@@ -107,7 +107,7 @@ impl GeminiStreamWriter {
         self.choices.entry(choice).or_default()
     }
 
-    fn open(&mut self, choice: u32, part: u32, opening: &PartStart) {
+    fn open(&mut self, choice: u32, part: u32, opening: &PartStart, out: &mut Vec<u8>) {
         let state = self.choice(choice);
         let open = match opening {
             PartStart::Text | PartStart::Refusal => GeminiOpenPart::Text,
@@ -120,6 +120,10 @@ impl GeminiStreamWriter {
                     signature,
                     arguments: String::new(),
                 })
+            }
+            PartStart::Media(media) => {
+                return self
+                    .candidate(content(choice, media::write_output(media).into_iter().collect()), out);
             }
             // Only another provider could read encrypted reasoning.
             PartStart::EncryptedReasoning(_data) => return,

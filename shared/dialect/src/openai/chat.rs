@@ -4,6 +4,7 @@
 //! a field that only some support is included only if the client asked for it.
 
 mod finish;
+mod images;
 pub(super) mod read;
 mod reader;
 mod reasoning;

@@ -4,10 +4,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::options::mark;
 use crate::canon::{
     ArrayItems, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader,
-    ToolCall, ToolResult, with_paths,
+    ToolCall, ToolResult, take_cache_mark, with_paths,
 };
 
 const PROVIDER_ONLY_BLOCK: &str = "is a provider-specific block; remove it or use that provider's model";
@@ -48,7 +47,7 @@ pub(super) fn instructions(
 ) -> Result<Vec<ContentPart>, ConversionError> {
     let content = item.require("content")?;
     let mut parts = texts(&item.path("content"), content, losses)?;
-    let marked = mark(&mut item, losses)?;
+    let marked = take_cache_mark(&mut item, losses)?;
     if let Some(ContentPart::Text { cache, .. }) = parts.last_mut() {
         *cache |= marked;
     }
@@ -78,7 +77,7 @@ pub(super) fn part(
 
 fn text(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Option<ContentPart>, ConversionError> {
     let text = item.require_string("text")?;
-    let cache = mark(item, losses)?;
+    let cache = take_cache_mark(item, losses)?;
     Ok((!text.is_empty()).then_some(ContentPart::Text { text, cache }))
 }
 
@@ -109,7 +108,7 @@ fn tool_call(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolCal
         name: item.require_string("name")?,
         arguments: input.to_string(),
         signature: None,
-        cache: mark(item, losses)?,
+        cache: take_cache_mark(item, losses)?,
     })
 }
 
@@ -129,7 +128,7 @@ fn tool_result(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolR
         name: String::new(),
         parts,
         failed: item.flag("is_error")?,
-        cache: mark(item, losses)?,
+        cache: take_cache_mark(item, losses)?,
     })
 }
 
@@ -138,7 +137,7 @@ fn image(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Media, Conv
     if matches!(source, MediaSource::Text(_)) {
         return Err(ConversionError::new(item.path("source"), "must hold an image"));
     }
-    let cache = mark(item, losses)?;
+    let cache = take_cache_mark(item, losses)?;
     Ok(Media { kind: MediaKind::Image, source, media_type, name: None, detail: None, cache })
 }
 
@@ -152,7 +151,14 @@ fn document(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Media, C
         citations.finish(losses);
     }
     let name = item.string("title")?;
-    Ok(Media { kind: MediaKind::File, source, media_type, name, detail: None, cache: mark(item, losses)? })
+    Ok(Media {
+        kind: MediaKind::File,
+        source,
+        media_type,
+        name,
+        detail: None,
+        cache: take_cache_mark(item, losses)?,
+    })
 }
 
 fn source(

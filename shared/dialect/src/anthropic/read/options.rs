@@ -2,21 +2,8 @@
 
 use crate::canon::{
     ChatCall, ConversionError, Effort, LossReport, ObjectReader, ReasoningConfig, ResponseFormat,
-    SamplingParams, Schema, ToolChoice, ToolDefinition,
+    SamplingParams, Schema, ToolChoice, ToolDefinition, take_cache_mark,
 };
-
-/// Whether the object has a `cache_control` breakpoint.
-pub(super) fn mark(item: &mut ObjectReader, losses: &mut LossReport) -> Result<bool, ConversionError> {
-    let Some(mut mark) = item.object("cache_control")? else { return Ok(false) };
-    if mark.require_string("type")? != "ephemeral" {
-        return Err(ConversionError::new(mark.path("type"), "must be \"ephemeral\""));
-    }
-    if mark.string("ttl")?.is_some_and(|ttl| ttl != "5m") {
-        losses.drop(mark.path("ttl"), "the provider decides how long it keeps the prompt");
-    }
-    mark.finish(losses);
-    Ok(true)
-}
 
 /// Reads the tools and the tool choice.
 pub(super) fn tools(
@@ -62,7 +49,7 @@ fn tool(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinitio
         description: item.string("description")?,
         schema: Some(schema),
         strict: item.flag("strict")?,
-        cache: mark(&mut item, losses)?,
+        cache: take_cache_mark(&mut item, losses)?,
     };
     item.finish(losses);
     Ok(tool)

@@ -96,19 +96,7 @@ fn restore_tool_signatures(parts: Vec<ContentPart>) -> Vec<ContentPart> {
 /// Sets a cache breakpoint at the end of the conversation, as a top-level `cache_control` does.
 pub(super) fn mark_last_cached(turns: &mut [ChatTurn]) {
     let mut parts = turns.iter_mut().rev().flat_map(|turn| turn.parts.iter_mut().rev());
-    if let Some(mark) = parts.find_map(cache_flag) {
+    if let Some(mark) = parts.find_map(ContentPart::cache_mark) {
         *mark = true;
-    }
-}
-
-const fn cache_flag(part: &mut ContentPart) -> Option<&mut bool> {
-    match part {
-        ContentPart::Text { cache, .. } => Some(cache),
-        ContentPart::Media(media) => Some(&mut media.cache),
-        ContentPart::ToolCall(call) => Some(&mut call.cache),
-        ContentPart::ToolResult(result) => Some(&mut result.cache),
-        ContentPart::Reasoning { .. }
-        | ContentPart::EncryptedReasoning { .. }
-        | ContentPart::Refusal { .. } => None,
     }
 }

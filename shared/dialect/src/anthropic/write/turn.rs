@@ -58,6 +58,20 @@ impl AnthropicBodyBuilder<'_> {
         self.put("messages", messages);
         Ok(())
     }
+
+    /// Gives every cache mark written so far a lifetime of one hour.
+    pub(super) fn cache_for_one_hour(&mut self) {
+        self.fields.values_mut().for_each(extend_cache_lifetime);
+    }
+}
+
+fn extend_cache_lifetime(list: &mut Value) {
+    for item in list.as_array_mut().into_iter().flatten() {
+        if let Some(Value::Object(mark)) = item.get_mut("cache_control") {
+            mark.insert("ttl".to_owned(), "1h".into());
+        }
+        item.get_mut("content").into_iter().for_each(extend_cache_lifetime);
+    }
 }
 
 fn message(message: AnthropicMessage) -> Result<Value, ConversionError> {

@@ -33,7 +33,7 @@ enum OutgoingBlockKind {
 impl OutgoingBlock {
     pub(super) fn new(opening: &PartStart) -> Self {
         let kind = match opening {
-            PartStart::Text | PartStart::Refusal => OutgoingBlockKind::Text,
+            PartStart::Text | PartStart::Refusal | PartStart::Media(_) => OutgoingBlockKind::Text,
             PartStart::Reasoning => OutgoingBlockKind::Reasoning,
             PartStart::EncryptedReasoning(data) => OutgoingBlockKind::Encrypted { data: data.clone() },
             PartStart::ToolCall { id, name, signature } => {

@@ -5,22 +5,48 @@ use serde_json::{Map, Value, json};
 
 use crate::canon::{ContentPart, ConversionError, ObjectReader};
 
-/// Reads a message's reasoning from the details if there are any, or else from the plain text.
+/// Reads a message's reasoning from the details if there are any, or else from the plain text. Fragments that a client
+/// collected from a stream are joined.
 pub(super) fn read_reasoning(message: &mut ObjectReader) -> Result<Vec<ContentPart>, ConversionError> {
+    let (mut parts, mut open) = (Vec::new(), None);
+    for (index, fragment) in read_fragments(message)? {
+        let continues = std::mem::replace(&mut open, index) == index && index.is_some();
+        match (parts.last_mut(), fragment) {
+            (
+                Some(ContentPart::Reasoning { text, signature: signature @ None }),
+                ContentPart::Reasoning { text: more, signature: given },
+            ) if continues => {
+                text.push_str(&more);
+                *signature = given;
+            }
+            (_other, fragment) => parts.push(fragment),
+        }
+    }
+    Ok(parts)
+}
+
+/// Reads the reasoning of a message or delta, each fragment with the index of its part if it has one.
+pub(super) fn read_fragments(
+    message: &mut ObjectReader,
+) -> Result<Vec<(Option<u64>, ContentPart)>, ConversionError> {
     let plain = [message.string("reasoning_content")?, message.string("reasoning")?].into_iter().flatten();
     let plain = plain.into_iter().find(|text| !text.is_empty());
     let mut details = Vec::new();
     for (path, item) in message.items("reasoning_details")? {
-        details.extend(detail(&mut ObjectReader::new(path, item)?)?);
+        let mut item = ObjectReader::new(path, item)?;
+        let index = item.take("index").as_ref().and_then(Value::as_u64);
+        details.extend(detail(&mut item)?.map(|part| (index, part)));
     }
     match plain {
-        Some(text) if details.is_empty() => Ok(vec![ContentPart::Reasoning { text, signature: None }]),
+        Some(text) if details.is_empty() => {
+            Ok(vec![(None, ContentPart::Reasoning { text, signature: None })])
+        }
         Some(_) | None => Ok(details),
     }
 }
 
 fn detail(item: &mut ObjectReader) -> Result<Option<ContentPart>, ConversionError> {
-    let signature = item.string("signature")?;
+    let signature = item.string("signature")?.filter(|signature| !signature.is_empty());
     let text = match item.require_string("type")?.as_str() {
         "reasoning.text" => item.string("text")?,
         "reasoning.summary" => item.string("summary")?,
@@ -40,12 +66,7 @@ pub(super) fn add_reasoning(
     text: &str,
     signature: Option<&str>,
 ) {
-    if !text.is_empty() {
-        let combined = into.entry("reasoning_content").or_insert_with(|| "".into());
-        if let Value::String(combined) = combined {
-            combined.push_str(text);
-        }
-    }
+    add_plain(into, text);
     let mut detail = json!({"type": "reasoning.text", "index": index});
     if let Some(detail) = detail.as_object_mut() {
         if !text.is_empty() {
@@ -56,6 +77,15 @@ pub(super) fn add_reasoning(
         }
     }
     add_detail(into, detail);
+}
+
+/// Appends to a message's `reasoning_content`.
+pub(super) fn add_plain(into: &mut Map<String, Value>, text: &str) {
+    if !text.is_empty()
+        && let Value::String(combined) = into.entry("reasoning_content").or_insert_with(|| "".into())
+    {
+        combined.push_str(text);
+    }
 }
 
 /// Adds reasoning that only its provider can read.

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{finish, reasoning};
+use super::{finish, images, reasoning};
 use crate::canon::{
     ChatChoice, ChatResponse, ContentPart, ConversionError, ObjectReader, ReportedUsage, StopReason, ToolCall,
 };
@@ -74,6 +74,7 @@ fn parts(message: &mut ObjectReader) -> Result<Vec<ContentPart>, ConversionError
     if !text.is_empty() {
         parts.push(ContentPart::text(text));
     }
+    parts.extend(images::take(message).into_iter().map(ContentPart::Media));
     let refusal = message.string("refusal")?.filter(|text| !text.is_empty());
     parts.extend(refusal.map(|text| ContentPart::Refusal { text }));
     for (index, (path, item)) in message.items("tool_calls")?.into_iter().enumerate() {
@@ -222,8 +223,8 @@ fn message(parts: &[ContentPart]) -> Map<String, Value> {
                 reasoning::add_encrypted(&mut message, reasoning_index, data);
                 reasoning_index += 1;
             }
-            // Models of this API produce neither, and other APIs return media through other operations.
-            ContentPart::Media(_) | ContentPart::ToolResult(_) => {}
+            ContentPart::Media(media) => images::add(&mut message, media),
+            ContentPart::ToolResult(_) => {}
         }
     }
     let content = !text.is_empty() || (calls.is_empty() && refusal.is_empty());

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use super::support::feature_support;
 use crate::canon::{
     ApiFeature, ChatCall, ConversionError, Effort, LossReport, ReasoningConfig, ResponseFormat,
-    SamplingParams, Schema, ToolChoice, ToolDefinition, reasoning_feature,
+    SamplingParams, Schema, ToolChoice, ToolDefinition, put_conversation_last, reasoning_feature,
 };
 
 /// Reasoning budgets from which medium and high effort are the nearest level: a fifth and a half of 32,768, a common
@@ -54,8 +54,9 @@ pub fn write_call(
         user,
         metadata,
         service_tier,
+        conversation,
     } = call;
-    let messages = message::messages(system, turns, losses)?;
+    let messages = message::messages(system, turns, conversation.chat, losses)?;
     let mut body = OpenaiBodyBuilder { fields: Map::new(), losses };
     body.put("model", model.as_str());
     body.put("messages", messages);
@@ -79,6 +80,11 @@ pub fn write_call(
     body.put_feature(ApiFeature::User, "user", user.clone())?;
     body.put_feature(ApiFeature::Metadata, "metadata", (!metadata.is_empty()).then(|| metadata.clone()))?;
     body.put_feature(ApiFeature::ServiceTier, "service_tier", service_tier.clone())?;
+    body.put_some(
+        "prompt_cache_key",
+        conversation.cache_key.as_deref().filter(|_| conversation.chat.cache_key),
+    );
+    put_conversation_last(&mut body.fields);
     Ok(Value::Object(body.fields).to_string().into_bytes())
 }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::reasoning;
 use super::response::{OpenaiResponseDefaults, add_finish, usage_object};
+use super::{images, reasoning};
 use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
 use crate::openai::error_event;
 
@@ -89,6 +89,10 @@ impl OpenaiStreamWriter {
         let open = match opening {
             PartStart::Text => OpenaiOpenPart::Text,
             PartStart::Refusal => OpenaiOpenPart::Refusal,
+            PartStart::Media(media) => {
+                images::add(&mut delta, media);
+                OpenaiOpenPart::Text
+            }
             PartStart::Reasoning => OpenaiOpenPart::Reasoning { index: state.next_reasoning_index() },
             PartStart::EncryptedReasoning(data) => {
                 let index = state.next_reasoning_index();

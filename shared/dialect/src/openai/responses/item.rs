@@ -49,7 +49,7 @@ impl OutputItem {
     /// Creates the item for a part, at `index` in the output of the response with the id `response`.
     pub(super) fn new(opening: &PartStart, response: &str, index: usize) -> Self {
         let (prefix, kind, encrypted) = match opening {
-            PartStart::Text => ("msg", OutputItemKind::Text, None),
+            PartStart::Text | PartStart::Media(_) => ("msg", OutputItemKind::Text, None),
             PartStart::Refusal => ("msg", OutputItemKind::Refusal, None),
             PartStart::Reasoning => ("rs", OutputItemKind::Reasoning, None),
             PartStart::EncryptedReasoning(data) => {

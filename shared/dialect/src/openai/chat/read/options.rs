@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::message::require_function_type;
 use crate::canon::{
     ChatCall, ConversionError, Effort, LossReport, ObjectReader, ReasoningConfig, ResponseFormat, Schema,
-    ToolChoice, ToolDefinition,
+    ToolChoice, ToolDefinition, take_cache_mark,
 };
 
 pub(super) fn tools(
@@ -35,7 +35,7 @@ fn tool(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinitio
         description: function.string("description")?,
         schema: function.take("parameters"),
         strict: function.flag("strict")?,
-        cache: false,
+        cache: take_cache_mark(&mut item, losses)? | take_cache_mark(&mut function, losses)?,
     };
     function.finish(losses);
     item.finish(losses);

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::canon::{ChatEvent, ContentPart, ConversionError, ObjectReader, PartDelta, PartStart};
 use crate::openai::chat::response::generated_id;
-use crate::openai::chat::{finish, reasoning};
+use crate::openai::chat::{finish, images, reasoning};
 
 /// Maximum number of tool calls per choice.
 const MAX_TOOL_CALLS: usize = 512;
@@ -19,6 +19,8 @@ pub(super) struct OpenaiChoiceState {
     parts: u32,
     /// The kind and index of the open text part.
     text: Option<(TextKind, u32)>,
+    /// The index of the latest entry of `reasoning_details`.
+    reasoning_index: Option<u64>,
     /// Tool calls by their index in the chunks.
     calls: BTreeMap<u64, StreamedToolCall>,
     /// Number of tool calls started.
@@ -107,6 +109,9 @@ impl OpenaiChoiceState {
             };
             self.push_text(choice, kind, text, events);
         }
+        for media in images::take(delta) {
+            self.push_complete(choice, PartStart::Media(Box::new(media)), events);
+        }
         for (index, (path, item)) in (0_u64..).zip(delta.items("tool_calls")?) {
             self.tool(choice, index, &mut ObjectReader::new(path, item)?, events)?;
         }
@@ -119,7 +124,13 @@ impl OpenaiChoiceState {
         delta: &mut ObjectReader,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
-        for thought in reasoning::read_reasoning(delta)? {
+        for (index, thought) in reasoning::read_fragments(delta)? {
+            // Each reasoning part has its own signature, so parts must stay apart.
+            if index
+                .is_some_and(|index| self.reasoning_index.replace(index).is_some_and(|open| open != index))
+            {
+                self.close_text(choice, events);
+            }
             match thought {
                 ContentPart::Reasoning { text, signature } => {
                     self.push_text(choice, TextKind::Reasoning, text, events);
@@ -133,14 +144,7 @@ impl OpenaiChoiceState {
                     }
                 }
                 ContentPart::EncryptedReasoning { data } => {
-                    self.close_text(choice, events);
-                    let part = self.next_part();
-                    events.push(ChatEvent::Open {
-                        choice,
-                        part,
-                        opening: PartStart::EncryptedReasoning(data),
-                    });
-                    events.push(ChatEvent::Close { choice, part });
+                    self.push_complete(choice, PartStart::EncryptedReasoning(data), events);
                 }
                 ContentPart::Text { .. }
                 | ContentPart::Media(_)
@@ -150,6 +154,14 @@ impl OpenaiChoiceState {
             }
         }
         Ok(())
+    }
+
+    /// Emits a part that has no deltas.
+    fn push_complete(&mut self, choice: u32, opening: PartStart, events: &mut Vec<ChatEvent>) {
+        self.close_text(choice, events);
+        let part = self.next_part();
+        events.push(ChatEvent::Open { choice, part, opening });
+        events.push(ChatEvent::Close { choice, part });
     }
 
     fn push_text(&mut self, choice: u32, kind: TextKind, text: String, events: &mut Vec<ChatEvent>) {

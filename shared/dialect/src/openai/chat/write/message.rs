@@ -5,20 +5,22 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
 use crate::canon::{
-    ApiFeature, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource,
-    ToolCall, ToolResult,
+    ApiFeature, CacheMarkField, ChatExtensions, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport,
+    Media, MediaKind, MediaSource, ToolCall, ToolResult,
 };
+use crate::openai::chat::reasoning;
 use crate::openai::chat::support::feature_support;
 
 /// All messages, in order.
 pub(super) fn messages(
     system: &[ContentPart],
     turns: &[ChatTurn],
+    extensions: ChatExtensions,
     losses: &mut LossReport,
 ) -> Result<Vec<Value>, ConversionError> {
-    let mut messages = Vec::new();
+    let (mut messages, marks) = (Vec::new(), extensions.cache_marks);
     if !system.is_empty() {
-        messages.push(json!({"role": "system", "content": content(system, losses)?}));
+        messages.push(json!({"role": "system", "content": content(system, marks, losses)?}));
     }
     let last = turns.len().saturating_sub(1);
     for (index, turn) in turns.iter().enumerate() {
@@ -27,16 +29,16 @@ pub(super) fn messages(
                 check_feature(ApiFeature::SystemMidway, losses)?;
                 messages.push(with_name(
                     turn,
-                    json!({"role": "system", "content": content(&turn.parts, losses)?}),
+                    json!({"role": "system", "content": content(&turn.parts, marks, losses)?}),
                     losses,
                 )?);
             }
-            ChatRole::User => user(turn, &mut messages, losses)?,
+            ChatRole::User => user(turn, marks, &mut messages, losses)?,
             ChatRole::Assistant => {
                 if index == last {
                     check_feature(ApiFeature::Prefill, losses)?;
                 }
-                let message = assistant(turn, losses)?;
+                let message = assistant(turn, extensions, losses)?;
                 messages.push(with_name(turn, message, losses)?);
             }
         }
@@ -58,11 +60,16 @@ fn with_name(turn: &ChatTurn, mut message: Value, losses: &mut LossReport) -> Re
 }
 
 /// Writes each tool result as its own message, then a user message with the results' media and the user's content.
-fn user(turn: &ChatTurn, messages: &mut Vec<Value>, losses: &mut LossReport) -> Result<(), ConversionError> {
+fn user(
+    turn: &ChatTurn,
+    marks: Option<CacheMarkField>,
+    messages: &mut Vec<Value>,
+    losses: &mut LossReport,
+) -> Result<(), ConversionError> {
     let mut rest = Vec::new();
     for part in &turn.parts {
         match part {
-            ContentPart::ToolResult(result) => messages.push(tool(result, &mut rest, losses)?),
+            ContentPart::ToolResult(result) => messages.push(tool(result, marks, &mut rest, losses)?),
             ContentPart::Text { .. }
             | ContentPart::Media(_)
             | ContentPart::ToolCall(_)
@@ -72,20 +79,22 @@ fn user(turn: &ChatTurn, messages: &mut Vec<Value>, losses: &mut LossReport) -> 
         }
     }
     if !rest.is_empty() {
-        messages.push(with_name(turn, json!({"role": "user", "content": content(&rest, losses)?}), losses)?);
+        messages.push(with_name(
+            turn,
+            json!({"role": "user", "content": content(&rest, marks, losses)?}),
+            losses,
+        )?);
     }
     Ok(())
 }
 
 fn tool(
     result: &ToolResult,
+    marks: Option<CacheMarkField>,
     rest: &mut Vec<ContentPart>,
     losses: &mut LossReport,
 ) -> Result<Value, ConversionError> {
     let ToolResult { id, name: _, parts, failed, cache } = result;
-    if *cache {
-        check_feature(ApiFeature::CacheMark, losses)?;
-    }
     let mut text = String::new();
     if *failed == Some(true) && check_feature(ApiFeature::ToolFailed, losses)? {
         text.push_str("error: ");
@@ -105,18 +114,34 @@ fn tool(
     if texts == 0 && texts < parts.len() {
         text.push_str("(in the next message)");
     }
-    Ok(json!({"role": "tool", "tool_call_id": id, "content": text}))
+    let content = content(&[ContentPart::Text { text, cache: *cache }], marks, losses)?;
+    Ok(json!({"role": "tool", "tool_call_id": id, "content": content}))
 }
 
-fn assistant(turn: &ChatTurn, losses: &mut LossReport) -> Result<Value, ConversionError> {
+fn assistant(
+    turn: &ChatTurn,
+    extensions: ChatExtensions,
+    losses: &mut LossReport,
+) -> Result<Value, ConversionError> {
     let (mut content_parts, mut calls, mut refusals) = (Vec::new(), Vec::new(), String::new());
-    for part in &turn.parts {
+    let mut message = Map::new();
+    message.insert("role".to_owned(), "assistant".into());
+    for (index, part) in turn.parts.iter().enumerate() {
         match part {
             ContentPart::Text { .. } | ContentPart::Media(_) => content_parts.push(part.clone()),
-            ContentPart::ToolCall(call) => calls.push(tool_call(call, losses)?),
+            ContentPart::ToolCall(call) => calls.push(tool_call(call, extensions, losses)?),
             ContentPart::Refusal { text } => {
                 check_feature(ApiFeature::Refusal, losses)?;
                 refusals.push_str(text);
+            }
+            ContentPart::Reasoning { text, signature: None } if extensions.reasoning => {
+                reasoning::add_plain(&mut message, text);
+            }
+            ContentPart::Reasoning { text, signature } if extensions.reasoning => {
+                reasoning::add_reasoning(&mut message, index, text, signature.as_deref());
+            }
+            ContentPart::EncryptedReasoning { data } if extensions.reasoning => {
+                reasoning::add_encrypted(&mut message, index, data);
             }
             ContentPart::Reasoning { signature: Some(_), .. } => {
                 check_feature(ApiFeature::ThoughtSignature, losses)?;
@@ -135,9 +160,12 @@ fn assistant(turn: &ChatTurn, losses: &mut LossReport) -> Result<Value, Conversi
             }
         }
     }
-    let mut message = Map::new();
-    message.insert("role".to_owned(), "assistant".into());
-    let content = if content_parts.is_empty() { Value::Null } else { content(&content_parts, losses)? };
+    let content = match content_parts.is_empty() {
+        // Servers reject a message that has neither content nor calls.
+        true if calls.is_empty() && refusals.is_empty() => "".into(),
+        true => Value::Null,
+        false => content(&content_parts, extensions.cache_marks, losses)?,
+    };
     message.insert("content".to_owned(), content);
     if !calls.is_empty() {
         message.insert("tool_calls".to_owned(), calls.into());
@@ -148,36 +176,53 @@ fn assistant(turn: &ChatTurn, losses: &mut LossReport) -> Result<Value, Conversi
     Ok(Value::Object(message))
 }
 
-fn tool_call(call: &ToolCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
+fn tool_call(
+    call: &ToolCall,
+    extensions: ChatExtensions,
+    losses: &mut LossReport,
+) -> Result<Value, ConversionError> {
     let ToolCall { id, name, arguments, signature, cache } = call;
-    if signature.is_some() {
+    let mut call = json!({"id": id, "type": "function", "function": {"name": name, "arguments": arguments}});
+    if extensions.reasoning {
+        reasoning::add_signature(&mut call, signature.as_deref());
+    } else if signature.is_some() {
         check_feature(ApiFeature::ThoughtSignature, losses)?;
     }
     if *cache {
         check_feature(ApiFeature::CacheMark, losses)?;
     }
-    Ok(json!({"id": id, "type": "function", "function": {"name": name, "arguments": arguments}}))
+    Ok(call)
 }
 
-/// Writes a single text part as a string, which every server accepts, and anything else as an array.
-fn content(parts: &[ContentPart], losses: &mut LossReport) -> Result<Value, ConversionError> {
-    if let [ContentPart::Text { text, cache: false }] = parts {
+/// Writes a single text part as a string, which every server accepts, and anything else as an array. A request with cache
+/// marks has only arrays, so that a message keeps its form when the mark moves on.
+fn content(
+    parts: &[ContentPart],
+    marks: Option<CacheMarkField>,
+    losses: &mut LossReport,
+) -> Result<Value, ConversionError> {
+    if marks.is_none() && parts.iter().any(ContentPart::is_cached) {
+        check_feature(ApiFeature::CacheMark, losses)?;
+    }
+    if let ([ContentPart::Text { text, .. }], None) = (parts, marks) {
         return Ok(text.as_str().into());
     }
-    let written = parts.iter().map(|part| write_part(part, losses)).collect::<Result<Vec<_>, _>>()?;
-    Ok(written.into())
+    let write = |part: &ContentPart| {
+        let mut written = write_part(part, losses)?;
+        if let (Some(fields), Some(field), true) = (written.as_object_mut(), marks, part.is_cached()) {
+            fields.extend([field.member()]);
+        }
+        Ok(written)
+    };
+    parts.iter().map(write).collect()
 }
 
 fn write_part(part: &ContentPart, losses: &mut LossReport) -> Result<Value, ConversionError> {
     match part {
-        ContentPart::Text { text, cache } => {
-            if *cache {
-                check_feature(ApiFeature::CacheMark, losses)?;
-            }
+        ContentPart::Media(media) => self::media(media, losses),
+        ContentPart::Text { text, .. } | ContentPart::Refusal { text } => {
             Ok(json!({"type": "text", "text": text}))
         }
-        ContentPart::Media(media) => self::media(media, losses),
-        ContentPart::Refusal { text } => Ok(json!({"type": "text", "text": text})),
         ContentPart::ToolCall(_)
         | ContentPart::ToolResult(_)
         | ContentPart::Reasoning { .. }
@@ -188,9 +233,6 @@ fn write_part(part: &ContentPart, losses: &mut LossReport) -> Result<Value, Conv
 }
 
 fn media(media: &Media, losses: &mut LossReport) -> Result<Value, ConversionError> {
-    if media.cache {
-        check_feature(ApiFeature::CacheMark, losses)?;
-    }
     let feature = required_feature(media);
     if !check_feature(feature, losses)? {
         return Err(ConversionError::new("messages", "contains media that this API does not accept"));
@@ -220,23 +262,13 @@ const fn required_feature(media: &Media) -> ApiFeature {
 }
 
 fn image(media: &Media, losses: &mut LossReport) -> Result<Value, ConversionError> {
-    let mut url = json!({"url": media_url(media, "image/png")});
+    let mut url = json!({"url": media.to_url("image/png")});
     if let (Some(detail), Some(fields)) = (&media.detail, url.as_object_mut())
         && check_feature(ApiFeature::ImageDetail, losses)?
     {
         fields.insert("detail".to_owned(), detail.as_str().into());
     }
     Ok(json!({"type": "image_url", "image_url": url}))
-}
-
-/// Returns the media's URL, or its bytes as a data URL (RFC 2397).
-fn media_url(media: &Media, default_type: &str) -> String {
-    let media_type = media.media_type.as_deref().unwrap_or(default_type);
-    match &media.source {
-        MediaSource::Url(url) | MediaSource::Stored(url) => url.clone(),
-        MediaSource::Bytes(bytes) => format!("data:{media_type};base64,{}", STANDARD.encode(bytes)),
-        MediaSource::Text(text) => format!("data:{media_type};base64,{}", STANDARD.encode(text)),
-    }
 }
 
 fn audio(media: &Media) -> Result<Value, ConversionError> {
@@ -266,5 +298,5 @@ fn file(media: &Media) -> Value {
         return json!({"type": "text", "text": format!("{title}{text}")});
     }
     let name = media.name.as_deref().unwrap_or("document");
-    json!({"type": "file", "file": {"filename": name, "file_data": media_url(media, "application/pdf")}})
+    json!({"type": "file", "file": {"filename": name, "file_data": media.to_url("application/pdf")}})
 }
