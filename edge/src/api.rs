@@ -2,6 +2,7 @@
 //! through the whole pipeline; none decides anything about keys, limits or billing.
 
 mod chat_socket;
+mod cors;
 pub(crate) mod count_tokens;
 mod files;
 mod grpc;

@@ -4,6 +4,7 @@
 //! errors appear at once, each with its position and a hint. Unknown keys are errors. The node's identity comes from
 //! its certificate, and the models and tenants from central.
 
+mod cors;
 pub mod placement;
 mod read;
 
@@ -14,6 +15,8 @@ use std::time::Duration;
 use settings::{HostPort, SettingError};
 use telemetry::record::{RecordSampling, RecordSink};
 use wire::catalog::Limits;
+
+pub use cors::CorsOrigins;
 
 /// All errors found in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,6 +38,8 @@ pub struct Config {
     /// Client listeners; never empty.
     pub ingress: Vec<IngressConfig>,
     pub node_limits: NodeLimits,
+    /// The web pages that may call the API.
+    pub cors: CorsOrigins,
     /// Uploads, stored files and batches.
     pub files: FilesConfig,
     /// Call records.

@@ -22,6 +22,9 @@ const SCHEME: &str = "bearer ";
 /// Headers in which clients of Anthropic's and Gemini's APIs send the bare key.
 const KEY_HEADERS: [&str; 2] = ["x-api-key", "x-goog-api-key"];
 
+/// Azure's header. Earlier releases ignored it, so it counts only if no other key is sent.
+const AZURE_KEY_HEADER: &str = "api-key";
+
 /// Browsers cannot set WebSocket headers, so OpenAI's clients send the key as a subprotocol with this prefix.
 pub(crate) const KEY_PROTOCOL: &str = "openai-insecure-api-key.";
 
@@ -145,7 +148,9 @@ pub(crate) fn extract_key<'a>(
             return Err(AuthError::Conflicting);
         }
     }
-    known.ok_or(AuthError::Missing)
+    let azure = || headers.get(AZURE_KEY_HEADER).map(|value| value.as_bytes().trim_ascii());
+    let azure = || azure().filter(|key| (1..=MAX_KEY_BYTES).contains(&key.len())).map(hash);
+    known.or_else(azure).ok_or(AuthError::Missing)
 }
 
 /// The subprotocols that a WebSocket's handshake offers.

@@ -3,8 +3,10 @@
 //! Matches paths, reads request bodies, and protects the node from slow, large and numerous clients. It does not
 //! authenticate or route calls. Every request of every HTTP version goes through one [`RequestHandler`].
 
+mod aliases;
 mod body;
 mod certificate;
+mod decompress;
 pub(crate) mod headers;
 mod http;
 mod http3;
@@ -23,8 +25,10 @@ use std::sync::Arc;
 use ::http::{HeaderValue, Request, Response};
 use prometheus_client::metrics::gauge::Gauge;
 
+pub(crate) use aliases::resolve_alias;
 pub(crate) use body::{BodyError, BodyLimits, RequestBody};
 pub use certificate::TlsError;
+pub(crate) use decompress::ContentCoding;
 pub use listener::BindError;
 pub(crate) use listener::Listeners;
 pub(crate) use paths::{

@@ -224,6 +224,7 @@ impl BoundEdge {
             node: identity.node.clone(),
             region: identity.region.clone(),
             node_limits: config.node_limits,
+            cors: config.cors.clone(),
             debug: config.debug,
             snapshots,
             limiter: Arc::new(Lock::new(Limiter::new(config.node_limits.limits))),

@@ -32,4 +32,5 @@ mod stored;
 mod tensors;
 mod uploads;
 mod usage;
+mod ways_in;
 mod world;

@@ -1,18 +1,13 @@
 //! Informational endpoints: the model list, health checks and metrics.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::{Code, KeyHash};
 use bytes::Bytes;
-use dialect::gemini::GeminiModelEntry;
-use dialect::openai::{ListedModel, models_list};
-use dialect::{ClientApi, anthropic, gemini};
-use edge_core::plan::ResolvedRoute;
+use dialect::{ClientApi, ListedModel, anthropic, gemini, openai};
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, Response, StatusCode};
-use serde::Serialize;
 use wire::catalog::Operation;
 
 use crate::identity::{self, AuthError, Caller};
@@ -26,29 +21,15 @@ type SentKey = Result<KeyHash, AuthError>;
 /// The `owned_by` value of models served by replicas.
 const DEFAULT_OWNER: &str = "portolan";
 
-/// One model in the model list, in OpenAI's format.
-#[derive(Serialize)]
-struct ModelEntry<'a> {
-    id: &'a str,
-    object: &'static str,
-    created: u64,
-    owned_by: &'a str,
-}
-
 /// Lists the model names that the client may use.
 pub(crate) fn models(edge: &Edge, key: SentKey, api: ClientApi) -> Result<Response<ResponseBody>, Rejection> {
     let caller = identity::identify(key, &edge.snapshots, edge.host.now())?;
     let names = caller.snapshot().offers().names().map(|name| name.as_str());
-    let names: Vec<_> = names.filter(|name| is_offered(&caller, name)).collect();
-    let entry = |id| ListedModel { id, owner: owner(&caller, id), created: 0 };
+    let models: Vec<_> = names.filter_map(|name| listed(&caller, name)).collect();
     Ok(json(match api {
-        ClientApi::Openai | ClientApi::Responses => {
-            models_list(&names.into_iter().map(entry).collect::<Vec<_>>())
-        }
-        ClientApi::Anthropic => anthropic::models_list(&names),
-        ClientApi::Gemini => gemini::models_list(
-            &names.into_iter().map(|name| gemini_entry(&caller, name)).collect::<Vec<_>>(),
-        ),
+        ClientApi::Openai | ClientApi::Responses => openai::models_list(&models),
+        ClientApi::Anthropic => anthropic::models_list(&models),
+        ClientApi::Gemini => gemini::models_list(&models),
     }))
 }
 
@@ -61,43 +42,29 @@ pub(crate) fn model(
 ) -> Result<Response<ResponseBody>, Rejection> {
     let caller = identity::identify(key, &edge.snapshots, edge.host.now())?;
     let name = caller.snapshot().offers().resolve(name);
-    if !is_offered(&caller, name) {
-        return Err(crate::pipeline::routing::RouteError::ModelNotFound.into());
-    }
-    match api {
-        ClientApi::Openai | ClientApi::Responses => {}
-        ClientApi::Anthropic => return Ok(json(anthropic::model(name))),
-        ClientApi::Gemini => return Ok(json(gemini::model(&gemini_entry(&caller, name)))),
-    }
-    let entry = ModelEntry { id: name, object: "model", created: 0, owned_by: owner(&caller, name) };
-    let body = serde_json::to_vec(&entry).map_err(|_no_text| encoding_error())?;
-    Ok(json(body.into()))
+    let model = listed(&caller, name).ok_or(crate::pipeline::routing::RouteError::ModelNotFound)?;
+    Ok(json(match api {
+        ClientApi::Openai | ClientApi::Responses => openai::model(&model),
+        ClientApi::Anthropic => anthropic::model(&model),
+        ClientApi::Gemini => gemini::model(&model),
+    }))
 }
 
-/// Whether a client's key and residency allow a model name.
-fn is_offered(caller: &Caller, name: &str) -> bool {
-    let residency = caller.residency();
-    let is_within = |offer: &Arc<ResolvedRoute>| {
-        residency.regions().is_none() || offer.candidates().any(|candidate| candidate.is_within(residency))
-    };
-    caller.principal().may_use_model(name) && caller.snapshot().offer(name).is_some_and(is_within)
-}
-
-/// A model's entry in Gemini's format.
-fn gemini_entry<'a>(caller: &Caller, name: &'a str) -> GeminiModelEntry<'a> {
-    let offer = caller.snapshot().offer(name);
-    let offers = |operation| {
-        let mut models = offer.iter().flat_map(|offer| offer.candidates());
-        models.any(|candidate| candidate.model.operations.contains(&operation))
-    };
-    let model = caller.snapshot().catalog().models.get(name);
-    GeminiModelEntry {
+/// The entry of a name, if the client's key and residency allow it. A route or group has the largest limits of its
+/// models, since a request goes to a model that it fits.
+fn listed<'a>(caller: &'a Caller, name: &'a str) -> Option<ListedModel<'a>> {
+    let offer = caller.snapshot().offer(name).filter(|_offer| caller.principal().may_use_model(name))?;
+    let (residency, is_anywhere) = (caller.residency(), caller.residency().regions().is_none());
+    let allowed = || offer.candidates().filter(|candidate| is_anywhere || candidate.is_within(residency));
+    let offers = |operation| allowed().any(|candidate| candidate.model.operations.contains(&operation));
+    (is_anywhere || allowed().next().is_some()).then(|| ListedModel {
         name,
+        owner: owner(caller, name),
         chats: offers(Operation::Chat),
         embeds: offers(Operation::Embeddings),
-        input: model.and_then(|model| model.context).map(|tokens| tokens.0),
-        output: model.and_then(|model| model.output_cap).map(|tokens| tokens.0),
-    }
+        context: allowed().filter_map(|candidate| candidate.model.context).max().map(|tokens| tokens.0),
+        output: allowed().filter_map(|candidate| candidate.model.output_cap).max().map(|tokens| tokens.0),
+    })
 }
 
 /// The provider of a model that only a provider serves.

@@ -1,16 +1,12 @@
 //! KServe V2 over REST. The edge serves health and metadata from the models' declarations; only inference goes to a
 //! server.
 
-use std::io::Read;
-
 use base::Code;
 use bytes::Bytes;
 use dialect::ClientApi;
 use dialect::kserve::proto::{ModelMetadata, ProtoTensor, ServerMetadata};
 use dialect::kserve::{self, InferDirection, InferMessage, grpc, rest};
-use egress::MemoryBudget;
-use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
-use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Response};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
@@ -18,7 +14,7 @@ use wire::catalog::{Operation, schema};
 
 use super::EndpointRequest;
 use crate::api::info;
-use crate::ingress::{BodyError, CallKind, CallTarget, PathError, RequestBody, ResponseBody};
+use crate::ingress::{CallKind, CallTarget, PathError, RequestBody, ResponseBody};
 use crate::pipeline::HandlerResult;
 use crate::pipeline::admission::shares;
 use crate::pipeline::routing::RouteError;
@@ -131,15 +127,7 @@ fn metadata_json(model: &ModelMetadata) -> Value {
 async fn infer(endpoint: &EndpointRequest, model: String, body: RequestBody) -> HandlerResult {
     let (edge, headers, caller) = (&endpoint.edge, &endpoint.head.headers, endpoint.caller()?);
     let reading = std::pin::pin!(body::read_body(edge, &caller, headers, body));
-    let mut body = shares::read_under_limits(edge, &caller, ClientApi::Openai, reading).await?;
-    if let Some(coding) = headers.get(CONTENT_ENCODING).filter(|coding| *coding != "identity").cloned() {
-        let (memory, limit) = (endpoint.body_memory(), edge.node_limits.body_bytes);
-        body = edge
-            .host
-            .compute(move || decompress(&coding, &body, &memory, limit))
-            .await
-            .map_err(|_gone| BodyError::Truncated)??;
-    }
+    let body = shares::read_under_limits(edge, &caller, ClientApi::Openai, reading).await?;
     let answered = endpoint
         .call(
             endpoint.request,
@@ -159,36 +147,4 @@ async fn infer(endpoint: &EndpointRequest, model: String, body: RequestBody) -> 
         head.headers.insert(rest::JSON_LENGTH_HEADER, length.into());
     }
     Ok(Response::from_parts(head, ResponseBody::buffered(written.pieces.concat().into())))
-}
-
-/// `limit` applies to the decompressed size.
-fn decompress(
-    coding: &HeaderValue,
-    body: &[u8],
-    memory: &MemoryBudget,
-    limit: usize,
-) -> Result<Bytes, Rejection> {
-    let mut reader: Box<dyn Read> = match coding.as_bytes() {
-        b"gzip" => Box::new(MultiGzDecoder::new(body)),
-        b"deflate" => Box::new(ZlibDecoder::new(body)),
-        _other => {
-            return Err(Rejection::new(
-                Code::UnsupportedMediaType,
-                "Send the body uncompressed, or with gzip or deflate.",
-            ));
-        }
-    };
-    let mut all = memory.buffer();
-    while all.len() <= limit {
-        let mut chunk = Vec::new();
-        let read = reader.by_ref().take(64 * 1024).read_to_end(&mut chunk);
-        if read.map_err(|_damaged| {
-            Rejection::new(Code::InvalidRequest, "The body does not match its Content-Encoding.")
-        })? == 0
-        {
-            return Ok(all.finish());
-        }
-        all.push(chunk.into()).map_err(BodyError::MemoryExhausted)?;
-    }
-    Err(BodyError::TooLarge { limit }.into())
 }

@@ -11,6 +11,7 @@ pub(super) async fn handle(endpoint: EndpointRequest) -> HandlerResult {
     endpoint.caller()?;
     let headers = websocket::handshake(&endpoint.head)?;
     let model = ingress::parameter(&endpoint.head.uri, "model")
+        .or_else(|| ingress::parameter(&endpoint.head.uri, "deployment"))
         .ok_or_else(|| ConversionError::new("model", "is missing; open /v1/realtime?model=NAME"))?;
     let (target, fields) = (
         CallTarget { verb: CallKind::Other(Operation::Realtime), ..CallTarget::default() },

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use base::RequestId;
 use dialect::ClientApi;
 use http::header::{ALT_SVC, CONNECTION, HeaderValue};
-use http::{HeaderName, Request, Response};
+use http::{HeaderMap, HeaderName, Request, Response};
 
 use crate::api::stored::{self, StoredObjects};
-use crate::api::{EndpointRequest, count_tokens, info};
+use crate::api::{EndpointRequest, cors, count_tokens, info};
 use crate::identity;
 use crate::ingress::{self, CallKind, ConnectionInfo, PathMatch, RequestBody, ResponseBody, headers};
 use crate::pipeline;
@@ -28,7 +28,13 @@ pub(crate) async fn handle(
     connection: Arc<ConnectionInfo>,
 ) -> Response<ResponseBody> {
     let id = RequestId::new(edge.host.wall(), edge.rng.next_u128());
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
+    let deployment = ingress::resolve_alias(&mut head.uri);
+    let origin = cors::allowed_origin(&edge.cors, &head);
+    if let Some(mut response) = origin.as_ref().and_then(|_allowed| cors::preflight(&head)) {
+        add_common_headers(response.headers_mut(), (id, ClientApi::Openai), origin, &connection);
+        return response;
+    }
     let form = ingress::form(&head.uri, &head.headers);
     let path_match = ingress::check_header_size(&head, edge.node_limits.header_bytes).and_then(|()| {
         match ingress::match_endpoint(&head) {
@@ -40,7 +46,8 @@ pub(crate) async fn handle(
     let query = ingress::query(&head.uri).filter(|_pair| form.api == ClientApi::Gemini);
     let key = identity::extract_key(&head.headers, query);
     let handled = match path_match {
-        Ok(PathMatch::Call(target)) => {
+        Ok(PathMatch::Call(mut target)) => {
+            target.model = deployment.unwrap_or(target.model);
             let (debug, verb) = (headers::requests_debug(&head.headers, &head.uri), target.verb);
             let resumable = key.ok().filter(|_key| stored::is_resumable(&head.headers));
             match arrival::arrive(&edge, id, key, target, &connection, head.headers) {
@@ -80,9 +87,21 @@ pub(crate) async fn handle(
         edge.metrics.rejected(rejection.code());
         rejection.response(form.api)
     });
-    let headers = response.headers_mut();
+    add_common_headers(response.headers_mut(), (id, form.api), origin, &connection);
+    response
+}
+
+fn add_common_headers(
+    headers: &mut HeaderMap,
+    (id, api): (RequestId, ClientApi),
+    origin: Option<HeaderValue>,
+    connection: &ConnectionInfo,
+) {
+    if let Some(origin) = origin {
+        cors::allow(headers, origin);
+    }
     if let Ok(id) = HeaderValue::try_from(id.to_string()) {
-        if form.api == ClientApi::Anthropic {
+        if api == ClientApi::Anthropic {
             headers.insert(REQUEST_ID, id.clone());
         }
         headers.insert(X_REQUEST_ID, id);
@@ -93,5 +112,4 @@ pub(crate) async fn handle(
     if let Some(alt_svc) = &connection.alt_svc {
         headers.insert(ALT_SVC, alt_svc.clone());
     }
-    response
 }

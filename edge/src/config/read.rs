@@ -63,6 +63,7 @@ fn root(fields: &mut FieldReader<'_, '_>) -> Option<Config> {
         fields.missing("ingress", "is required; add a table [[ingress]] with `listen = \"0.0.0.0:8443\"`");
     }
     let guard = fields.mapping("guard", guard);
+    let cors = fields.mapping("cors", super::cors::read);
     let files = fields.mapping("files", files);
     let record = fields.mapping("record", record);
     let traces = fields.mapping("traces", traces);
@@ -85,6 +86,7 @@ fn root(fields: &mut FieldReader<'_, '_>) -> Option<Config> {
         mesh: mesh?,
         ingress: ingress?,
         node_limits: guard?.unwrap_or_default(),
+        cors: cors?.unwrap_or_default(),
         files: files?.unwrap_or_default(),
         record: record?.unwrap_or_default(),
         traces: traces?,

@@ -9,6 +9,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use runtime::Host;
 
+use super::ContentCoding;
 use super::quic::H3RecvStream;
 
 /// A request body could not be read.
@@ -20,6 +21,10 @@ pub(crate) enum BodyError {
     Timeout(Duration),
     #[error("the body was truncated")]
     Truncated,
+    #[error("the content coding is not supported")]
+    UnknownCoding,
+    #[error("the body does not match its content coding")]
+    Undecodable,
     /// The node's memory budget for bodies is exhausted.
     #[error(transparent)]
     MemoryExhausted(#[from] MemoryFullError),
@@ -56,7 +61,7 @@ impl std::fmt::Debug for RequestBody {
 }
 
 impl RequestBody {
-    /// Reads the whole body. If `content_length` exceeds the limit or the free memory, the request is rejected before
+    /// Reads the whole body and removes its `codings`. If `content_length` exceeds the limit or the free memory, the request is rejected before
     /// any read, so a client that waits for `100 Continue` sends nothing.
     ///
     /// # Errors
@@ -65,6 +70,7 @@ impl RequestBody {
         mut self,
         host: &Host,
         content_length: Option<u64>,
+        codings: &[ContentCoding],
         limits: BodyLimits<'_>,
     ) -> Result<Bytes, BodyError> {
         let BodyLimits { limit, timeout, memory } = limits;
@@ -73,10 +79,12 @@ impl RequestBody {
         if expected.is_some_and(|len| len > limit) {
             return Err(BodyError::TooLarge { limit });
         }
-        match host.timeout(timeout, self.collect(expected, limit, memory)).await {
-            Ok(read) => read,
-            Err(_late) => Err(BodyError::Timeout(timeout)),
+        let read = host.timeout(timeout, self.collect(expected, limit, memory)).await;
+        let mut body = read.map_err(|_late| BodyError::Timeout(timeout))??;
+        for coding in codings.iter().rev() {
+            body = Box::pin(coding.decompress(host, body, limit, memory)).await?;
         }
+        Ok(body)
     }
 
     async fn collect(

@@ -64,6 +64,15 @@ pub(crate) struct CallTarget {
     pub(crate) model: String,
 }
 
+impl CallTarget {
+    /// The model of an Azure deployment path, which overrides the body's.
+    pub(crate) fn deployment(&self) -> Option<&str> {
+        let is_openai = matches!(self.form.api, ClientApi::Openai | ClientApi::Responses);
+        let is_deployment = is_openai && self.verb.operation() != Operation::Infer && !self.model.is_empty();
+        is_deployment.then_some(&self.model)
+    }
+}
+
 /// The kind of call that a path selects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum CallKind {

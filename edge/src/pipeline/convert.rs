@@ -29,7 +29,7 @@ use edge_core::bound::{CallSize, CostBound};
 use edge_core::plan::{ResolvedRoute, RouteTable, TargetAttempt, UpstreamPath};
 use egress::Payload;
 use http::HeaderMap;
-use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue, TRANSFER_ENCODING};
+use http::header::{CONTENT_TYPE, TRANSFER_ENCODING};
 use runtime::Host;
 use telemetry::trace::TraceContext;
 use wire::call::{CallHead, ServeAt};
@@ -62,7 +62,7 @@ const MIN_CACHEABLE_BYTES: usize = 2_048;
 pub(crate) enum ParseError {
     #[error("the content type is not JSON")]
     MediaType,
-    #[error("the body has a content encoding")]
+    #[error("the body has a transfer encoding")]
     Encoded,
     #[error("the body is malformed")]
     Body(#[source] BadRequestError),
@@ -109,10 +109,10 @@ pub(crate) enum FeatureUse {
     Required,
 }
 
-/// Checks, before the body is read, that the headers announce unencoded JSON.
+/// Checks, before the body is read, that the headers announce JSON.
 ///
 /// # Errors
-/// [`ParseError`] for another media type or an encoding.
+/// [`ParseError`] for another media type or a transfer encoding.
 pub(crate) fn check_json_headers(headers: &HeaderMap) -> Result<(), ParseError> {
     check_unencoded(headers)?;
     if headers.get(CONTENT_TYPE).is_none_or(|value| is_json(value.as_bytes())) {
@@ -127,12 +127,8 @@ pub(crate) fn is_multipart(operation: Operation, headers: &HeaderMap) -> bool {
     operation.takes_audio() || (operation.is_multipart() && check_json_headers(headers).is_err())
 }
 
-/// Checks that the body has no content or transfer encoding other than `chunked`.
+/// Checks that the body has no transfer encoding other than `chunked`.
 pub(crate) fn check_unencoded(headers: &HeaderMap) -> Result<(), ParseError> {
-    let plain = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"identity");
-    if headers.get(CONTENT_ENCODING).is_some_and(|value| !plain(value)) {
-        return Err(ParseError::Encoded);
-    }
     // The last coding is `chunked`, or the length would be unknown; earlier codings are not supported.
     if headers.get_all(TRANSFER_ENCODING).iter().any(|value| !is_chunked(value.as_bytes())) {
         return Err(ParseError::Encoded);
@@ -521,6 +517,7 @@ fn remaining(timeouts: Timeouts, elapsed: Duration) -> Option<Timeouts> {
 #[cfg(test)]
 mod tests {
     use edge_core::plan::RouteTable;
+    use http::HeaderValue;
     use proptest::prelude::*;
     use tokens::{ContentDigest, FileTokenizer, Tokenizer};
     use wire::catalog::{AudioBounds, Catalog};
@@ -529,7 +526,7 @@ mod tests {
     use crate::tests::fixtures;
 
     #[test]
-    fn only_json_that_is_not_compressed_is_read() {
+    fn only_json_without_a_transfer_encoding_is_read() {
         let sent = |name, value: &'static str| {
             let headers: HeaderMap = [(name, HeaderValue::from_static(value))].into_iter().collect();
             check_json_headers(&headers)
@@ -537,7 +534,6 @@ mod tests {
         assert_eq!(sent(CONTENT_TYPE, "application/json; charset=utf-8"), Ok(()));
         assert_eq!(sent(CONTENT_TYPE, "text/plain"), Err(ParseError::MediaType));
         assert_eq!(sent(CONTENT_TYPE, "application/x-www-form-urlencoded"), Err(ParseError::MediaType));
-        assert_eq!(sent(CONTENT_ENCODING, "gzip"), Err(ParseError::Encoded));
         assert_eq!(sent(TRANSFER_ENCODING, "gzip, chunked"), Err(ParseError::Encoded));
         assert_eq!(sent(TRANSFER_ENCODING, "Chunked"), Ok(()));
         assert_eq!(check_json_headers(&HeaderMap::new()), Ok(()));

@@ -143,6 +143,14 @@ impl From<BodyError> for Rejection {
             BodyError::Truncated => {
                 Self::new(Code::InvalidRequest, "The request body was truncated. Send the request again.")
             }
+            BodyError::UnknownCoding => Self::new(
+                Code::UnsupportedMediaType,
+                "The Content-Encoding is not supported. Use gzip, deflate, br or zstd, and at most two of them.",
+            ),
+            BodyError::Undecodable => Self::new(
+                Code::InvalidRequest,
+                "The body does not match its Content-Encoding. Send it whole, or without that header if it is not compressed.",
+            ),
             BodyError::MemoryExhausted(_full) => {
                 Self::new(Code::Overloaded, "This node has no memory left for request bodies. Retry shortly.")
                     .retry_after(DEFAULT_RETRY_AFTER)
@@ -160,7 +168,7 @@ impl From<ParseError> for Rejection {
             ),
             ParseError::Encoded => Self::new(
                 Code::UnsupportedMediaType,
-                "The body is compressed. Send it without Content-Encoding, and with no Transfer-Encoding but chunked.",
+                "The only supported Transfer-Encoding is chunked. Declare compression in Content-Encoding.",
             ),
             ParseError::Audio(bad) => Self::new(Code::InvalidAudio, bad.to_string()),
             ParseError::Invalid(unfit) => unfit.into(),

@@ -11,7 +11,7 @@ use telemetry::trace::Tracer;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::budget::Budgets;
-use crate::config::NodeLimits;
+use crate::config::{CorsOrigins, NodeLimits};
 use crate::identity;
 use crate::ingress::{ConnectionInfo, StallMonitor};
 use crate::limits::queue::LimitQueue;
@@ -34,6 +34,7 @@ pub(crate) struct Edge {
     pub(crate) node: Name,
     pub(crate) region: RegionName,
     pub(crate) node_limits: NodeLimits,
+    pub(crate) cors: CorsOrigins,
     pub(crate) debug: bool,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) limiter: SharedLimiter,

@@ -18,7 +18,7 @@ use runtime::Host;
 
 use crate::config::Config;
 use crate::identity::Caller;
-use crate::ingress::{BodyError, RequestBody};
+use crate::ingress::{BodyError, ContentCoding, RequestBody};
 use crate::pipeline::services::Edge;
 use crate::pipeline::{convert, idempotency};
 use crate::rejection::Rejection;
@@ -80,7 +80,7 @@ impl MultipartForm {
         edge: &Edge,
         caller: &Caller,
         headers: &HeaderMap,
-        body: RequestBody,
+        mut body: RequestBody,
     ) -> Result<Self, Rejection> {
         convert::check_unencoded(headers)?;
         let header = |name| headers.get(name)?.to_str().ok();
@@ -95,6 +95,10 @@ impl MultipartForm {
             .is_some_and(|length| !length.parse().is_ok_and(|length: usize| length <= limit))
         {
             return Err(BodyError::TooLarge { limit }.into());
+        }
+        // A compressed form is decoded in memory, so it is limited like a JSON body.
+        if !ContentCoding::of(headers)?.is_empty() {
+            body = RequestBody::Buffered(Some(body::read_body(edge, caller, headers, body).await?));
         }
         let digest = headers.contains_key(idempotency::HEADER).then(|| Context::new(&SHA256));
         let writer = edge.uploads.scratch.writer(&caller.principal().tenant);
@@ -126,6 +130,14 @@ impl MultipartForm {
                     .ok_or_else(|| ConversionError::new(name, "is a file; send it without a filename"))
             })
             .transpose()
+    }
+
+    /// Sets a text field that is replaced before the form is sent on, and so needs no stored content.
+    pub(crate) fn set_text(&mut self, name: &str, text: &str) {
+        let end = self.size();
+        self.parts.retain(|part| part.head.name != name);
+        let head = PartHeader { name: name.to_owned(), filename: None, media_type: None };
+        self.parts.push(FormPart { head, range: end..end, text: Some(text.to_owned()) });
     }
 
     /// A required file.

@@ -85,7 +85,7 @@ async fn wrong_types_paths_and_methods_are_told_apart() {
         (415, "unsupported_media_type".to_owned())
     );
     let mut packed = caller.post("/v1/chat/completions", CHAT);
-    packed.headers_mut().insert("content-encoding", "gzip".parse().unwrap());
+    packed.headers_mut().insert("content-encoding", "compress".parse().unwrap());
     assert_eq!(caller.over(Transport::Plain1, packed).await.error().0, 415);
     let absent = caller.over(Transport::Plain1, caller.post("/v1/nothing", CHAT)).await;
     assert_eq!(absent.error(), (404, "not_found".to_owned()));

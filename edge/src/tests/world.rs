@@ -223,6 +223,7 @@ fn config(dir: &Path) -> Config {
         dns: None,
         placement: None,
         debug: true,
+        cors: crate::config::CorsOrigins::Any,
     }
 }
 

@@ -31,7 +31,7 @@ pub use embed::{
     EmbedMethod, read_embeddings, read_embeddings_call, write_embeddings, write_embeddings_call,
 };
 pub use error::{error_body, retry_after, upstream_error};
-pub use models::{GeminiModelEntry, model, models_list};
+pub use models::{model, models_list};
 pub use output_text::for_each_output_text;
 pub use profile::{GeminiModelProfile, ModelFamily, SchemaForm};
 pub use read::read_call;

@@ -16,6 +16,7 @@ mod extras;
 pub mod framing;
 pub mod gemini;
 pub mod kserve;
+mod listed_model;
 mod mapped;
 mod native;
 mod ollama;
@@ -29,6 +30,7 @@ pub mod wav;
 pub use adapter::{ApiAdapter, StreamTranscoder};
 pub use api::{ClientApi, ClientFormat, ResponseDefaults, StreamTranslator, TranslationError, UrlParams};
 pub use extras::{DestinationModel, PricedFields};
+pub use listed_model::ListedModel;
 pub use mapped::{template_overhead_bytes, write_fields};
 pub use native::{PassthroughRequest, UnconvertedPart};
 

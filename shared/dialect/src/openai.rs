@@ -2,6 +2,7 @@
 
 mod audio;
 pub mod chat;
+mod deployment;
 mod embeddings;
 mod error;
 mod features;
@@ -20,6 +21,7 @@ mod stream;
 mod texts;
 pub(crate) mod typed;
 
+pub use deployment::with_model;
 pub use embeddings::{
     VectorEncoding, read_embeddings, read_embeddings_call, write_embeddings, write_embeddings_call,
 };
@@ -27,7 +29,7 @@ pub use error::{UpstreamError, error_body, error_event, upstream_error};
 pub use features::{DisabledFeatures, UsedFeatures};
 pub use input_size::{CountedInput, InputSize, MediaTokenBounds};
 pub use limits::{RateLimitInfo, rate_headers};
-pub use models::{ListedModel, models_list};
+pub use models::{model, models_list};
 pub use request::{BadRequestError, RequestPatch, ScannedRequest, scan_call, scan_chat, scan_embeddings};
 pub use reshape::{is_stream, response_to_stream, stream_to_response};
 pub use response::{BadResponseError, check_chat, check_embeddings};

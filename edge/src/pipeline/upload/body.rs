@@ -5,7 +5,7 @@ use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
 
 use crate::identity;
-use crate::ingress::{BodyLimits, RequestBody};
+use crate::ingress::{BodyError, BodyLimits, ContentCoding, RequestBody};
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::{self, ParsedCall};
 use crate::pipeline::idempotency;
@@ -24,14 +24,20 @@ pub(crate) async fn read_call(
 ) -> Result<ParsedCall, Rejection> {
     let (target, headers) = (&arrival.target, &arrival.headers);
     let (mut call, content) = if convert::is_multipart(arrival.operation, headers) {
-        let form = Box::pin(MultipartForm::read(edge, caller, headers, body)).await?;
+        let mut form = Box::pin(MultipartForm::read(edge, caller, headers, body)).await?;
+        if let Some(deployment) = target.deployment() {
+            form.set_text("model", deployment);
+        }
         details.bytes_in = form.size();
         let content = Bytes::copy_from_slice(form.digest());
         (Box::pin(convert::read_multipart(target, form)).await?, content)
     } else {
         convert::check_json_headers(headers)?;
-        let body = read_body(edge, caller, headers, body).await?;
+        let mut body = read_body(edge, caller, headers, body).await?;
         details.bytes_in = body.len() as u64;
+        if let Some(deployment) = target.deployment() {
+            body = with_model(edge, caller, body, deployment)?;
+        }
         (convert::read_buffered(target, headers, body.clone())?, body)
     };
     call.resolve(caller.snapshot().offers())?;
@@ -43,7 +49,16 @@ pub(crate) async fn read_call(
     Ok(call)
 }
 
-/// Buffers a body in memory, within the tenant's share of the memory budget.
+/// Sets the model of a JSON body. The copy replaces the original in the memory budget.
+fn with_model(edge: &Edge, caller: &identity::Caller, body: Bytes, model: &str) -> Result<Bytes, Rejection> {
+    let copy = dialect::openai::with_model(&body, model).map_err(convert::ParseError::Body)?;
+    drop(body);
+    let mut held = edge.body_memory.for_tenant(&caller.principal().tenant).buffer();
+    held.push(copy).map_err(BodyError::from)?;
+    Ok(held.finish())
+}
+
+/// Buffers and decompresses a body, within the tenant's share of the memory budget.
 pub(crate) async fn read_body(
     edge: &Edge,
     caller: &identity::Caller,
@@ -54,5 +69,5 @@ pub(crate) async fn read_body(
     let memory = &edge.body_memory.for_tenant(&caller.principal().tenant);
     let allowed =
         BodyLimits { limit: edge.node_limits.body_bytes, timeout: edge.node_limits.body_timeout, memory };
-    Ok(body.read(&edge.host, announced, allowed).await?)
+    Ok(body.read(&edge.host, announced, &ContentCoding::of(headers)?, allowed).await?)
 }

@@ -3,25 +3,34 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use crate::ListedModel;
+
 /// Placeholder, since a model's creation time is unknown.
 const CREATED: &str = "1970-01-01T00:00:00Z";
 
 /// Writes the full model list as a single page.
 #[must_use]
-pub fn models_list(names: &[&str]) -> Bytes {
-    let data: Vec<_> = names.iter().map(|name| entry(name)).collect();
-    let page = json!({"data": data, "has_more": false, "first_id": names.first(), "last_id": names.last()});
-    page.to_string().into()
+pub fn models_list(models: &[ListedModel<'_>]) -> Bytes {
+    let data: Vec<_> = models.iter().map(entry).collect();
+    let [first, last] = [models.first(), models.last()].map(|model| model.map(|model| model.name));
+    json!({"data": data, "has_more": false, "first_id": first, "last_id": last}).to_string().into()
 }
 
 /// Writes a single model.
 #[must_use]
-pub fn model(name: &str) -> Bytes {
-    entry(name).to_string().into()
+pub fn model(model: &ListedModel<'_>) -> Bytes {
+    entry(model).to_string().into()
 }
 
-fn entry(name: &str) -> Value {
-    json!({"type": "model", "id": name, "display_name": name, "created_at": CREATED})
+fn entry(model: &ListedModel<'_>) -> Value {
+    json!({
+        "type": "model",
+        "id": model.name,
+        "display_name": model.name,
+        "created_at": CREATED,
+        "max_input_tokens": model.context,
+        "max_tokens": model.output,
+    })
 }
 
 #[cfg(test)]
@@ -30,12 +39,13 @@ mod tests {
 
     #[test]
     fn a_list_is_one_page_and_an_empty_one_has_no_ends() {
-        let page: Value = serde_json::from_slice(&models_list(&["a", "b/c"])).unwrap();
+        let models = ["a", "b/c"].map(|name| ListedModel { name, ..ListedModel::default() });
+        let page: Value = serde_json::from_slice(&models_list(&models)).unwrap();
         assert_eq!(
             (&page["first_id"], &page["last_id"], &page["has_more"]),
             (&"a".into(), &"b/c".into(), &false.into())
         );
-        assert_eq!(page["data"][1].to_string().as_bytes(), model("b/c"));
+        assert_eq!(page["data"][1].to_string().as_bytes(), model(&models[1]));
         let empty: Value = serde_json::from_slice(&models_list(&[])).unwrap();
         assert_eq!(empty, json!({"data": [], "has_more": false, "first_id": null, "last_id": null}));
     }

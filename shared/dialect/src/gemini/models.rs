@@ -3,35 +3,22 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-/// One model in the list.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GeminiModelEntry<'a> {
-    /// The name, without the `models/` prefix.
-    pub name: &'a str,
-    /// Whether the model supports chat.
-    pub chats: bool,
-    /// Whether the model supports embeddings.
-    pub embeds: bool,
-    /// The input token limit, if known.
-    pub input: Option<u64>,
-    /// The output token limit, if known.
-    pub output: Option<u64>,
-}
+use crate::ListedModel;
 
 /// Writes the full model list as a single page.
 #[must_use]
-pub fn models_list(models: &[GeminiModelEntry<'_>]) -> Bytes {
+pub fn models_list(models: &[ListedModel<'_>]) -> Bytes {
     let models: Vec<_> = models.iter().map(entry).collect();
     json!({"models": models}).to_string().into()
 }
 
 /// Writes a single model.
 #[must_use]
-pub fn model(model: &GeminiModelEntry<'_>) -> Bytes {
+pub fn model(model: &ListedModel<'_>) -> Bytes {
     entry(model).to_string().into()
 }
 
-fn entry(model: &GeminiModelEntry<'_>) -> Value {
+fn entry(model: &ListedModel<'_>) -> Value {
     let chats: &[&str] =
         if model.chats { &["generateContent", "streamGenerateContent", "countTokens"] } else { &[] };
     let embeds: &[&str] = if model.embeds { &["embedContent", "batchEmbedContents"] } else { &[] };
@@ -43,7 +30,7 @@ fn entry(model: &GeminiModelEntry<'_>) -> Value {
         "supportedGenerationMethods": methods,
     });
     if let Some(fields) = entry.as_object_mut() {
-        fields.extend(model.input.map(|limit| ("inputTokenLimit".to_owned(), limit.into())));
+        fields.extend(model.context.map(|limit| ("inputTokenLimit".to_owned(), limit.into())));
         fields.extend(model.output.map(|limit| ("outputTokenLimit".to_owned(), limit.into())));
     }
     entry
@@ -55,8 +42,7 @@ mod tests {
 
     #[test]
     fn a_model_says_what_can_be_asked_of_it() {
-        let listed =
-            GeminiModelEntry { name: "a/b", chats: false, embeds: true, input: Some(512), output: None };
+        let listed = ListedModel { name: "a/b", embeds: true, context: Some(512), ..ListedModel::default() };
         let expected = json!({"name": "models/a/b", "baseModelId": "a/b", "displayName": "a/b",
             "supportedGenerationMethods": ["embedContent", "batchEmbedContents"], "inputTokenLimit": 512});
         assert_eq!(serde_json::from_slice::<Value>(&model(&listed)).unwrap(), expected);

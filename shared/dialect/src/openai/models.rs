@@ -1,45 +1,34 @@
 //! The model list of `GET /v1/models` in OpenAI's format.
 
 use bytes::Bytes;
-use serde::Serialize;
+use serde_json::{Value, json};
 
-/// One model of the list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ListedModel<'a> {
-    /// The name that clients request.
-    pub id: &'a str,
-    /// The value of `owned_by`.
-    pub owner: &'a str,
-    /// The time when the model was configured, in Unix seconds.
-    pub created: u64,
-}
+use crate::ListedModel;
 
-#[derive(Serialize)]
-struct ModelEntryBody<'a> {
-    id: &'a str,
-    object: &'static str,
-    created: u64,
-    owned_by: &'a str,
-}
+/// OpenAI lists no limits, so clients read the names that compatible servers and gateways use.
+const CONTEXT_FIELDS: [&str; 3] = ["context_window", "context_length", "max_model_len"];
+/// The same for the output limit.
+const OUTPUT_FIELDS: [&str; 2] = ["max_completion_tokens", "max_output_tokens"];
 
-#[derive(Serialize)]
-struct ModelListBody<'a> {
-    object: &'static str,
-    data: Vec<ModelEntryBody<'a>>,
-}
-
-/// Writes the response body.
+/// Writes the full model list.
 #[must_use]
 pub fn models_list(models: &[ListedModel<'_>]) -> Bytes {
-    let data = models
-        .iter()
-        .map(|model| ModelEntryBody {
-            id: model.id,
-            object: "model",
-            created: model.created,
-            owned_by: model.owner,
-        })
-        .collect();
-    // Serializing strings and numbers cannot fail.
-    Bytes::from(serde_json::to_vec(&ModelListBody { object: "list", data }).unwrap_or_default())
+    let data: Vec<_> = models.iter().map(entry).collect();
+    json!({"object": "list", "data": data}).to_string().into()
+}
+
+/// Writes a single model.
+#[must_use]
+pub fn model(model: &ListedModel<'_>) -> Bytes {
+    entry(model).to_string().into()
+}
+
+fn entry(model: &ListedModel<'_>) -> Value {
+    let mut entry = json!({"id": model.name, "object": "model", "created": 0, "owned_by": model.owner});
+    let context = CONTEXT_FIELDS.map(|name| (name, model.context));
+    let limits = context.into_iter().chain(OUTPUT_FIELDS.map(|name| (name, model.output)));
+    if let Some(fields) = entry.as_object_mut() {
+        fields.extend(limits.filter_map(|(name, limit)| Some((name.to_owned(), limit?.into()))));
+    }
+    entry
 }

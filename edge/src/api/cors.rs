@@ -1,0 +1,57 @@
+//! Cross-origin resource sharing (CORS), which lets web pages call the API.
+//!
+//! Any origin is allowed by default: a key is sent in a header and never as a cookie, so a page can do nothing without
+//! a key of its own.
+
+use http::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
+    ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, VARY,
+};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+
+use crate::config::CorsOrigins;
+use crate::ingress::ResponseBody;
+
+const ANY: HeaderValue = HeaderValue::from_static("*");
+
+/// Seconds for which a browser may cache a preflight response; Chromium allows no more.
+const MAX_AGE_S: HeaderValue = HeaderValue::from_static("7200");
+
+/// The value of `Access-Control-Allow-Origin`, if the request comes from a page that may call the API.
+pub(super) fn allowed_origin(origins: &CorsOrigins, head: &Parts) -> Option<HeaderValue> {
+    // Metrics need no key, so no page may read them.
+    let origin = head.headers.get(ORIGIN).filter(|_origin| head.uri.path() != "/metrics")?;
+    match origins {
+        CorsOrigins::Any => Some(ANY),
+        CorsOrigins::Listed(listed) => listed
+            .iter()
+            .any(|allowed| allowed.as_bytes().eq_ignore_ascii_case(origin.as_bytes()))
+            .then(|| origin.clone()),
+    }
+}
+
+/// The response to a preflight request, which carries no key; `None` for any other request.
+pub(super) fn preflight(head: &Parts) -> Option<Response<ResponseBody>> {
+    if head.method != Method::OPTIONS || !head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
+        return None;
+    }
+    let mut response = Response::new(ResponseBody::buffered(bytes::Bytes::new()));
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    let headers = response.headers_mut();
+    headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST, DELETE"));
+    headers.insert(ACCESS_CONTROL_MAX_AGE, MAX_AGE_S);
+    // A wildcard would not cover `Authorization`.
+    for requested in head.headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.append(ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
+    }
+    Some(response)
+}
+
+/// Lets the page at `origin` read a response and its headers.
+pub(super) fn allow(headers: &mut HeaderMap, origin: HeaderValue) {
+    headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, ANY);
+    headers.append(VARY, HeaderValue::from_static("origin"));
+}
