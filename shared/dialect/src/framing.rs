@@ -1,6 +1,7 @@
 //! Framing formats: how a byte stream is split into events, lines, parts or messages. They know nothing of models.
 
 pub mod array;
+pub mod characters;
 pub mod eventstream;
 pub mod lines;
 pub mod msgpack;

@@ -22,9 +22,12 @@ mod native;
 mod ollama;
 pub mod openai;
 mod overrides;
+pub mod progress;
 pub mod shape;
+pub mod stops;
 mod table;
 mod target;
+pub mod vectors;
 pub mod wav;
 
 pub use adapter::{ApiAdapter, StreamTranscoder};

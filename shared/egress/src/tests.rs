@@ -2,6 +2,7 @@
 
 mod auth;
 mod cancelling;
+mod content;
 mod dialects;
 mod failing;
 mod keep_alive;

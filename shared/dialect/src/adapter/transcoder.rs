@@ -7,18 +7,22 @@ use wire::catalog::mapping::MappedFraming;
 use super::audio::Base64Decoder;
 use super::{ApiAdapter, json, responses};
 use crate::canon::{ChatEvent, EventBuilder, PartDelta, UsageTracker};
+use crate::framing::characters::CharacterJoiner;
 use crate::framing::eventstream::EventStreamMessage;
 use crate::framing::sse::{EventAction, read_event};
 use crate::framing::{array, eventstream, lines, sse};
 use crate::openai::StreamReadError;
 use crate::openai::chat::{OpenaiResponseDefaults, OpenaiStreamWriter};
-use crate::{bedrock, cohere, mapped, ollama};
+use crate::{bedrock, cohere, mapped, ollama, progress};
 
 /// Converts one stream of an adapted API to chat completion chunks.
 #[derive(Debug)]
 pub struct StreamTranscoder {
     frames: FrameSplitter,
+    joiner: CharacterJoiner,
     reader: AdapterReader,
+    /// Whether the model did work that yields no chunk, such as hidden reasoning.
+    has_progress: bool,
     builder: EventBuilder,
     tally: UsageTracker,
     writer: OpenaiStreamWriter,
@@ -78,7 +82,9 @@ impl StreamTranscoder {
         let non_streaming = labelled_json && matches!(frames, FrameSplitter::Sse(_) | FrameSplitter::Aws(_));
         (!non_streaming).then(|| Self {
             frames,
+            joiner: CharacterJoiner::default(),
             reader,
+            has_progress: false,
             builder: EventBuilder::default(),
             tally: UsageTracker::default(),
             writer: OpenaiStreamWriter::new(stamp, true),
@@ -105,6 +111,11 @@ impl StreamTranscoder {
         self.drain_output()
     }
 
+    /// Whether the model has made progress since the last call that its chunks may not show.
+    pub fn take_progress(&mut self) -> bool {
+        std::mem::take(&mut self.has_progress)
+    }
+
     /// Returns the final chunks. `clean_end` means that the HTTP body ended normally and was not truncated.
     pub fn close(&mut self, clean_end: bool) -> Bytes {
         if clean_end {
@@ -117,6 +128,7 @@ impl StreamTranscoder {
                 reader.on_body_end(&mut self.builder);
             }
         }
+        self.check_characters();
         if self.fault.is_none() {
             self.builder.end();
         }
@@ -142,17 +154,32 @@ impl StreamTranscoder {
     }
 
     fn read(&mut self, read: &Bytes) {
-        let Self { frames, reader, builder, fault, .. } = self;
+        let Self { frames, joiner, reader, has_progress, builder, fault, .. } = self;
         if fault.is_some() || builder.is_ended() {
             return;
         }
         let framed = frames.push(read, |message| {
             if fault.is_none() && !builder.is_ended() {
-                *fault = reader.read(&message, builder).err();
+                let is_json = matches!(message.payload.trim_ascii_start(), [b'{' | b'[' | b'"', ..]);
+                let joined = if is_json { joiner.join(message.payload) } else { Ok(None) };
+                let read = joined.map_err(|_broken| StreamReadError::Malformed).and_then(|joined| {
+                    let payload = joined.as_deref().unwrap_or(message.payload);
+                    reader.read(&EventStreamMessage { payload, ..message }, builder, has_progress)
+                });
+                *fault = read.err();
             }
         });
         if !framed && !builder.is_ended() {
             fault.get_or_insert(StreamReadError::Malformed);
+        }
+        self.check_characters();
+    }
+
+    /// Fails a response that stopped in the middle of a character, before its stop reason is written.
+    fn check_characters(&mut self) {
+        if self.builder.is_stopped() && self.joiner.is_incomplete_at(&[]) {
+            self.builder.events.retain(|event| !matches!(event, ChatEvent::Stop { .. } | ChatEvent::End));
+            self.fault.get_or_insert(StreamReadError::Malformed);
         }
     }
 
@@ -213,10 +240,15 @@ impl AdapterReader {
         &mut self,
         message: &EventStreamMessage<'_>,
         builder: &mut EventBuilder,
+        has_progress: &mut bool,
     ) -> Result<(), StreamReadError> {
         match self {
             _any if message.payload.is_empty() && !message.failed => Ok(()),
-            Self::Responses(reader) => reader.read(&json::parse(message.payload)?, builder),
+            Self::Responses(reader) => {
+                let event = json::parse(message.payload)?;
+                *has_progress |= progress::typed_has_content(json::text(&event, "/type"), &event);
+                reader.read(&event, builder)
+            }
             Self::Bedrock => bedrock::read_event(message, builder),
             Self::Cohere => cohere::read_event(&json::parse(message.payload)?, builder),
             Self::Ollama(reader) => reader.read(&json::parse(message.payload)?, builder),

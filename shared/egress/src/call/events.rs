@@ -1,4 +1,7 @@
 //! Reads an upstream's server-sent event stream: yields complete events, extracts usage and filters out errors.
+//! Events before the first content are held back, so that a failure until then can be retried elsewhere.
+
+mod inspect;
 
 use std::collections::VecDeque;
 use std::mem;
@@ -7,18 +10,16 @@ use std::time::Duration;
 
 use base::{Code, Mono, Usage};
 use bytes::Bytes;
-use dialect::framing::sse::{SseData, SseSplitter, read_event};
+use dialect::framing::sse::SseSplitter;
 use dialect::openai::StreamReadError;
 use dialect::{StreamTranscoder, UpstreamStreamMeter};
 use upstream::{FailureVerdict, HealthSignal, UpstreamFault, classify_fault, classify_status};
 
 use crate::call::source::BodySource;
+use inspect::EventInspector;
 
 /// How long to wait for the end of the body after the end marker. After that the connection is not reused.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// Maximum chunks buffered before the first choice. Azure sends one, with its prompt filter results.
-const MAX_EARLY_CHUNKS: usize = 4;
 
 /// An upstream event stream, in progress or ended.
 #[derive(Debug)]
@@ -29,7 +30,8 @@ pub(crate) struct UpstreamEvents {
     transcoder: Option<Box<StreamTranscoder>>,
     splitter: SseSplitter,
     meter: UpstreamStreamMeter,
-    /// Complete events not yet yielded: those of one read, and chunks that arrived before the first choice.
+    inspector: EventInspector,
+    /// Complete events not yet yielded: those of one read, and the preamble.
     pending: VecDeque<Bytes>,
     failed: Option<FailureVerdict>,
     first_byte: Option<Mono>,
@@ -43,18 +45,18 @@ impl UpstreamEvents {
         max_event: usize,
     ) -> Self {
         Self {
-            source: Some(source),
+            source: Some(source.with_reported_content()),
             splitter: SseSplitter::new(max_event),
             transcoder,
             meter,
+            inspector: EventInspector::default(),
             pending: VecDeque::new(),
             failed: None,
             first_byte: None,
         }
     }
 
-    /// Reads until the response starts, so that an earlier failure can be retried on another instance. Comments before
-    /// that point are dropped, and the first few chunks without a choice are buffered.
+    /// Reads until the first content, and buffers the events before it.
     ///
     /// # Errors
     /// The verdict on a stream that failed before it started.
@@ -63,7 +65,7 @@ impl UpstreamEvents {
             if let Some(verdict) = self.failed.take() {
                 return Poll::Ready(Err(verdict));
             }
-            if self.meter.started() {
+            if self.inspector.is_committed() {
                 if let Some(source) = &mut self.source {
                     source.permit.record_response(source.now());
                 }
@@ -72,8 +74,6 @@ impl UpstreamEvents {
             if self.source.is_none() {
                 return Poll::Ready(Err(classify_fault(UpstreamFault::Empty)));
             }
-            self.pending.retain(|events| has_chunk(events));
-            self.pending.truncate(MAX_EARLY_CHUNKS);
             ready!(self.poll_read(cx));
         }
     }
@@ -153,12 +153,15 @@ impl UpstreamEvents {
         match read {
             Ok(Some(read)) => {
                 let chunks = self.transcoder.as_mut().map(|transcoder| transcoder.push(&read));
+                if self.transcoder.as_mut().is_some_and(|transcoder| transcoder.take_progress()) {
+                    source.on_content();
+                }
                 self.process(&chunks.unwrap_or(read));
             }
             Ok(None) => self.close(true),
             // A transport error after the complete response is harmless.
             Err(_elapsed) if self.meter.is_complete() => self.close(false),
-            Err(UpstreamFault::Cut | UpstreamFault::Aborted) if !self.meter.started() => {
+            Err(UpstreamFault::Cut | UpstreamFault::Aborted) if !self.inspector.is_committed() => {
                 self.fail(classify_fault(UpstreamFault::Closed));
             }
             Err(fault) => self.fail(classify_fault(fault)),
@@ -167,13 +170,26 @@ impl UpstreamEvents {
     }
 
     fn process(&mut self, read: &Bytes) {
-        let Self { splitter, meter, pending, .. } = self;
-        let was_done = meter.done();
-        let taken = splitter.push(read, |event| meter.inspect(event), |events| pending.push_back(events));
+        let Self { source, splitter, meter, inspector, pending, .. } = self;
+        let (was_done, was_committed) = (meter.done(), inspector.is_committed());
+        let seeks_content = !was_committed || source.as_ref().is_some_and(BodySource::awaits_content);
+        inspector.seeks_content = seeks_content;
+        // A slice that is held back would keep its whole read buffer alive.
+        let keep = |events: Bytes| if was_committed { events } else { Bytes::copy_from_slice(&events) };
+        let taken = splitter.push(
+            read,
+            |event| inspector.inspect(meter, event),
+            |events| pending.push_back(keep(events)),
+        );
+        if let Some(source) = source.as_mut().filter(|_| seeks_content && !inspector.seeks_content) {
+            source.on_content();
+        }
         if let Some(verdict) = self.fault().map(classify_stream_error) {
             self.fail(verdict);
-        } else if taken.is_err() {
+        } else if taken.is_err() || self.inspector.is_broken {
             self.fail(classify_fault(UpstreamFault::Malformed));
+        } else if self.meter.done() && !self.inspector.is_committed() {
+            self.fail(classify_fault(UpstreamFault::Empty));
         } else if self.meter.done()
             && !was_done
             && let Some(source) = &mut self.source
@@ -194,12 +210,15 @@ impl UpstreamEvents {
             }
         }
         let rest = mem::replace(&mut self.splitter, SseSplitter::new(0)).into_remainder();
-        self.pending.extend(self.meter.close(&rest));
+        self.pending.extend(self.inspector.close(&mut self.meter, &rest));
         if let Some(verdict) = self.fault().map(classify_stream_error) {
             return self.fail(verdict);
         }
+        if self.inspector.is_broken {
+            return self.fail(classify_fault(UpstreamFault::Malformed));
+        }
         if !self.meter.is_complete() {
-            return self.fail(classify_fault(if self.meter.started() {
+            return self.fail(classify_fault(if self.inspector.is_committed() {
                 UpstreamFault::Cut
             } else {
                 UpstreamFault::Empty
@@ -221,12 +240,6 @@ impl UpstreamEvents {
         }
         self.failed = Some(verdict);
     }
-}
-
-/// Whether `events` is a data chunk. Comments have no data, and pings have an event name.
-fn has_chunk(events: &[u8]) -> bool {
-    let read = read_event(events);
-    read.kind.is_none() && !matches!(read.data, SseData::Absent)
 }
 
 /// Classifies a stream fault. An error event is treated like its HTTP status, or like 500 if it has none.

@@ -1,4 +1,6 @@
 //! Reads response bytes under the call's first-byte, idle and total timeouts.
+//!
+//! Any bytes, also a ping, restart the first-byte or idle timeout. Content must arrive within a multiple of it.
 
 use std::fmt;
 use std::pin::Pin;
@@ -21,6 +23,15 @@ use crate::transport::connection::UpstreamConnection;
 
 /// How long a message stream may take to report usage after its finish reason.
 const FINAL_USAGE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The multiple of the first-byte or idle timeout for which pings can keep a response without content alive.
+const CONTENT_TIMEOUT_FACTOR: u32 = 3;
+
+/// Events are searched for content once this fraction of the idle timeout has passed since the last find.
+const CONTENT_CHECKS_PER_IDLE: u32 = 8;
+
+/// Maximum size in bytes of a read that is examined for keep-alives.
+const MAX_KEEP_ALIVE: usize = 256;
 
 /// The timeouts of an attempt.
 #[derive(Clone, Copy, Debug)]
@@ -125,6 +136,14 @@ pub(crate) struct BodySource {
     first: Option<Mono>,
     /// When the latest bytes arrived.
     last: Option<Mono>,
+    /// When content was last found.
+    content: Option<Mono>,
+    /// The longest wait for more content.
+    content_timeout: Duration,
+    /// Whether the owner calls [`Self::on_content`]. Otherwise all but keep-alives is content.
+    is_content_reported: bool,
+    /// Whether the latest poll found nothing to read.
+    is_waiting: bool,
 }
 
 impl fmt::Debug for BodySource {
@@ -146,7 +165,37 @@ pub(crate) struct BodySourceParts {
 impl BodySource {
     pub(crate) fn new(opened: BodySourceParts) -> Self {
         let BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent } = opened;
-        Self { feed, permit, timer, timeouts, keep_alive, sent, first: None, last: None }
+        Self {
+            feed,
+            permit,
+            timer,
+            timeouts,
+            keep_alive,
+            sent,
+            first: None,
+            last: None,
+            content: None,
+            content_timeout: timeouts.idle * CONTENT_TIMEOUT_FACTOR,
+            is_content_reported: false,
+            is_waiting: false,
+        }
+    }
+
+    /// Leaves it to the owner to tell content from other bytes.
+    pub(crate) const fn with_reported_content(mut self) -> Self {
+        self.is_content_reported = true;
+        self
+    }
+
+    /// Records that the latest bytes held content.
+    pub(crate) const fn on_content(&mut self) {
+        self.content = self.last;
+    }
+
+    /// Whether the latest bytes should be searched for content. In an active stream they rarely are.
+    pub(crate) fn awaits_content(&self) -> bool {
+        let times = self.content.zip(self.last);
+        times.is_none_or(|(content, last)| last >= content + self.timeouts.idle / CONTENT_CHECKS_PER_IDLE)
     }
 
     pub(crate) fn now(&self) -> Mono {
@@ -164,9 +213,7 @@ impl BodySource {
             match self.feed.poll(cx) {
                 Poll::Ready(Some(Ok(data))) => {
                     if !data.is_empty() {
-                        let now = self.now();
-                        self.first = self.first.or(Some(now));
-                        self.last = Some(now);
+                        self.on_read(&data);
                         return Poll::Ready(Ok(Some(data)));
                     }
                 }
@@ -175,12 +222,31 @@ impl BodySource {
                 Poll::Pending => break,
             }
         }
-        let (limit, fault) = match self.last {
-            Some(last) => (last + self.timeouts.idle, UpstreamFault::Idle),
-            None => (self.sent + self.timeouts.first_byte, UpstreamFault::FirstByte),
+        self.is_waiting = true;
+        let (last, AttemptTimeouts { first_byte, idle, .. }) =
+            (self.last.unwrap_or(self.sent), self.timeouts);
+        let (limit, fault) = match self.content {
+            Some(content) => ((last + idle).min(content + self.content_timeout), UpstreamFault::Idle),
+            None => (
+                (last + first_byte).min(self.sent + first_byte * CONTENT_TIMEOUT_FACTOR),
+                UpstreamFault::FirstByte,
+            ),
         };
         ready!(self.timer.poll_deadline(limit.min(self.timeouts.deadline), cx));
         Poll::Ready(Err(if limit < self.timeouts.deadline { fault } else { UpstreamFault::Deadline }))
+    }
+
+    fn on_read(&mut self, data: &[u8]) {
+        let now = self.now();
+        self.first = self.first.or(Some(now));
+        let previous = self.last.replace(now);
+        if !self.is_content_reported && !is_keep_alive(data) {
+            self.on_content();
+        } else if let (Some(content), Some(previous), false) = (self.content, previous, self.is_waiting) {
+            // The upstream is not late for the time in which a slow client kept its bytes from being read.
+            self.content = Some(content + now.since(previous));
+        }
+        self.is_waiting = false;
     }
 
     pub(crate) const fn set_idle_timeout(&mut self, within: Duration) {
@@ -200,4 +266,15 @@ impl BodySource {
             self.permit.instance().return_connection(connection, self.timer.host.now(), self.keep_alive);
         }
     }
+}
+
+/// Whether `data` is only white space, comments or pings, which some servers send until a whole response is ready.
+fn is_keep_alive(data: &[u8]) -> bool {
+    let is_filler = |line: &[u8]| {
+        matches!(
+            line.trim_ascii(),
+            [] | [b':', ..] | b"event: ping" | br#"data: {"type": "ping"}"# | br#"data: {"type":"ping"}"#
+        )
+    };
+    data.len() <= MAX_KEEP_ALIVE && data.split(|byte| *byte == b'\n').all(is_filler)
 }

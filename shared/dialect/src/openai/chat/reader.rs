@@ -6,6 +6,7 @@
 mod choice;
 
 use std::collections::BTreeMap;
+use std::mem;
 
 use serde_json::Value;
 
@@ -21,6 +22,10 @@ const MAX_CHOICES: u32 = 128;
 #[derive(Debug, Default)]
 pub struct OpenaiStreamReader {
     started: bool,
+    /// The first id, model and creation time that the chunks name.
+    id: String,
+    model: String,
+    created: Option<u64>,
     ended: bool,
     choices: BTreeMap<u32, OpenaiChoiceState>,
 }
@@ -74,6 +79,7 @@ impl OpenaiStreamReader {
 
     /// Handles the end marker, which completes the response even without a finish reason.
     fn done(&mut self, events: &mut Vec<ChatEvent>) -> Result<(), StreamReadError> {
+        self.start(events);
         for (number, choice) in &mut self.choices {
             choice.end(*number, events).map_err(malformed)?;
         }
@@ -88,14 +94,10 @@ impl OpenaiStreamReader {
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         if !self.started {
-            self.started = true;
-            events.push(ChatEvent::Start {
-                id: chunk.string("id")?.unwrap_or_default(),
-                model: chunk.string("model")?.unwrap_or_default(),
-                created: chunk.take("created").as_ref().and_then(Value::as_u64),
-            });
+            self.read_identity(chunk)?;
         }
         for (path, item) in chunk.items("choices")? {
+            self.start(events);
             let mut item = ObjectReader::new(path, item)?;
             let number = item.count("index")?.unwrap_or(0);
             let number = u32::try_from(number).ok().filter(|number| *number < MAX_CHOICES);
@@ -106,6 +108,25 @@ impl OpenaiStreamReader {
         let tier = tier.as_ref().and_then(Value::as_str);
         events.extend(chunk.take("usage").and_then(|value| usage(&value, tier)).map(ChatEvent::Usage));
         Ok(())
+    }
+
+    /// A chunk before the first choice may leave these fields out or, as Azure's does, empty.
+    fn read_identity(&mut self, chunk: &mut ObjectReader) -> Result<(), ConversionError> {
+        for (name, known) in [("id", &mut self.id), ("model", &mut self.model)] {
+            if known.is_empty() {
+                *known = chunk.string(name)?.unwrap_or_default();
+            }
+        }
+        let created = chunk.take("created").as_ref().and_then(Value::as_u64);
+        self.created = self.created.filter(|created| *created > 0).or(created);
+        Ok(())
+    }
+
+    fn start(&mut self, events: &mut Vec<ChatEvent>) {
+        if !mem::replace(&mut self.started, true) {
+            let (id, model) = (mem::take(&mut self.id), mem::take(&mut self.model));
+            events.push(ChatEvent::Start { id, model, created: self.created });
+        }
     }
 }
 

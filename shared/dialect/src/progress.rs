@@ -1,0 +1,240 @@
+//! Tells a stream's content from its preamble and its pings, by the shape of each event and for every API.
+//!
+//! Text, reasoning, tool calls, media and a stop reason are content. So is the start of a reasoning item, because its
+//! text may be hidden, and so is any event of an unknown type.
+
+use serde_json::Value;
+
+use crate::framing::sse::{SseData, read_event};
+
+/// Limits on a preamble that is held back. A Responses stream repeats the request's instructions and tools twice.
+const MAX_PREAMBLE_EVENTS: usize = 256;
+const MAX_PREAMBLE_BYTES: usize = 1 << 20;
+
+/// Pings and empty chunks of a preamble that reach the client. Azure sends one, with its prompt filter results.
+const MAX_FILLERS: usize = 4;
+
+/// What an event adds to a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventProgress {
+    /// A comment or a ping.
+    Ping,
+    /// A chunk without content that later events do not depend on.
+    Empty,
+    /// An event without content that opens the response or one of its parts.
+    Opening,
+    /// Output of the model.
+    Content,
+}
+
+impl EventProgress {
+    /// Classifies one complete event. This parses it, so it is not for every event of a stream.
+    #[must_use]
+    pub fn of(event: &[u8]) -> Self {
+        let event = read_event(event);
+        let kind = event.kind.and_then(|kind| str::from_utf8(kind).ok());
+        if event.data == SseData::Absent || kind.is_some_and(is_ping) {
+            return Self::Ping;
+        }
+        let payload = event.data.lines().join(&b'\n');
+        let Ok(payload) = serde_json::from_slice::<Value>(&payload) else {
+            return if payload.trim_ascii() == b"[DONE]" { Self::Opening } else { Self::Content };
+        };
+        if let Some(choices) = payload.get("choices") {
+            return of_choices(list(choices));
+        }
+        match payload.get("type").and_then(Value::as_str).or(kind.filter(|kind| *kind != "message")) {
+            Some(kind) if is_ping(kind) => Self::Ping,
+            Some(kind) if typed_has_content(kind, &payload) => Self::Content,
+            Some(_opening) => Self::Opening,
+            None if gemini_has_content(&payload) => Self::Content,
+            None => Self::Empty,
+        }
+    }
+}
+
+/// Follows a stream until its first content.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Preamble {
+    events: usize,
+    bytes: usize,
+    fillers: usize,
+    has_content: bool,
+}
+
+impl Preamble {
+    /// Counts an event and returns whether the client gets it. `is_started`: the stream's meter accepts what it has
+    /// read as the start of a response.
+    pub fn add(&mut self, event: &[u8], is_started: bool) -> bool {
+        match EventProgress::of(event) {
+            EventProgress::Content => self.has_content |= is_started,
+            EventProgress::Opening => {}
+            EventProgress::Ping if self.events == 0 => return false,
+            EventProgress::Ping | EventProgress::Empty if self.fillers >= MAX_FILLERS => return false,
+            EventProgress::Ping | EventProgress::Empty => self.fillers += 1,
+        }
+        self.events += 1;
+        self.bytes = self.bytes.saturating_add(event.len());
+        true
+    }
+
+    /// Whether content has arrived, or the preamble is too long to hold back.
+    #[must_use]
+    pub const fn is_over(&self) -> bool {
+        self.has_content || self.events > MAX_PREAMBLE_EVENTS || self.bytes > MAX_PREAMBLE_BYTES
+    }
+}
+
+fn is_ping(kind: &str) -> bool {
+    matches!(kind, "ping" | "keepalive" | "keep_alive" | "keep-alive" | "heartbeat")
+}
+
+/// Classifies a chunk of chat or text completions.
+fn of_choices(choices: &[Value]) -> EventProgress {
+    let has_content = |choice: &Value| {
+        has(choice, "/finish_reason")
+            || has(choice, "/text")
+            || ["delta", "message"].iter().any(|name| has_more_than(choice.get(name), "role"))
+    };
+    if choices.iter().any(has_content) {
+        EventProgress::Content
+    } else if choices.iter().any(|choice| has(choice, "/delta/role")) {
+        EventProgress::Opening
+    } else {
+        EventProgress::Empty
+    }
+}
+
+/// Whether an event of the Messages or Responses API has content.
+pub(crate) fn typed_has_content(kind: &str, event: &Value) -> bool {
+    let is = |at: &str, wanted: &str| event.pointer(at).is_some_and(|found| found == wanted);
+    match kind {
+        "message_start" => has(event, "/message/content"),
+        "content_block_start" => !is("/content_block/type", "text") || has(event, "/content_block/text"),
+        "content_block_delta" => has_more_than(event.get("delta"), "type"),
+        "message_delta" => has(event, "/delta/stop_reason"),
+        "content_block_stop" | "response.created" | "response.queued" | "response.in_progress" => false,
+        "response.output_item.added" => {
+            let mut parts = event.pointer("/item/content").into_iter().flat_map(list);
+            !is("/item/type", "message") || parts.any(|part| has_more_than(Some(part), "type"))
+        }
+        "response.content_part.added" => has_more_than(event.get("part"), "type"),
+        "response.output_text.delta" | "transcript.text.delta" => has(event, "/delta"),
+        other => !is_ping(other),
+    }
+}
+
+fn gemini_has_content(event: &Value) -> bool {
+    let members = ["/content/parts", "/finishReason", "/finish_reason"];
+    let mut candidates = event.get("candidates").into_iter().flat_map(list);
+    let is_known = |name: &String| {
+        ["candidates", "usage", "prompt", "model", "response", "create"]
+            .iter()
+            .any(|known| name.starts_with(known))
+    };
+    candidates.any(|candidate| members.iter().any(|at| has(candidate, at)))
+        || has(event, "/promptFeedback/blockReason")
+        || has(event, "/prompt_feedback/block_reason")
+        || event.as_object().is_some_and(|members| !members.is_empty() && !members.keys().any(is_known))
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+fn has(value: &Value, pointer: &str) -> bool {
+    value.pointer(pointer).is_some_and(is_filled)
+}
+
+/// Whether an object has a non-empty member besides `label`.
+fn has_more_than(object: Option<&Value>, label: &str) -> bool {
+    let mut members = object.and_then(Value::as_object).into_iter().flatten();
+    members.any(|(name, value)| name != label && is_filled(value))
+}
+
+fn is_filled(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Bool(flag) => *flag,
+        Value::Number(_) => true,
+        Value::String(text) => !text.is_empty(),
+        Value::Array(items) => items.iter().any(is_filled),
+        Value::Object(members) => members.values().any(is_filled),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::EventProgress::{Content, Empty, Opening, Ping};
+    use super::*;
+
+    const ROLE: &[u8] = b"data: {\"choices\":[{\"delta\":{\"role\":\"assistant\"}}]}\n\n";
+
+    #[test]
+    fn only_output_of_the_model_is_content() {
+        for (payload, expected) in [
+            (r#"{"choices":[],"prompt_filter_results":[{"prompt_index":0}]}"#, Empty),
+            (
+                r#"{"choices":[{"index":0,"delta":{"content":"","tool_calls":[]},"finish_reason":null}]}"#,
+                Empty,
+            ),
+            (
+                r#"{"choices":[{"index":0,"delta":{"role":"assistant","content":"","refusal":null}}]}"#,
+                Opening,
+            ),
+            (r#"{"choices":[{"delta":{"role":"assistant","content":" "}}]}"#, Content),
+            (r#"{"choices":[{"delta":{"reasoning_content":"hm"}}]}"#, Content),
+            (r#"{"choices":[{"delta":{"tool_calls":[{"index":0,"function":{"name":"f"}}]}}]}"#, Content),
+            (r#"{"choices":[{"delta":{},"finish_reason":"stop"}]}"#, Content),
+            (r#"{"choices":[{"text":"a"}]}"#, Content),
+            (r#"{"type":"ping"}"#, Ping),
+            (r#"{"type":"message_start","message":{"content":[],"usage":{"input_tokens":3}}}"#, Opening),
+            (
+                r#"{"type":"content_block_start","index":0,"content_block":{"type":"text","text":""}}"#,
+                Opening,
+            ),
+            (r#"{"type":"content_block_delta","index":0,"delta":{"type":"text_delta","text":""}}"#, Opening),
+            (r#"{"type":"content_block_delta","index":0,"delta":{"type":"text_delta","text":"a"}}"#, Content),
+            (r#"{"type":"content_block_start","content_block":{"type":"thinking","thinking":""}}"#, Content),
+            (r#"{"type":"content_block_start","content_block":{"type":"tool_use","id":"a"}}"#, Content),
+            (r#"{"type":"message_delta","delta":{"stop_reason":"refusal"}}"#, Content),
+            (r#"{"type":"response.created","response":{"id":"r"}}"#, Opening),
+            (r#"{"type":"keepalive","sequence_number":2}"#, Ping),
+            (r#"{"type":"response.output_item.added","item":{"type":"message","content":[]}}"#, Opening),
+            (r#"{"type":"response.content_part.added","part":{"type":"output_text","text":""}}"#, Opening),
+            (r#"{"type":"response.output_item.added","item":{"type":"reasoning","summary":[]}}"#, Content),
+            (r#"{"type":"response.web_search_call.searching"}"#, Content),
+            (r#"{"usageMetadata":{"promptTokenCount":7},"modelVersion":"m"}"#, Empty),
+            (r#"{"candidates":[{"index":0,"content":{"role":"model"}}]}"#, Empty),
+            (r#"{"candidates":[{"content":{"role":"model","parts":[{"text":""}]}}]}"#, Empty),
+            (r#"{"candidates":[{"content":{"parts":[{"text":"","thoughtSignature":"c2ln"}]}}]}"#, Content),
+            (r#"{"candidates":[{"finishReason":"SAFETY"}]}"#, Content),
+            (r#"{"promptFeedback":{"blockReason":"SAFETY"}}"#, Content),
+            (r#"{"text":"a transcript"}"#, Content),
+        ] {
+            assert_eq!(EventProgress::of(format!("data: {payload}\n\n").as_bytes()), expected, "{payload}");
+        }
+        assert_eq!(EventProgress::of(b": queued\n\n"), Ping);
+        assert_eq!(EventProgress::of(b"event: ping\ndata: {}\n\n"), Ping);
+    }
+
+    #[test]
+    fn pings_never_end_a_preamble_and_few_are_kept() {
+        let mut preamble = Preamble::default();
+        assert!(!preamble.add(b": ping\n\n", false));
+        assert!(preamble.add(ROLE, true));
+        assert_eq!((0..10_000).filter(|_| preamble.add(b": ping\n\n", true)).count(), MAX_FILLERS);
+        assert!(!preamble.is_over());
+    }
+
+    #[test]
+    fn a_preamble_is_held_back_up_to_its_limits() {
+        let mut preamble = Preamble::default();
+        let held = (0..10_000).take_while(|_| preamble.add(ROLE, true) && !preamble.is_over()).count();
+        assert_eq!(held, MAX_PREAMBLE_EVENTS);
+
+        let mut preamble = Preamble::default();
+        let large = format!("data: {{\"type\":\"response.created\",\"x\":\"{}\"}}\n\n", "a".repeat(1 << 20));
+        assert!(preamble.add(large.as_bytes(), false) && preamble.is_over());
+    }
+}

@@ -1,0 +1,140 @@
+//! Checks the vectors of an embeddings response against its request, without parsing their numbers.
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::openai::scan::span;
+
+/// The vectors of a response have different widths, or not the one that was requested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the model returned a vector with {found} dimensions instead of {expected}")]
+pub struct VectorWidthError {
+    /// The requested width, or else that of the first vector.
+    pub expected: u64,
+    /// The width of the vector that differs.
+    pub found: u64,
+}
+
+/// The fields of an embeddings request, in any API, that decide the width of its vectors.
+#[derive(Deserialize)]
+struct Request {
+    #[serde(alias = "output_dimension", alias = "outputDimensionality")]
+    dimensions: Option<u64>,
+    #[serde(default)]
+    requests: Vec<Request>,
+    encoding_format: Option<String>,
+    #[serde(alias = "embed_dtype")]
+    output_dtype: Option<String>,
+}
+
+/// The vectors of a response in OpenAI's or Gemini's API.
+#[derive(Deserialize)]
+struct Response<'a> {
+    #[serde(borrow, alias = "embeddings")]
+    data: Vec<&'a RawValue>,
+}
+
+/// One vector of a response.
+#[derive(Deserialize)]
+struct Row<'a> {
+    index: Option<u64>,
+    #[serde(borrow, alias = "values")]
+    embedding: Option<&'a RawValue>,
+}
+
+/// Returns the number of dimensions that an embeddings request asks for. Quantized vectors may pack several dimensions
+/// into one number, so their width is unknown.
+#[must_use]
+pub fn requested_width(request: &[u8]) -> Option<u64> {
+    let request: Request = serde_json::from_slice(request).ok()?;
+    let is_float = matches!(request.encoding_format.as_deref(), None | Some("float" | "base64"))
+        && matches!(request.output_dtype.as_deref(), None | Some("float" | "float32"));
+    request.dimensions.or_else(|| request.requests.first()?.dimensions).filter(|_| is_float)
+}
+
+/// Checks that all vectors of `response` have one width, the `requested` one if that is set, and returns the response
+/// with its rows in the order of their index.
+///
+/// # Errors
+/// [`VectorWidthError`] for the first vector of another width.
+pub fn check_vectors(response: &Bytes, requested: Option<u64>) -> Result<Bytes, VectorWidthError> {
+    let Ok(Response { data }) = serde_json::from_slice(response) else { return Ok(response.clone()) };
+    let (mut width, mut rows) = (requested, Vec::with_capacity(data.len()));
+    for raw in &data {
+        let Ok(Row { index, embedding }) = serde_json::from_str(raw.get()) else {
+            return Ok(response.clone());
+        };
+        if let Some(found) = embedding.and_then(|vector| width_of(vector.get())) {
+            let expected = *width.get_or_insert(found);
+            if found != expected {
+                return Err(VectorWidthError { expected, found });
+            }
+        }
+        rows.push((index, raw.get()));
+    }
+    if rows.is_sorted_by_key(|(index, _row)| *index) {
+        return Ok(response.clone());
+    }
+    rows.sort_by_key(|(index, _row)| *index);
+    let (mut out, mut copied) = (Vec::with_capacity(response.len()), 0);
+    for (place, (_index, row)) in data.iter().map(|raw| span(response, raw)).zip(rows) {
+        out.extend_from_slice(response.get(copied..place.start).unwrap_or_default());
+        out.extend_from_slice(row.as_bytes());
+        copied = place.end;
+    }
+    out.extend_from_slice(response.get(copied..).unwrap_or_default());
+    Ok(out.into())
+}
+
+/// The width of a flat list of numbers, or of base64 of 32-bit floats.
+fn width_of(vector: &str) -> Option<u64> {
+    let width = match vector.split_at_checked(1)? {
+        ("\"", text) => text.bytes().filter(|byte| !matches!(byte, b'"' | b'=' | b'\\')).count() * 3 / 16,
+        ("[", numbers) => match numbers.trim_start().as_bytes() {
+            [b']', ..] => 0,
+            [b'[' | b'{', ..] => return None,
+            numbers => memchr::memchr_iter(b',', numbers).count() + 1,
+        },
+        _other => return None,
+    };
+    Some(width as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(response: &'static str, request: &str) -> Result<Bytes, VectorWidthError> {
+        check_vectors(&response.into(), requested_width(request.as_bytes()))
+    }
+
+    #[test]
+    fn a_vector_of_another_width_is_an_error() {
+        let wrong = Err(VectorWidthError { expected: 2, found: 3 });
+        let (numbers, base64) =
+            (r#"{"data":[{"embedding":[1,2,3]}]}"#, r#"{"data":[{"embedding":"AACAPwAAAEAAAEBA"}]}"#);
+        for response in [numbers, base64, r#"{"embeddings":[{"values":[1, 2, 3]}]}"#] {
+            for request in [
+                r#"{"dimensions":2}"#,
+                r#"{"output_dimension":2}"#,
+                r#"{"requests":[{"outputDimensionality":2}]}"#,
+            ] {
+                assert_eq!(check(response, request), wrong, "{response} {request}");
+            }
+            assert_eq!(check(response, r#"{"dimensions":3}"#).unwrap(), response);
+            assert_eq!(check(response, r#"{"dimensions":24,"output_dtype":"binary"}"#).unwrap(), response);
+        }
+        assert_eq!(check(r#"{"data":[{"embedding":"AACAPwAAAEA="},{"embedding":[1,2,3]}]}"#, "{}"), wrong);
+    }
+
+    #[test]
+    fn rows_are_put_in_the_order_of_their_index() {
+        let sorted =
+            check(r#"{"data":[{"index":1,"embedding":[0.10]}, {"embedding":[2],"index":0}],"x":1.50}"#, "{}");
+        assert_eq!(
+            sorted.unwrap(),
+            r#"{"data":[{"embedding":[2],"index":0}, {"index":1,"embedding":[0.10]}],"x":1.50}"#
+        );
+    }
+}
