@@ -45,6 +45,9 @@ pub(crate) struct Arrival {
     pub(crate) stale_slot: Option<Arc<StaleCacheSlot>>,
     /// Whether the client requested debug output.
     pub(crate) debug: bool,
+    /// Whether upstreams of the Responses dialect answer in their own format. Nodes of the first release cannot pass
+    /// that on, so it needs format level 2.
+    pub(crate) native_responses: bool,
     /// The call's trace context.
     pub(crate) trace: TraceContext,
     /// The client's span id.
@@ -94,6 +97,7 @@ pub(crate) fn arrive(
         client_sees_headers: false,
         stale_slot: None,
         debug: false,
+        native_responses: edge.host.formats().in_force() >= 2,
         trace,
         parent,
         _node_permits: pass,

@@ -5,6 +5,7 @@
 //! For another dialect, the patched bytes are parsed into the canonical call and serialized again; a field that the
 //! target cannot express is rejected by name, or dropped and reported.
 
+mod apis;
 mod foreign;
 pub(crate) mod losses;
 mod media;
@@ -91,6 +92,8 @@ pub(crate) struct ParsedCall {
     input_tokens: InputTokens,
     /// Features that the call uses but that are disabled.
     disabled_features: BTreeSet<CallFeature>,
+    /// See [`Arrival::native_responses`].
+    native_responses: bool,
 }
 
 /// The uploaded files or tensors that accompany a call.
@@ -194,6 +197,7 @@ pub(crate) fn read(target: &CallTarget, body: Bytes) -> Result<ParsedCall, Parse
         body,
         input_tokens: InputTokens::default(),
         disabled_features: BTreeSet::new(),
+        native_responses: false,
     })
 }
 
@@ -204,7 +208,12 @@ impl ParsedCall {
     }
 
     /// Resolves the model name. A call that cannot be converted is rejected unless some model speaks its API.
-    pub(crate) fn resolve(&mut self, offers: &RouteTable) -> Result<(), ConversionError> {
+    pub(crate) fn resolve(
+        &mut self,
+        offers: &RouteTable,
+        native_responses: bool,
+    ) -> Result<(), ConversionError> {
+        self.native_responses = native_responses;
         self.undated = Some(offers.resolve(&self.scanned.model))
             .filter(|name| *name != self.scanned.model)
             .map(str::to_owned);
@@ -212,7 +221,11 @@ impl ParsedCall {
             return Ok(());
         };
         let mut models = offers.find(self.model()).into_iter().flat_map(|offer| offer.candidates());
-        if models.any(|candidate| self.is_native(&candidate.model)) { Ok(()) } else { Err(unfit.clone()) }
+        if models.any(|candidate| self.is_native(&self.other_api(candidate).unwrap_or(candidate).model)) {
+            Ok(())
+        } else {
+            Err(unfit.clone())
+        }
     }
 
     /// Whether a model's responses are already in the client's API.
@@ -221,6 +234,7 @@ impl ParsedCall {
             (ClientApi::Anthropic, Dialect::Anthropic) | (ClientApi::Gemini, Dialect::Gemini) => {
                 self.operation == Operation::Chat
             }
+            (api, Dialect::Responses) if self.native_responses => api == ClientApi::Responses,
             (_, Dialect::Anthropic | Dialect::Gemini) => false,
             // An adapter always returns vectors as numbers, whatever encoding was requested.
             (api, dialect) => {
@@ -241,6 +255,15 @@ impl ParsedCall {
             Some(foreign) => self.is_native(model) && foreign.is_scanned(),
             None => model.dialect == Dialect::Openai,
         }
+    }
+
+    /// Whether a model is sent the client's own bytes under this bound.
+    fn passes_through(&self, target: (&Model, &CostBound)) -> bool {
+        self.can_pass_through(target.0)
+            && !self
+                .foreign
+                .as_ref()
+                .is_some_and(|foreign| foreign.needs_rewrite(target, &self.disabled_features))
     }
 
     /// Whether the response is forwarded as it arrives.
@@ -359,7 +382,7 @@ impl ParsedCall {
         let likely = facts.characters.map_or(likely, |spoken| Tokens(spoken as u64));
         // Bytes that the model receives in addition to the OpenAI form.
         let added = match model.dialect {
-            Dialect::Anthropic | Dialect::Gemini | Dialect::Bedrock => {
+            Dialect::Anthropic | Dialect::Gemini | Dialect::Bedrock | Dialect::Responses => {
                 self.foreign.as_ref().map(|foreign| foreign.extra_bytes(self.is_native(model), facts))
             }
             Dialect::Mapped => model
@@ -376,7 +399,8 @@ impl ParsedCall {
             ))
         });
         let (priced, is_passthrough) = (self.priced(), self.can_pass_through(model));
-        let input = if is_passthrough && priced.has_stored_input() { Err("thread") } else { input };
+        let stored = if self.form.api == ClientApi::Responses { "stored input" } else { "thread" };
+        let input = if is_passthrough && priced.has_stored_input() { Err(stored) } else { input };
         CallSize {
             input: input.ok(),
             unbounded: input.err(),
@@ -468,7 +492,7 @@ pub(crate) fn outbound(
         // A realtime session is idle for as long as its client is.
         timeouts.idle_ms = timeouts.total_ms;
     }
-    let target = egress::target_of(model.dialect);
+    let target = egress::target_of(model.dialect, call.native_responses);
     let SerializedCall { body, losses, encoding, content_headers } =
         call.serialize((model, bound)).map_err(OutboundError::Unsupported)?;
     let mut headers = egress::call::headers::for_upstream(&arrival.headers);
@@ -477,7 +501,10 @@ pub(crate) fn outbound(
             && (name != "content-type" || call.attachment.is_none())
     });
     headers.extend(content_headers.into_iter().map(|(name, value)| (name.to_owned(), value.into_bytes())));
-    let is_own = call.is_native(model) && call.form.framing == ResponseFraming::Sse;
+    // A converted Responses request offers its tools as functions, so their calls must be converted back.
+    let is_own = call.is_native(model)
+        && call.form.framing == ResponseFraming::Sse
+        && (call.form.api != ClientApi::Responses || call.passes_through((model, bound)));
     let translation = (!is_own).then(|| ResponseTranslator::of(target, arrival, call, encoding));
     let principal = caller.principal();
     let head = CallHead {
@@ -504,6 +531,7 @@ pub(crate) fn outbound(
         residency: caller.residency().clone(),
         input: bound.likely,
         session,
+        native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
     };
     Ok(OutboundCall { head, body, losses, translation })
 }

@@ -123,7 +123,7 @@ pub(crate) fn route_over(
     attribution: &Attribution,
     RoutingContext { home, scores, at, drawn: random }: RoutingContext<'_>,
 ) -> Result<CallRoute, RouteError> {
-    let operation = call.operation();
+    let (operation, offer) = (call.operation(), &call.with_chosen_apis(offer));
     let offered = || offer.candidates().filter(|candidate| candidate.model.operations.contains(&operation));
     if offered().next().is_none() {
         return Err(RouteError::Unsupported(operation));

@@ -386,7 +386,7 @@ impl OpenCall {
         if !self.stream || !self.arrival.operation.is_capped() {
             return;
         }
-        let target = egress::target_of(attempt.candidate.model.dialect);
+        let target = egress::target_of(attempt.candidate.model.dialect, self.arrival.native_responses);
         let mut output = self.output.take().unwrap_or_else(|| self.new_output());
         target.for_each_output_text(events, |text| {
             output.add(text);

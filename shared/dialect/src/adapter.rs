@@ -30,7 +30,7 @@ pub(crate) const NO_PARAMETER: FeatureSupport = FeatureSupport::Dropped("this AP
 /// An upstream-only API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApiAdapter {
-    /// OpenAI's Responses API, without stored state.
+    /// OpenAI's Responses API, for calls that expect a chat completion: those of a mesh at format level 1.
     Responses,
     /// Amazon Bedrock's Converse API.
     Bedrock,
@@ -181,11 +181,15 @@ pub(crate) fn upstream_failure(message: impl Into<String>, status: Option<u16>) 
 pub(crate) fn embedded_error(body: &Value) -> Option<UpstreamError> {
     let labelled = ["/object", "/type"].into_iter().any(|at| json::text(body, at) == "error");
     (labelled || body.get("error").is_some_and(json::is_truthy)).then(|| {
-        let error = openai::upstream_error(body.to_string().as_bytes()).unwrap_or_default();
+        let mut error = openai::upstream_error(body.to_string().as_bytes()).unwrap_or_default();
+        let is_policy = error.code.ends_with("_policy") || error.code.ends_with("policy_violation");
+        if is_policy {
+            "content_policy_violation".clone_into(&mut error.kind);
+        }
         // In a 2xx response, only the error code shows which side is at fault.
         let implied_status = match error.code.as_str() {
             "rate_limit_exceeded" => Some(429),
-            code => (code == "invalid_prompt" || code.contains("image")).then_some(400),
+            code => (is_policy || code == "invalid_prompt" || code.contains("image")).then_some(400),
         };
         UpstreamError { status: error.status.or(implied_status), ..error }
     })

@@ -124,7 +124,10 @@ impl ClientApi {
     #[must_use]
     pub fn write_token_count(self, tokens: u64) -> Vec<u8> {
         match self {
-            Self::Openai | Self::Anthropic | Self::Responses => anthropic::write_token_count(tokens),
+            Self::Openai | Self::Anthropic => anthropic::write_token_count(tokens),
+            Self::Responses => {
+                format!(r#"{{"object":"response.input_tokens","input_tokens":{tokens}}}"#).into_bytes()
+            }
             Self::Gemini => gemini::write_token_count(tokens),
         }
     }

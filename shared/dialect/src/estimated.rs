@@ -64,7 +64,7 @@ pub fn reports_usage(target: UpstreamApi, events: &[u8]) -> bool {
     let [openai, anthropic, gemini] = &*INPUT_COUNTS;
     let finder = match target {
         UpstreamApi::Openai => openai,
-        UpstreamApi::Anthropic => anthropic,
+        UpstreamApi::Anthropic | UpstreamApi::Responses => anthropic,
         UpstreamApi::Gemini => gemini,
     };
     finder.find_iter(events).any(|at| {

@@ -6,6 +6,7 @@
 //! field is rebuilt.
 
 mod find;
+mod responses;
 mod rewrite;
 pub(crate) mod tier;
 
@@ -17,10 +18,14 @@ use crate::canon::{ApiFeature, ConversionError, LossReport};
 pub(crate) use find::{
     ANTHROPIC_FIELDS, GEMINI_FIELDS, OPENAI_FIELDS, is_one_hour_cache_control, may_request_one_hour_cache,
 };
+pub(crate) use responses::{ResponsesFields, is_hosted_tool};
 use rewrite::BodyRewrite;
 
 /// The limit put on a search tool that has none.
 const DEFAULT_MAX_SEARCHES: u32 = 5;
+
+/// The field that limits the searches of the Responses API.
+static MAX_TOOL_CALLS: FieldLocation = FieldLocation::TopLevel("max_tool_calls");
 
 const DROPPED: &str = "the model has no price for it";
 const ZERO_CAP: &str = "some servers read 0 as no limit";
@@ -162,8 +167,13 @@ impl PricedFields {
                     rewrite.replace(&field.location, None);
                 }
                 (UnpricedAction::Allow, PricedFieldKind::Search(None)) if prices_searches(to.price) => {
-                    losses.drop(format!("{}.max_uses", field.location.path()), LIMITED);
-                    rewrite.limit(&field.location, DEFAULT_MAX_SEARCHES);
+                    if to.model.dialect == Dialect::Responses {
+                        losses.drop(MAX_TOOL_CALLS.path(), LIMITED);
+                        rewrite.replace(&MAX_TOOL_CALLS, Some(DEFAULT_MAX_SEARCHES.into()));
+                    } else {
+                        losses.drop(format!("{}.max_uses", field.location.path()), LIMITED);
+                        rewrite.limit(&field.location, DEFAULT_MAX_SEARCHES);
+                    }
                 }
                 (UnpricedAction::Allow, _) => {}
             }

@@ -1,5 +1,5 @@
-//! Passes an Anthropic or Gemini call through to an upstream of the same API. Locates the model and the output cap so
-//! that they can be replaced while every other byte is preserved.
+//! Passes an Anthropic, Gemini or Responses call through to an upstream of the same API. Locates the model and the
+//! output cap so that they can be replaced while every other byte is preserved.
 
 use std::ops::Range;
 
@@ -8,8 +8,12 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::extras::{ANTHROPIC_FIELDS, GEMINI_FIELDS, PricedFields, may_request_one_hour_cache};
+use crate::canon::{ConversionError, LossReport};
+use crate::extras::{
+    ANTHROPIC_FIELDS, GEMINI_FIELDS, OPENAI_FIELDS, PricedFields, ResponsesFields, may_request_one_hour_cache,
+};
 use crate::openai::request::apply_edits;
+use crate::openai::responses::passthrough;
 use crate::openai::scan::{non_null, object, object_and, span};
 use crate::{ClientApi, UrlParams};
 
@@ -25,7 +29,26 @@ pub struct PassthroughRequest {
     /// The span for the output cap, and the text to write before and after it.
     cap_at: (Range<usize>, &'static str, &'static str),
     priced: PricedFields,
+    /// Whether the history holds something that the upstream must not receive.
+    needs_cleaning: bool,
+    refusal: Option<ConversionError>,
 }
+
+/// The fields that are read from a request of the Responses API. Those after `input` may refer to stored state.
+const RESPONSES_FIELDS: &[&str; 12] = &[
+    "model",
+    "stream",
+    "max_output_tokens",
+    "tools",
+    "max_tool_calls",
+    "context_management",
+    "prompt_cache_options",
+    "input",
+    "previous_response_id",
+    "conversation",
+    "prompt",
+    "background",
+];
 
 /// The part of a request that its canonical form lacks. Only that part is searched for priced fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,8 +74,21 @@ impl PassthroughRequest {
         match api {
             ClientApi::Anthropic => anthropic(body, unconverted),
             ClientApi::Gemini => gemini(url_params, body, unconverted),
-            ClientApi::Openai | ClientApi::Responses => None,
+            ClientApi::Responses => responses(body),
+            ClientApi::Openai => None,
         }
+    }
+
+    /// The reason why no upstream may receive the request, if there is one.
+    #[must_use]
+    pub const fn refusal(&self) -> Option<&ConversionError> {
+        self.refusal.as_ref()
+    }
+
+    /// Returns the patched `body` without what the gateway wrote into its history for other models.
+    #[must_use]
+    pub fn clean(&self, body: Bytes, losses: &mut LossReport) -> Bytes {
+        if self.needs_cleaning { passthrough::clean(&body, losses) } else { body }
     }
 
     /// Returns the fields that affect the price.
@@ -99,6 +135,55 @@ fn anthropic(body: &[u8], unconverted: UnconvertedPart) -> Option<PassthroughReq
         choice_count: 1,
         model_at: Some((span(body, model?), "")),
         cap_at: (span(body, cap?), "", ""),
+        needs_cleaning: false,
+        refusal: None,
+    })
+}
+
+fn responses(body: &[u8]) -> Option<PassthroughRequest> {
+    let (fields, shared) = object_and(body, RESPONSES_FIELDS, OPENAI_FIELDS).ok()?;
+    let [
+        model,
+        stream,
+        cap,
+        tools,
+        max_tool_calls,
+        context_management,
+        prompt_cache_options,
+        input,
+        stored @ ..,
+    ] = fields;
+    let is_set = |name: &str| {
+        let found = RESPONSES_FIELDS.iter().zip(fields).find(|(field, _value)| **field == name);
+        found.and_then(|(_field, value)| non_null(value)).is_some_and(|value| value.get() != "false")
+    };
+    let [previous, conversation, prompt, _background] = stored.map(non_null);
+    let stored = previous.or(conversation).or(prompt);
+    non_null(input).or(stored)?;
+    let (items, mut priced) = (passthrough::inspect(input), PricedFields::from_openai(shared));
+    let stored_input = stored.is_some() || items.has_stored_items;
+    priced.add_responses(ResponsesFields {
+        tools,
+        max_tool_calls,
+        context_management,
+        prompt_cache_options,
+        stored_input,
+    });
+    let model_at = span(body, model?);
+    Some(PassthroughRequest {
+        model: value(model)?,
+        stream: value::<Option<bool>>(stream)?.unwrap_or(false),
+        cap: value::<Option<std::num::NonZeroU64>>(cap)?.map(u64::from),
+        choice_count: 1,
+        // A cap that is added can change from turn to turn, so it goes last and leaves the prefix unchanged.
+        cap_at: match cap {
+            Some(cap) => (span(body, cap), "", ""),
+            None => (memchr::memrchr(b'}', body).map(|end| end..end)?, ",\"max_output_tokens\":", ""),
+        },
+        model_at: Some((model_at, "")),
+        priced,
+        needs_cleaning: items.needs_cleaning,
+        refusal: passthrough::refusal(is_set),
     })
 }
 
@@ -138,6 +223,8 @@ fn gemini(
         model_at: model.map(|model| (span(body, model), "models/")),
         cap_at,
         priced: PricedFields::from_gemini(priced, unconverted == UnconvertedPart::All),
+        needs_cleaning: false,
+        refusal: None,
     })
 }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 use base::Usage;
 
 use crate::canon::{ChatResponse, EmbeddingsResponse};
+use crate::openai::responses::target::events as responses;
 use crate::openai::{BadResponseError, UpstreamError, check_chat, check_embeddings};
 use crate::{anthropic, gemini, openai};
 pub use meter::UpstreamStreamMeter;
@@ -30,11 +31,13 @@ pub enum UpstreamApi {
     Anthropic,
     /// Google's Gemini API.
     Gemini,
+    /// OpenAI's Responses API.
+    Responses,
 }
 
 impl UpstreamApi {
     /// Every upstream API.
-    pub const ALL: [Self; 3] = [Self::Openai, Self::Anthropic, Self::Gemini];
+    pub const ALL: [Self; 4] = [Self::Openai, Self::Anthropic, Self::Gemini, Self::Responses];
 
     /// Parses a non-streaming chat response.
     ///
@@ -45,6 +48,7 @@ impl UpstreamApi {
             Self::Openai => openai::chat::read_response(body),
             Self::Anthropic => anthropic::read_response(body),
             Self::Gemini => gemini::read_response(body),
+            Self::Responses => responses::read_body(body),
         }
     }
 
@@ -55,7 +59,7 @@ impl UpstreamApi {
     pub fn read_embeddings(self, body: &[u8]) -> Result<EmbeddingsResponse, BadResponseError> {
         match self {
             Self::Openai => openai::read_embeddings(body),
-            Self::Anthropic => Err(BadResponseError::Malformed),
+            Self::Anthropic | Self::Responses => Err(BadResponseError::Malformed),
             Self::Gemini => gemini::read_embeddings(body),
         }
     }
@@ -67,7 +71,7 @@ impl UpstreamApi {
     pub fn check_response(self, body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
         match self {
             Self::Openai => check_chat(body),
-            Self::Anthropic | Self::Gemini => {
+            Self::Anthropic | Self::Gemini | Self::Responses => {
                 Ok(self.read_response(body)?.usage.map(|usage| usage.to_billable()))
             }
         }
@@ -80,6 +84,7 @@ impl UpstreamApi {
             Self::Openai => ("usage", r#""choices":[{"finish_reason":"stop"}]"#),
             Self::Anthropic => ("usage", r#""content":[],"stop_reason":"end_turn""#),
             Self::Gemini => ("usageMetadata", r#""candidates":[{"finishReason":"STOP"}]"#),
+            Self::Responses => return responses::usage_of(body),
         };
         let body: serde_json::Value = serde_json::from_slice(body).ok()?;
         let answer = format!(r#"{{{empty},"{name}":{}}}"#, body.get(name)?);
@@ -93,7 +98,7 @@ impl UpstreamApi {
     pub fn check_embeddings(self, body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
         match self {
             Self::Openai => check_embeddings(body),
-            Self::Anthropic | Self::Gemini => {
+            Self::Anthropic | Self::Gemini | Self::Responses => {
                 let used = self.read_embeddings(body)?.input_tokens;
                 Ok(used.map(|input| Usage::of_text(base::Tokens(input), base::Tokens(0))))
             }
@@ -104,7 +109,7 @@ impl UpstreamApi {
     #[must_use]
     pub fn upstream_error(self, body: &[u8]) -> Option<UpstreamError> {
         match self {
-            Self::Openai => openai::upstream_error(body),
+            Self::Openai | Self::Responses => openai::upstream_error(body),
             Self::Anthropic => anthropic::upstream_error(body),
             Self::Gemini => gemini::upstream_error(body),
         }
@@ -114,7 +119,7 @@ impl UpstreamApi {
     #[must_use]
     pub fn retry_after(self, body: &[u8]) -> Option<Duration> {
         match self {
-            Self::Openai | Self::Anthropic => None,
+            Self::Openai | Self::Anthropic | Self::Responses => None,
             Self::Gemini => gemini::retry_after(body),
         }
     }
@@ -126,6 +131,7 @@ impl UpstreamApi {
             Self::Openai => openai::for_each_output_text(events, take),
             Self::Anthropic => anthropic::for_each_output_text(events, take),
             Self::Gemini => gemini::for_each_output_text(events, take),
+            Self::Responses => responses::for_each_output_text(events, take),
         }
     }
 }

@@ -86,7 +86,8 @@ impl Egress {
         let host = &self.shared.host;
         let mut ongoing = CancelGuard { host, sent: false, streams: None, progress };
         let timeouts = AttemptTimeouts::new(&call.timeouts, host.now());
-        let (stream, target) = (call.stream && call.operation.uses_sse(), target_of(call.dialect));
+        let (stream, target) =
+            (call.stream && call.operation.uses_sse(), target_of(call.dialect, *call.native_responses));
         let opened = host.timeout(timeouts.connect, connection.open(StreamPurpose::Call)).await;
         let Ok(Ok(streams)) = opened else {
             ongoing.disarm();

@@ -96,6 +96,7 @@ fn call(stream: bool) -> CallHead {
         residency: wire::catalog::Residency::default(),
         input: base::Tokens(1),
         session: None,
+        native_responses: false.into(),
     }
 }
 

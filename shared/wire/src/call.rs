@@ -61,6 +61,9 @@ pub struct CallHead {
     pub input: Tokens,
     /// Affinity key: a hash of the tenant and of the session or prompt prefix.
     pub session: Option<u64>,
+    /// Whether a response in the Responses dialect is returned unchanged. Otherwise the serving side converts it to a
+    /// chat completion, as nodes of the first release always do.
+    pub native_responses: Since<2, bool>,
 }
 
 impl CallHead {

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ModelName, RegionName};
+use wire::catalog::apis::OtherApis;
 use wire::catalog::{Catalog, GroupScoring, Model, Residency, ResourceProfile, Route, RouteStrategy};
 
 /// A model and the places where it is served, as seen from this region.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ModelCandidate {
     /// Identifies the model within one configuration.
     pub index: usize,
@@ -24,6 +25,8 @@ pub struct ModelCandidate {
     pub provider_region: Option<RegionName>,
     /// Whether the model is in a scored group, so that the outcomes of its attempts must be recorded.
     pub is_scored: bool,
+    /// The same model, with the same index, through each of its other APIs.
+    pub other_apis: Vec<Arc<Self>>,
 }
 
 impl ModelCandidate {
@@ -40,6 +43,10 @@ impl ModelCandidate {
     }
 
     fn new(index: usize, mut model: Model, catalog: &Catalog, home: &RegionName) -> Self {
+        // A provider's APIs say nothing about the model's own servers.
+        let has_servers = !model.replicas.is_empty() || model.serving.placement.is_some();
+        let is_common = |dialect: &_| !has_servers || model.profile.apis.offers(*dialect);
+        let dialects: Vec<_> = OtherApis::DIALECTS.into_iter().filter(is_common).collect();
         if let Some(provider) = model.provider.as_ref().and_then(|name| catalog.providers.get(name)) {
             model.inherit_pricing(provider);
             model.profile.0 = model.profile_at(provider);
@@ -58,7 +65,11 @@ impl ModelCandidate {
             .groups
             .values()
             .any(|group| group.scoring.is_some() && group.models.contains(&model.name));
-        Self { index, local, regions, relayed: model.provider.is_some(), provider_region, is_scored, model }
+        let (relayed, other_apis) = (model.provider.is_some(), Vec::new());
+        let main = Self { index, model, local, regions, relayed, provider_region, is_scored, other_apis };
+        let others = dialects.into_iter().filter_map(|dialect| main.model.through(dialect));
+        let other_apis = others.map(|model| Arc::new(Self { model, ..main.clone() })).collect();
+        Self { other_apis, ..main }
     }
 }
 
@@ -102,6 +113,17 @@ impl ResolvedRoute {
     #[must_use]
     pub const fn last_resort(&self) -> Option<&Arc<Self>> {
         self.last_resort.as_ref()
+    }
+
+    /// A copy for one call in which each model is replaced by what `other` returns; `None` if none is.
+    pub fn replacing(&self, other: impl Fn(&ModelCandidate) -> Option<&Arc<ModelCandidate>>) -> Option<Self> {
+        let mut copy = self.candidates().any(|candidate| other(candidate).is_some()).then(|| self.clone())?;
+        for candidate in copy.targets.iter_mut().flat_map(|target| &mut target.candidates) {
+            if let Some(replacement) = other(candidate).cloned() {
+                *candidate = replacement;
+            }
+        }
+        Some(copy)
     }
 
     /// A copy for one call in which `rank` orders the models of each scored group; `None` if there is no such group.

@@ -65,6 +65,9 @@ impl ForeignCall {
             .then(|| PassthroughRequest::scan(api, place, &body, unread(&canonical, &parse_losses)))
             .flatten()
             .map(Box::new);
+        if let Some(refusal) = native.as_ref().and_then(|native| native.refusal()) {
+            return Err(refusal.clone());
+        }
         let priced = match (&native, &canonical) {
             (Some(native), _) => native.priced().clone(),
             (None, Ok(CanonicalRequest::Chat(call))) => PricedFields::from_tier(
@@ -122,17 +125,15 @@ impl ForeignCall {
         api: ClientApi,
         filtered: Option<&Bytes>,
         (model, bound): (&Model, &CostBound),
+        losses: &mut LossReport,
     ) -> Result<Bytes, ConversionError> {
         let scanned_again = filtered
             .map(|body| PassthroughRequest::scan(api, UrlParams::default(), body, UnconvertedPart::Nothing));
         let native = scanned_again.as_ref().map_or(self.native.as_deref(), Option::as_ref);
         let native =
             native.ok_or_else(|| ConversionError::new("", "the body has no single model and output cap"))?;
-        Ok(native.patch(
-            filtered.unwrap_or(&self.body),
-            model.upstream_name(),
-            bound.wire_cap.map(|cap| cap.0),
-        ))
+        let cap = bound.wire_cap.map(|cap| cap.0);
+        Ok(native.clean(native.patch(filtered.unwrap_or(&self.body), model.upstream_name(), cap), losses))
     }
 
     /// The conversation, if this is a chat request.

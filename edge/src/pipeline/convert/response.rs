@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use dialect::gemini::{self, EmbedMethod};
+use dialect::openai::responses::RESPONSE_ID_PREFIX;
 use dialect::openai::{BadResponseError, VectorEncoding, write_embeddings};
 use dialect::{
     ClientApi, ClientFormat, MAX_EVENT, ResponseDefaults, StreamTranslator, TranslationError, UpstreamApi,
@@ -35,14 +36,15 @@ impl ResponseTranslator {
         encoding: VectorEncoding,
     ) -> Self {
         let form = call.form();
-        let prefix = match form.api {
-            ClientApi::Openai => "chatcmpl-",
-            ClientApi::Anthropic => "msg_",
-            ClientApi::Gemini => "",
-            ClientApi::Responses => "resp_",
+        let request = arrival.request;
+        let id = match form.api {
+            ClientApi::Openai => format!("chatcmpl-{request}"),
+            ClientApi::Anthropic => format!("msg_{request}"),
+            ClientApi::Gemini => request.to_string(),
+            ClientApi::Responses => format!("{RESPONSE_ID_PREFIX}{:032x}", request.0),
         };
         let stamp = ResponseDefaults {
-            id: format!("{prefix}{}", arrival.request),
+            id,
             created: arrival.at.as_millis() / 1_000,
             model: call.model().to_owned(),
             echo: call.echo(),

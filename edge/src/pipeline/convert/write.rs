@@ -47,9 +47,7 @@ impl ParsedCall {
 
     /// A JSON call in the API of `model`, without the fields that have no price there.
     fn serialize_json(&self, (model, bound): (&Model, &CostBound)) -> Result<SerializedCall, ParseError> {
-        let needs_rewrite =
-            |foreign: &ForeignCall| foreign.needs_rewrite((model, bound), &self.disabled_features);
-        let passthrough = self.can_pass_through(model) && !self.foreign.as_ref().is_some_and(needs_rewrite);
+        let passthrough = self.passes_through((model, bound));
         let (to, mut losses) =
             (DestinationModel { model, price: bound.price(model), passthrough }, ClientApi::Openai.losses());
         let body = self.foreign.as_ref().map_or(&self.body, ForeignCall::body);
@@ -57,7 +55,7 @@ impl ParsedCall {
         let mut written = match &self.foreign {
             None => self.converted(self.patched(filtered.as_ref(), model, bound)?, model, losses)?,
             Some(foreign) if passthrough => SerializedCall::new(
-                foreign.patched(self.form.api, filtered.as_ref(), (model, bound))?,
+                foreign.patched(self.form.api, filtered.as_ref(), (model, bound), &mut losses)?,
                 losses,
             ),
             Some(foreign) if model.dialect == Dialect::Openai => {
@@ -139,9 +137,11 @@ pub(super) fn write_call(
 ) -> Result<Vec<u8>, ConversionError> {
     match ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()) {
         Some(adapter) => adapter.write_call(call, losses),
-        None => {
-            egress::target_of(model.dialect).write_call(call, model.output_cap.map(|most| most.0), losses)
-        }
+        None => egress::target_of(model.dialect, true).write_call(
+            call,
+            model.output_cap.map(|most| most.0),
+            losses,
+        ),
     }
 }
 
@@ -153,6 +153,6 @@ pub(super) fn write_embed(
 ) -> Result<Vec<u8>, ConversionError> {
     match ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()) {
         Some(adapter) => adapter.write_embeddings_call(embed, losses),
-        None => egress::target_of(model.dialect).write_embeddings_call(embed, losses),
+        None => egress::target_of(model.dialect, true).write_embeddings_call(embed, losses),
     }
 }

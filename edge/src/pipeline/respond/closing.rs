@@ -26,7 +26,8 @@ impl ClosingEvents {
     pub(super) fn of(account: &CallState) -> Self {
         let awaited = account.view().and_then(|open| {
             let (attempt, _bound) = open.attempt.as_ref().filter(|_| open.expects_usage)?;
-            Some((egress::target_of(attempt.candidate.model.dialect), open.arrival.target.form.api))
+            let target = egress::target_of(attempt.candidate.model.dialect, open.arrival.native_responses);
+            Some((target, open.arrival.target.form.api))
         });
         Self { awaited, ..Self::default() }
     }

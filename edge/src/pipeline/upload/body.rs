@@ -40,7 +40,7 @@ pub(crate) async fn read_call(
         }
         (convert::read_buffered(target, headers, body.clone())?, body)
     };
-    call.resolve(caller.snapshot().offers())?;
+    call.resolve(caller.snapshot().offers(), arrival.native_responses)?;
     let is_cached =
         caller.snapshot().offer(call.model()).is_some_and(|offer| offer.stale_if_error().is_some());
     details.fingerprint =

@@ -81,6 +81,7 @@ pub fn write_call(
         metadata,
         service_tier,
         conversation,
+        client_tools: _,
     } = call;
     let mut body = AnthropicBodyBuilder::new(model, losses);
     body.put("max_tokens", max_tokens);
@@ -127,6 +128,7 @@ pub fn write_count(
         metadata: _,
         service_tier: _,
         conversation: _,
+        client_tools: _,
     } = call;
     let mut body = AnthropicBodyBuilder::new(model, losses);
     body.conversation(system, turns)?;

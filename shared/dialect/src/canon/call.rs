@@ -44,6 +44,8 @@ pub struct ChatCall {
     pub metadata: Map<String, Value>,
     /// The requested service tier.
     pub service_tier: Option<String>,
+    /// What the functions in `tools` stand for in the Responses API.
+    pub client_tools: crate::openai::responses::ClientTools,
     /// Prompt caching and the return of earlier reasoning.
     pub conversation: ConversationOptions,
 }

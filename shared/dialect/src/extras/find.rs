@@ -44,8 +44,10 @@ pub(crate) const GEMINI_FIELDS: &[&str; 3] = &["serviceTier", "service_tier", "t
 
 /// Fields of `extra_body`, besides [`OPENAI_FIELDS`], that a proxy would substitute for the ones used to bound the
 /// cost.
-const COST_BOUNDING_FIELDS: [&str; 10] = [
+const COST_BOUNDING_FIELDS: [&str; 12] = [
     "model",
+    "input",
+    "max_output_tokens",
     "messages",
     "prompt",
     "max_tokens",

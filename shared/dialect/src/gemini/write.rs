@@ -47,6 +47,7 @@ pub(super) fn write_body(
         metadata,
         service_tier,
         conversation: _,
+        client_tools: _,
     } = call;
     let mut body = Map::new();
     let (instructions, contents) = contents::contents(system, turns, target, losses)?;

@@ -34,6 +34,10 @@ impl UpstreamApi {
                 ended |= is_anthropic_stop(event);
                 EventAction::Drop
             }
+            Self::Responses => {
+                ended |= crate::openai::responses::target::events::is_final_event(event);
+                EventAction::Drop
+            }
             // The node that metered the whole stream forwards the end marker only after a choice.
             Self::Openai if is_end_marker(event) || crate::openai::typed::is_final_event(event) => {
                 ended = true;

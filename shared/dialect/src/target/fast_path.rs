@@ -101,7 +101,7 @@ fn parse_text_event<'a>(
     payload: &'a str,
 ) -> Option<(Text<'a>, Option<&'a RawValue>)> {
     match reader {
-        UpstreamStreamReader::Openai(_) => None,
+        UpstreamStreamReader::Openai(_) | UpstreamStreamReader::Responses(_) => None,
         UpstreamStreamReader::Anthropic(reader) => {
             let BlockDelta { r#type, index, delta } = serde_json::from_str(payload).ok()?;
             (r#type == "content_block_delta" && reader.is_open(index)).then_some((delta, None))

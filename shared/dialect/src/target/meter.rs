@@ -24,13 +24,13 @@ pub struct UpstreamStreamMeter(MeterKind);
 enum MeterKind {
     /// Most chat chunks are never parsed.
     Openai(openai::ChatChunkMeter),
-    /// Anthropic and Gemini streams, which are parsed.
+    /// Anthropic, Gemini and Responses streams, which are parsed.
     Other(Box<ParsingMeter>),
     /// Streams of operations without choices.
     Typed(typed::TypedEventMeter),
 }
 
-/// Meters an Anthropic or Gemini stream by parsing it into canonical events.
+/// Meters a stream by parsing it into canonical events.
 #[derive(Debug)]
 struct ParsingMeter {
     reader: UpstreamStreamReader,
@@ -50,7 +50,7 @@ impl UpstreamStreamMeter {
     pub fn new(target: UpstreamApi, hide_usage: bool) -> Self {
         Self(match target {
             UpstreamApi::Openai => MeterKind::Openai(openai::ChatChunkMeter::new(hide_usage)),
-            UpstreamApi::Anthropic | UpstreamApi::Gemini => {
+            UpstreamApi::Anthropic | UpstreamApi::Gemini | UpstreamApi::Responses => {
                 MeterKind::Other(Box::new(ParsingMeter::new(target)))
             }
         })
@@ -183,6 +183,8 @@ impl ParsingMeter {
         }
         self.tracker = std::mem::take(&mut self.fast_path).apply_to(self.tracker);
         if let Err(fault) = self.reader.read(kind, payload, &mut self.events) {
+            // A failed response may report its usage.
+            self.events.drain(..).for_each(|event| self.tracker.add(&event));
             self.fault = Some(fault);
             return EventAction::Stop;
         }

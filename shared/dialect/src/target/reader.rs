@@ -3,6 +3,7 @@
 use super::UpstreamApi;
 use crate::canon::ChatEvent;
 use crate::openai::StreamReadError;
+use crate::openai::responses::target::events::ResponsesEventReader;
 use crate::{anthropic, gemini, openai};
 
 /// Reads the events of one upstream stream.
@@ -14,6 +15,8 @@ pub enum UpstreamStreamReader {
     Anthropic(anthropic::AnthropicStreamReader),
     /// Reads Gemini's responses.
     Gemini(gemini::GeminiStreamReader),
+    /// Reads the events of the Responses API.
+    Responses(ResponsesEventReader),
 }
 
 impl UpstreamStreamReader {
@@ -24,6 +27,7 @@ impl UpstreamStreamReader {
             UpstreamApi::Openai => Self::Openai(openai::chat::OpenaiStreamReader::default()),
             UpstreamApi::Anthropic => Self::Anthropic(anthropic::AnthropicStreamReader::default()),
             UpstreamApi::Gemini => Self::Gemini(gemini::GeminiStreamReader::default()),
+            UpstreamApi::Responses => Self::Responses(ResponsesEventReader::default()),
         }
     }
 
@@ -41,6 +45,7 @@ impl UpstreamStreamReader {
             Self::Openai(reader) => reader.read(kind, data, events),
             Self::Anthropic(reader) => reader.read(kind, data, events),
             Self::Gemini(reader) => reader.read(kind, data, events),
+            Self::Responses(reader) => reader.read(kind, data, events),
         }
     }
 
@@ -53,6 +58,7 @@ impl UpstreamStreamReader {
             Self::Openai(reader) => reader.close(events),
             Self::Anthropic(reader) => reader.close(events),
             Self::Gemini(reader) => reader.close(events),
+            Self::Responses(reader) => reader.is_complete().then_some(()).ok_or(StreamReadError::Truncated),
         }
     }
 
@@ -63,6 +69,7 @@ impl UpstreamStreamReader {
             Self::Openai(reader) => reader.is_complete(),
             Self::Anthropic(reader) => reader.is_complete(),
             Self::Gemini(reader) => reader.is_complete(),
+            Self::Responses(reader) => reader.is_complete(),
         }
     }
 }

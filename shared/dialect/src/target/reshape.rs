@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 use super::{UpstreamApi, UpstreamStreamReader};
 use crate::canon::{ChatEvent, ChatResponse, ResponseAssembler, response_to_events};
 use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
+use crate::openai::responses::target::events as responses;
 use crate::openai::{BadResponseError, StreamReadError};
 use crate::{anthropic, gemini, openai};
 
@@ -24,6 +25,7 @@ impl UpstreamApi {
     pub fn stream_to_response(self, stream: &[u8]) -> Result<Bytes, BadResponseError> {
         match self {
             Self::Openai => openai::stream_to_response(stream).ok_or(BadResponseError::Malformed),
+            Self::Responses => responses::stream_to_response(stream),
             Self::Anthropic => {
                 let stamp = anthropic::AnthropicResponseDefaults { id: "", model: "" };
                 Ok(anthropic::write_response(&self.assemble(stream)?, &stamp).into())
@@ -42,6 +44,7 @@ impl UpstreamApi {
         let mut out = Vec::new();
         match self {
             Self::Openai => return openai::response_to_stream(body, with_usage),
+            Self::Responses => return responses::response_to_stream(body),
             Self::Anthropic => {
                 let mut writer =
                     anthropic::AnthropicStreamWriter::new(&anthropic::AnthropicResponseDefaults {

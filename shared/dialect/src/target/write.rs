@@ -18,6 +18,7 @@ impl UpstreamApi {
     ) -> Result<Vec<u8>, ConversionError> {
         match self {
             Self::Openai => openai::chat::write_call(call, CapField::default(), losses),
+            Self::Responses => crate::ApiAdapter::Responses.write_call(call, losses),
             Self::Anthropic => {
                 let thinking_mode = anthropic::ThinkingMode::for_model(&call.model);
                 anthropic::write_call(
@@ -43,7 +44,7 @@ impl UpstreamApi {
     ) -> Result<Vec<u8>, ConversionError> {
         match self {
             Self::Openai => Ok(openai::write_embeddings_call(embed, losses)),
-            Self::Anthropic => Err(ConversionError::new(
+            Self::Anthropic | Self::Responses => Err(ConversionError::new(
                 "model",
                 "uses an API without embeddings; choose an embedding model",
             )),

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use base::template;
-use dialect::{UpstreamApi, kserve};
+use dialect::{ApiAdapter, UpstreamApi, kserve};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use wire::call::CallHead;
-use wire::catalog::{Dialect, Operation, Transport};
+use wire::catalog::{Dialect, Operation, RequestOverrides, Transport};
 
 use crate::Upstream;
 
@@ -23,9 +23,11 @@ const DIALECT_HEADER_PREFIXES: [(&str, Dialect); 2] =
     [("openai-", Dialect::Openai), ("anthropic-", Dialect::Anthropic)];
 
 /// Returns the API format in which a dialect's chat responses, embeddings and errors are passed on.
+/// `native_responses` is that of the call's [`CallHead`].
 #[must_use]
-pub const fn target_of(dialect: Dialect) -> UpstreamApi {
+pub const fn target_of(dialect: Dialect, native_responses: bool) -> UpstreamApi {
     match dialect {
+        Dialect::Responses if native_responses => UpstreamApi::Responses,
         Dialect::Openai
         | Dialect::Responses
         | Dialect::Bedrock
@@ -41,9 +43,34 @@ pub const fn target_of(dialect: Dialect) -> UpstreamApi {
     }
 }
 
+impl Upstream {
+    /// Whether the upstream takes a call in its dialect: the main one or, for chat, another of its APIs.
+    pub(crate) fn speaks(&self, call: &CallHead) -> bool {
+        call.dialect == self.dialect
+            || (call.operation == Operation::Chat && self.profile.apis.offers(call.dialect))
+    }
+
+    /// The adapter that converts the response to `call`, if it needs one.
+    pub(crate) fn adapter_for(&self, call: &CallHead) -> Option<&ApiAdapter> {
+        static RESPONSES: ApiAdapter = ApiAdapter::Responses;
+        if call.dialect == Dialect::Responses {
+            (!*call.native_responses).then_some(&RESPONSES)
+        } else {
+            self.adapter.as_ref().filter(|_adapter| call.dialect == self.dialect)
+        }
+    }
+
+    /// The request overrides of the API that `call` uses.
+    pub(crate) fn request_for(&self, call: &CallHead) -> Cow<'_, RequestOverrides> {
+        let other = (call.dialect != self.dialect)
+            .then(|| self.profile.apis.overrides(call.dialect, (self.dialect, &self.request)));
+        other.flatten().map_or(Cow::Borrowed(&self.request), Cow::Owned)
+    }
+}
+
 /// Returns the request path relative to the upstream's base URL, or `None` if the API lacks the operation.
 pub(crate) fn path(call: &CallHead, upstream: &Upstream) -> Option<Cow<'static, str>> {
-    let (overrides, model) = (&upstream.request, &upstream.upstream_model);
+    let (overrides, model) = (upstream.request_for(call), &upstream.upstream_model);
     let streams = upstream.streams(call);
     if upstream.origin.transport() == Transport::Grpc {
         return Some(
@@ -125,5 +152,6 @@ pub(crate) fn add_required_headers(dialect: Dialect, headers: &mut HeaderMap) {
 
 /// Returns false for a header that is specific to another API.
 pub(crate) fn accepts_header(dialect: Dialect, header: &str) -> bool {
+    let dialect = if dialect == Dialect::Responses { Dialect::Openai } else { dialect };
     DIALECT_HEADER_PREFIXES.iter().all(|(prefix, owner)| *owner == dialect || !header.starts_with(prefix))
 }

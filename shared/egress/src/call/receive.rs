@@ -40,8 +40,11 @@ impl UpstreamAttempt<'_> {
             return Err(ExchangeError::from_fault(UpstreamFault::Malformed));
         }
         let (kind, upstream) = (media_type(&head.headers), &source.permit.instance().spec);
-        let (transcoder, adapted, is_events) =
-            (self.transcoder(upstream, kind), upstream.adapter.is_some(), starts_with(kind, EVENT_STREAM));
+        let (transcoder, adapted, is_events) = (
+            self.transcoder(upstream, kind),
+            upstream.adapter_for(self.call).is_some(),
+            starts_with(kind, EVENT_STREAM),
+        );
         let (operation, stream) = (self.call.operation, self.call.stream);
         let is_streamed = |unadapted| if adapted { transcoder.is_some() } else { unadapted };
         let content = match operation {
@@ -79,7 +82,7 @@ impl UpstreamAttempt<'_> {
     }
 
     fn transcoder(&self, upstream: &Upstream, kind: &str) -> Option<Box<StreamTranscoder>> {
-        let adapter = upstream.adapter.as_ref().filter(|_adapter| upstream.streams(self.call))?;
+        let adapter = upstream.adapter_for(self.call).filter(|_adapter| upstream.streams(self.call))?;
         let transcoder = self.with_stamp(upstream, |stamp| {
             StreamTranscoder::new(adapter, starts_with(kind, JSON), stamp, self.shared.options.max_event)
         })?;
@@ -150,7 +153,7 @@ impl UpstreamAttempt<'_> {
         let BodyReader { mut source, transcoder, .. } = reader;
         progress.first_byte = source.first_byte();
         let instance = source.permit.instance();
-        let adapter = instance.spec.adapter.as_ref().filter(|_adapter| transcoder.is_none());
+        let adapter = instance.spec.adapter_for(self.call).filter(|_adapter| transcoder.is_none());
         let checked = read.and_then(|raw| {
             let body = if transcoder.is_some() {
                 Ok(raw.clone())
@@ -175,7 +178,7 @@ impl UpstreamAttempt<'_> {
     fn adapt_and_validate(&self, instance: &UpstreamInstance, body: Bytes) -> Result<Bytes, ExchangeError> {
         let (upstream, operation) = (&instance.spec, self.call.operation);
         let body = decode_msgpack(upstream, body);
-        let converted = match &upstream.adapter {
+        let converted = match upstream.adapter_for(self.call) {
             Some(adapter) => self
                 .with_stamp(upstream, |stamp| adapter.to_openai_response(operation, &body, stamp))
                 .map_err(|bad| self.bad_response_error(bad, &body))?,
@@ -229,7 +232,7 @@ impl UpstreamAttempt<'_> {
     }
 
     const fn target(&self) -> UpstreamApi {
-        target_of(self.call.dialect)
+        target_of(self.call.dialect, self.call.native_responses.0)
     }
 
     fn usage_of_failure(&self, adapter: Option<&ApiAdapter>, body: &[u8]) -> Option<Usage> {
@@ -271,7 +274,7 @@ impl UpstreamAttempt<'_> {
         let mut source = reader.source;
         let read = read.map(|body| decode_msgpack(&source.permit.instance().spec, body));
         let (upstream_message, target) = (read.as_ref().ok(), self.target());
-        let adapter = source.permit.instance().spec.adapter.clone();
+        let adapter = source.permit.instance().spec.adapter_for(self.call).cloned();
         let error = upstream_message.and_then(|body| match &adapter {
             Some(adapter) => adapter.upstream_error(body),
             None => target.upstream_error(body),

@@ -54,7 +54,7 @@ pub(crate) fn build(
     if upstream.serving.speed.is_some() || upstream.serving.balance == BalancePolicy::Headroom {
         headers.insert("endpoint-load-metrics-format", HeaderValue::from_static("text"));
     }
-    for (name, value) in &upstream.request.headers {
+    for (name, value) in &upstream.request_for(call).headers {
         headers.insert(name.parse::<HeaderName>().ok()?, value.parse().ok()?);
     }
     if let Some(auth) = auth {

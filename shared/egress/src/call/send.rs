@@ -81,7 +81,7 @@ impl UpstreamAttempt<'_> {
             None => return Ok(self.body.clone()),
         };
         if operation == Operation::Chat {
-            body = dialect::apply_overrides(&body, &upstream.request);
+            body = dialect::apply_overrides(&body, &upstream.request_for(self.call));
         }
         let invalid = |why: &dyn std::fmt::Display| {
             ExchangeError::without_health_signal(

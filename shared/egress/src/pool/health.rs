@@ -267,5 +267,6 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         residency: Residency::default(),
         input: Tokens(1),
         session: None,
+        native_responses: false.into(),
     }
 }

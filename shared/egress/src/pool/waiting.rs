@@ -43,7 +43,8 @@ impl<'a> SlotRequest<'a> {
 
     pub(crate) fn may_use(self, instance: &Arc<UpstreamInstance>) -> bool {
         let (spec, call) = (&instance.spec, self.call);
-        (spec.at, spec.dialect) == (call.serve_at, call.dialect)
+        spec.at == call.serve_at
+            && spec.speaks(call)
             && call.residency.allows(&spec.region)
             && !self.tried.contains(instance)
     }

@@ -409,6 +409,7 @@ fn call_head() -> CallHead {
         residency: wire::catalog::Residency::default(),
         input: Tokens(1),
         session: None,
+        native_responses: false.into(),
     }
 }
 

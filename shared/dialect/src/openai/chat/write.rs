@@ -55,6 +55,7 @@ pub fn write_call(
         metadata,
         service_tier,
         conversation,
+        client_tools: _,
     } = call;
     let messages = message::messages(system, turns, conversation.chat, losses)?;
     let mut body = OpenaiBodyBuilder { fields: Map::new(), losses };

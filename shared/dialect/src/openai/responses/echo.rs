@@ -3,18 +3,25 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use super::response::merge_objects;
+use super::tools::ClientTools;
 use crate::canon::{ChatCall, ToolChoice, ToolDefinition};
 
 /// The settings that a response repeats; empty by default. Stored as JSON text to minimize memory during a stream.
 #[derive(Clone, Debug, Default)]
-pub struct EchoedSettings(Bytes);
+pub struct EchoedSettings {
+    json: Bytes,
+    pub(super) tools: ClientTools,
+}
 
 impl EchoedSettings {
     /// Captures the settings of a call.
     #[must_use]
     pub fn from_call(call: &ChatCall) -> Self {
+        let declared = call.client_tools.declared();
+        let functions = call.tools.iter().filter(|_tool| declared.get("tools").is_none());
         let settings = json!({
-            "tools": call.tools.iter().map(tool).collect::<Value>(),
+            "tools": functions.map(tool).collect::<Value>(),
             "tool_choice": choice(call.tool_choice.as_ref()),
             "parallel_tool_calls": call.parallel_tools.unwrap_or(true),
             "max_output_tokens": call.max_tokens,
@@ -22,11 +29,11 @@ impl EchoedSettings {
             "top_p": call.sampling.top_p,
             "metadata": call.metadata,
         });
-        Self(settings.to_string().into())
+        Self { json: merge_objects(settings, declared).to_string().into(), tools: call.client_tools.clone() }
     }
 
     pub(super) fn to_json(&self) -> Value {
-        serde_json::from_slice(&self.0).unwrap_or_default()
+        serde_json::from_slice(&self.json).unwrap_or_default()
     }
 }
 

@@ -12,6 +12,7 @@ pub const fn field_path(feature: ApiFeature) -> &'static str {
         ApiFeature::FileBytes => "input[].content[].file_data",
         ApiFeature::FileUrl => "input[].content[].file_url",
         ApiFeature::StoredMedia => "input[].content[].file_id",
+        ApiFeature::CacheMark => "input[].content[].prompt_cache_breakpoint",
         ApiFeature::Tools => "tools",
         ApiFeature::ToolStrict => "tools[].strict",
         ApiFeature::ToolChoiceNone
@@ -34,7 +35,6 @@ pub const fn field_path(feature: ApiFeature) -> &'static str {
         | ApiFeature::Audio
         | ApiFeature::Video
         | ApiFeature::FileText
-        | ApiFeature::CacheMark
         | ApiFeature::ToolFailed
         | ApiFeature::Stops
         | ApiFeature::TopK

@@ -7,6 +7,10 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::response::merge_objects;
+use super::tools::custom::{self, InputDecoder};
+use super::tools::{ClientTool, ToolKind, builtin};
+use crate::ResponseDefaults;
 use crate::canon::{PartDelta, PartStart};
 
 /// Tags the signature of the item's own reasoning.
@@ -15,6 +19,19 @@ pub(super) const SIGNATURE_TAG: &str = "signed";
 pub(super) const ENCRYPTED_TAG: &str = "sealed";
 /// Tags the signature of the function call that follows the item.
 pub(super) const TOOL_SIGNATURE_TAG: &str = "of-call";
+
+/// The start of the response ids that the gateway generates. Their items have the same mark after the first underscore.
+pub const RESPONSE_ID_PREFIX: &str = "resp_gw";
+
+/// Whether the gateway generated an item id. Providers' ids are hexadecimal after the underscore.
+pub(super) fn is_gateway_id(id: &str) -> bool {
+    id.split_once('_').is_some_and(|(_kind, rest)| rest.starts_with("gw"))
+}
+
+/// Whether the gateway wrote an `encrypted_content`.
+pub(super) fn is_gateway_content(content: &str) -> bool {
+    matches!(content.split_once(':'), Some((SIGNATURE_TAG | ENCRYPTED_TAG | TOOL_SIGNATURE_TAG, _)))
+}
 
 /// An output item, possibly still in progress.
 #[derive(Debug)]
@@ -25,6 +42,8 @@ pub(super) struct OutputItem {
     /// Text, reasoning or arguments.
     pub(super) text: String,
     encrypted: Option<String>,
+    /// For the call of a custom tool.
+    pub(super) decoder: InputDecoder,
 }
 
 /// The type of an item in the `output` of a Responses API response.
@@ -33,7 +52,7 @@ pub(super) enum OutputItemKind {
     Text,
     Refusal,
     Reasoning,
-    Call { id: String, name: String },
+    Call { id: String, tool: ClientTool },
 }
 
 /// The `status` of an item in a response's `output`.
@@ -46,8 +65,8 @@ pub(super) enum OutputStatus {
 }
 
 impl OutputItem {
-    /// Creates the item for a part, at `index` in the output of the response with the id `response`.
-    pub(super) fn new(opening: &PartStart, response: &str, index: usize) -> Self {
+    /// Creates the item for a part, at `index` in the output of `response`.
+    pub(super) fn new(opening: &PartStart, response: &ResponseDefaults, index: usize) -> Self {
         let (prefix, kind, encrypted) = match opening {
             PartStart::Text | PartStart::Media(_) => ("msg", OutputItemKind::Text, None),
             PartStart::Refusal => ("msg", OutputItemKind::Refusal, None),
@@ -56,15 +75,27 @@ impl OutputItem {
                 ("rs", OutputItemKind::Reasoning, Some(format!("{ENCRYPTED_TAG}:{data}")))
             }
             PartStart::ToolCall { id, name, .. } => {
-                ("fc", OutputItemKind::Call { id: id.clone(), name: name.clone() }, None)
+                let tool = response.echo.tools.tool(name);
+                (tool.kind.call_item().1, OutputItemKind::Call { id: id.clone(), tool }, None)
             }
         };
-        let id = format!("{prefix}_{}_{index}", response.trim_start_matches("resp_"));
-        Self { id, kind, status: OutputStatus::InProgress, text: String::new(), encrypted }
+        let id = format!("{prefix}_{}_{index}", response.id.trim_start_matches("resp_"));
+        Self {
+            id,
+            kind,
+            status: OutputStatus::InProgress,
+            text: String::new(),
+            encrypted,
+            decoder: InputDecoder::default(),
+        }
     }
 
     /// Creates the item that precedes a signed tool call.
-    pub(super) fn for_tool_signature(opening: &PartStart, response: &str, index: usize) -> Option<Self> {
+    pub(super) fn for_tool_signature(
+        opening: &PartStart,
+        response: &ResponseDefaults,
+        index: usize,
+    ) -> Option<Self> {
         let PartStart::ToolCall { signature: Some(signature), .. } = opening else { return None };
         let encrypted = Some(format!("{TOOL_SIGNATURE_TAG}:{signature}"));
         Some(Self { encrypted, ..Self::new(&PartStart::Reasoning, response, index) })
@@ -80,7 +111,7 @@ impl OutputItem {
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let Self { id, kind, status, text, encrypted } = self;
+        let Self { id, kind, status, text, encrypted, .. } = self;
         let parts: Value = self.part().filter(|_part| !text.is_empty()).into_iter().collect();
         match kind {
             OutputItemKind::Text | OutputItemKind::Refusal => {
@@ -89,10 +120,28 @@ impl OutputItem {
             OutputItemKind::Reasoning => {
                 json!({"type": "reasoning", "id": id, "status": status, "summary": parts, "encrypted_content": encrypted})
             }
-            OutputItemKind::Call { id: call, name } => {
-                json!({"type": "function_call", "id": id, "status": status, "call_id": call, "name": name, "arguments": text})
+            OutputItemKind::Call { id: call, tool } => {
+                let fields = match tool.kind {
+                    ToolKind::Function => json!({"name": tool.name, "arguments": text}),
+                    ToolKind::Custom => json!({"name": tool.name, "input": custom::input(text)}),
+                    // The API has no incomplete patch.
+                    ToolKind::ApplyPatch if *status == OutputStatus::Incomplete => {
+                        merge_objects(builtin::item_fields(tool.kind, text), json!({"status": "in_progress"}))
+                    }
+                    kind => builtin::item_fields(kind, text),
+                };
+                let namespace =
+                    tool.namespace.as_ref().map(|name| json!({"namespace": name})).unwrap_or_default();
+                let head =
+                    json!({"type": tool.kind.call_item().0, "id": id, "status": status, "call_id": call});
+                merge_objects(merge_objects(head, namespace), fields)
             }
         }
+    }
+
+    /// The type of the tool, if the item is a call.
+    pub(super) const fn tool_kind(&self) -> Option<ToolKind> {
+        if let OutputItemKind::Call { tool, .. } = &self.kind { Some(tool.kind) } else { None }
     }
 
     /// Returns the single part of the item's content or summary. A tool call has none.

@@ -3,13 +3,14 @@
 mod content;
 mod input;
 mod options;
+mod tools;
 
 use crate::canon::{ChatCall, ContentPart, ConversionError, LossReport, ObjectReader};
 use crate::openai::chat::read::options::read_metadata;
 use crate::openai::chat::read::parse_body;
 
 const NO_STORED_STATE: &str =
-    "refers to stored state, and nothing is stored; send the whole conversation in `input`";
+    "refers to state that this model cannot read; send the whole conversation in `input`";
 const NO_LOGPROBS: &str =
     "requests log probabilities, which this endpoint does not return; use /v1/chat/completions";
 
@@ -17,7 +18,7 @@ const NO_LOGPROBS: &str =
 const REJECTED_FIELDS: [(&str, &str); 4] = [
     ("previous_response_id", NO_STORED_STATE),
     ("conversation", NO_STORED_STATE),
-    ("prompt", "refers to a stored prompt, and nothing is stored; send its text in `instructions`"),
+    ("prompt", "refers to a stored prompt, which this model cannot read; send its text in `instructions`"),
     ("moderation", "requests checks that only OpenAI's service runs; remove it"),
 ];
 
@@ -27,33 +28,34 @@ const REJECTED_FIELDS: [(&str, &str); 4] = [
 /// [`ConversionError`] names the field that is invalid, needs stored state, or that no upstream can express.
 pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
     let mut body = ObjectReader::new("", parse_body(body)?)?;
-    reject_stored_state(&mut body, losses)?;
+    reject_stored_state(&mut body)?;
     extras(&mut body, losses)?;
     let mut call = ChatCall { model: body.require_string("model")?, choice_count: 1, ..ChatCall::default() };
     call.stream = body.flag("stream")?.unwrap_or(false);
     call.system
         .extend(body.string("instructions")?.filter(|text| !text.trim().is_empty()).map(ContentPart::text));
-    input::read(body.require("input")?, &mut call, losses)?;
-    options::tools(&mut body, &mut call, losses)?;
+    let mut tools = tools::ToolReader::new(body.items("tools")?, losses)?;
+    input::read(body.require("input")?, &mut call, &mut tools, losses)?;
+    tools.finish(&mut body, &mut call, losses)?;
     options::output(&mut body, &mut call, losses)?;
     read_metadata(&mut body, &mut call)?;
+    call.conversation.cache_key = body.string("prompt_cache_key")?;
+    if call.conversation.cache_key.is_some() {
+        losses.drop("prompt_cache_key", "");
+    }
     body.finish(losses);
     Ok(call)
 }
 
-fn reject_stored_state(body: &mut ObjectReader, losses: &mut LossReport) -> Result<(), ConversionError> {
+fn reject_stored_state(body: &mut ObjectReader) -> Result<(), ConversionError> {
     if let Some((name, hint)) = REJECTED_FIELDS.into_iter().find(|(name, _hint)| body.has(name)) {
         return Err(ConversionError::new(name, hint));
     }
     if body.flag("background")? == Some(true) {
-        return Err(ConversionError::new(
-            "background",
-            "needs a stored response, and nothing is stored; use `stream`",
-        ));
+        return Err(ConversionError::new("background", "is not supported; use `stream`"));
     }
-    if body.flag("store")? == Some(true) {
-        losses.drop("store", "nothing is stored");
-    }
+    // The gateway stores responses itself.
+    body.flag("store")?;
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use crate::canon::{ChatEvent, ChatResponse, ReportedUsage, StopReason, response_
 pub fn write_response(answer: &ChatResponse, stamp: &ResponseDefaults) -> Vec<u8> {
     let stop = answer.choices.first().and_then(|choice| choice.stop.clone());
     let mut response = ResponseObject {
-        items: items(answer, &stamp.id),
+        items: items(answer, stamp),
         stop,
         usage: answer.usage,
         ..ResponseObject::new(stamp)
@@ -25,7 +25,7 @@ pub fn write_response(answer: &ChatResponse, stamp: &ResponseDefaults) -> Vec<u8
     response.to_json(status).to_string().into_bytes()
 }
 
-fn items(answer: &ChatResponse, response: &str) -> Vec<OutputItem> {
+fn items(answer: &ChatResponse, response: &ResponseDefaults) -> Vec<OutputItem> {
     let mut items = Vec::new();
     for event in response_to_events(answer) {
         if let ChatEvent::Open { choice: 0, opening, .. } = &event {

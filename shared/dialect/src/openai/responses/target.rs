@@ -1,6 +1,7 @@
-//! The Responses API as an upstream API. Upstreams are asked to store nothing, so each call carries its whole
+//! The Responses API as an upstream API. A converted call asks the upstream to store nothing, and carries its whole
 //! conversation.
 
+pub(crate) mod events;
 mod read;
 mod write;
 
@@ -25,6 +26,7 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::ToolChoiceNamed
         | ApiFeature::ParallelTools
         | ApiFeature::ToolResultMedia
+        | ApiFeature::ThoughtSignature
         | ApiFeature::Temperature
         | ApiFeature::TopP
         | ApiFeature::ThinkingEffort
@@ -41,8 +43,8 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
             Dropped("the model's default reasoning is used")
         }
         ApiFeature::ServiceTier => Dropped(crate::extras::tier::ONLY_IF_PRICED),
-        ApiFeature::ThoughtText | ApiFeature::ThoughtSignature | ApiFeature::SealedThought => {
-            Dropped("earlier reasoning is not sent")
+        ApiFeature::ThoughtText | ApiFeature::SealedThought => {
+            Dropped("only the model's own encrypted reasoning is sent")
         }
         ApiFeature::StoredMedia => {
             Refused("refers to a file stored at another provider; send the bytes inline")

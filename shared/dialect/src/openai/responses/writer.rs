@@ -2,9 +2,10 @@
 //!
 //! The last event repeats the whole output, so the output is retained up to a limit. An item whose part has closed is
 //! marked done only when the next one starts or the response stops, because until then the token limit may have
-//! truncated it.
+//! truncated it. A call of a tool that the API defines has no deltas, so its item starts only when its arguments are
+//! complete.
 
-mod sequence;
+pub(super) mod sequence;
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -35,6 +36,8 @@ pub struct ResponsesStreamWriter {
     open: BTreeMap<u32, usize>,
     /// Items whose parts were closed and that are not done yet.
     closed: Vec<usize>,
+    /// The start and the arguments so far of each open call that has no item yet.
+    delayed: BTreeMap<u32, (PartStart, String)>,
     retained_bytes: usize,
     ended: bool,
 }
@@ -49,6 +52,7 @@ impl ResponsesStreamWriter {
             sequence,
             open: BTreeMap::new(),
             closed: Vec::new(),
+            delayed: BTreeMap::new(),
             retained_bytes: 0,
             ended: false,
         }
@@ -67,7 +71,7 @@ impl ResponsesStreamWriter {
             }
             ChatEvent::Open { choice: 0, part, opening } => self.open(*part, opening, out),
             ChatEvent::Delta { choice: 0, part, delta } => self.write_delta(*part, delta, out),
-            ChatEvent::Close { choice: 0, part } => self.closed.extend(self.open.remove(part)),
+            ChatEvent::Close { choice: 0, part } => self.close(*part, out),
             ChatEvent::Stop { choice: 0, stop } => {
                 self.response.stop = Some(stop.clone());
                 self.finish_closed_items(self.response.final_status(), out);
@@ -115,17 +119,37 @@ impl ResponsesStreamWriter {
 
     fn open(&mut self, part: u32, opening: &PartStart, out: &mut Vec<u8>) {
         self.begin(out);
+        if let PartStart::ToolCall { id, name, signature } = opening
+            && self.response.stamp.echo.tools.tool(name).kind.builtin_name().is_some()
+        {
+            let bytes = ITEM_OVERHEAD_BYTES + id.len() + signature.as_ref().map_or(0, String::len);
+            self.retained_bytes = self.retained_bytes.saturating_add(bytes);
+            self.delayed.insert(part, (opening.clone(), String::new()));
+        } else {
+            let index = self.start_item(opening, String::new(), out);
+            self.open.insert(part, index);
+        }
+    }
+
+    fn close(&mut self, part: u32, out: &mut Vec<u8>) {
+        let delayed =
+            self.delayed.remove(&part).map(|(opening, arguments)| self.start_item(&opening, arguments, out));
+        self.closed.extend(delayed.or_else(|| self.open.remove(&part)));
+    }
+
+    /// Starts the item of a part that has `text` already, and returns its index.
+    fn start_item(&mut self, opening: &PartStart, text: String, out: &mut Vec<u8>) -> usize {
         self.finish_closed_items(OutputStatus::Completed, out);
         if let Some(signature) =
-            OutputItem::for_tool_signature(opening, &self.response.stamp.id, self.response.items.len())
+            OutputItem::for_tool_signature(opening, &self.response.stamp, self.response.items.len())
         {
             let index = self.add(signature, out);
             self.closed.push(index);
             self.finish_closed_items(OutputStatus::Completed, out);
         }
-        let index =
-            self.add(OutputItem::new(opening, &self.response.stamp.id, self.response.items.len()), out);
-        self.open.insert(part, index);
+        let mut item = OutputItem::new(opening, &self.response.stamp, self.response.items.len());
+        item.text = text;
+        self.add(item, out)
     }
 
     /// Starts an item and returns its index.
@@ -142,7 +166,10 @@ impl ResponsesStreamWriter {
 
     fn write_delta(&mut self, part: u32, delta: &PartDelta, out: &mut Vec<u8>) {
         let (PartDelta::Text(text) | PartDelta::Signature(text) | PartDelta::Arguments(text)) = delta;
-        if let Some(&index) = self.open.get(&part)
+        if let Some((_opening, arguments)) = self.delayed.get_mut(&part) {
+            self.retained_bytes = self.retained_bytes.saturating_add(text.len());
+            arguments.push_str(text);
+        } else if let Some(&index) = self.open.get(&part)
             && let Some(item) = self.response.items.get_mut(index)
             && !text.is_empty()
         {
@@ -162,6 +189,9 @@ impl ResponsesStreamWriter {
     fn end(&mut self, out: &mut Vec<u8>) {
         self.begin(out);
         let status = self.response.final_status();
+        while let Some(&part) = self.delayed.keys().next() {
+            self.close(part, out);
+        }
         self.closed.extend(mem::take(&mut self.open).into_values());
         self.finish_closed_items(status, out);
         let kind =
@@ -171,10 +201,13 @@ impl ResponsesStreamWriter {
     }
 }
 
-/// The only event of a stream that fails before there is a response.
+/// The events that end a failed stream whose response object is unknown. Some clients act only on `response.failed`.
 #[must_use]
 pub fn error_event(code: Code, message: &str) -> Bytes {
-    let mut out = Vec::new();
-    EventSequencer::default().error(code, message, &mut out);
+    let (mut sequence, mut out) = (EventSequencer::default(), Vec::new());
+    sequence.error(code, message, &mut out);
+    let error = json!({"code": client_code(code), "message": message});
+    let response = json!({"object": "response", "status": "failed", "error": error, "output": []});
+    sequence.event("response.failed", json!({"response": response}), &mut out);
     out.into()
 }

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::canon::{
     ChatRole, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader,
-    with_paths,
+    take_cache_mark, with_paths,
 };
 use crate::openai::chat::read::content::{data_url, decode_base64};
 
@@ -15,36 +15,62 @@ pub(super) fn parts(
     role: ChatRole,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
-    let mut parts = match item.require(name)? {
-        Value::String(text) => vec![ContentPart::text(text)],
-        Value::Array(items) => {
-            let read = |(path, item)| part(ObjectReader::new(path, item)?, role, losses);
-            with_paths(&item.path(name), items).into_iter().map(read).collect::<Result<_, _>>()?
+    let mut parts = Vec::new();
+    match item.take(name) {
+        None => {}
+        Some(Value::String(text)) => parts.push(ContentPart::text(text)),
+        Some(Value::Array(items)) => {
+            for (path, one) in with_paths(&item.path(name), items) {
+                parts.extend(part(ObjectReader::new(path, one)?, role, losses)?);
+            }
         }
-        _other => return Err(ConversionError::new(item.path(name), "must be a string or a list of parts")),
-    };
+        Some(one) if one.get("type").is_some_and(|kind| kind == "computer_screenshot") => {
+            parts.extend(part(ObjectReader::new(item.path(name), one)?, role, losses)?);
+        }
+        Some(other) if name == "output" => parts.push(json_text(&other)),
+        Some(_other) => {
+            return Err(ConversionError::new(item.path(name), "must be a string or a list of parts"));
+        }
+    }
     let blank = |text: &str| text.is_empty() || (role != ChatRole::User && text.trim().is_empty());
     parts.retain(|part| !matches!(part, ContentPart::Text { text, .. } if blank(text)));
     Ok(parts)
 }
 
+/// A tool's structured output, as text.
+pub(super) fn json_text(output: &Value) -> ContentPart {
+    ContentPart::text(output.as_str().map_or_else(|| output.to_string(), str::to_owned))
+}
+
+/// Reads one part. A part that no other API has is dropped, unless it holds what the user said.
 fn part(
     mut part: ObjectReader,
     role: ChatRole,
     losses: &mut LossReport,
-) -> Result<ContentPart, ConversionError> {
-    let read = match (part.require_string("type")?.as_str(), role) {
-        ("input_text" | "output_text", _) => text(&mut part, losses)?,
+) -> Result<Option<ContentPart>, ConversionError> {
+    let mut read = match (part.require_string("type")?.as_str(), role) {
         ("refusal", ChatRole::Assistant) => ContentPart::Refusal { text: part.require_string("refusal")? },
-        ("input_image", ChatRole::User) => ContentPart::Media(image(&mut part)?),
+        ("input_image" | "computer_screenshot", ChatRole::User) => ContentPart::Media(image(&mut part)?),
         ("input_file", ChatRole::User) => ContentPart::Media(file(&mut part)?),
+        (kind, _) if matches!(kind, "input_text" | "output_text") || part.has("text") => {
+            text(&mut part, losses)?
+        }
+        (kind, ChatRole::User) if kind != "encrypted_content" => {
+            return Err(ConversionError::new(
+                part.path("type"),
+                "must be input_text, input_image or input_file",
+            ));
+        }
         _other => {
-            let hint = "must be input_text, output_text, the user's input_image or input_file, or the assistant's refusal";
-            return Err(ConversionError::new(part.path("type"), hint));
+            losses.drop(part.own_path(), "only a Responses model reads this part");
+            return Ok(None);
         }
     };
+    if let Some(mark) = read.cache_mark() {
+        *mark = take_cache_mark(&mut part, losses)?;
+    }
     part.finish(losses);
-    Ok(read)
+    Ok(Some(read))
 }
 
 fn text(part: &mut ObjectReader, losses: &mut LossReport) -> Result<ContentPart, ConversionError> {

@@ -3,21 +3,37 @@
 
 use serde_json::{Value, json};
 
-use super::{NO_STORED_STATE, content};
+use super::content;
+use super::tools::{ToolReader, identity};
 use crate::canon::{
     ChatCall, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, ObjectReader, ToolCall,
-    ToolResult, fill_tool_result_names, with_paths,
+    ToolResult, fill_tool_result_names, signature, with_paths,
 };
-use crate::openai::chat::read::message::validate_arguments;
 use crate::openai::responses::item::{ENCRYPTED_TAG, SIGNATURE_TAG, TOOL_SIGNATURE_TAG};
+use crate::openai::responses::tools::{ToolKind, builtin, custom};
 
-const UNSUPPORTED_ITEM: &str =
-    "is a provider-specific item type; send message, reasoning, function_call or function_call_output";
+const COMPACTED: &str = "is a compaction, which only the provider that made it can read; send the conversation that it \
+                         replaced, or use that provider's model";
+
+/// Fields of items that mean nothing to a model of another API.
+const BOOKKEEPING_FIELDS: [&str; 10] = [
+    "id",
+    "status",
+    "phase",
+    "parsed_arguments",
+    "created_by",
+    "execution",
+    "environment",
+    "max_output_length",
+    "pending_safety_checks",
+    "acknowledged_safety_checks",
+];
 
 /// Reads all items, in order.
 pub(super) fn read(
     input: Value,
     call: &mut ChatCall,
+    tools: &mut ToolReader,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
     let items = match input {
@@ -25,7 +41,7 @@ pub(super) fn read(
         Value::Array(items) => items,
         _other => return Err(ConversionError::new("input", "must be a string or a list of items")),
     };
-    let mut reader = InputReader { call, losses, signature: None };
+    let mut reader = InputReader { call, tools, losses, signature: None };
     for (path, item) in with_paths("input", items) {
         reader.item(ObjectReader::new(path, item)?)?;
     }
@@ -40,6 +56,7 @@ pub(super) fn read(
 /// Adds the items of a Responses API request's `input` to a canonical call.
 struct InputReader<'a> {
     call: &'a mut ChatCall,
+    tools: &'a mut ToolReader,
     losses: &'a mut LossReport,
     /// The signature of the next function call.
     signature: Option<String>,
@@ -50,19 +67,29 @@ impl InputReader<'_> {
         let kind = item.string("type")?;
         let implied = if item.has("id") && !item.has("role") { "item_reference" } else { "message" };
         let kind = kind.as_deref().unwrap_or(implied);
-        if kind != "function_call" {
+        let called = ToolKind::of_call(kind);
+        if called.is_none() {
             self.drop_signature();
         }
-        match kind {
-            "message" => self.message(&mut item)?,
-            "reasoning" => self.reasoning(&mut item)?,
-            "function_call" => self.function_call(&mut item)?,
-            "function_call_output" => self.result(&mut item)?,
-            "item_reference" => return Err(ConversionError::new(item.path("id"), NO_STORED_STATE)),
-            _other => return Err(ConversionError::new(item.path("type"), UNSUPPORTED_ITEM)),
+        match (kind, called) {
+            ("message", _) => self.message(&mut item)?,
+            ("reasoning", _) => self.reasoning(&mut item)?,
+            ("tool_search_call", _) if !item.has("call_id") => {
+                return self.skip(&item, "the provider ran this tool");
+            }
+            (_, Some(called)) => self.tool_call(called, &mut item)?,
+            ("additional_tools" | "tool_search_output", _) => self.more_tools(&mut item)?,
+            _ if kind.strip_suffix("_output").and_then(ToolKind::of_call).is_some() => {
+                self.result(kind, &mut item)?;
+            }
+            ("item_reference", _) => return self.skip(&item, "the item is not stored"),
+            ("compaction" | "compaction_trigger", _) => {
+                return Err(ConversionError::new(item.path("type"), COMPACTED));
+            }
+            _ if item.has("content") => self.unknown_message(&mut item),
+            _ => return self.skip(&item, "only a Responses model reads this type of item"),
         }
-        // Output that a client sends back has these fields, which mean nothing to a model.
-        for name in ["id", "status", "parsed_arguments"] {
+        for name in BOOKKEEPING_FIELDS {
             item.take(name);
         }
         item.finish(self.losses);
@@ -96,12 +123,14 @@ impl InputReader<'_> {
                     encrypted = Some(ContentPart::EncryptedReasoning { data: rest.to_owned() });
                 }
                 Some((TOOL_SIGNATURE_TAG, rest)) => self.signature = Some(rest.to_owned()),
-                Some(_) | None => self
-                    .losses
-                    .drop(item.path("encrypted_content"), "only the service that made it can read it"),
+                // Content without a tag comes from a response that passed through.
+                Some(_) | None => {
+                    let id = item.string("id")?.unwrap_or_default();
+                    signature = Some(signature::tag(signature::OPENAI, &signature::join_item(&id, &content)));
+                }
             }
         } else if text.is_empty() {
-            self.losses.drop(item.own_path(), "nothing is stored");
+            self.losses.drop(item.own_path(), "the item has no content");
         }
         let reasoning_part =
             (!text.is_empty() || signature.is_some()).then_some(ContentPart::Reasoning { text, signature });
@@ -120,20 +149,77 @@ impl InputReader<'_> {
         Ok(texts.join("\n\n"))
     }
 
-    fn function_call(&mut self, item: &mut ObjectReader) -> Result<(), ConversionError> {
-        let (id, name) = (call_id(item)?, item.require_string("name")?);
-        let arguments =
-            validate_arguments(&item.path("arguments"), item.string("arguments")?.unwrap_or_default())?;
+    #[expect(clippy::unnecessary_wraps, reason = "the result of the item that is skipped")]
+    fn skip(&mut self, item: &ObjectReader, reason: &'static str) -> Result<(), ConversionError> {
+        self.losses.drop(item.own_path(), reason);
+        Ok(())
+    }
+
+    /// Keeps the text of an item of unknown type, such as a message between agents.
+    fn unknown_message(&mut self, item: &mut ObjectReader) {
+        self.losses.drop(item.path("type"), "the item's text is sent as the user's");
+        let parts = content::parts(item, "content", ChatRole::User, self.losses);
+        self.add(ChatRole::User, parts.unwrap_or_default());
+    }
+
+    fn tool_call(&mut self, kind: ToolKind, item: &mut ObjectReader) -> Result<(), ConversionError> {
+        let kind =
+            if kind == ToolKind::Computer && !item.has("actions") { ToolKind::ComputerPreview } else { kind };
+        let id = call_id(item, kind == ToolKind::LocalShell)?;
+        let id = id.ok_or_else(|| ConversionError::new(item.path("call_id"), "is missing"))?;
+        let name = self.tools.function_name(&identity(kind, item)?);
+        let arguments = match kind {
+            ToolKind::Function => match item.take("arguments") {
+                Some(Value::String(text)) if !text.trim().is_empty() => text,
+                Some(object @ Value::Object(_)) => object.to_string(),
+                Some(_) | None => "{}".to_owned(),
+            },
+            ToolKind::Custom => custom::arguments(&item.string("input")?.unwrap_or_default()),
+            _builtin => builtin::arguments(kind, |name| item.take(name)),
+        };
         let call = ToolCall { id, name, arguments, signature: self.signature.take(), cache: false };
         self.add(ChatRole::Assistant, vec![ContentPart::ToolCall(call)]);
         Ok(())
     }
 
-    fn result(&mut self, item: &mut ObjectReader) -> Result<(), ConversionError> {
-        let (id, parts) = (call_id(item)?, content::parts(item, "output", ChatRole::User, self.losses)?);
-        let result = ToolResult { id, name: String::new(), parts, failed: None, cache: false };
-        self.add(ChatRole::User, vec![ContentPart::ToolResult(result)]);
+    /// Offers the tools of an item. If it answers the client's search, the result names them.
+    fn more_tools(&mut self, item: &mut ObjectReader) -> Result<(), ConversionError> {
+        item.take("role");
+        let names = self.tools.add(item.items("tools")?, self.losses)?;
+        if let Some(id) = call_id(item, false)? {
+            let text = match names.as_slice() {
+                [] => "No tools were found.".to_owned(),
+                found => format!("These tools can now be called: {}", found.join(", ")),
+            };
+            self.add_result(id, vec![ContentPart::text(text)], None);
+        }
         Ok(())
+    }
+
+    fn result(&mut self, kind: &str, item: &mut ObjectReader) -> Result<(), ConversionError> {
+        let id = call_id(item, kind == "local_shell_call_output")?;
+        let failed = item.take("status").filter(|status| status == "failed").map(|_status| true);
+        let mut parts = match kind {
+            "shell_call_output" => item.take("output").iter().map(content::json_text).collect(),
+            _parts => content::parts(item, "output", ChatRole::User, self.losses)?,
+        };
+        if kind == "apply_patch_call_output" && parts.is_empty() {
+            parts.push(ContentPart::text(if failed.is_some() { "failed" } else { "completed" }));
+        }
+        // The call has the tool's name.
+        for name in ["name", "namespace"] {
+            item.take(name);
+        }
+        match id {
+            Some(id) => self.add_result(id, parts, failed),
+            None => self.add(ChatRole::User, parts),
+        }
+        Ok(())
+    }
+
+    fn add_result(&mut self, id: String, parts: Vec<ContentPart>, failed: Option<bool>) {
+        let result = ToolResult { id, name: String::new(), parts, failed, cache: false };
+        self.add(ChatRole::User, vec![ContentPart::ToolResult(result)]);
     }
 
     fn add(&mut self, role: ChatRole, parts: Vec<ContentPart>) {
@@ -155,7 +241,8 @@ impl InputReader<'_> {
     }
 }
 
-fn call_id(item: &mut ObjectReader) -> Result<String, ConversionError> {
-    let id = item.string("call_id")?.filter(|id| !id.is_empty());
-    id.ok_or_else(|| ConversionError::new(item.path("call_id"), "is missing"))
+/// Reads the id that links a call and its output. The items of `local_shell` may have it in `id`.
+fn call_id(item: &mut ObjectReader, or_id: bool) -> Result<Option<String>, ConversionError> {
+    let name = if or_id && !item.has("call_id") { "id" } else { "call_id" };
+    Ok(item.string(name)?.filter(|id| !id.is_empty()))
 }

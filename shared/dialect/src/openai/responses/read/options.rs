@@ -1,75 +1,7 @@
-//! Reads the tools and the generation settings.
+//! Reads the generation settings.
 
-use serde_json::Value;
-
-use crate::canon::{
-    ChatCall, ConversionError, LossReport, ObjectReader, ResponseFormat, Schema, ToolChoice, ToolDefinition,
-};
-use crate::openai::chat::read::message::require_function_type;
-use crate::openai::chat::read::options::{mode, restrict_tools, thinking};
-
-pub(super) fn tools(
-    body: &mut ObjectReader,
-    call: &mut ChatCall,
-    losses: &mut LossReport,
-) -> Result<(), ConversionError> {
-    for (path, item) in body.items("tools")? {
-        call.tools.push(tool(ObjectReader::new(path, item)?, losses)?);
-    }
-    match body.take("tool_choice") {
-        None => {}
-        Some(Value::String(word)) => call.tool_choice = Some(mode("tool_choice", &word)?),
-        Some(choice) if choice.get("type").is_some_and(|kind| kind == "allowed_tools") => {
-            read_allowed_tools(ObjectReader::new("tool_choice", choice)?, call, losses)?;
-        }
-        Some(choice) => {
-            call.tool_choice = Some(ToolChoice::Named(vec![name("tool_choice", choice, losses)?]));
-        }
-    }
-    call.parallel_tools = body.flag("parallel_tool_calls")?;
-    Ok(())
-}
-
-fn tool(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinition, ConversionError> {
-    require_function_type(&mut item)?;
-    let tool = ToolDefinition {
-        name: item.require_string("name")?,
-        description: item.string("description")?,
-        schema: item.take("parameters"),
-        strict: item.flag("strict")?,
-        cache: false,
-    };
-    item.finish(losses);
-    Ok(tool)
-}
-
-fn read_allowed_tools(
-    mut choice: ObjectReader,
-    call: &mut ChatCall,
-    losses: &mut LossReport,
-) -> Result<(), ConversionError> {
-    choice.take("type");
-    let mode = mode(&choice.path("mode"), &choice.require_string("mode")?)?;
-    let names = choice.items("tools")?.into_iter().map(|(path, item)| name(&path, item, losses));
-    let names: Vec<_> = names.collect::<Result<_, _>>()?;
-    if names.is_empty() {
-        return Err(ConversionError::new(
-            choice.path("tools"),
-            "is empty; name the tools that may be called",
-        ));
-    }
-    restrict_tools(names, mode, call);
-    choice.finish(losses);
-    Ok(())
-}
-
-fn name(path: &str, function: Value, losses: &mut LossReport) -> Result<String, ConversionError> {
-    let mut function = ObjectReader::new(path, function)?;
-    require_function_type(&mut function)?;
-    let name = function.require_string("name")?;
-    function.finish(losses);
-    Ok(name)
-}
+use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader, ResponseFormat, Schema};
+use crate::openai::chat::read::options::thinking;
 
 pub(super) fn output(
     body: &mut ObjectReader,

@@ -7,13 +7,15 @@ use serde_json::Value;
 
 use crate::adapter::json::{count, items, text};
 use crate::adapter::{embedded_error, upstream_failure};
-use crate::canon::{EventBuilder, PartStart, ReportedUsage, StopReason};
+use crate::canon::{EventBuilder, PartStart, ReportedUsage, StopReason, signature};
 use crate::extras::tier;
 use crate::openai::StreamReadError;
 
 /// Limits on the number of unfinished items with deltas, and on the length of an item id.
 const MAX_OPEN_ITEMS: usize = 64;
 const MAX_ID_BYTES: usize = 1_024;
+
+const SUMMARY_SEPARATOR: &str = "\n\n";
 
 /// Reads the events of one upstream stream.
 #[derive(Debug, Default)]
@@ -32,12 +34,18 @@ impl ResponsesStreamReader {
             "reasoning_text.delta" | "reasoning_summary_text.delta" => {
                 self.read_delta(key, PartStart::Reasoning, delta, builder)
             }
-            "output_item.added" if text(item, "/type") == "function_call" => {
+            "output_item.added" if matches!(text(item, "/type"), "function_call" | "custom_tool_call") => {
                 builder.start_tool_call(&key, text(item, "/call_id"), text(item, "/name"))
             }
-            "function_call_arguments.delta" => builder.push_arguments(&key, delta),
+            "function_call_arguments.delta" | "custom_tool_call_input.delta" => {
+                builder.push_arguments(&key, delta)
+            }
             "function_call_arguments.done" => builder.set_arguments(&key, text(event, "/arguments")),
+            "reasoning_summary_part.added" if self.streamed_items.contains(&key) => {
+                builder.push_text(PartStart::Reasoning, SUMMARY_SEPARATOR)
+            }
             "output_item.done" if !self.streamed_items.remove(&key) => read_item(&key, item, builder),
+            "output_item.done" if text(item, "/type") == "reasoning" => end_reasoning(&key, item, builder),
             "completed" | "incomplete" | "failed" => {
                 let response = event.get("response").ok_or(StreamReadError::Malformed)?;
                 if builder.is_empty() { read_response(response, builder) } else { end(response, builder) }
@@ -87,14 +95,31 @@ fn read_item(key: &str, item: &Value, builder: &mut EventBuilder) -> Result<(), 
             builder.start_tool_call(key, text(item, "/call_id"), text(item, "/name"))?;
             builder.set_arguments(key, text(item, "/arguments"))?;
         }
+        "custom_tool_call" => {
+            builder.start_tool_call(key, text(item, "/call_id"), text(item, "/name"))?;
+            builder.set_arguments(key, text(item, "/input"))?;
+        }
         "reasoning" => {
-            parts.try_for_each(|part| builder.push_text(PartStart::Reasoning, text(part, "/text")))?;
+            let texts: Vec<_> = parts.map(|part| text(part, "/text")).collect();
+            builder.push_text(PartStart::Reasoning, &texts.join(SUMMARY_SEPARATOR))?;
+            return end_reasoning(key, item, builder);
         }
         "message" => parts.try_for_each(|part| {
             builder.push_text(PartStart::Text, text(part, "/text"))?;
             builder.push_text(PartStart::Refusal, text(part, "/refusal"))
         })?,
-        _not_asked_for => return Err(StreamReadError::Malformed),
+        // A converted call asks for no other item, and a passthrough response is only metered.
+        _other => return Ok(()),
+    }
+    builder.close(key);
+    Ok(())
+}
+
+/// Ends a reasoning item. Its id and encrypted content become the signature, with which it can be sent back.
+fn end_reasoning(key: &str, item: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
+    let encrypted = text(item, "/encrypted_content");
+    if !encrypted.is_empty() {
+        builder.push_signature(&signature::join_item(text(item, "/id"), encrypted))?;
     }
     builder.close(key);
     Ok(())
@@ -109,6 +134,8 @@ fn end(response: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadErr
         ("completed", _) => StopReason::End,
         ("incomplete", "max_output_tokens") => StopReason::Length,
         ("incomplete", "content_filter") => StopReason::ContentFilter,
+        ("incomplete", "") => StopReason::Other("incomplete".to_owned()),
+        ("incomplete", reason) => StopReason::Other(reason.to_owned()),
         ("", _) => return Err(StreamReadError::Malformed),
         (status, reason) => return Err(upstream_failure(format!("the response is {status} {reason}"), None)),
     });
@@ -116,12 +143,20 @@ fn end(response: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadErr
     Ok(())
 }
 
-fn usage(response: &Value) -> Option<ReportedUsage> {
+pub(super) fn usage(response: &Value) -> Option<ReportedUsage> {
     let usage = response.get("usage")?;
+    // Opening a page and searching within it have no fee.
+    let is_search = |item: &&Value| {
+        text(item, "/type") == "web_search_call"
+            && !matches!(text(item, "/action/type"), "open_page" | "find_in_page")
+    };
+    let searches = items(response, "/output").iter().filter(is_search).count() as u64;
     Some(ReportedUsage {
         input: count(usage, "/input_tokens")?,
         cached: count(usage, "/input_tokens_details/cached_tokens"),
         cache_written: count(usage, "/input_tokens_details/cache_write_tokens"),
+        cache_written_1h: count(usage, "/input_tokens_details/cache_write_tokens_details/ttl_12h_tokens"),
+        web_searches: (searches > 0).then_some(searches),
         output: count(usage, "/output_tokens")?,
         thinking: count(usage, "/output_tokens_details/reasoning_tokens"),
         service_tier: tier::parse_served_tier(text(response, "/service_tier")),

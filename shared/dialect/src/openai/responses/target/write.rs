@@ -7,18 +7,24 @@ use serde_json::{Value, json};
 use super::feature_support;
 use crate::adapter::json::{list, object};
 use crate::canon::{
-    ChatCall, ChatRole, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource,
-    ResponseFormat, ToolChoice, ToolDefinition, ToolResult,
+    ApiFeature, CacheMarkField, ChatCall, ChatRole, ContentPart, ConversionError, LossReport, Media,
+    MediaKind, MediaSource, ResponseFormat, ToolChoice, ToolDefinition, ToolResult, signature,
 };
 use crate::openai::chat::nearest_effort;
 
 pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
+    let marks = call.conversation.chat.cache_marks;
     call.check_features(feature_support, losses)?;
-    let turns = call.turns.iter().flat_map(|turn| items(turn.role, &turn.parts));
+    if marks.is_some() {
+        losses.retract(losses.field_path(ApiFeature::CacheMark));
+    }
+    let turns = call.turns.iter().flat_map(|turn| items(turn.role, &turn.parts, marks));
     Ok(object([
         ("model", json!(call.model)),
-        ("input", items(ChatRole::System, &call.system).chain(turns).collect()),
+        ("input", items(ChatRole::System, &call.system, marks).chain(turns).collect()),
         ("store", json!(false)),
+        ("include", json!(["reasoning.encrypted_content"])),
+        ("prompt_cache_key", json!(call.conversation.cache_key)),
         ("stream", json!(call.stream)),
         ("max_output_tokens", json!(call.max_tokens)),
         ("temperature", json!(call.sampling.temperature)),
@@ -33,40 +39,82 @@ pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Val
     ]))
 }
 
-/// Tool calls and results become separate items, and the parts between them become messages.
-fn items(role: ChatRole, parts: &[ContentPart]) -> impl Iterator<Item = Value> {
-    let is_item = |part: &ContentPart| matches!(part, ContentPart::ToolCall(_) | ContentPart::ToolResult(_));
+/// Tool calls, results and signed reasoning become separate items, and the parts between them become messages.
+fn items(
+    role: ChatRole,
+    parts: &[ContentPart],
+    marks: Option<CacheMarkField>,
+) -> impl Iterator<Item = Value> {
+    let is_reasoning = |part: &ContentPart| matches!(part, ContentPart::Reasoning { .. });
+    let is_item = move |part: &ContentPart| {
+        is_reasoning(part) || matches!(part, ContentPart::ToolCall(_) | ContentPart::ToolResult(_))
+    };
+    // The API rejects reasoning that no output follows.
+    let (parts, _unfollowed) =
+        parts.split_at(parts.iter().rposition(|part| !is_reasoning(part)).map_or(0, |last| last + 1));
     parts.chunk_by(move |one, next| !is_item(one) && !is_item(next)).filter_map(move |run| match run {
         [ContentPart::ToolCall(call)] => Some(json!({"type": "function_call", "call_id": call.id, "name": call.name, "arguments": call.arguments})),
-        [ContentPart::ToolResult(result)] => Some(json!({"type": "function_call_output", "call_id": result.id, "output": output(result)})),
-        message_parts => message(role, message_parts),
+        [ContentPart::ToolResult(result)] => Some(json!({"type": "function_call_output", "call_id": result.id, "output": output(result, marks)})),
+        [ContentPart::Reasoning { text, signature }] => signature.as_ref().map(|signed| reasoning(text, signed)),
+        message_parts => message(role, message_parts, marks),
     })
 }
 
-fn message(role: ChatRole, parts: &[ContentPart]) -> Option<Value> {
-    let content = content(if role == ChatRole::Assistant { "output_text" } else { "input_text" }, parts);
+fn reasoning(text: &str, signed: &str) -> Value {
+    let (id, encrypted) = signature::split_item(signed);
+    let summary = (!text.is_empty()).then(|| json!({"type": "summary_text", "text": text}));
+    object([
+        ("type", json!("reasoning")),
+        ("id", json!(Some(id).filter(|id| !id.is_empty()))),
+        ("summary", summary.into_iter().collect()),
+        ("encrypted_content", json!(encrypted)),
+    ])
+}
+
+fn message(role: ChatRole, parts: &[ContentPart], marks: Option<CacheMarkField>) -> Option<Value> {
+    // Only input parts take a cache mark.
+    let content = if role == ChatRole::Assistant {
+        content("output_text", parts, None)
+    } else {
+        content("input_text", parts, marks)
+    };
     (!content.is_empty()).then(|| {
         object([("type", json!("message")), ("role", json!(role.as_str())), ("content", content.into())])
     })
 }
 
-fn content(kind: &str, parts: &[ContentPart]) -> Vec<Value> {
-    let one = |part: &ContentPart| match (part.as_text(), part) {
-        (Some(text), _) => Some(json!({"type": kind, "text": text})),
-        (None, ContentPart::Media(of)) => Some(media(of)),
-        (None, _thoughts) => None,
+fn content(kind: &str, parts: &[ContentPart], marks: Option<CacheMarkField>) -> Vec<Value> {
+    let one = |part: &ContentPart| {
+        let mut written = match (part.as_text(), part) {
+            (Some(text), _) => json!({"type": kind, "text": text}),
+            (None, ContentPart::Media(of)) => media(of),
+            (None, _thoughts) => return None,
+        };
+        mark(Some(&mut written), marks.filter(|_field| part.is_cached()));
+        Some(written)
     };
     parts.iter().filter_map(one).collect()
 }
 
-fn output(result: &ToolResult) -> Value {
+fn mark(part: Option<&mut Value>, field: Option<CacheMarkField>) {
+    if let Some(Value::Object(fields)) = part {
+        fields.extend(field.map(CacheMarkField::member));
+    }
+}
+
+/// For a model that takes cache marks the output is always a list, so that its form stays the same when a mark moves on.
+fn output(result: &ToolResult, marks: Option<CacheMarkField>) -> Value {
     let failed = (result.failed == Some(true)).then_some("error: ");
     match result.parts.iter().map(ContentPart::as_text).collect::<Option<Vec<_>>>() {
-        Some(texts) => format!("{}{}", failed.unwrap_or_default(), texts.join("\n")).into(),
-        None => [failed.map(ContentPart::text).as_slice(), &result.parts]
-            .into_iter()
-            .flat_map(|parts| content("input_text", parts))
-            .collect(),
+        Some(texts) if marks.is_none() || texts.is_empty() => {
+            format!("{}{}", failed.unwrap_or_default(), texts.join("\n")).into()
+        }
+        Some(_) | None => {
+            let mut parts = content("input_text", failed.map(ContentPart::text).as_slice(), None);
+            parts.extend(content("input_text", &result.parts, marks));
+            mark(parts.last_mut(), marks.filter(|_field| result.cache));
+            parts.into()
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Writes the numbered events of one stream, with the event names of each item kind.
 
+use std::io::Write as _;
+
 use base::Code;
 use serde_json::{Value, json};
 
@@ -7,10 +9,11 @@ use crate::canon::PartDelta;
 use crate::openai::error::{client_code, kind};
 use crate::openai::responses::item::{OutputItem, OutputItemKind, OutputStatus};
 use crate::openai::responses::response::merge_objects;
+use crate::openai::responses::tools::{ToolKind, custom};
 
 /// Writes numbered events. Holds the next sequence number, from 0.
 #[derive(Debug, Default)]
-pub(super) struct EventSequencer(u64);
+pub(crate) struct EventSequencer(u64);
 
 impl EventSequencer {
     pub(super) const fn has_started(&self) -> bool {
@@ -18,7 +21,7 @@ impl EventSequencer {
     }
 
     /// Writes one SSE event, repeating its type in the payload.
-    pub(super) fn event(&mut self, kind: &str, payload: Value, out: &mut Vec<u8>) {
+    pub(crate) fn event(&mut self, kind: &str, payload: Value, out: &mut Vec<u8>) {
         let payload = merge_objects(payload, json!({"type": kind, "sequence_number": self.0}));
         self.0 = self.0.saturating_add(1);
         out.extend_from_slice(format!("event: {kind}\ndata: {payload}\n\n").as_bytes());
@@ -39,16 +42,21 @@ impl EventSequencer {
         delta: &PartDelta,
         out: &mut Vec<u8>,
     ) {
-        if let PartDelta::Text(text) | PartDelta::Arguments(text) = delta {
-            if item.text.is_empty() {
-                self.part("added", index, item, out);
-            }
-            self.text("delta", index, item, json!({"delta": text}), out);
+        let text =
+            if let PartDelta::Text(text) | PartDelta::Arguments(text) = delta { text.as_str() } else { "" };
+        if item.text.is_empty() && !text.is_empty() {
+            self.part("added", index, item, out);
         }
         item.append(delta);
+        if item.tool_kind() == Some(ToolKind::Custom) {
+            let input = item.decoder.decode(&item.text);
+            self.delta(index, item, &input, out);
+        } else {
+            self.delta(index, item, text, out);
+        }
     }
 
-    /// Ends an item. A completed tool call without arguments gets an empty object.
+    /// Ends an item. A completed function call without arguments gets an empty object.
     pub(super) fn done(
         &mut self,
         index: usize,
@@ -56,19 +64,29 @@ impl EventSequencer {
         status: OutputStatus,
         out: &mut Vec<u8>,
     ) {
-        if matches!(item.kind, OutputItemKind::Call { .. })
-            && item.text.is_empty()
-            && status == OutputStatus::Completed
-        {
+        let tool = item.tool_kind();
+        if tool == Some(ToolKind::Function) && item.text.is_empty() && status == OutputStatus::Completed {
             self.write_delta(index, item, &PartDelta::Arguments("{}".to_owned()), out);
         }
-        if !item.text.is_empty() {
-            let full_text = match &item.kind {
-                OutputItemKind::Text | OutputItemKind::Reasoning => json!({"text": item.text}),
-                OutputItemKind::Refusal => json!({"refusal": item.text}),
-                OutputItemKind::Call { name, .. } => json!({"name": name, "arguments": item.text}),
-            };
-            self.text("done", index, item, full_text, out);
+        let full_text = match &item.kind {
+            _any if item.text.is_empty() => None,
+            OutputItemKind::Text => Some(json!({"text": item.text, "logprobs": []})),
+            OutputItemKind::Reasoning => Some(json!({"text": item.text})),
+            OutputItemKind::Refusal => Some(json!({"refusal": item.text})),
+            OutputItemKind::Call { tool, .. } if tool.kind == ToolKind::Custom => {
+                let input = custom::input(&item.text);
+                if !item.decoder.has_begun() {
+                    self.delta(index, item, &input, out);
+                }
+                Some(json!({"input": input}))
+            }
+            OutputItemKind::Call { tool, .. } => {
+                (tool.kind == ToolKind::Function).then(|| json!({"name": tool.name, "arguments": item.text}))
+            }
+        };
+        if let Some(full_text) = full_text {
+            let kind = format!("response.{}.done", text_event(item).0);
+            self.event(&kind, merge_objects(item_position(index, item), full_text), out);
             self.part("done", index, item, out);
         }
         item.status = status;
@@ -91,18 +109,33 @@ impl EventSequencer {
         );
     }
 
-    fn text(&mut self, step: &str, index: usize, item: &OutputItem, payload: Value, out: &mut Vec<u8>) {
-        let (name, payload) = match item.kind {
-            OutputItemKind::Text => ("output_text", merge_objects(payload, json!({"logprobs": []}))),
-            OutputItemKind::Refusal => ("refusal", payload),
-            OutputItemKind::Reasoning => ("reasoning_summary_text", payload),
-            OutputItemKind::Call { .. } => ("function_call_arguments", payload),
-        };
-        self.event(
-            &format!("response.{name}.{step}"),
-            merge_objects(item_position(index, item), payload),
+    /// Writes a delta without building a JSON tree, since nearly every event is one.
+    fn delta(&mut self, index: usize, item: &OutputItem, text: &str, out: &mut Vec<u8>) {
+        if text.is_empty() {
+            return;
+        }
+        let ((name, more), number) = (text_event(item), self.0);
+        self.0 = number.saturating_add(1);
+        // Writing to a vector does not fail.
+        drop(write!(
             out,
-        );
+            "event: response.{name}.delta\ndata: {{\"type\":\"response.{name}.delta\",\"item_id\":"
+        ));
+        drop(serde_json::to_writer(&mut *out, &item.id));
+        drop(write!(out, ",\"output_index\":{index}{more},\"sequence_number\":{number},\"delta\":"));
+        drop(serde_json::to_writer(&mut *out, text));
+        out.extend_from_slice(b"}\n\n");
+    }
+}
+
+/// The name of the events with an item's text, and the constant fields of its deltas.
+fn text_event(item: &OutputItem) -> (&'static str, &'static str) {
+    match &item.kind {
+        OutputItemKind::Text => ("output_text", r#","content_index":0,"logprobs":[]"#),
+        OutputItemKind::Refusal => ("refusal", r#","content_index":0"#),
+        OutputItemKind::Reasoning => ("reasoning_summary_text", r#","summary_index":0"#),
+        OutputItemKind::Call { tool, .. } if tool.kind == ToolKind::Custom => ("custom_tool_call_input", ""),
+        OutputItemKind::Call { .. } => ("function_call_arguments", ""),
     }
 }
 

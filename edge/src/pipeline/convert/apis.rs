@@ -1,0 +1,72 @@
+//! Chooses the API through which a call reaches a model that offers several.
+
+use std::sync::Arc;
+
+use dialect::ClientApi;
+use dialect::canon::ReasoningConfig;
+use edge_core::plan::{ModelCandidate, ResolvedRoute};
+use serde::Deserialize;
+use wire::catalog::traits::ToolsNeedResponses;
+use wire::catalog::{Dialect, Model, Operation};
+
+use super::ParsedCall;
+
+/// A chat completion, reduced to its reasoning effort.
+#[derive(Deserialize)]
+struct ChatEffort {
+    reasoning_effort: Option<String>,
+}
+
+impl ParsedCall {
+    /// The route with each model as it is called for this request.
+    pub(crate) fn with_chosen_apis(&self, offer: &Arc<ResolvedRoute>) -> Arc<ResolvedRoute> {
+        offer.replacing(|candidate| self.other_api(candidate)).map_or_else(|| Arc::clone(offer), Arc::new)
+    }
+
+    /// The model through another API than its main one, if that suits the call better: Responses where the
+    /// model takes the call's tools only there, and otherwise the client's own API.
+    pub(super) fn other_api<'a>(&self, candidate: &'a ModelCandidate) -> Option<&'a Arc<ModelCandidate>> {
+        if self.operation != Operation::Chat || candidate.other_apis.is_empty() {
+            return None;
+        }
+        let through = |dialect| candidate.other_apis.iter().find(|other| other.model.dialect == dialect);
+        let own = match self.form.api {
+            ClientApi::Openai => Dialect::Openai,
+            ClientApi::Anthropic => Dialect::Anthropic,
+            ClientApi::Gemini => Dialect::Gemini,
+            ClientApi::Responses => Dialect::Responses,
+        };
+        let responses = through(Dialect::Responses);
+        let is_chat = own == Dialect::Openai || (own != candidate.model.dialect && through(own).is_none());
+        if is_chat && self.needs_responses(&candidate.model) {
+            // A model whose main dialect is Responses stays there.
+            return responses;
+        }
+        through(own)
+    }
+
+    /// Whether `model` rejects the call's tools in a chat completion.
+    fn needs_responses(&self, model: &Model) -> bool {
+        let rule = model.profile.traits.tools_need_responses.unwrap_or(ToolsNeedResponses::Never);
+        let uses = &self.scanned.uses;
+        // The Responses API has neither several choices nor audio.
+        if rule == ToolsNeedResponses::Never || !uses.tools || uses.choices || uses.audio {
+            return false;
+        }
+        let reasons = match &self.foreign {
+            Some(foreign) => {
+                foreign.chat().and_then(|call| call.thinking).map(|set| set != ReasoningConfig::Off)
+            }
+            None => serde_json::from_slice::<ChatEffort>(&self.body)
+                .ok()
+                .and_then(|chat| chat.reasoning_effort)
+                .map(|effort| effort != "none"),
+        };
+        match rule {
+            ToolsNeedResponses::Never => false,
+            ToolsNeedResponses::WithEffort => reasons == Some(true),
+            ToolsNeedResponses::UnlessReasoningOff => reasons != Some(false),
+            ToolsNeedResponses::Always => true,
+        }
+    }
+}

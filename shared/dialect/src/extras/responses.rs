@@ -1,0 +1,83 @@
+//! Finds the priced fields of a request of the Responses API.
+
+use base::{ChargeableExtras, Tokens};
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::find::items;
+use super::{FieldLocation, PricedField, PricedFieldKind, PricedFields};
+
+/// A tool, reduced to the fields that show who runs it.
+#[derive(Deserialize)]
+struct ToolHead {
+    r#type: Option<String>,
+    execution: Option<String>,
+    environment: Option<Value>,
+}
+
+/// The fields that only the Responses API has.
+#[derive(Clone, Copy)]
+pub(crate) struct ResponsesFields<'a> {
+    pub(crate) tools: Option<&'a RawValue>,
+    pub(crate) max_tool_calls: Option<&'a RawValue>,
+    pub(crate) context_management: Option<&'a RawValue>,
+    pub(crate) prompt_cache_options: Option<&'a RawValue>,
+    /// Whether the provider adds input from its own store.
+    pub(crate) stored_input: bool,
+}
+
+impl PricedFields {
+    /// Adds the fields that only a request of the Responses API has.
+    pub(crate) fn add_responses(&mut self, fields: ResponsesFields<'_>) {
+        let parsed = |raw: Option<&RawValue>| raw.and_then(|raw| raw.get().parse::<Value>().ok());
+        let max_calls = parsed(fields.max_tool_calls).as_ref().and_then(Value::as_u64).filter(|max| *max > 0);
+        let max_calls = max_calls.map(|max| u32::try_from(max).unwrap_or(u32::MAX));
+        for (index, tool) in items(fields.tools).into_iter().enumerate() {
+            self.found.extend(hosted_tool(tool, max_calls).map(|(policy, kind)| PricedField {
+                location: FieldLocation::Tool(index),
+                policy,
+                kind,
+            }));
+        }
+        let threshold = |edit: &RawValue| {
+            Tokens(parsed(Some(edit)).and_then(|edit| edit.get("compact_threshold")?.as_u64()).unwrap_or(0))
+        };
+        self.compaction_from = items(fields.context_management).into_iter().map(threshold).min();
+        let cache = parsed(fields.prompt_cache_options);
+        self.long_cache |=
+            cache.as_ref().and_then(|cache| cache.get("ttl")?.as_str()).is_some_and(|ttl| ttl != "30m");
+        self.stored_input = fields.stored_input;
+    }
+}
+
+/// Whether the provider runs a tool. That is assumed of every unknown type.
+pub(crate) fn is_hosted_tool(tool: &RawValue) -> bool {
+    hosted_tool(tool, None).is_some()
+}
+
+/// Tools that the client runs give `None`.
+fn hosted_tool(tool: &RawValue, max_calls: Option<u32>) -> Option<(&'static str, PricedFieldKind)> {
+    let Ok(ToolHead { r#type, execution, environment }) = serde_json::from_str(tool.get()) else {
+        return Some(("hosted_tools", PricedFieldKind::UnpricedTool));
+    };
+    let is_local = environment.is_none_or(|place| place.get("type").is_some_and(|kind| kind == "local"));
+    Some(match r#type.as_deref().unwrap_or("function") {
+        "function"
+        | "custom"
+        | "namespace"
+        | "local_shell"
+        | "apply_patch"
+        | "computer"
+        | "computer_use_preview" => return None,
+        "shell" if is_local => return None,
+        "tool_search" if execution.as_deref() == Some("client") => return None,
+        "shell" | "code_interpreter" => ("code_execution", PricedFieldKind::UnpricedTool),
+        "mcp" | "tool_search" | "programmatic_tool_calling" => (
+            "hosted_tools",
+            PricedFieldKind::FreeTool(max_calls.unwrap_or(ChargeableExtras::MAX_TOOL_ROUNDS)),
+        ),
+        search if search.starts_with("web_search") => ("web_search", PricedFieldKind::Search(max_calls)),
+        _other => ("hosted_tools", PricedFieldKind::UnpricedTool),
+    })
+}

@@ -1,0 +1,148 @@
+//! Checks and cleans the `input` of a request that passes to a Responses upstream as the client's bytes.
+//!
+//! After a failover, the history holds items that the gateway wrote for another model. The upstream would reject their
+//! ids and their reasoning, so those are removed. Every other item passes byte for byte.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
+
+use super::item::{is_gateway_content, is_gateway_id};
+use crate::canon::{ConversionError, LossReport};
+use crate::extras::is_hosted_tool;
+use crate::openai::request::apply_edits;
+use crate::openai::scan::{object, span};
+
+/// Fields that refer to state at the provider, which all tenants of a provider key share.
+const STORED_STATE: [&str; 3] = ["previous_response_id", "conversation", "prompt"];
+
+/// An input item, reduced to the fields that decide whether it passes.
+#[derive(Default, Deserialize)]
+struct ItemHead<'a> {
+    #[serde(borrow)]
+    r#type: Option<Cow<'a, str>>,
+    #[serde(borrow)]
+    id: Option<Cow<'a, str>>,
+    role: Option<&'a RawValue>,
+    encrypted_content: Option<&'a RawValue>,
+    tools: Option<&'a RawValue>,
+}
+
+/// What the items of an `input` need before they pass.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct InputFacts {
+    /// Whether [`clean`] changes anything.
+    pub(crate) needs_cleaning: bool,
+    /// Whether the provider may load an item's content by its id, so that the body does not bound it.
+    pub(crate) has_stored_items: bool,
+}
+
+impl<'a> ItemHead<'a> {
+    /// A field of the wrong type leaves the head empty, and the upstream rejects the item.
+    fn of(item: &'a RawValue) -> Self {
+        serde_json::from_str(item.get()).unwrap_or_default()
+    }
+
+    fn kind(&self) -> &str {
+        let implied = if self.id.is_some() && self.role.is_none() { "item_reference" } else { "message" };
+        self.r#type.as_deref().unwrap_or(implied)
+    }
+
+    fn has_gateway_id(&self) -> bool {
+        self.id.as_deref().is_some_and(is_gateway_id)
+    }
+
+    /// The reason why the whole item is removed, if it is.
+    fn removal(&self) -> Option<&'static str> {
+        let is_foreign = |content: &RawValue| is_gateway_content(content.get().trim_start_matches('"'));
+        match self.kind() {
+            "item_reference" => Some("the item is not stored"),
+            "reasoning" if self.has_gateway_id() || self.encrypted_content.is_some_and(is_foreign) => {
+                Some("another model produced this reasoning")
+            }
+            _other => None,
+        }
+    }
+
+    /// Hosted tools are priced only in the request's `tools`.
+    fn has_hosted_tools(&self) -> bool {
+        let tools = self.tools.filter(|_tools| self.kind() != "mcp_list_tools");
+        tools.is_some_and(|tools| elements(tools).into_iter().any(is_hosted_tool))
+    }
+
+    fn is_stored(&self) -> bool {
+        match self.kind() {
+            "reasoning" | "compaction" => self.id.is_some() && self.encrypted_content.is_none(),
+            "item_reference"
+            | "web_search_call"
+            | "file_search_call"
+            | "image_generation_call"
+            | "code_interpreter_call"
+            | "mcp_call"
+            | "mcp_list_tools"
+            | "mcp_approval_response" => true,
+            _complete => false,
+        }
+    }
+}
+
+/// Refuses a request that no upstream may receive, given which of its fields are set.
+pub(crate) fn refusal(is_set: impl Fn(&str) -> bool) -> Option<ConversionError> {
+    if is_set("background") {
+        let hint = "is not supported, because the usage of such a response cannot be metered; use `stream`";
+        return Some(ConversionError::new("background", hint));
+    }
+    let name = STORED_STATE.into_iter().find(|name| is_set(name))?;
+    Some(ConversionError::new(name, "refers to stored state; send the whole conversation in `input`"))
+}
+
+pub(crate) fn inspect(input: Option<&RawValue>) -> InputFacts {
+    let mut facts = InputFacts::default();
+    for head in input.map(elements).unwrap_or_default().into_iter().map(ItemHead::of) {
+        let is_removed = head.removal().is_some();
+        facts.needs_cleaning |= is_removed || head.has_gateway_id() || head.has_hosted_tools();
+        facts.has_stored_items |= !is_removed && head.is_stored();
+    }
+    facts
+}
+
+/// Returns `body` without the items, ids and tools of its `input` that must not pass.
+pub(crate) fn clean(body: &Bytes, losses: &mut LossReport) -> Bytes {
+    let Ok([Some(input)]) = object(body, &["input"]) else { return body.clone() };
+    let mut kept = Vec::new();
+    for (index, item) in elements(input).into_iter().enumerate() {
+        let head = ItemHead::of(item);
+        if let Some(reason) = head.removal() {
+            losses.drop(format!("input[{index}]"), reason);
+        } else if head.has_gateway_id() || head.has_hosted_tools() {
+            kept.push(Cow::Owned(cleaned_item(index, item, &head, losses)));
+        } else {
+            kept.push(Cow::Borrowed(item.get()));
+        }
+    }
+    apply_edits(body, &[(span(body, input), format!("[{}]", kept.join(",")).into())])
+}
+
+fn cleaned_item(index: usize, item: &RawValue, head: &ItemHead<'_>, losses: &mut LossReport) -> String {
+    let mut fields: Map<String, Value> = serde_json::from_str(item.get()).unwrap_or_default();
+    if head.has_gateway_id() {
+        fields.shift_remove("id");
+    }
+    if let (Some(Value::Array(tools)), Some(given)) = (fields.get_mut("tools"), head.tools) {
+        let mut hosted = elements(given).into_iter().map(is_hosted_tool).enumerate();
+        tools.retain(|_tool| {
+            let Some((at, true)) = hosted.next() else { return true };
+            losses.drop(format!("input[{index}].tools[{at}]"), "hosted tools are accepted only in `tools`");
+            false
+        });
+    }
+    Value::Object(fields).to_string()
+}
+
+/// The elements of an array; any other value has none.
+fn elements(array: &RawValue) -> Vec<&RawValue> {
+    serde_json::from_str(array.get()).unwrap_or_default()
+}
