@@ -5,6 +5,7 @@ openai:
   base_url: https://api.openai.com
   # Reasoning models refuse the older name of the cap.
   request: &newer_cap {cap_field: max_completion_tokens}
+  apis: {responses: {enabled: true}}
   # Priority costs 1.67 to 2.5 times the standard rates, by model: give it in the model's price.
   default_prices: &half_for_flex {service_tiers: {flex: {times: 0.5}}}
 openai-responses: {dialect: responses, base_url: "https://api.openai.com", default_prices: *half_for_flex}
@@ -32,6 +33,11 @@ azure:
       speech: /openai/v1/audio/speech
       realtime: "/openai/v1/realtime?model={{model}}"
     cap_field: max_completion_tokens
+  apis: &azure_responses {responses: {request: {chat_path: /openai/v1/responses}}}
+azure-responses:
+  dialect: responses
+  auth: {scheme: header, name: api-key}
+  request: {chat_path: /openai/v1/responses}
 azure-deployments:
   auth: {scheme: header, name: api-key}
   request:
@@ -45,6 +51,7 @@ azure-deployments:
       translations: "/openai/deployments/{{model}}/audio/translations?api-version=2025-04-01-preview"
       speech: "/openai/deployments/{{model}}/audio/speech?api-version=2025-04-01-preview"
     cap_field: max_completion_tokens
+  apis: *azure_responses
 
 # Give base_url: https://bedrock-runtime.REGION.amazonaws.com, and auth: {region: REGION}.
 bedrock:
