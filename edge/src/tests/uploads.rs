@@ -48,6 +48,22 @@ async fn a_recording_is_converted_and_without_usage_charged_by_its_length() {
 }
 
 #[tokio::test]
+async fn samples_beyond_the_data_size_are_refused_and_chunks_after_it_are_not() {
+    let stage = TwoEdgeSetup::start(&format!("{HEARS}, schema: {{wav: {{sample: u8}}}}")).await;
+    let form = |samples: usize, trailer: &[u8]| {
+        stage.form(PATH, &[("model", b"m"), (FILE, &[&wav(&vec![7; samples]), trailer].concat())])
+    };
+    for (samples, trailer) in [(32, &[0; 32][..]), (300_000, &[7; 4]), (32, b"LIST\xff\0\0\0ab")] {
+        let refused = stage.ask(form(samples, trailer)).await;
+        assert_eq!(refused.error().1, "invalid_audio_format", "{trailer:?}");
+        assert!(refused.text().contains("ffmpeg"));
+    }
+    for trailer in [&b"LIST\x03\0\0\0abc\0id3 \0\0\0\0"[..], b"TAGtitle"] {
+        assert_eq!(stage.exchange(form(300_000, trailer), "text/plain", "hi").await.0.status, 200);
+    }
+}
+
+#[tokio::test]
 async fn a_compressed_recording_without_usage_is_charged_the_longest_that_it_can_be() {
     let stage = TwoEdgeSetup::start(HEARS).await;
     let request = stage.form(PATH, &[("model", b"m"), ("prompt", b"a"), (FILE, &[1; 9_000])]);

@@ -5,6 +5,7 @@
 
 mod inline;
 mod samples;
+mod trailer;
 
 use std::fmt;
 use std::ops::Range;
@@ -13,6 +14,7 @@ use bytes::{Buf as _, BufMut as _};
 use wire::catalog::schema::{SampleFormat, WavSpec};
 
 pub use inline::convert_inline_audio;
+pub use trailer::{check_trailer, trailer_range};
 
 /// The samples must start within this many bytes of the start of the file.
 pub const MAX_HEADER_BYTES: usize = 256 * 1024;

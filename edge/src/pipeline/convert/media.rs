@@ -27,6 +27,8 @@ pub(super) struct UploadedFiles {
     form: MultipartForm,
     /// The first bytes and the total size of the audio file.
     recording: Option<(Bytes, u64)>,
+    /// The same of what follows the samples of a WAV file.
+    trailer: (Bytes, u64),
 }
 
 impl UploadedFiles {
@@ -39,13 +41,21 @@ impl UploadedFiles {
                 .iter()
                 .find(|part| part.text.is_none())
                 .ok_or_else(|| ConversionError::new("image", "is missing; send it as a file"))?;
-            return Ok(Self { form, recording: None });
+            return Ok(Self { form, recording: None, trailer: Default::default() });
         }
         let file = form.file(AUDIO_FIELD)?;
         let (head, size) =
             (form.stored.read_prefix(file.range.clone(), wav::MAX_HEADER_BYTES).await?, file.size());
-
-        Ok(Self { form, recording: Some((head, size)) })
+        let start = file.range.start + wav::trailer_range(&head, size).start;
+        let trailer = if start < file.range.end {
+            (
+                form.stored.read_prefix(start..file.range.end, wav::MAX_HEADER_BYTES).await?,
+                file.range.end - start,
+            )
+        } else {
+            Default::default()
+        };
+        Ok(Self { form, recording: Some((head, size)), trailer })
     }
 
     pub(super) fn len(&self) -> usize {
@@ -112,7 +122,10 @@ impl UploadedFiles {
     fn content(&self, part: &FormPart, model: &Model) -> Result<Payload, ParseError> {
         let conversion = match (part.head.name.as_str(), &self.recording) {
             ("model", _) => return Ok(text(model.upstream_name())),
-            (AUDIO_FIELD, Some((head, size))) => wav::plan_conversion(head, *size, model.schema.wav)?,
+            (AUDIO_FIELD, Some((head, size))) => {
+                wav::check_trailer(&self.trailer.0, self.trailer.1, model.schema.wav)?;
+                wav::plan_conversion(head, *size, model.schema.wav)?
+            }
             _other => None,
         };
         let Some(conversion) = conversion else { return Ok(self.form.stored.payload(part.range.clone())) };

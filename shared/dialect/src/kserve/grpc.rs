@@ -164,10 +164,30 @@ impl InferHeader {
 
 fn tensor(given: proto::ProtoTensor, raw: Option<&Bytes>) -> Result<InferTensor, String> {
     let datatype = datatype(&given.datatype)?;
+    if raw.is_some() && given.contents.as_ref().is_some_and(|typed| prost::Message::encoded_len(typed) > 0) {
+        return Err("has both typed and raw contents; send one of them".to_owned());
+    }
     let data = raw
         .cloned()
         .or_else(|| elements::from_contents(datatype, &given.contents.unwrap_or_default()).map(Bytes::from));
     let data = data.ok_or("has contents that its datatype cannot hold; send them raw")?;
     InferTensor { name: given.name, datatype, shape: given.shape, parameters: given.parameters, data }
         .validate()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tensor_with_typed_and_raw_contents_is_refused() {
+        let read = |fp32s| {
+            let contents = Some(proto::TensorContents { fp32s, ..proto::TensorContents::default() });
+            let (name, datatype) = ("x".to_owned(), "FP32".to_owned());
+            let given = proto::ProtoTensor { name, datatype, shape: vec![1], contents, ..Default::default() };
+            tensor(given, Some(&Bytes::from_static(&[0; 4]))).map(|tensor| tensor.data.len())
+        };
+        assert_eq!(read(Vec::new()), Ok(4));
+        assert!(read(vec![1.0]).unwrap_err().contains("both typed and raw"));
+    }
 }

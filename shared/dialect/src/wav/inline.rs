@@ -7,7 +7,7 @@ use bytes::Bytes;
 use memchr::{memchr, memmem};
 use wire::catalog::schema::WavSpec;
 
-use super::{BadAudioError, is_wav, plan_conversion};
+use super::{BadAudioError, check_trailer, is_wav, plan_conversion, trailer_range};
 
 /// The start of a JSON string whose base64 content begins with `RIFF`.
 const BASE64_RIFF_PREFIX: &[u8] = b"\"UklGR";
@@ -28,6 +28,9 @@ pub fn convert_inline_audio(
     for start in memmem::find_iter(json, BASE64_RIFF_PREFIX) {
         let Some((end, file)) = decode_wav_string(json, start) else { continue };
         found += 1;
+        let trailer = usize::try_from(trailer_range(&file, file.len() as u64).start).ok();
+        let trailer = trailer.and_then(|start| file.get(start..)).unwrap_or_default();
+        check_trailer(trailer, trailer.len() as u64, wanted)?;
         let Some(conversion) = plan_conversion(&file, file.len() as u64, wanted)? else { continue };
         remaining = remaining.checked_sub(conversion.data_len()).ok_or_else(|| BadAudioError {
             problem: "is too long to be converted within a conversation".to_owned(),
