@@ -31,7 +31,7 @@ async fn b126_binary_tensors_reach_a_server_of_json_and_wrong_lengths_reach_none
         (told.json(), sent.uri().path(), sent.headers().get(rest::JSON_LENGTH_HEADER)),
         (words("a"), "/v2/models/up/versions/2/infer", None)
     );
-    assert_eq!(sent.body(), r#"{"inputs":[{"datatype":"INT32","name":"x","shape":[2],"data":[1,2]}]}"#);
+    assert_eq!(sent.body(), r#"{"inputs":[{"name":"x","datatype":"INT32","shape":[2],"data":[1,2]}]}"#);
     assert_eq!(stage.receipt(1).await.cost.0, 1_000);
     for bad in [
         stage.post(INFER, BINARY),

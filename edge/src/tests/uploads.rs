@@ -38,7 +38,7 @@ async fn a_recording_is_converted_and_without_usage_charged_by_its_length() {
     let (told, sent) = stage.exchange(request, "text/plain", "hi").await;
     assert!(
         told.headers["content-type"] == EVENTS
-            && told.text().ends_with("\"type\":\"transcript.text.done\"}\n\n"),
+            && told.text().ends_with("\"type\":\"transcript.text.done\",\"text\":\"hi\"}\n\n"),
         "{told:?}"
     );
     assert!(find(sent.body(), &[0, 128, 0, 0, 0, 64].repeat(100_000)).is_some());

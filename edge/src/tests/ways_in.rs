@@ -105,8 +105,10 @@ async fn a_compressed_body_that_is_too_large_damaged_or_unknown_is_refused() {
 
 #[tokio::test]
 async fn a_compressed_upload_at_a_deployment_path_needs_no_model_field() {
-    let stage =
-        TwoEdgeSetup::start("upstream_model: theirs, operations: [image_edits], price: {image: 0.01}").await;
+    let stage = TwoEdgeSetup::start(
+        "upstream_model: theirs, operations: [image_edits], price: {input: 0, image: 0.01}",
+    )
+    .await;
     let form = stage
         .form("/openai/deployments/m/images/edits", &[("image; filename=a.png", b"png"), ("prompt", b"p")]);
     let (head, body) = form.into_parts();
