@@ -5,7 +5,7 @@
 
 mod count;
 mod error;
-mod escape;
+pub(crate) mod escape;
 mod limits;
 mod models;
 mod output_text;

@@ -9,7 +9,7 @@ use crate::canon::{ChatCall, ChatEvent, ChatResponse, ConversionError, LossRepor
 use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
 use crate::gemini::ResponseFraming;
 use crate::openai::responses;
-use crate::{UpstreamApi, UpstreamStreamReader, anthropic, gemini, openai};
+use crate::{UpstreamApi, UpstreamStreamReader, anthropic, gemini, history, openai};
 
 /// An API that clients use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -94,12 +94,14 @@ impl ClientApi {
         body: &[u8],
         losses: &mut LossReport,
     ) -> Result<ChatCall, ConversionError> {
-        match self {
+        let mut call = match self {
             Self::Openai => openai::chat::read_call(body, losses),
             Self::Anthropic => anthropic::read_call(body, losses),
             Self::Gemini => gemini::read_call(url_params.model, url_params.stream, body, losses),
             Self::Responses => responses::read_call(body, losses),
-        }
+        }?;
+        history::restore(&mut call, self, losses);
+        Ok(call)
     }
 
     /// Parses a token count request. OpenAI's API has no such request, so the body is parsed as a chat call.
@@ -218,6 +220,7 @@ pub struct StreamTranslator {
     splitter: SseSplitter,
     reader: UpstreamStreamReader,
     writer: ClientStreamWriter,
+    tagger: Option<history::ResponseTagger>,
     events: Vec<ChatEvent>,
     broken: bool,
 }
@@ -251,7 +254,13 @@ impl StreamTranslator {
             }
         };
         let (splitter, reader) = (SseSplitter::new(max_event), UpstreamStreamReader::new(target));
-        Self { splitter, reader, writer, events: Vec::new(), broken: false }
+        Self { splitter, reader, writer, tagger: None, events: Vec::new(), broken: false }
+    }
+
+    /// Passes the events through `tagger`.
+    #[must_use]
+    pub fn with_tagger(self, tagger: history::ResponseTagger) -> Self {
+        Self { tagger: Some(tagger), ..self }
     }
 
     /// Consumes the next upstream bytes and returns zero or more complete client events.
@@ -312,15 +321,19 @@ impl StreamTranslator {
 
     fn drain_output(&mut self) -> Result<Bytes, TranslationError> {
         let mut out = Vec::new();
+        let mut write = |event: &ChatEvent| match &mut self.writer {
+            ClientStreamWriter::Openai(writer) => writer.write(event, &mut out),
+            ClientStreamWriter::Anthropic(writer) => writer.write(event, &mut out),
+            ClientStreamWriter::Gemini(writer) => writer.write(event, &mut out),
+            ClientStreamWriter::Responses(writer) => {
+                writer.write(event, &mut out);
+                self.broken |= writer.is_full();
+            }
+        };
         for event in self.events.drain(..) {
-            match &mut self.writer {
-                ClientStreamWriter::Openai(writer) => writer.write(&event, &mut out),
-                ClientStreamWriter::Anthropic(writer) => writer.write(&event, &mut out),
-                ClientStreamWriter::Gemini(writer) => writer.write(&event, &mut out),
-                ClientStreamWriter::Responses(writer) => {
-                    writer.write(&event, &mut out);
-                    self.broken |= writer.is_full();
-                }
+            match &mut self.tagger {
+                Some(tagger) => tagger.tag_event(event, &mut write),
+                None => write(&event),
             }
         }
         if self.broken { Err(TranslationError { partial_output: out.into() }) } else { Ok(out.into()) }

@@ -28,7 +28,7 @@ pub use call::{
     ToolChoice, ToolDefinition,
 };
 pub use conversation::{CacheMarkField, ChatExtensions, ConversationOptions};
-pub(crate) use conversation::{put_conversation_last, take_cache_mark};
+pub(crate) use conversation::{ONE_HOUR_NOT_SENT, put_conversation_last, take_cache_mark};
 pub use embed::{EmbedInput, EmbeddingsCall, EmbeddingsResponse};
 pub use event::{ChatEvent, PartDelta, PartStart};
 pub(crate) use event_builder::EventBuilder;

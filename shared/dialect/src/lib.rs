@@ -15,6 +15,7 @@ pub mod estimated;
 mod extras;
 pub mod framing;
 pub mod gemini;
+pub mod history;
 pub mod kserve;
 mod listed_model;
 mod mapped;

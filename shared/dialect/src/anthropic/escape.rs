@@ -12,7 +12,7 @@ const ESCAPE_PREFIX: &str = "esc-";
 const TOOL_SIGNATURE_PREFIX: &str = "of-call:";
 
 /// Escapes an id to the characters that this API accepts: letters, digits, `_` and `-`.
-pub(super) fn id(id: &str) -> Cow<'_, str> {
+pub(crate) fn id(id: &str) -> Cow<'_, str> {
     let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     if !id.is_empty()
         && !id.starts_with(ESCAPE_PREFIX)
@@ -38,7 +38,7 @@ pub(super) fn wrap_tool_signature(signature: &str) -> String {
 }
 
 /// Extracts the tool call signature that a thinking block carries.
-pub(super) fn unwrap_tool_signature(signature: &str) -> Option<&str> {
+pub(crate) fn unwrap_tool_signature(signature: &str) -> Option<&str> {
     signature.strip_prefix(TOOL_SIGNATURE_PREFIX)
 }
 

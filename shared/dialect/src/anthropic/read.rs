@@ -6,7 +6,7 @@ mod turn;
 
 use serde_json::Value;
 
-use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader, take_cache_mark};
+use crate::canon::{ChatCall, ContentPart, ConversionError, LossReport, ObjectReader, take_cache_mark};
 use crate::openai::scan;
 
 /// Fields that change the meaning of the call and that no other API can serve.
@@ -64,6 +64,7 @@ fn read(
     call.model = body.require_string("model")?;
     if let Some(system) = body.take("system") {
         call.system = block::texts(&body.path("system"), system, losses)?;
+        remove_billing_line(&mut call.system, losses);
     }
     call.turns = turn::turns(body.items("messages")?, losses)?;
     if take_cache_mark(&mut body, losses)? {
@@ -75,4 +76,17 @@ fn read(
     options::read_metadata(&mut body, &mut call, losses)?;
     body.finish(losses);
     Ok(call)
+}
+
+/// Removes the line in which Claude Code identifies itself to Anthropic. It is no instruction, and can change with every
+/// call, which would defeat the prompt cache.
+fn remove_billing_line(system: &mut Vec<ContentPart>, losses: &mut LossReport) {
+    let Some(ContentPart::Text { text, .. }) = system.first_mut() else { return };
+    if text.starts_with("x-anthropic-billing-header:") {
+        text.replace_range(..text.find('\n').map_or(text.len(), |end| end + 1), "");
+        if text.trim().is_empty() {
+            system.remove(0);
+        }
+        losses.drop("system[0]", "the billing line is only for Anthropic");
+    }
 }

@@ -57,6 +57,11 @@ impl ContentPart {
         }
     }
 
+    /// Whether the part is reasoning, readable or encrypted.
+    pub(crate) const fn is_reasoning(&self) -> bool {
+        matches!(self, Self::Reasoning { .. } | Self::EncryptedReasoning { .. })
+    }
+
     /// Returns the part's own cache mark, if it can have one.
     pub(crate) const fn cache_mark(&mut self) -> Option<&mut bool> {
         match self {

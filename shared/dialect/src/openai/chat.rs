@@ -7,7 +7,7 @@ mod finish;
 mod images;
 pub(super) mod read;
 mod reader;
-mod reasoning;
+pub(crate) mod reasoning;
 mod response;
 mod support;
 mod write;

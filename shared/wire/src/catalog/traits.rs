@@ -136,6 +136,12 @@ model_traits! {
     cache_marks: u32,
     /// Whether cache marks are added to requests that have none.
     auto_cache: bool,
+    /// Whether the model takes `prompt_cache_key`.
+    cache_key: bool,
+    /// Whether cache marks are sent as OpenAI's `prompt_cache_breakpoint`.
+    cache_breakpoints: bool,
+    /// Whether the id of a tool call carries the model's signed reasoning to chat completions clients.
+    reasoning_in_tool_ids: bool,
 }
 
 impl ModelTraits {

@@ -8,6 +8,7 @@ use crate::canon::{
     ArrayItems, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader,
     ToolCall, ToolResult, take_cache_mark, with_paths,
 };
+use crate::history::flatten;
 
 const PROVIDER_ONLY_BLOCK: &str = "is a provider-specific block; remove it or use that provider's model";
 
@@ -55,9 +56,11 @@ pub(super) fn instructions(
     Ok(parts)
 }
 
-/// Reads one block whose `type` was already taken; `None` if it is empty.
+/// Reads one block whose `type` was already taken; `None` if it is empty. A provider-specific block becomes text. One
+/// without text is dropped, unless it `is_question`: part of the message that the model is to answer.
 pub(super) fn part(
     kind: &str,
+    is_question: bool,
     mut item: ObjectReader,
     losses: &mut LossReport,
 ) -> Result<Option<ContentPart>, ConversionError> {
@@ -69,7 +72,14 @@ pub(super) fn part(
         "tool_result" => Some(ContentPart::ToolResult(tool_result(&mut item, losses)?)),
         "thinking" => Some(read_reasoning(&mut item)?),
         "redacted_thinking" => Some(ContentPart::EncryptedReasoning { data: item.require_string("data")? }),
-        _other => return Err(ConversionError::new(item.path("type"), PROVIDER_ONLY_BLOCK)),
+        _other => {
+            let place = item.path("type");
+            let text = flatten::to_text(kind, &item.into_remaining(), "messages[].content[].type", losses);
+            return match text {
+                None if is_question => Err(ConversionError::new(place, PROVIDER_ONLY_BLOCK)),
+                text => Ok(text),
+            };
+        }
     };
     item.finish(losses);
     Ok(part)
@@ -89,9 +99,6 @@ fn read_reasoning(item: &mut ObjectReader) -> Result<ContentPart, ConversionErro
 
 fn tool_call(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolCall, ConversionError> {
     let input = item.take("input").unwrap_or_else(|| json!({}));
-    if !input.is_object() {
-        return Err(ConversionError::new(item.path("input"), "must be an object"));
-    }
     let id = item.require_string("id")?;
     if id.is_empty() {
         return Err(ConversionError::new(
@@ -101,7 +108,7 @@ fn tool_call(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolCal
     }
     if item.take("caller").is_some_and(|caller| caller.get("type").and_then(Value::as_str) != Some("direct"))
     {
-        return Err(ConversionError::new(item.path("caller"), PROVIDER_ONLY_BLOCK));
+        losses.drop_opaque("messages[].content[].caller", "the call is sent as the model's own");
     }
     Ok(ToolCall {
         id,
@@ -117,10 +124,11 @@ fn tool_result(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolR
     if let Some(content) = item.take("content") {
         for (path, inner) in items(&item.path("content"), content)? {
             let mut inner = ObjectReader::new(path, inner)?;
-            match inner.require_string("type")?.as_str() {
-                kind @ ("text" | "image" | "document") => parts.extend(part(kind, inner, losses)?),
-                _other => return Err(ConversionError::new(inner.path("type"), PROVIDER_ONLY_BLOCK)),
+            let kind = inner.require_string("type")?;
+            if matches!(kind.as_str(), "tool_use" | "tool_result" | "thinking" | "redacted_thinking") {
+                return Err(ConversionError::new(inner.path("type"), "is not allowed in a tool result"));
             }
+            parts.extend(part(&kind, false, inner, losses)?);
         }
     }
     Ok(ToolResult {

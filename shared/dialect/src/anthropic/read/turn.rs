@@ -11,7 +11,7 @@ use crate::canon::{
     fill_tool_result_names,
 };
 
-/// Reads all turns in order. Empty text blocks are skipped, as is an empty final assistant message.
+/// Reads all turns in order. Empty text blocks are skipped, as are empty messages other than a final one of the user.
 pub(super) fn turns(messages: ArrayItems, losses: &mut LossReport) -> Result<Vec<ChatTurn>, ConversionError> {
     let last = messages.len().saturating_sub(1);
     let mut turns = Vec::new();
@@ -20,9 +20,12 @@ pub(super) fn turns(messages: ArrayItems, losses: &mut LossReport) -> Result<Vec
         let mut message = ObjectReader::new(path, message)?;
         let role = role(&mut message)?;
         let content = message.require("content")?;
-        read_content(role, &message.path("content"), content, &mut turns, losses)?;
-        if turns.len() == before && (role != ChatRole::Assistant || index < last) {
+        let is_question = index == last && role != ChatRole::Assistant;
+        read_content(role, is_question, &message.path("content"), content, &mut turns, losses)?;
+        if turns.len() == before && is_question {
             return Err(ConversionError::new(message.path("content"), "is empty; remove the message"));
+        } else if turns.len() == before && index < last {
+            losses.drop("messages[]", "an empty message is left out");
         }
         message.finish(losses);
     }
@@ -47,6 +50,7 @@ fn role(message: &mut ObjectReader) -> Result<ChatRole, ConversionError> {
 /// Reads a message's content. A system block inside it becomes a separate turn.
 fn read_content(
     role: ChatRole,
+    is_question: bool,
     path: &str,
     content: Value,
     turns: &mut Vec<ChatTurn>,
@@ -60,7 +64,7 @@ fn read_content(
             add(role, mem::take(&mut parts), turns);
             add(ChatRole::System, block::instructions(item, losses)?, turns);
         } else {
-            parts.extend(block::part(&kind, item, losses)?);
+            parts.extend(block::part(&kind, is_question, item, losses)?);
         }
     }
     add(role, parts, turns);

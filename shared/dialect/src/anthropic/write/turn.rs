@@ -54,7 +54,10 @@ impl AnthropicBodyBuilder<'_> {
                 "contains only system messages; add a user message",
             ));
         }
-        let messages = messages.into_iter().map(message).collect::<Result<Vec<_>, _>>()?;
+        // A message must keep its form when the mark moves on to a later one.
+        let has_marks = turns.iter().flat_map(|turn| &turn.parts).any(ContentPart::is_cached);
+        let messages =
+            messages.into_iter().map(|one| message(one, has_marks)).collect::<Result<Vec<_>, _>>()?;
         self.put("messages", messages);
         Ok(())
     }
@@ -74,12 +77,13 @@ fn extend_cache_lifetime(list: &mut Value) {
     }
 }
 
-fn message(message: AnthropicMessage) -> Result<Value, ConversionError> {
+fn message(message: AnthropicMessage, always_array: bool) -> Result<Value, ConversionError> {
     let AnthropicMessage { role, blocks } = message;
     if blocks.is_empty() {
         let hint = "contains a blank user message, which this model's API rejects; remove it";
         return Err(ConversionError::new("messages", hint));
     }
+    let content = |blocks: Vec<Value>| if always_array { blocks.into() } else { content(blocks) };
     Ok(match role {
         ChatRole::Assistant => json!({"role": "assistant", "content": content(blocks)}),
         ChatRole::User | ChatRole::System => {

@@ -9,6 +9,7 @@ use crate::canon::{
     ToolResult,
 };
 use crate::gemini::{chunk, media, names};
+use crate::history::flatten;
 
 /// Part types of Google's server tools.
 const SERVER_TOOL_PARTS: [&str; 4] = ["executableCode", "codeExecutionResult", "toolCall", "toolResponse"];
@@ -52,9 +53,13 @@ pub(super) fn turns(
     }
     let mut calls = ToolCallIndex::default();
     for (number, content) in contents.into_iter().enumerate() {
-        let turn = turn(number, content, &mut calls, losses)?;
-        if !turn.parts.is_empty() {
-            call.turns.push(turn);
+        let continues = call.turns.last().is_some_and(|turn| turn.role == ChatRole::Assistant);
+        let turn = turn(number, continues, content, &mut calls, losses)?;
+        match call.turns.last_mut() {
+            _any if turn.parts.is_empty() => {}
+            // Some clients keep each chunk of a streamed turn as a content of its own.
+            Some(last) if continues && turn.role == ChatRole::Assistant => last.parts.extend(turn.parts),
+            Some(_) | None => call.turns.push(turn),
         }
     }
     if call.turns.is_empty() {
@@ -63,8 +68,10 @@ pub(super) fn turns(
     Ok(())
 }
 
+/// Reads one content. `follows_model` is whether the model wrote the one before it.
 fn turn(
     number: usize,
+    follows_model: bool,
     mut content: ObjectReader,
     calls: &mut ToolCallIndex,
     losses: &mut LossReport,
@@ -74,11 +81,17 @@ fn turn(
         Some("model") => ChatRole::Assistant,
         Some(_other) => return Err(ConversionError::new(content.path("role"), "must be user or model")),
     };
+    if role == ChatRole::Assistant && !follows_model {
+        // A later result does not answer a call that was left without one.
+        calls.by_name.clear();
+    }
     let mut parts = Vec::new();
     for (index, mut part) in names::objects(&mut content, "parts")?.into_iter().enumerate() {
         if let Some(name) = SERVER_TOOL_PARTS.into_iter().find(|name| part.has(name)) {
-            let hint = "belongs to a provider-specific tool; remove it";
-            return Err(ConversionError::new(part.path(name), hint));
+            if let Some(Value::Object(block)) = part.take(name) {
+                parts.extend(flatten::to_text(name, &block, &format!("contents[].parts[].{name}"), losses));
+            }
+            continue;
         }
         match role {
             ChatRole::Assistant => {
@@ -179,12 +192,7 @@ impl ToolCallIndex {
         losses: &mut LossReport,
     ) -> Result<ToolResult, ConversionError> {
         let (id, name) = (response.string("id")?, response.require_string("name")?);
-        let Some(id) = self.match_result(id.as_deref(), &name) else {
-            return Err(ConversionError::new(
-                response.own_path(),
-                "matches no earlier function call; include the call",
-            ));
-        };
+        let id = self.match_result(id.as_deref(), &name).unwrap_or_else(|| "unmatched".to_owned());
         let (text, failed) = match response.object("response")? {
             Some(object) => read_tool_output(object.into_remaining().into_iter().collect()),
             None => (String::new(), None),

@@ -6,19 +6,12 @@ pub(crate) mod options;
 
 use serde_json::Value;
 
-use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader};
+use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader, take_cache_mark};
 use crate::openai::{BadRequestError, scan};
 
 /// Fields that affect how the response is produced but not its content, so other APIs can do without them.
-const DROPPED_FIELDS: [&str; 7] = [
-    "store",
-    "prediction",
-    "prompt_cache_key",
-    "prompt_cache_retention",
-    "safety_identifier",
-    "verbosity",
-    "stream_options",
-];
+const DROPPED_FIELDS: [&str; 6] =
+    ["store", "prediction", "prompt_cache_retention", "safety_identifier", "verbosity", "stream_options"];
 
 /// Fields that cannot be dropped without changing the meaning of the call.
 const REJECTED_FIELDS: [(&str, &str); 4] = [
@@ -43,11 +36,18 @@ pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, Conve
     let mut call = ChatCall { model: body.require_string("model")?, ..ChatCall::default() };
     call.stream = body.flag("stream")?.unwrap_or(false);
     message::messages(body.items("messages")?, &mut call, losses)?;
+    if take_cache_mark(&mut body, losses)? {
+        message::mark_last_part(&mut call);
+    }
     options::tools(&mut body, &mut call, losses)?;
     options::limits(&mut body, &mut call)?;
     options::sampling(&mut body, &mut call)?;
     options::output(&mut body, &mut call, losses)?;
     options::read_metadata(&mut body, &mut call)?;
+    call.conversation.cache_key = body.string("prompt_cache_key")?;
+    if call.conversation.cache_key.is_some() {
+        losses.drop("prompt_cache_key", "does not affect the response");
+    }
     for name in DROPPED_FIELDS {
         if body.take(name).is_some_and(|value| value != Value::Bool(false)) && name != "stream_options" {
             losses.drop(name, "does not affect the response");

@@ -7,7 +7,7 @@ use crate::canon::{ContentPart, ConversionError, ObjectReader};
 
 /// Reads a message's reasoning from the details if there are any, or else from the plain text. Fragments that a client
 /// collected from a stream are joined.
-pub(super) fn read_reasoning(message: &mut ObjectReader) -> Result<Vec<ContentPart>, ConversionError> {
+pub(crate) fn read_reasoning(message: &mut ObjectReader) -> Result<Vec<ContentPart>, ConversionError> {
     let (mut parts, mut open) = (Vec::new(), None);
     for (index, fragment) in read_fragments(message)? {
         let continues = std::mem::replace(&mut open, index) == index && index.is_some();
@@ -26,7 +26,7 @@ pub(super) fn read_reasoning(message: &mut ObjectReader) -> Result<Vec<ContentPa
 }
 
 /// Reads the reasoning of a message or delta, each fragment with the index of its part if it has one.
-pub(super) fn read_fragments(
+pub(crate) fn read_fragments(
     message: &mut ObjectReader,
 ) -> Result<Vec<(Option<u64>, ContentPart)>, ConversionError> {
     let plain = [message.string("reasoning_content")?, message.string("reasoning")?].into_iter().flatten();
@@ -60,7 +60,7 @@ fn detail(item: &mut ObjectReader) -> Result<Option<ContentPart>, ConversionErro
 }
 
 /// Adds reasoning to a message or delta. `index` is its position among the message's reasoning parts.
-pub(super) fn add_reasoning(
+pub(crate) fn add_reasoning(
     into: &mut Map<String, Value>,
     index: usize,
     text: &str,
@@ -80,7 +80,7 @@ pub(super) fn add_reasoning(
 }
 
 /// Appends to a message's `reasoning_content`.
-pub(super) fn add_plain(into: &mut Map<String, Value>, text: &str) {
+pub(crate) fn add_plain(into: &mut Map<String, Value>, text: &str) {
     if !text.is_empty()
         && let Value::String(combined) = into.entry("reasoning_content").or_insert_with(|| "".into())
     {
@@ -89,7 +89,7 @@ pub(super) fn add_plain(into: &mut Map<String, Value>, text: &str) {
 }
 
 /// Adds reasoning that only its provider can read.
-pub(super) fn add_encrypted(into: &mut Map<String, Value>, index: usize, data: &str) {
+pub(crate) fn add_encrypted(into: &mut Map<String, Value>, index: usize, data: &str) {
     add_detail(into, json!({"type": "reasoning.encrypted", "index": index, "data": data}));
 }
 
@@ -101,13 +101,13 @@ fn add_detail(into: &mut Map<String, Value>, detail: Value) {
 
 /// Takes a tool call's signature from `extra_content.google.thought_signature`, where Google's OpenAI-compatible
 /// endpoint puts it (Gemini API, "Thought signatures", OpenAI compatibility).
-pub(super) fn take_signature(call: &mut ObjectReader) -> Option<String> {
+pub(crate) fn take_signature(call: &mut ObjectReader) -> Option<String> {
     let extra = call.take("extra_content")?;
     Some(extra.get("google")?.get("thought_signature")?.as_str()?.to_owned())
 }
 
 /// Adds a tool call's signature.
-pub(super) fn add_signature(call: &mut Value, signature: Option<&str>) {
+pub(crate) fn add_signature(call: &mut Value, signature: Option<&str>) {
     if let (Some(call), Some(signature)) = (call.as_object_mut(), signature) {
         let extra = json!({"google": {"thought_signature": signature}});
         call.insert("extra_content".to_owned(), extra);

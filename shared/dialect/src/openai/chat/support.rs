@@ -74,6 +74,7 @@ pub const fn field_path(feature: ApiFeature) -> &'static str {
         ApiFeature::Audio => "messages[].content[].input_audio",
         ApiFeature::FileBytes => "messages[].content[].file.file_data",
         ApiFeature::StoredMedia => "messages[].content[].file.file_id",
+        ApiFeature::CacheMark => "cache_control",
         ApiFeature::Tools => "tools",
         ApiFeature::ToolStrict => "tools[].function.strict",
         ApiFeature::ToolChoiceNone
@@ -105,7 +106,6 @@ pub const fn field_path(feature: ApiFeature) -> &'static str {
         ApiFeature::Video
         | ApiFeature::FileUrl
         | ApiFeature::FileText
-        | ApiFeature::CacheMark
         | ApiFeature::ToolFailed
         | ApiFeature::ThinkingAdaptive
         | ApiFeature::ThinkingBudget => "",

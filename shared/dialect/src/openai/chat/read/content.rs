@@ -4,22 +4,27 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use crate::canon::{ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader};
+use crate::canon::{
+    ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader, take_cache_mark,
+};
+use crate::history::flatten;
 
 /// Reads content that may include media.
 pub(super) fn read_parts(
     message: &mut ObjectReader,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
-    content(message, losses, read_part)
+    content(message, false, losses, read_part)
 }
 
-/// Reads text-only content. Blank text is skipped because other APIs reject it.
+/// Reads text-only content. Blank text is skipped because other APIs reject it. An earlier answer may also hold parts
+/// of other APIs, which some frameworks keep.
 pub(super) fn texts(
     message: &mut ObjectReader,
+    is_answer: bool,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
-    let parts = content(message, losses, |part, kind| match kind {
+    let parts = content(message, is_answer, losses, |part, kind| match kind {
         "text" | "refusal" => read_part(part, kind),
         other => Err(unknown_type(part, other)),
     })?;
@@ -31,6 +36,7 @@ type PartReader = fn(&mut ObjectReader, &str) -> Result<ContentPart, ConversionE
 
 fn content(
     message: &mut ObjectReader,
+    is_answer: bool,
     losses: &mut LossReport,
     read_part: PartReader,
 ) -> Result<Vec<ContentPart>, ConversionError> {
@@ -43,14 +49,28 @@ fn content(
             let read = |(index, item)| {
                 let mut part = ObjectReader::new(format!("{place}[{index}]"), item)?;
                 let kind = part.require_string("type")?;
-                let read = read_part(&mut part, &kind)?;
+                if is_answer && !matches!(kind.as_str(), "text" | "refusal") {
+                    return Ok(foreign_part(&kind, part, losses));
+                }
+                let mut read = read_part(&mut part, &kind)?;
+                if let Some(mark) = read.cache_mark() {
+                    *mark = take_cache_mark(&mut part, losses)?;
+                }
                 part.finish(losses);
-                Ok(read)
+                Ok(Some(read))
             };
-            items.into_iter().enumerate().map(read).collect()
+            items.into_iter().enumerate().map(read).filter_map(Result::transpose).collect()
         }
         Some(_other) => Err(ConversionError::new(place, "must be a string or a list of parts")),
     }
+}
+
+/// Reads a part of another API in an earlier answer as text. Reasoning is dropped, and so are copies of the tool calls.
+fn foreign_part(kind: &str, part: ObjectReader, losses: &mut LossReport) -> Option<ContentPart> {
+    let is_dropped =
+        matches!(kind, "thinking" | "redacted_thinking" | "reasoning" | "tool_use" | "function_call");
+    let fields = if is_dropped { serde_json::Map::new() } else { part.into_remaining() };
+    flatten::to_text(kind, &fields, "messages[].content[].type", losses)
 }
 
 fn read_part(part: &mut ObjectReader, kind: &str) -> Result<ContentPart, ConversionError> {

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::content;
 use crate::canon::{
     ArrayItems, ChatCall, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, ObjectReader,
-    ToolCall, ToolResult, fill_tool_result_names,
+    ToolCall, ToolResult, fill_tool_result_names, take_cache_mark,
 };
 use crate::openai::chat::reasoning;
 
@@ -27,10 +27,21 @@ pub(super) fn messages(
             "tool" => tool(&mut message, call, losses)?,
             other => return Err(unknown_role(&message, other)),
         }
+        if take_cache_mark(&mut message, losses)? {
+            mark_last_part(call);
+        }
         message.finish(losses);
     }
     fill_tool_result_names(&mut call.turns);
     Ok(())
+}
+
+/// Sets a cache mark at the end of what was read so far.
+pub(super) fn mark_last_part(call: &mut ChatCall) {
+    let parts = call.turns.last_mut().map_or(&mut call.system, |turn| &mut turn.parts);
+    if let Some(mark) = parts.iter_mut().rev().find_map(ContentPart::cache_mark) {
+        *mark = true;
+    }
 }
 
 fn unknown_role(message: &ObjectReader, role: &str) -> ConversionError {
@@ -43,7 +54,7 @@ fn system(
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
-    let parts = content::texts(message, losses)?;
+    let parts = content::texts(message, false, losses)?;
     let name = message.string("name")?;
     if call.turns.is_empty() && name.is_none() {
         call.system.extend(parts);
@@ -69,11 +80,8 @@ fn assistant(
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
-    if message.has("audio") {
-        return Err(ConversionError::new(
-            message.path("audio"),
-            "is an earlier audio response; send its transcript as content",
-        ));
+    if message.take("audio").is_some() {
+        losses.drop("messages[].audio", "only its own provider has an earlier audio response");
     }
     if message.has("function_call") {
         return Err(ConversionError::new(
@@ -82,7 +90,7 @@ fn assistant(
         ));
     }
     let mut parts = reasoning::read_reasoning(message)?;
-    parts.extend(content::texts(message, losses)?);
+    parts.extend(content::texts(message, true, losses)?);
     let refusal = message.string("refusal")?.filter(|text| !text.is_empty());
     parts.extend(refusal.map(|text| ContentPart::Refusal { text }));
     for (path, item) in message.items("tool_calls")? {
@@ -94,17 +102,29 @@ fn assistant(
 }
 
 fn tool_call(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolCall, ConversionError> {
-    require_function_type(&mut item)?;
     let id = item.require_string("id")?;
-    let mut function =
-        item.object("function")?.ok_or_else(|| ConversionError::new(item.path("function"), "is missing"))?;
-    let name = function.require_string("name")?;
-    let place = function.path("arguments");
-    let arguments = function.string("arguments")?.unwrap_or_default();
-    let signature = reasoning::take_signature(&mut item);
-    function.finish(losses);
+    let (name, arguments) = if let Some(mut custom) = item.object("custom")? {
+        item.take("type");
+        let input = custom.string("input")?.unwrap_or_default();
+        (custom.require_string("name")?, serde_json::json!({"input": input}).to_string())
+    } else {
+        require_function_type(&mut item)?;
+        let mut function = item
+            .object("function")?
+            .ok_or_else(|| ConversionError::new(item.path("function"), "is missing"))?;
+        // A model may have written anything here. Fitting the call to its target repairs it.
+        let arguments = match function.take("arguments") {
+            Some(Value::String(text)) if !text.trim().is_empty() => text,
+            Some(Value::String(_)) | None => "{}".to_owned(),
+            Some(other) => other.to_string(),
+        };
+        let name = function.require_string("name")?;
+        function.finish(losses);
+        (name, arguments)
+    };
+    let (signature, cache) = (reasoning::take_signature(&mut item), take_cache_mark(&mut item, losses)?);
     item.finish(losses);
-    Ok(ToolCall { id, name, arguments: validate_arguments(&place, arguments)?, signature, cache: false })
+    Ok(ToolCall { id, name, arguments, signature, cache })
 }
 
 /// Rejects tool types other than `function`, which other APIs do not have.
@@ -118,18 +138,6 @@ pub(crate) fn require_function_type(item: &mut ObjectReader) -> Result<(), Conve
                 format!("is \"{other}\", which is provider-specific; send function tools"),
             ))
         }
-    }
-}
-
-/// Checks that the arguments are a JSON object. Blank arguments become `{}`.
-pub(crate) fn validate_arguments(place: &str, arguments: String) -> Result<String, ConversionError> {
-    if arguments.trim().is_empty() {
-        return Ok("{}".to_owned());
-    }
-    match serde_json::from_str(&arguments) {
-        Ok(Value::Object(_)) => Ok(arguments),
-        Ok(_other) => Err(ConversionError::new(place, "must be a JSON object")),
-        Err(error) => Err(ConversionError::new(place, format!("is not valid JSON: {error}"))),
     }
 }
 

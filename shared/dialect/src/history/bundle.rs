@@ -1,0 +1,123 @@
+//! Packs the reasoning that leads to a tool call into one string, for clients that send back nothing else.
+//!
+//! Many chat clients drop unknown fields but keep the id of a tool call, and Gemini CLI drops thoughts but keeps the
+//! signature of a function call. A bundle is base64, which both fields accept.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use serde::{Deserialize, Serialize};
+
+use crate::canon::{ChatTurn, ContentPart};
+
+/// The first bytes of a bundle, and their base64.
+const MAGIC: &[u8] = b"portolan:";
+pub(super) const MARKER: &str = "cG9ydG9sYW46";
+
+/// Separates a tool call's own id from the bundle.
+const ID_SEPARATOR: &str = "__";
+
+/// Signed reasoning, and the signature of the tool call that follows it.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ReasoningBundle {
+    /// The text and signature of each part. Encrypted reasoning has no text.
+    #[serde(rename = "r", default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) reasoning: Vec<(Option<String>, String)>,
+    #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
+    pub(super) call_signature: Option<String>,
+}
+
+impl ReasoningBundle {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.reasoning.is_empty() && self.call_signature.is_none()
+    }
+
+    /// Returns the bundle as a Gemini `thoughtSignature`.
+    pub(super) fn to_signature(&self) -> String {
+        STANDARD.encode(self.to_bytes())
+    }
+
+    /// Appends the bundle to the id of a tool call.
+    pub(super) fn append_to_id(&self, id: &mut String) {
+        id.push_str(ID_SEPARATOR);
+        URL_SAFE_NO_PAD.encode_string(self.to_bytes(), id);
+    }
+
+    fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = MAGIC.to_vec();
+        // Serializing strings cannot fail.
+        serde_json::to_writer(&mut bytes, self).ok();
+        bytes
+    }
+
+    /// Reads a bundle in either base64 alphabet, since Google's clients re-encode signatures. `None` if the text is not
+    /// a bundle; one that the client damaged or truncated reads as empty.
+    pub(super) fn read(text: &str) -> Option<Self> {
+        let encoded = text.strip_prefix(MARKER)?.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        let bytes = URL_SAFE_NO_PAD.decode(encoded).unwrap_or_default();
+        Some(serde_json::from_slice(&bytes).unwrap_or_default())
+    }
+
+    pub(super) fn into_parts(self) -> (Vec<ContentPart>, Option<String>) {
+        let part = |(text, value)| match text {
+            Some(text) => ContentPart::Reasoning { text, signature: Some(value) },
+            None => ContentPart::EncryptedReasoning { data: value },
+        };
+        (self.reasoning.into_iter().map(part).collect(), self.call_signature)
+    }
+}
+
+/// Splits an id that carries a bundle into the tool call's own id and the bundle's text.
+pub(super) fn split_id(id: &str) -> Option<(&str, &str)> {
+    let (own, bundle) = id.split_at_checked(id.find(MARKER)?)?;
+    Some((own.strip_suffix(ID_SEPARATOR).filter(|own| !own.is_empty())?, bundle))
+}
+
+/// Replaces the bundles in a turn by their content. They take precedence over the copies of the reasoning that the
+/// client displayed.
+pub(super) fn unpack(turn: &mut ChatTurn) {
+    let mut found = Vec::new();
+    for (at, part) in turn.parts.iter_mut().enumerate() {
+        let reasoning = match part {
+            ContentPart::ToolCall(call) => {
+                let in_id =
+                    split_id(&call.id).map(|(own, bundle)| (own.len(), ReasoningBundle::read(bundle)));
+                let bundle = match in_id {
+                    Some((own, bundle)) => {
+                        call.id.truncate(own);
+                        bundle
+                    }
+                    None => take_bundle(&mut call.signature),
+                };
+                let Some((reasoning, signature)) = bundle.map(ReasoningBundle::into_parts) else { continue };
+                call.signature = signature.or_else(|| call.signature.take());
+                reasoning
+            }
+            ContentPart::Reasoning { signature, .. } => {
+                take_bundle(signature).map(|bundle| bundle.into_parts().0).unwrap_or_default()
+            }
+            ContentPart::ToolResult(result) => {
+                result.id.truncate(split_id(&result.id).map_or(result.id.len(), |(own, _bundle)| own.len()));
+                continue;
+            }
+            _other => continue,
+        };
+        if !reasoning.is_empty() {
+            // Claude requires a turn to begin with its reasoning.
+            found.push((if found.is_empty() { 0 } else { at }, reasoning));
+        }
+    }
+    if found.is_empty() {
+        return;
+    }
+    let mut found = found.into_iter().peekable();
+    for (at, part) in std::mem::take(&mut turn.parts).into_iter().enumerate() {
+        turn.parts.extend(found.next_if(|(place, _)| *place == at).into_iter().flat_map(|(_, parts)| parts));
+        turn.parts.extend(Some(part).filter(|part| !part.is_reasoning()));
+    }
+}
+
+fn take_bundle(signature: &mut Option<String>) -> Option<ReasoningBundle> {
+    let bundle = ReasoningBundle::read(signature.as_deref()?)?;
+    *signature = None;
+    Some(bundle)
+}

@@ -1,0 +1,72 @@
+//! Fits the history of a passthrough call of Gemini's API.
+
+use serde_json::value::RawValue;
+
+use super::editor::{JsonEditor, RawObject};
+use super::mentions;
+use crate::canon::{ApiFeature, LossReport};
+use crate::history::bundle::MARKER;
+use crate::history::{HistoryTarget, OTHER_FAMILY, PLACEHOLDER_SIGNATURE};
+
+const CALL_FIELDS: [&str; 2] = ["functionCall", "function_call"];
+const SIGNATURE_FIELDS: [&str; 2] = ["thoughtSignature", "thought_signature"];
+
+pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, losses: &mut LossReport) {
+    let signs_calls = target.traits.signed_tool_calls;
+    if !(editor.mentions(&[MARKER]) || (signs_calls == Some(true) && editor.mentions(&CALL_FIELDS))) {
+        return;
+    }
+    let contents = editor.root().items("contents");
+    let parsed: Vec<_> = contents.iter().map(|content| RawObject::of(content)).collect();
+    let mut is_emptied = Vec::with_capacity(contents.len());
+    // Some clients keep each chunk of a streamed turn as a content of its own.
+    for turn in parsed.chunk_by(|one, next| one.is("role", "model") && next.is("role", "model")) {
+        let is_foreign = turn.iter().filter(|content| content.is("role", "model")).any(has_bundle);
+        if is_foreign {
+            losses.drop(losses.field_path(ApiFeature::ThoughtSignature), OTHER_FAMILY);
+        }
+        let mut needs_signature = signs_calls.unwrap_or(is_foreign);
+        for content in turn {
+            let parts = if content.is("role", "model") { content.items("parts") } else { Vec::new() };
+            let left = editor.remove_items(&parts, |editor, part| {
+                edit_part(editor, part, is_foreign, &mut needs_signature)
+            });
+            is_emptied.push(left == 0 && !parts.is_empty());
+        }
+    }
+    let mut is_emptied = is_emptied.into_iter();
+    editor.remove_items(&contents, |_editor, _content| is_emptied.next() == Some(true));
+}
+
+fn has_bundle(content: &RawObject<'_>) -> bool {
+    let is_bundle = |part: &RawValue| {
+        let part = RawObject::of(part);
+        SIGNATURE_FIELDS.iter().filter_map(|name| part.string(name)).any(|value| value.starts_with(MARKER))
+    };
+    content.get("parts").is_some_and(|parts| mentions(parts.get().as_bytes(), &[MARKER]))
+        && content.items("parts").into_iter().any(is_bundle)
+}
+
+/// Returns whether the part is to be removed. Only the first call of a turn needs a signature.
+fn edit_part(
+    editor: &mut JsonEditor<'_>,
+    part: &RawValue,
+    is_foreign: bool,
+    needs_signature: &mut bool,
+) -> bool {
+    let part = RawObject::of(part);
+    let is_call = CALL_FIELDS.iter().any(|name| part.get(name).is_some_and(|call| call.get() != "null"));
+    let name =
+        SIGNATURE_FIELDS.into_iter().find(|name| part.get(name).is_some()).unwrap_or("thoughtSignature");
+    let signature = part.string(name).unwrap_or_default();
+    if is_call && std::mem::take(needs_signature) {
+        if signature.is_empty() || signature.starts_with(MARKER) {
+            editor.set(&part, name, PLACEHOLDER_SIGNATURE);
+        }
+    } else if signature.starts_with(MARKER) {
+        editor.remove_members(&part, &SIGNATURE_FIELDS);
+    }
+    is_foreign
+        && !is_call
+        && (part.is("text", "") || part.get("thought").is_some_and(|flag| flag.get() == "true"))
+}

@@ -1,0 +1,61 @@
+//! Adds cache marks to a passthrough call that has none: on the tools, the system prompt and the last message.
+
+use bytes::Bytes;
+use serde_json::value::RawValue;
+
+use super::editor::{JsonEditor, RawObject};
+use crate::ClientApi;
+use crate::canon::CacheMarkField;
+use crate::history::HistoryTarget;
+
+pub(super) fn add(body: &Bytes, target: HistoryTarget<'_>) -> Bytes {
+    let mut editor = JsonEditor::new(body);
+    // The Responses API caches up to the last message by itself, and Gemini's has no marks.
+    let has_marks = matches!(target.client, ClientApi::Openai | ClientApi::Anthropic);
+    if !has_marks || editor.mentions(&["\"cache_control\"", "\"prompt_cache_breakpoint\""]) {
+        return body.clone();
+    }
+    let (root, field, limit) = (editor.root(), target.cache_mark_field(), target.max_cache_marks());
+    let messages: Vec<_> = root.items("messages").into_iter().map(RawObject::of).collect();
+    let is_system =
+        |message: &&RawObject<'_>| message.is("role", "system") || message.is("role", "developer");
+    let system_messages = messages.iter().take_while(is_system).count();
+    let has_system_field = root.get("system").is_some();
+    for (number, message) in (1..).zip(&messages) {
+        let is_marked =
+            number == messages.len() || (number == system_messages && !has_system_field && limit >= 2);
+        if !message.is("role", "assistant") {
+            mark_content(&mut editor, message, "content", is_marked.then_some(field));
+        }
+    }
+    if limit >= 2 {
+        mark_content(&mut editor, &root, "system", Some(field));
+    }
+    // Anthropic rejects a mark on a deferred tool.
+    let mut tools = root.items("tools").into_iter().rev().map(RawObject::of);
+    if let Some(tool) = tools.find(|tool| tool.get("defer_loading").is_none_or(|flag| flag.get() != "true"))
+        && limit >= 3
+        && field == CacheMarkField::CacheControl
+    {
+        let (name, mark) = field.member();
+        editor.set(&tool, &name, mark);
+    }
+    editor.finish()
+}
+
+/// Marks the last part of some content. A string becomes an array even without a mark, so that a message keeps its form
+/// when the mark moves on.
+fn mark_content(editor: &mut JsonEditor<'_>, of: &RawObject<'_>, name: &str, field: Option<CacheMarkField>) {
+    let is_text =
+        |content: &&RawValue| content.get().strip_prefix('"').is_some_and(|text| text.trim() != "\"");
+    let mark = field.map(CacheMarkField::member);
+    if let Some(text) = of.get(name).filter(is_text) {
+        let mark = mark.map(|(name, value)| format!(",\"{name}\":{value}")).unwrap_or_default();
+        editor.wrap(text, r#"[{"type":"text","text":"#, format!("{mark}}}]"));
+    } else if let Some((field, value)) = mark
+        && let Some(last) =
+            of.items(name).into_iter().rev().map(RawObject::of).find(|part| !part.is("text", ""))
+    {
+        editor.set(&last, &field, value);
+    }
+}

@@ -1,0 +1,138 @@
+//! Fits the history of a passthrough call of Anthropic's Messages API.
+
+use serde_json::value::RawValue;
+
+use super::editor::{JsonEditor, RawObject};
+use super::mentions;
+use crate::anthropic::escape;
+use crate::canon::signature::ANTHROPIC;
+use crate::canon::{ApiFeature, LossReport};
+use crate::history::reasoning::{ToolLoop, untag_if_own};
+use crate::history::repair::ToolCallIds;
+use crate::history::{DUPLICATE_ID, HistoryTarget, OTHER_FAMILY};
+
+/// The state while the messages are edited in order.
+struct MessagesPatch<'a> {
+    target: HistoryTarget<'a>,
+    losses: &'a mut LossReport,
+    ids: ToolCallIds,
+    /// Whether a tool call of the latest assistant message got another id.
+    has_renamed: bool,
+    tool_loop: ToolLoop,
+}
+
+pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, losses: &mut LossReport) {
+    if !editor.mentions(&["\"assistant\""]) {
+        return;
+    }
+    let root = editor.root();
+    let mut state = MessagesPatch {
+        target,
+        losses,
+        ids: ToolCallIds::default(),
+        has_renamed: false,
+        tool_loop: ToolLoop::default(),
+    };
+    editor.remove_items(&root.items("messages"), |editor, message| state.edit_message(editor, message));
+    if target.issuer() == ANTHROPIC
+        && state.tool_loop.lacks_thinking()
+        && root.object("thinking").is("type", "enabled")
+    {
+        state
+            .losses
+            .drop("thinking", "an earlier tool call lacks the signed reasoning that the model requires");
+        // An edit that clears thinking blocks is rejected without thinking.
+        let edits = root.object("context_management").items("edits");
+        let clears_thinking =
+            |edit| RawObject::of(edit).string("type").is_some_and(|kind| kind.starts_with("clear_thinking"));
+        editor.remove_items(&edits, |_editor, edit| clears_thinking(edit));
+        editor.remove_members(&root, &["thinking"]);
+    }
+}
+
+impl MessagesPatch<'_> {
+    /// Returns whether the message is to be removed.
+    fn edit_message(&mut self, editor: &mut JsonEditor<'_>, message: &RawValue) -> bool {
+        if !self.has_renamed && !mentions(message.get().as_bytes(), &["\"assistant\""]) {
+            return false;
+        }
+        let message = RawObject::of(message);
+        if !message.is("role", "assistant") {
+            for block in message.items("content").into_iter().map(RawObject::of) {
+                let given = block.string("tool_use_id").unwrap_or_default();
+                if let Some(id) = self.ids.add_result(&given).filter(|id| *id != given) {
+                    editor.set(&block, "tool_use_id", id);
+                }
+            }
+            return false;
+        }
+        self.ids.end_step();
+        self.has_renamed = false;
+        let (mut has_thinking, mut first_id) = (false, None);
+        let left = editor.remove_items(&message.items("content"), |editor, block| {
+            let block = RawObject::of(block);
+            if block.is("type", "tool_use") {
+                let id = self.edit_id(editor, &block);
+                first_id.get_or_insert(id);
+                false
+            } else if block.is("type", "thinking") || block.is("type", "redacted_thinking") {
+                let is_kept = self.edit_thinking(editor, &block);
+                has_thinking |= is_kept;
+                !is_kept
+            } else {
+                // Other models write blank text, which this API rejects.
+                block.is("type", "text") && block.string("text").is_some_and(|text| text.trim().is_empty())
+            }
+        });
+        let is_empty = match message.string("content") {
+            Some(text) => text.trim().is_empty(),
+            None => left == 0 && message.get("content").is_some_and(|content| content.get().starts_with('[')),
+        };
+        if is_empty {
+            self.losses.drop("messages[]", "an empty message is left out");
+        } else {
+            self.tool_loop.add_step(has_thinking, first_id.as_deref());
+        }
+        is_empty
+    }
+
+    fn edit_id(&mut self, editor: &mut JsonEditor<'_>, block: &RawObject<'_>) -> String {
+        let Some(given) = block.string("id") else { return String::new() };
+        let is_valid = given.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+        let wanted = if is_valid { given.as_str().into() } else { escape::id(&given) };
+        let id = self.ids.add_call(&given, &wanted);
+        if id != wanted {
+            self.losses.drop("messages[]", DUPLICATE_ID);
+        }
+        if id != given {
+            editor.set(block, "id", id.as_str());
+            self.has_renamed = true;
+        }
+        id
+    }
+
+    /// Returns whether the block is kept.
+    fn edit_thinking(&mut self, editor: &mut JsonEditor<'_>, block: &RawObject<'_>) -> bool {
+        let (name, feature) = match block.is("type", "thinking") {
+            true => ("signature", ApiFeature::ThoughtSignature),
+            false => ("data", ApiFeature::SealedThought),
+        };
+        let mut value = block.string(name).unwrap_or_default();
+        let given_bytes = value.len();
+        if escape::unwrap_tool_signature(&value).is_some()
+            || !untag_if_own(&mut value, ANTHROPIC, self.target)
+        {
+            self.losses.drop(self.losses.field_path(feature), OTHER_FAMILY);
+            return false;
+        }
+        if value.is_empty() && !self.target.takes_plain_reasoning() {
+            let path = self.losses.field_path(ApiFeature::ThoughtText);
+            self.losses.drop(path, "this API accepts only reasoning that it signed");
+            return false;
+        }
+        if value.len() != given_bytes {
+            editor.set(block, name, value);
+        }
+        true
+    }
+}
