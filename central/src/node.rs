@@ -313,7 +313,7 @@ async fn egress_options(
     Ok(egress::EgressOptions { tls: Some(tls), ..egress::EgressOptions::new(credentials.identity().node) })
 }
 
-/// Builds a TLS configuration that trusts the public CAs and those in a file.
+/// Builds a TLS configuration that trusts the public CAs, those of the system, and those in a file.
 async fn tls_with_cas(host: &Host, authorities: Option<&Path>) -> Result<UpstreamTls, CentralNodeError> {
     let extra = match authorities {
         Some(path) => {
@@ -322,7 +322,7 @@ async fn tls_with_cas(host: &Host, authorities: Option<&Path>) -> Result<Upstrea
         }
         None => bytes::Bytes::new(),
     };
-    UpstreamTls::with_authorities(&extra).map_err(|error| CentralNodeError::Tls(error.to_string()))
+    UpstreamTls::new(host, &extra).map_err(|error| CentralNodeError::Tls(error.to_string()))
 }
 
 /// The ClickHouse sink's configuration, with its TLS configuration if it uses TLS.

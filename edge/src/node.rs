@@ -362,13 +362,11 @@ async fn egress_options(
     metrics: &EdgeMetrics,
 ) -> Result<EgressOptions, NodeError> {
     let refused = |error: &dyn std::fmt::Display| NodeError::UpstreamCa(error.to_string());
-    let tls = match &config.upstream_ca_file {
-        Some(file) => {
-            let pem = host.disk().read(file).await.map_err(|error| refused(&error))?;
-            egress::UpstreamTls::with_authorities(&pem).map_err(|error| refused(&error))?
-        }
-        None => egress::UpstreamTls::public().map_err(|error| refused(&error))?,
+    let pem = match &config.upstream_ca_file {
+        Some(file) => host.disk().read(file).await.map_err(|error| refused(&error))?,
+        None => bytes::Bytes::new(),
     };
+    let tls = egress::UpstreamTls::new(host, &pem).map_err(|error| refused(&error))?;
     let memory = || MemoryBudget::new(config.node_limits.held_bytes);
     let queue = metrics.queue("server");
     let defaults = EgressOptions::new(identity.node.clone());

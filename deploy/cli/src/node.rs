@@ -33,7 +33,7 @@ pub(crate) fn edge(arguments: &Node) -> CliResult {
     with_logging(arguments, || {
         let config = edge_config(&arguments.config)?;
         block_on(async {
-            let host = Host::real();
+            let host = crate::environment::node_host();
             let stop = signals(&host, arguments.until_eof)?.stop;
             edge::node::run(host, config, stop).await.map_err(|error| failed(&error, error.hint()))
         })
@@ -45,7 +45,7 @@ pub(crate) fn central(arguments: &Node) -> CliResult {
     with_logging(arguments, || {
         let config = central_config(&arguments.config)?;
         block_on(async {
-            let host = Host::real();
+            let host = crate::environment::node_host();
             let stop = signals(&host, arguments.until_eof)?.stop;
             central::node::run(host, config, stop).await.map_err(|error| failed(&error, error.hint()))
         })

@@ -27,6 +27,7 @@ use crate::forward::errors::{error_message, fault_message};
 use crate::pool::EgressState;
 use crate::pool::instance::InstancePermit;
 use crate::spans::{AttemptOutcome, AttemptTrace};
+use crate::transport::dial::DialError;
 use crate::{MemoryFullError, Payload};
 
 /// Maximum size in bytes of an error body that is read and passed to the client.
@@ -174,6 +175,17 @@ impl ExchangeError {
         Self::new(classify_fault(fault), fault_message(fault))
     }
 
+    /// A proxy's refusal counts as a failure to connect. Its status says nothing about the provider's key.
+    fn from_dial_error(why: &DialError, upstream: &Name) -> Self {
+        let mut error =
+            Self { upstream_message: why.to_string().into(), ..Self::from_fault(UpstreamFault::Connect) };
+        if let DialError::Proxy(why) = why {
+            tracing::warn!(%upstream, %why, "cannot connect through the proxy");
+            error.message = why.for_client().into();
+        }
+        error
+    }
+
     /// An error that does not affect the instance's health.
     fn without_health_signal(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(
@@ -202,6 +214,9 @@ impl ExchangeError {
             }
             AccessTokenError::Unavailable(_) => {
                 "the model's provider did not issue an access token; try again shortly".into()
+            }
+            AccessTokenError::Identity(_) => {
+                "the gateway could not use its cloud identity for the model's provider; its log has the reason".into()
             }
         };
         Self { upstream_message: why.to_string().into(), ..Self::new(verdict, message) }

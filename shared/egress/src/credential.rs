@@ -1,5 +1,6 @@
 //! Upstream credentials and how they are applied to requests. Secrets never appear in logs or in responses to clients.
 
+mod identity;
 mod token;
 
 use std::fmt;
@@ -10,10 +11,10 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use memchr::memmem;
 use runtime::Host;
 use signing::{hmac, sigv4};
-use wire::catalog::{Auth, Dialect};
+use wire::catalog::{Auth, CloudIdentity, Dialect};
 
-use crate::UpstreamTls;
 use crate::call::api;
+use crate::{Origin, UpstreamTls};
 pub(crate) use token::AccessTokenError;
 
 /// Shorter secrets are not masked in upstream responses, because they would match almost any text.
@@ -50,18 +51,27 @@ impl Credential {
 
     /// Whether the whole body must be buffered to sign the request.
     pub(crate) fn signs_body(&self) -> bool {
-        matches!(self.0.auth, Auth::Hmac(_) | Auth::Sigv4(_))
+        matches!(
+            self.0.auth,
+            Auth::Hmac(_) | Auth::Sigv4(_) | Auth::Identity(base::Only(CloudIdentity::Aws(_)))
+        )
     }
 
-    /// Resolves the credential for a request. Waits only if the scheme needs an access token and no valid one is
-    /// cached.
+    /// Resolves the credential for a request to `origin`. Waits only if the scheme needs an access token and no valid
+    /// one is cached.
     pub(crate) async fn authenticate(
         &self,
         host: &Host,
         tls: Option<&UpstreamTls>,
+        origin: &Origin,
     ) -> Result<RequestAuth, AccessTokenError> {
+        if let Auth::Identity(identity) = &self.0.auth {
+            identity::check_recipient(host.environment(), identity, origin)?;
+        }
         let token = match &self.0.auth {
-            Auth::Oauth2(_) | Auth::Jwt(_) => Some(Box::pin(token::get(&self.0, host, tls)).await?),
+            Auth::Oauth2(_) | Auth::Jwt(_) | Auth::Identity(_) => {
+                Some(Box::pin(token::get(&self.0, host, tls, origin.proxy())).await?)
+            }
             auth => signing::check(auth, &self.0.secret).map(|()| None)?,
         };
         Ok(RequestAuth { credential: self.clone(), token })
@@ -103,7 +113,10 @@ impl RequestAuth {
         let one = |(name, prefix)| vec![(name, [prefix, self.token.as_deref().unwrap_or(secret)].concat())];
         let added = match auth {
             Auth::Dialect => one(api::key_header(dialect)),
-            Auth::Bearer | Auth::Oauth2(_) | Auth::Jwt(_) => one(api::BEARER),
+            Auth::Identity(base::Only(CloudIdentity::Aws(scheme))) => {
+                sigv4::sign(scheme, self.token.as_deref()?, request).ok()?
+            }
+            Auth::Bearer | Auth::Oauth2(_) | Auth::Jwt(_) | Auth::Identity(_) => one(api::BEARER),
             Auth::Header { name, prefix } => one((name, prefix)),
             Auth::Query { .. } => Vec::new(),
             Auth::Hmac(scheme) => hmac::sign(scheme, secret, request, host.random_u128()).ok()?,

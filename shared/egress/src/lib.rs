@@ -43,6 +43,7 @@ pub use pool::{Egress, EgressOptions, Upstream};
 pub use provider::provider_upstreams;
 pub use transport::fetch::{FetchError, fetch};
 pub use transport::origin::{Origin, ParseOriginError};
+pub use transport::proxy::{ProxyError, check_proxy_variables};
 pub use transport::tls::{TlsConfigError, UpstreamTls};
 pub use upstream::{KeySettings, QueueFullError, QueueLimits, QueueRequest, ResourceId, UpstreamLimits};
 

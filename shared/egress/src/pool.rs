@@ -4,6 +4,7 @@ pub(crate) mod connections;
 pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod instance;
+mod multiplexed;
 pub(crate) mod provider;
 pub(crate) mod waiting;
 

@@ -17,8 +17,8 @@ pub fn provider_upstreams(
     provider: &Provider,
     secret: impl Fn(&Name) -> Option<String>,
 ) -> Vec<Upstream> {
-    let origin: Origin = match provider.base_url.parse() {
-        Ok(origin) => origin,
+    let origin = match provider.base_url.parse::<Origin>() {
+        Ok(origin) => origin.with_proxy(provider.network.proxy.clone()),
         Err(error) => {
             tracing::error!(provider = %provider.name, %error, "ignoring a provider with an invalid base URL");
             return Vec::new();
@@ -50,10 +50,12 @@ pub fn provider_upstreams(
         .collect()
 }
 
-/// The provider's keys that have a secret. A single unnamed credential is one key without limits.
+/// The provider's keys that have a secret. A single unnamed credential, or a cloud identity, is one key
+/// without limits.
 fn keys(provider: &Provider, secret: impl Fn(&Name) -> Option<String>) -> Vec<UpstreamKey> {
     let key = |settings: KeySettings| {
-        let credential = Credential::new(provider.auth.clone(), &secret(&settings.name)?);
+        let secret = if provider.auth.is_identity() { String::new() } else { secret(&settings.name)? };
+        let credential = Credential::new(provider.auth.clone(), &secret);
         Some(UpstreamKey { settings, credential })
     };
     if provider.keys.is_empty() {

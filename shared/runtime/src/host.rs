@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use crate::work::{Reporting, Timed};
-use crate::{ByteStream, Disk, FormatLevels, HostParts, StreamListener};
+use crate::{ByteStream, Disk, Environment, FormatLevels, HostParts, StreamListener};
 
 tokio::task_local! {
     static CURRENT: Host;
@@ -30,6 +30,7 @@ pub fn current() -> Option<Host> {
 pub struct Host {
     parts: Arc<HostParts>,
     formats: FormatLevels,
+    environment: Arc<Environment>,
 }
 
 /// A task ended without a result, because it was aborted or panicked.
@@ -50,7 +51,23 @@ impl Host {
     /// Creates a host from custom implementations.
     #[must_use]
     pub fn from_parts(parts: HostParts) -> Self {
-        Self { parts: Arc::new(parts), formats: FormatLevels::new(base::level::NEWEST_LEVEL) }
+        Self {
+            parts: Arc::new(parts),
+            formats: FormatLevels::new(base::level::NEWEST_LEVEL),
+            environment: Arc::default(),
+        }
+    }
+
+    /// The same host with the environment that the executable has read.
+    #[must_use]
+    pub fn with_environment(self, environment: Environment) -> Self {
+        Self { environment: Arc::new(environment), ..self }
+    }
+
+    /// The environment of this process. Empty unless one was supplied.
+    #[must_use]
+    pub fn environment(&self) -> &Environment {
+        &self.environment
     }
 
     /// The same host for a new process that supports formats only up to `level`, as an older release does.

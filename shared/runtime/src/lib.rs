@@ -6,6 +6,7 @@
 //! enforce that.
 
 mod disk;
+mod environment;
 mod formats;
 mod host;
 mod lock;
@@ -18,6 +19,7 @@ mod stop;
 mod work;
 
 pub use disk::{Disk, DiskFile, DiskLock, OpenMode, write_atomic};
+pub use environment::Environment;
 pub use formats::FormatLevels;
 pub use host::{AbortOnDrop, Elapsed, Host, JoinError, Task, current};
 pub use lock::Lock;

@@ -3,6 +3,7 @@
 #![expect(clippy::disallowed_methods, reason = "the one module that calls the operating system")]
 
 mod disk;
+mod happy_eyeballs;
 mod net;
 
 use std::sync::Arc;

@@ -4,6 +4,7 @@
 //! credential.
 
 pub mod hmac;
+pub mod identity;
 pub mod jwt;
 pub mod oauth2;
 pub mod sigv4;
@@ -44,6 +45,9 @@ pub fn check(auth: &Auth, credential: &str) -> Result<(), CredentialFormatError>
     let visible = !credential.is_empty() && credential.bytes().all(|byte| byte.is_ascii_graphic());
     match auth {
         Auth::Jwt(jwt) if jwt.algorithm == JwtAlgorithm::Rs256 => jwt::rsa_key(credential).map(drop),
+        Auth::Identity(_) => {
+            Err(CredentialFormatError("left out, because this scheme uses the node's cloud identity"))
+        }
         _any if !visible => {
             Err(CredentialFormatError("visible ASCII characters without spaces, as a header can carry"))
         }

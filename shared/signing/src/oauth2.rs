@@ -95,7 +95,9 @@ pub(crate) fn client(credential: &str) -> Result<(&str, &str), CredentialFormatE
     split_credential(credential, "CLIENT_ID:CLIENT_SECRET")
 }
 
-fn form(params: &[(&str, &str)]) -> String {
+/// Encodes parameters as `application/x-www-form-urlencoded`.
+#[must_use]
+pub fn form(params: &[(&str, &str)]) -> String {
     let params: Vec<_> = params
         .iter()
         .map(|(name, value)| format!("{}={}", percent_encode(name), percent_encode(value)))

@@ -34,7 +34,7 @@ mod thresholds;
 pub mod traits;
 mod transport;
 
-pub use auth::{Auth, ClientAuth, Hmac, Jwt, JwtAlgorithm, Oauth2, SignatureEncoding, Sigv4};
+pub use auth::{Auth, ClientAuth, CloudIdentity, Hmac, Jwt, JwtAlgorithm, Oauth2, SignatureEncoding, Sigv4};
 pub use budget::{Budget, BudgetMode, BudgetScope, Window};
 pub use credit::{CreditPolicy, MAX_STANDING_MS, WhenShort};
 pub use dialect::Dialect;

@@ -30,8 +30,9 @@ const PURE: [&str; 13] = [
 
 /// The files that may use what `.clippy.toml` bans, in whole or in one place: the runtime itself, code that runs outside
 /// any node, and tests that use real I/O.
-const BAN_EXEMPT_FILES: [&str; 40] = [
+const BAN_EXEMPT_FILES: [&str; 41] = [
     "central/usage/src/tests.rs",
+    "deploy/cli/src/environment.rs",
     "deploy/cli/src/files.rs",
     "deploy/cli/tests/it/commands.rs",
     "deploy/cli/tests/it/up.rs",

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Provider};
+use wire::catalog::network::ProxyChoice;
+use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Provider, Transport};
 
 use crate::CredentialId;
 use crate::catalog::CatalogProblem;
@@ -13,7 +14,22 @@ pub type CredentialBindings = BTreeMap<CredentialId, Provider>;
 
 /// Whether a credential that was set for `given` may be used by `now`.
 pub(super) fn is_reusable(given: &Provider, now: &Provider) -> bool {
-    given.auth == now.auth && origin(&given.base_url) == origin(&now.base_url)
+    given.auth == now.auth
+        && origin(&given.base_url) == origin(&now.base_url)
+        && !is_shown_to_new_proxy(given, now)
+}
+
+/// Whether `now` names a proxy that `given` did not, and that could read the credential because TLS is not used.
+fn is_shown_to_new_proxy(given: &Provider, now: &Provider) -> bool {
+    let token_url = match &now.auth {
+        Auth::Oauth2(scheme) => Some(&scheme.token_url),
+        Auth::Jwt(scheme) => scheme.token_url.as_ref(),
+        _without_endpoint => None,
+    };
+    let is_cleartext = |url: &String| !Transport::from_url(url).is_some_and(|(_transport, tls)| tls);
+    matches!(now.network.proxy, ProxyChoice::Url(_))
+        && given.network.proxy != now.network.proxy
+        && token_url.into_iter().chain([&now.base_url]).any(is_cleartext)
 }
 
 /// The sealed credentials that `catalog` would use at another origin or with another scheme.
@@ -38,12 +54,13 @@ pub(super) fn missing_default_keys(
     let problem_for = |provider: &Provider| {
         let of = CredentialId::of_provider(provider.name.clone(), DEFAULT_KEY.parse().ok()?);
         let mut versions = current.providers.get(&provider.name).into_iter().chain([provider]);
-        let needs_one = sealed(&of) || versions.any(|version| version.auth != Auth::Dialect);
+        let has_scheme = |version: &Provider| version.auth != Auth::Dialect && !version.auth.is_identity();
+        let needs_one = !provider.auth.is_identity() && (sealed(&of) || versions.any(has_scheme));
         (provider.keys.is_empty() && needs_one && !usable(&of)).then(|| CatalogProblem {
             object: wire::catalog::ObjectId::Provider(provider.name.clone()),
             field: "credential".to_owned(),
-            message: "is required where `auth` is new or changes, or where `base_url` has another scheme, host or port; \
-                   give it, or `keys`"
+            message: "is required where `auth` is new or changes, or where `base_url` has another scheme, host or port, \
+                   or where a new `network.proxy` would see it without TLS; give it, or `keys`"
                 .to_owned(),
         })
     };

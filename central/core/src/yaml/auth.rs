@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use settings::{FieldReader, SettingValue, text, whole};
 use signing::hmac::PLACEHOLDERS;
-use wire::catalog::{Auth, ClientAuth, Hmac, Jwt, Oauth2, SignatureEncoding, Sigv4};
+use wire::catalog::{Auth, ClientAuth, CloudIdentity, Hmac, Jwt, Oauth2, SignatureEncoding, Sigv4};
 
 use super::values::{header_name, header_value, text_template, token, variant};
 use crate::catalog::url;
@@ -21,7 +21,13 @@ enum AuthSchemeName {
     Hmac,
     Sigv4,
     Jwt,
+    AwsIdentity,
+    GoogleIdentity,
+    AzureIdentity,
 }
+
+/// The scope of Azure OpenAI and the other AI services.
+const AZURE_SCOPE: &str = "https://cognitiveservices.azure.com/.default";
 
 pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<Auth> {
     fields.mapping("auth", auth).map(Option::unwrap_or_default)
@@ -43,6 +49,16 @@ fn auth(fields: &mut FieldReader<'_, '_>) -> Option<Auth> {
             Auth::Sigv4(Sigv4 { region: region?, service: service? })
         }
         AuthSchemeName::Jwt => Auth::Jwt(jwt(fields)?),
+        AuthSchemeName::AwsIdentity => {
+            let (region, service) =
+                (fields.required("region", token), fields.or("service", token, "bedrock".to_owned()));
+            Auth::Identity(CloudIdentity::Aws(Sigv4 { region: region?, service: service? }).into())
+        }
+        AuthSchemeName::GoogleIdentity => Auth::Identity(CloudIdentity::Google.into()),
+        AuthSchemeName::AzureIdentity => {
+            let scope = fields.or("scope", azure_scope, AZURE_SCOPE.to_owned())?;
+            Auth::Identity(CloudIdentity::Azure { scope }.into())
+        }
     })
 }
 
@@ -103,6 +119,11 @@ pub(super) fn to_json(auth: &Auth) -> Json {
         Auth::Hmac(scheme) => ("hmac", json!(scheme)),
         Auth::Sigv4(scheme) => ("sigv4", json!(scheme)),
         Auth::Jwt(scheme) => ("jwt", json!(scheme)),
+        Auth::Identity(identity) => match &**identity {
+            CloudIdentity::Aws(scheme) => ("aws_identity", json!(scheme)),
+            CloudIdentity::Google => ("google_identity", json!({})),
+            CloudIdentity::Azure { scope } => ("azure_identity", json!({"scope": scope})),
+        },
     };
     if let Some(fields) = exported.as_object_mut() {
         fields.insert("scheme".to_owned(), scheme.into());
@@ -114,6 +135,12 @@ fn lifetime(value: &SettingValue) -> Result<u32, String> {
     Some(whole(value)?)
         .filter(|seconds| (30..=86_400).contains(seconds))
         .ok_or_else(|| "must be from 30 to 86400".to_owned())
+}
+
+fn azure_scope(value: &SettingValue) -> Result<String, String> {
+    Some(text(value)?)
+        .filter(|scope| scope.ends_with("/.default") && scope.bytes().all(|byte| byte.is_ascii_graphic()))
+        .ok_or_else(|| format!("must be one scope that ends with /.default, such as {AZURE_SCOPE}"))
 }
 
 fn endpoint(value: &SettingValue) -> Result<String, String> {

@@ -40,6 +40,10 @@ pub(super) fn provider(
         );
         return None;
     }
+    if auth.as_ref().is_some_and(Auth::is_identity) && keys.as_ref().is_some_and(|keys| !keys.is_empty()) {
+        fields.invalid("keys", "do not apply to a cloud identity; leave them out, and set rates in `limits`");
+        return None;
+    }
     let (provider, credential) = (name?, credential?);
     read_context.budgets.extend(limits?);
     let unnamed = credential.map(|secret| (DEFAULT_KEY.parse().ok(), secret));

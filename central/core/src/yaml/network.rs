@@ -1,14 +1,43 @@
-//! Parsing and export of `network`.
+//! Parsing and export of a provider's `network`.
 
-use serde_json::Value;
-use settings::FieldReader;
-use wire::catalog::network::ProviderNetwork;
+use serde_json::{Value, json};
+use settings::{FieldReader, SettingValue, text};
+use wire::catalog::network::{ProviderNetwork, ProxyChoice};
 
-#[expect(clippy::unnecessary_wraps, reason = "every reader returns `None` for an invalid value")]
-pub(super) fn read(_fields: &mut FieldReader<'_, '_>) -> Option<ProviderNetwork> {
-    Some(ProviderNetwork::default())
+use crate::catalog::url::{self, UrlError};
+
+pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<ProviderNetwork> {
+    let network = fields.mapping("network", |network| {
+        Some(ProviderNetwork { proxy: network.or("proxy", proxy, ProxyChoice::Environment)? })
+    });
+    network.map(Option::unwrap_or_default)
 }
 
-pub(super) const fn to_json(_network: &ProviderNetwork) -> Value {
-    Value::Null
+pub(super) fn to_json(network: &ProviderNetwork) -> Value {
+    match &network.proxy {
+        ProxyChoice::Environment => Value::Null,
+        ProxyChoice::Direct => json!({"proxy": "none"}),
+        ProxyChoice::Url(url) => json!({"proxy": url}),
+    }
+}
+
+/// No error quotes the value, which may hold a password.
+fn proxy(value: &SettingValue) -> Result<ProxyChoice, String> {
+    let given = text(value)?;
+    let has_path = given.trim_end_matches('/').matches('/').count() > 2 || given.contains('?');
+    match (given.as_str(), url::check_endpoint(&given)) {
+        ("environment", _) => Ok(ProxyChoice::Environment),
+        ("none", _) => Ok(ProxyChoice::Direct),
+        _ if given.contains('@') => Err(
+            "may not contain a user or password, which every node and export would hold; put the URL with them in \
+             PORTOLAN_PROXIES on the nodes that call this provider"
+                .to_owned(),
+        ),
+        (_, Err(UrlError::Scheme)) => {
+            Err("must be `environment`, `none`, or a URL such as http://proxy.example:3128".to_owned())
+        }
+        (_, Err(fault)) => Err(fault.to_string()),
+        (_, Ok(())) if has_path => Err("may not have a path or a query; write http://host:port".to_owned()),
+        (_, Ok(())) => Ok(ProxyChoice::Url(given)),
+    }
 }

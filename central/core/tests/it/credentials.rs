@@ -1,4 +1,4 @@
-//! Credentials of replicas and `direct` of providers in operators' files.
+//! Credentials of replicas, and `direct`, `network` and cloud identities of providers, in operators' files.
 
 use std::collections::BTreeSet;
 
@@ -51,6 +51,60 @@ fn both_settings_need_level_2_and_survive_an_export() {
         assert_eq!(copy.catalog, mesh.catalog);
         assert!(!exported.to_string().contains("canary"));
     }
+}
+
+#[test]
+fn proxies_and_cloud_identities_need_level_2_and_no_credential_and_survive_an_export() {
+    for (more, level) in [
+        ("network: {proxy: environment}", 1),
+        ("network: {proxy: none}", 2),
+        ("network: {proxy: \"http://proxy:3128\"}", 2),
+        ("preset: bedrock, auth: {scheme: aws_identity, region: eu-west-1}", 2),
+        ("preset: vertex, auth: {scheme: google_identity}", 2),
+        ("preset: azure, auth: {scheme: azure_identity}", 2),
+        ("auth: {scheme: azure_identity, scope: \"https://ai.azure.com/.default\"}", 2),
+    ] {
+        let (mut mesh, mut copy) = (Mesh::default(), Mesh::default());
+        mesh.apply(&provider_at("https://p", more)).unwrap();
+        assert_eq!(required_level(&mesh.catalog).unwrap(), level, "{more}");
+        copy.apply(&yaml::export(&mesh.catalog).to_string()).unwrap();
+        assert_eq!(copy.catalog, mesh.catalog);
+    }
+}
+
+#[test]
+fn a_proxy_with_a_password_and_an_identity_with_a_secret_or_an_endpoint_are_refused() {
+    for (more, what) in [
+        ("network: {proxy: \"http://me:canary@proxy:1\"}", "PORTOLAN_PROXIES"),
+        ("network: {proxy: \"socks5://proxy:1\"}", "must be `environment`, `none`, or a URL"),
+        ("network: {proxy: \"http://proxy:1/canary\"}", "may not have a path"),
+        ("auth: {scheme: google_identity}, credential: canary", "must be left out"),
+        ("auth: {scheme: google_identity}, keys: [{name: a}]", "do not apply to a cloud identity"),
+        ("auth: {scheme: google_identity, token_url: \"https://p\"}", "token_url"),
+        ("auth: {scheme: azure_identity, scope: openid}", "ends with /.default"),
+    ] {
+        let refused = Mesh::default().apply(&provider_at("https://p", more)).unwrap_err();
+        assert!(refused.contains(what) && !refused.contains("canary"), "{refused}");
+    }
+}
+
+#[test]
+fn a_stored_credential_is_not_shown_to_a_new_proxy() {
+    let oauth2 = "auth: {scheme: oauth2, token_url: \"http://issuer\"}";
+    for (url, auth, is_kept) in
+        [("https://p", "auth: null", true), ("http://p", "auth: null", false), ("https://p", oauth2, false)]
+    {
+        let mut mesh = Mesh::default();
+        mesh.apply(&provider_at(url, &format!("{auth}, credential: \"id:secret\""))).unwrap();
+        let applied =
+            mesh.apply(&provider_at(url, &format!("{auth}, network: {{proxy: \"http://proxy:1\"}}")));
+        assert_eq!(applied.is_ok(), is_kept, "{url} {auth}: {applied:?}");
+        mesh.apply(&provider_at(url, "auth: {scheme: google_identity}")).unwrap();
+    }
+}
+
+fn provider_at(url: &str, more: &str) -> String {
+    format!("providers: [{{name: p, base_url: \"{url}\", {more}}}]\n")
 }
 
 fn replica(url: &str, more: &str) -> String {

@@ -26,9 +26,9 @@ pub(super) async fn tls_config(host: &Host, driver: &PlacementDriver) -> Result<
         }
         PlacementDriver::Process { .. } => None,
     };
-    let Some(file) = file else { return UpstreamTls::public().map_err(|bad| bad.to_string()) };
+    let Some(file) = file else { return UpstreamTls::new(host, b"").map_err(|bad| bad.to_string()) };
     let pem = host.disk().read(file).await.map_err(|error| format!("{}: {error}", file.display()))?;
-    UpstreamTls::with_authorities(&pem).map_err(|bad| format!("{}: {bad}", file.display()))
+    UpstreamTls::new(host, &pem).map_err(|bad| format!("{}: {bad}", file.display()))
 }
 
 impl PlacementAgent {

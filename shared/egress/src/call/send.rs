@@ -20,6 +20,7 @@ use crate::credential::{AccessTokenError, RequestAuth};
 use crate::payload::{OutgoingBody, UploadProgress};
 use crate::pool::instance::InstancePermit;
 use crate::transport::connection::{SendError, UpstreamConnection};
+use crate::transport::dial::DialError;
 use crate::transport::websocket::{self, Message};
 use crate::transport::{grpc, tcp_zmq};
 use crate::{Credential, Payload, Upstream, UpstreamTls};
@@ -50,9 +51,7 @@ impl UpstreamAttempt<'_> {
             let (response, sent) = if is_pooled {
                 self.send(outgoing, timer, attempt).await?
             } else {
-                Box::pin(self.send_unpooled(outgoing, timer, attempt))
-                    .await
-                    .map_err(ExchangeError::from_fault)?
+                Box::pin(self.send_unpooled(outgoing, timer, attempt)).await?
             };
             let refused = response.status() == StatusCode::UNAUTHORIZED
                 && proof.as_ref().is_some_and(RequestAuth::invalidate);
@@ -131,7 +130,11 @@ impl UpstreamAttempt<'_> {
         let proof = host
             .timeout(
                 remaining.min(self.timeouts.first_byte),
-                credential.authenticate(host, self.shared.options.tls.as_ref()),
+                credential.authenticate(
+                    host,
+                    self.shared.options.tls.as_ref(),
+                    &permit.instance().spec.origin,
+                ),
             )
             .await;
         let proof =
@@ -161,7 +164,7 @@ impl UpstreamAttempt<'_> {
             let reused = pooled.is_some();
             let connection = match pooled.take() {
                 Some(connection) => connection,
-                None => self.dial(outgoing.permit).await.map_err(ExchangeError::from_fault)?,
+                None => Box::pin(self.dial(outgoing.permit)).await?,
             };
             let now = self.now();
             attempt.connected = Some(now);
@@ -221,7 +224,15 @@ impl UpstreamAttempt<'_> {
             upstream.streams(self.call),
             self.shared.options.max_reply,
         );
-        Box::pin(answer).await.map_err(|fault| SendError { fault, closed: false, unprocessed: false })
+        let answer =
+            Box::pin(answer).await.map_err(|fault| SendError { fault, closed: false, unprocessed: false })?;
+        // The call occupies a stream of the connection until its body is dropped.
+        Ok(answer.map(|mut body| {
+            RawBody::from_stream(stream::poll_fn(move |cx| {
+                let _held = &connection;
+                body.poll(cx)
+            }))
+        }))
     }
 
     /// Like `send`, on a dedicated connection.
@@ -230,22 +241,18 @@ impl UpstreamAttempt<'_> {
         outgoing: OutgoingRequest<'_>,
         timer: &mut DeadlineTimer,
         attempt: &mut AttemptProgress,
-    ) -> Result<(Response<RawBody>, Mono), UpstreamFault> {
+    ) -> Result<(Response<RawBody>, Mono), ExchangeError> {
         let (host, tls) = (&self.shared.host, self.shared.options.tls.as_ref().map(UpstreamTls::http1_only));
-        let connected =
-            host.timeout(self.timeouts.connect, outgoing.permit.instance().connect(host, tls.as_ref())).await;
-        let ((stream, _h2), now) = (connected.unwrap_or(Err(UpstreamFault::Connect))?, self.now());
+        let instance = outgoing.permit.instance();
+        let connected = host.timeout(self.timeouts.connect, instance.connect(host, tls.as_ref())).await;
+        let (stream, _h2) = connected
+            .unwrap_or_else(|_elapsed| Err(DialError::timed_out()))
+            .map_err(|why| ExchangeError::from_dial_error(&why, &instance.spec.name))?;
+        let now = self.now();
         attempt.connected = Some(now);
-        Ok((
-            self.with_first_byte_timeout(
-                pin!(self.exchange_messages(stream, outgoing, attempt)),
-                now,
-                None,
-                timer,
-            )
-            .await??,
-            now,
-        ))
+        let exchange = pin!(self.exchange_messages(stream, outgoing, attempt));
+        let response = self.with_first_byte_timeout(exchange, now, None, timer).await;
+        Ok((response.flatten().map_err(ExchangeError::from_fault)?, now))
     }
 
     async fn exchange_messages(
@@ -324,12 +331,13 @@ impl UpstreamAttempt<'_> {
         .await
     }
 
-    async fn dial(&self, permit: &InstancePermit) -> Result<UpstreamConnection, UpstreamFault> {
+    async fn dial(&self, permit: &InstancePermit) -> Result<UpstreamConnection, ExchangeError> {
         let remaining = self.timeouts.deadline.since(self.now());
         let limit = self.timeouts.connect.min(remaining);
-        let tls = self.shared.options.tls.as_ref();
-        let connection = permit.instance().dial(&self.shared.host, tls, limit).await?;
-        permit.instance().offer_shared(&connection);
-        Ok(connection)
+        let (host, tls, instance) = (&self.shared.host, self.shared.options.tls.as_ref(), permit.instance());
+        host.timeout(limit, instance.dial(host, tls, self.shared.keep_alive))
+            .await
+            .unwrap_or_else(|_elapsed| Err(DialError::timed_out()))
+            .map_err(|why| ExchangeError::from_dial_error(&why, &instance.spec.name))
     }
 }

@@ -113,7 +113,7 @@ impl RawBody {
         Self::from_stream(stream::iter([Ok(body)]))
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, UpstreamFault>>> {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, UpstreamFault>>> {
         match self {
             Self::Http(connection, incoming) => connection
                 .poll_frame(incoming, cx)

@@ -14,13 +14,14 @@ use signing::{CredentialFormatError, jwt};
 use tokio::sync::Mutex;
 use upstream::{FailureVerdict, HealthSignal, UpstreamFault, classify_fault};
 use wire::catalog::Auth;
+use wire::catalog::network::ProxyChoice;
 
-use super::CredentialInner;
+use super::{CredentialInner, identity};
 use crate::{Origin, UpstreamTls, fetch};
 
 /// Timeout and response size limit for the token endpoint.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_RESPONSE_BYTES: usize = 64 * 1024;
+pub(super) const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 
 /// How long a failure is cached, so that a struggling endpoint does not get a request for every call.
 const FAILURE_TTL: Duration = Duration::from_secs(2);
@@ -34,6 +35,15 @@ pub(crate) enum AccessTokenError {
     Rejected(u16, &'static str),
     #[error("failed to get an access token: {0}")]
     Unavailable(String),
+    #[error("cannot use this node's cloud identity: {0}")]
+    Identity(String),
+}
+
+/// How token endpoints are reached: like the provider that the token is for.
+pub(super) struct TokenClient {
+    pub(super) host: Host,
+    pub(super) tls: Option<UpstreamTls>,
+    pub(super) proxy: ProxyChoice,
 }
 
 /// Caches one credential's access token, so that concurrent calls share one fetch.
@@ -61,7 +71,7 @@ struct AccessToken {
 }
 
 impl AccessTokenError {
-    /// An unavailable token endpoint does not count against the key.
+    /// An unavailable token endpoint or cloud identity does not count against the key.
     pub(crate) const fn verdict(&self) -> FailureVerdict {
         match self {
             Self::InvalidCredential(_) | Self::Rejected(..) => FailureVerdict {
@@ -70,6 +80,9 @@ impl AccessTokenError {
                 elsewhere: Elsewhere::Yes,
             },
             Self::Unavailable(_) => classify_fault(UpstreamFault::Connect),
+            Self::Identity(_) => {
+                FailureVerdict { code: Code::UpstreamAuth, ..classify_fault(UpstreamFault::Connect) }
+            }
         }
     }
 
@@ -108,13 +121,15 @@ pub(super) async fn get(
     credential: &Arc<CredentialInner>,
     host: &Host,
     tls: Option<&UpstreamTls>,
+    proxy: &ProxyChoice,
 ) -> Result<Arc<str>, AccessTokenError> {
     let cache = &credential.token;
     let renewal = |guard| {
-        let (credential, own, tls) = (Arc::clone(credential), host.clone(), tls.cloned());
+        let credential = Arc::clone(credential);
+        let client = TokenClient { host: host.clone(), tls: tls.cloned(), proxy: proxy.clone() };
         host.spawn("egress-token", async move {
             let _guard = guard;
-            renew(&credential, &own, tls.as_ref()).await
+            renew(&credential, &client).await
         })
     };
     if let Some(known) = cache.cached(host.now()) {
@@ -136,13 +151,10 @@ pub(super) async fn get(
 
 /// Fetches and caches a token. Its lifetime counts from the start of the request. It is renewed after 75% of the
 /// lifetime and not used after 95%.
-async fn renew(
-    credential: &CredentialInner,
-    host: &Host,
-    tls: Option<&UpstreamTls>,
-) -> Result<Arc<str>, AccessTokenError> {
+async fn renew(credential: &CredentialInner, client: &TokenClient) -> Result<Arc<str>, AccessTokenError> {
+    let host = &client.host;
     let requested_at = host.now();
-    let issued = host.timeout(FETCH_TIMEOUT, issue(credential, host, tls)).await;
+    let issued = host.timeout(FETCH_TIMEOUT, issue(credential, client)).await;
     match issued.unwrap_or_else(|_elapsed| Err(AccessTokenError::unavailable("the token endpoint timed out")))
     {
         Ok((value, lifetime)) => {
@@ -164,10 +176,11 @@ async fn renew(
 
 async fn issue(
     credential: &CredentialInner,
-    host: &Host,
-    tls: Option<&UpstreamTls>,
+    client: &TokenClient,
 ) -> Result<(String, Duration), AccessTokenError> {
+    let TokenClient { host, tls, proxy } = client;
     let (url, grant) = match &credential.auth {
+        Auth::Identity(cloud) => return identity::issue(cloud, client).await,
         Auth::Oauth2(scheme) => {
             (&scheme.token_url, TokenRequest::client_credentials(scheme, &credential.secret)?)
         }
@@ -182,7 +195,7 @@ async fn issue(
     };
     let (origin, request) =
         request(url, grant).ok_or_else(|| AccessTokenError::unavailable("the token URL is invalid"))?;
-    let response = fetch(host, tls, &origin, request, MAX_RESPONSE_BYTES)
+    let response = fetch(host, tls.as_ref(), &origin.with_proxy(proxy.clone()), request, MAX_RESPONSE_BYTES)
         .await
         .map_err(AccessTokenError::unavailable)?;
     match response.status().as_u16() {
@@ -198,7 +211,7 @@ async fn issue(
 
 fn request(url: &str, grant: TokenRequest) -> Option<(Origin, Request<Bytes>)> {
     let url: Uri = url.parse().ok()?;
-    let origin = format!("{}://{}", url.scheme()?, url.authority()?).parse().ok()?;
+    let origin = origin_of(&url)?;
     let mut request = Request::post(url)
         .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
         .header(ACCEPT, "application/json");
@@ -206,4 +219,8 @@ fn request(url: &str, grant: TokenRequest) -> Option<(Origin, Request<Bytes>)> {
         request = request.header(AUTHORIZATION, authorization);
     }
     Some((origin, request.body(grant.form.into()).ok()?))
+}
+
+pub(super) fn origin_of(url: &Uri) -> Option<Origin> {
+    format!("{}://{}", url.scheme()?, url.authority()?).parse().ok()
 }

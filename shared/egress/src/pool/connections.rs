@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use base::Mono;
 use runtime::{ByteStream, Host};
-use upstream::UpstreamFault;
 use wire::catalog::Transport;
 
 use crate::UpstreamTls;
 use crate::pool::instance::UpstreamInstance;
-use crate::transport::connection::UpstreamConnection;
+use crate::pool::multiplexed::{DialPlan, MultiplexedPool};
+use crate::transport::connection::{Http1Connection, UpstreamConnection};
+use crate::transport::dial::{self, DialError};
+use crate::transport::http2::Http2Options;
 
 /// Delay after a failed attempt to pre-warm a connection.
 const PREWARM_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -17,19 +19,28 @@ const PREWARM_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Connect timeout for pre-warming.
 const PREWARM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Idle connections, most recently used last.
+/// The open connections of an instance that can take a call.
 #[derive(Default)]
 pub(super) struct ConnectionPool {
-    idle: Vec<UpstreamConnection>,
+    /// Idle HTTP/1.1 connections, most recently used last.
+    #[expect(clippy::vec_box, reason = "a connection is large, and stays boxed while a call uses it")]
+    idle: Vec<Box<Http1Connection>>,
+    multiplexed: MultiplexedPool,
     /// Earliest time of the next pre-warm. Moved ahead while one is in progress and after a failure.
     not_before: Mono,
     /// When a reused connection last closed under a request.
     stale_at: Option<Mono>,
 }
 
+impl ConnectionPool {
+    const fn len(&self) -> usize {
+        self.idle.len() + self.multiplexed.len()
+    }
+}
+
 impl std::fmt::Debug for ConnectionPool {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Kept({})", self.idle.len())
+        write!(f, "Kept({})", self.len())
     }
 }
 
@@ -46,18 +57,18 @@ pub(crate) struct KeepAliveOptions {
 
 impl UpstreamInstance {
     pub(crate) fn idle(&self) -> usize {
-        self.connections().lock().idle.len()
+        self.connections().lock().len()
     }
 
     /// Takes a usable connection from the pool. The most recently used goes first, so that surplus ones expire.
     pub(crate) fn reuse(&self, now: Mono, keep_alive: KeepAliveOptions) -> Option<UpstreamConnection> {
         let mut pool = self.connections().lock();
+        if let Some(stream) = pool.multiplexed.free_stream(now, keep_alive.idle_timeout) {
+            return Some(UpstreamConnection::Http2(stream));
+        }
         while let Some(mut connection) = pool.idle.pop() {
             if connection.is_usable(now, keep_alive.idle_timeout) {
-                if let Some(shared) = connection.share() {
-                    pool.idle.push(shared);
-                }
-                return Some(connection);
+                return Some(UpstreamConnection::Http1(connection));
             }
         }
         None
@@ -79,24 +90,14 @@ impl UpstreamInstance {
     /// Returns a connection to the pool after its response was fully read.
     pub(crate) fn return_connection(
         &self,
-        mut connection: UpstreamConnection,
+        connection: UpstreamConnection,
         now: Mono,
         keep_alive: KeepAliveOptions,
     ) {
-        // A multiplexed connection never left the pool.
-        if connection.is_shared() || !connection.release(now) {
-            return;
-        }
+        let Some(connection) = connection.release(now) else { return };
         let mut pool = self.connections().lock();
         if pool.idle.len() < keep_alive.max_idle {
             pool.idle.push(connection);
-        }
-    }
-
-    /// Adds a new connection to the pool if it is multiplexed.
-    pub(crate) fn offer_shared(&self, connection: &UpstreamConnection) {
-        if let Some(shared) = connection.share() {
-            self.connections().lock().idle.push(shared);
         }
     }
 
@@ -105,9 +106,10 @@ impl UpstreamInstance {
         let healthy = self.is_in_service();
         let mut pool = self.connections().lock();
         pool.idle.retain_mut(|connection| connection.is_usable(now, keep_alive.idle_timeout));
+        pool.multiplexed.sweep(now, keep_alive.idle_timeout);
         let needs_prewarm = healthy
             && self.spec.origin.transport().is_pooled()
-            && pool.idle.len() < keep_alive.min_idle
+            && pool.len() < keep_alive.min_idle
             && now >= pool.not_before;
         if needs_prewarm {
             pool.not_before = now + PREWARM_TIMEOUT + PREWARM_RETRY_DELAY;
@@ -117,34 +119,66 @@ impl UpstreamInstance {
 
     /// Opens an idle connection in advance.
     pub(crate) async fn prewarm(&self, host: &Host, tls: Option<&UpstreamTls>) {
-        match self.dial(host, tls, PREWARM_TIMEOUT).await {
-            Ok(mut connection) => {
-                let now = host.now();
+        let opened = host.timeout(PREWARM_TIMEOUT, self.open(host, tls, None)).await;
+        let (now, mut pool) = (host.now(), self.connections().lock());
+        pool.not_before = now;
+        match opened {
+            Ok(Ok(UpstreamConnection::Http1(mut connection))) => {
                 connection.mark_idle(now);
-                let mut pool = self.connections().lock();
                 pool.idle.insert(0, connection);
-                pool.not_before = now;
             }
-            Err(_fault) => {
+            Ok(Ok(UpstreamConnection::Http2(mut already_pooled))) => already_pooled.mark_complete(),
+            Ok(Err(_)) | Err(_) => {
                 tracing::debug!(upstream = %self.spec.name, model = %self.spec.model, "failed to pre-warm a connection");
-                self.connections().lock().not_before = host.now() + PREWARM_RETRY_DELAY;
+                pool.not_before = now + PREWARM_RETRY_DELAY;
             }
         }
     }
 
-    /// Opens an HTTP connection within `limit`.
+    /// Returns a new connection for a call. Calls that find every HTTP/2 connection full share the new ones. The caller
+    /// enforces timeouts.
     pub(crate) async fn dial(
         &self,
         host: &Host,
         tls: Option<&UpstreamTls>,
-        limit: Duration,
-    ) -> Result<UpstreamConnection, UpstreamFault> {
-        let dial = async {
-            let (stream, h2) = self.connect(host, tls).await?;
-            UpstreamConnection::open(host, stream, h2 || self.spec.origin.transport() == Transport::Grpc)
-                .await
-        };
-        host.timeout(limit, dial).await.unwrap_or(Err(UpstreamFault::Connect))
+        keep_alive: KeepAliveOptions,
+    ) -> Result<UpstreamConnection, DialError> {
+        loop {
+            let plan = self.connections().lock().multiplexed.plan_dial(host.now(), keep_alive.idle_timeout);
+            match plan {
+                DialPlan::Dial { notify, expected_streams } => {
+                    let opened = self.open(host, tls, expected_streams).await;
+                    drop(notify);
+                    return opened;
+                }
+                DialPlan::Queue(stream) => return Ok(UpstreamConnection::Http2(stream)),
+                DialPlan::Wait(mut ended) => while ended.changed().await.is_ok() {},
+            }
+            let free = self.connections().lock().multiplexed.free_stream(host.now(), keep_alive.idle_timeout);
+            if let Some(stream) = free {
+                return Ok(UpstreamConnection::Http2(stream));
+            }
+        }
+    }
+
+    /// Opens an HTTP connection, and adds it to the pool if it is multiplexed.
+    async fn open(
+        &self,
+        host: &Host,
+        tls: Option<&UpstreamTls>,
+        expected_streams: Option<usize>,
+    ) -> Result<UpstreamConnection, DialError> {
+        let (stream, h2) = self.connect(host, tls).await?;
+        let is_grpc = self.spec.origin.transport() == Transport::Grpc;
+        let h2 = (h2 || is_grpc).then_some(Http2Options { is_grpc, expected_streams });
+        let opened = UpstreamConnection::open(host, stream, h2).await;
+        let connection = opened.map_err(|error| DialError::Connect(std::io::Error::other(error)))?;
+        let mut pool = self.connections().lock();
+        match &connection {
+            UpstreamConnection::Http2(stream) => pool.multiplexed.add(&stream.connection),
+            UpstreamConnection::Http1(_) => pool.multiplexed.forget_stream_limit(),
+        }
+        Ok(connection)
     }
 
     /// Opens a byte stream. The flag is whether ALPN selected HTTP/2.
@@ -152,18 +186,8 @@ impl UpstreamInstance {
         &self,
         host: &Host,
         tls: Option<&UpstreamTls>,
-    ) -> Result<(ByteStream, bool), UpstreamFault> {
-        let origin = &self.spec.origin;
-        let stream = host.connect(origin.host(), origin.port()).await.map_err(|error| {
-            tracing::debug!(upstream = %self.spec.name, %error, "cannot connect");
-            UpstreamFault::Connect
-        })?;
-        if !origin.is_tls() {
-            return Ok((stream, false));
-        }
-        tls.ok_or(UpstreamFault::Connect)?.handshake(stream, origin.host()).await.map_err(|error| {
-            tracing::debug!(upstream = %self.spec.name, %error, "TLS handshake failed");
-            UpstreamFault::Connect
-        })
+    ) -> Result<(ByteStream, bool), DialError> {
+        let connected = dial::connect(host, tls, &self.spec.origin).await;
+        connected.inspect_err(|error| tracing::debug!(upstream = %self.spec.name, %error, "cannot connect"))
     }
 }

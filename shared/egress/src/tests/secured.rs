@@ -20,18 +20,18 @@ use crate::UpstreamTls;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A TLS server that negotiates one protocol.
-struct TlsServer {
-    url: String,
-    authority: String,
+pub(super) struct TlsServer {
+    pub(super) url: String,
+    pub(super) authority: String,
     connections: Arc<AtomicUsize>,
 }
 
-async fn secured(host: &Host, protocol: &str, version: Version) -> TlsServer {
+pub(super) async fn secured(host: &Host, protocol: &str, version: Version) -> TlsServer {
     resetting(host, protocol, version, None).await
 }
 
-/// Starts a TLS server that resets the second stream of a connection with `reason`.
-async fn resetting(host: &Host, protocol: &str, version: Version, reason: Option<h2::Reason>) -> TlsServer {
+/// Returns the TLS settings of a server at 127.0.0.1 that negotiates `protocol`, and the PEM of its CA.
+pub(super) fn acceptor(host: &Host, protocol: &str) -> (TlsAcceptor, String) {
     let authority = pki::create_listener_authority(host, &node("test"), DAY).unwrap();
     let names = [IpAddr::from(Ipv4Addr::LOCALHOST).to_string()];
     let issued = pki::issue_listener(host, &authority, &names, DAY).unwrap();
@@ -45,7 +45,12 @@ async fn resetting(host: &Host, protocol: &str, version: Version, reason: Option
         .with_single_cert(chain, key)
         .unwrap();
     config.alpn_protocols = vec![protocol.as_bytes().to_vec()];
-    let acceptor = TlsAcceptor::from(Arc::new(config));
+    (TlsAcceptor::from(Arc::new(config)), authority.certificate)
+}
+
+/// Starts a TLS server that resets the second stream of a connection with `reason`.
+async fn resetting(host: &Host, protocol: &str, version: Version, reason: Option<h2::Reason>) -> TlsServer {
+    let (acceptor, authority) = acceptor(host, protocol);
     let listener = host.listen((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
     let url = format!("https://127.0.0.1:{}", listener.local_addr().unwrap().port());
     let (connections, spawner) = (Arc::new(AtomicUsize::new(0)), host.clone());
@@ -77,7 +82,7 @@ async fn resetting(host: &Host, protocol: &str, version: Version, reason: Option
             }));
         }
     }));
-    TlsServer { url, authority: authority.certificate, connections }
+    TlsServer { url, authority, connections }
 }
 
 /// Sends two calls. Returns the number of connections used, or the error.
@@ -88,7 +93,7 @@ async fn ask_twice(server: &TlsServer, host: &Host, trusted: &str) -> Result<usi
 
 /// Sends two calls. Returns the number of hops recorded.
 async fn hops_of_two(server: &TlsServer, host: &Host, trusted: &str) -> Result<usize, Code> {
-    let tls = Some(UpstreamTls::with_authorities(trusted.as_bytes()).unwrap());
+    let tls = Some(UpstreamTls::new(host, trusted.as_bytes()).unwrap());
     let egress = Egress::new(host, EgressOptions { tls, ..options() });
     let origin = server.url.parse().unwrap();
 

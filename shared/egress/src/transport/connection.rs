@@ -12,18 +12,16 @@ use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use http_body::{Body as _, Frame};
 use hyper::body::Incoming;
-use hyper::client::conn::{TrySendError, http1, http2};
+use hyper::client::conn::{TrySendError, http1};
 use hyper_util::rt::TokioIo;
 use runtime::{ByteStream, Host};
 use upstream::UpstreamFault;
 
 use crate::payload::OutgoingBody;
+use crate::transport::http2::{Http2Connection, Http2Options, Http2Stream};
 
 /// Limit in bytes for response headers and for read-ahead. Real providers send 2 to 4 KiB of headers.
-const MAX_BUFFER: usize = 64 * 1024;
-
-/// HTTP/2 stream flow-control window in bytes: how far an upstream can send ahead of a slow client.
-const STREAM_WINDOW: u32 = 256 * 1024;
+pub(super) const MAX_BUFFER: usize = 64 * 1024;
 
 /// Subtracted from the peer's idle timeout, to allow for network delay and clock differences.
 const IDLE_MARGIN: Duration = Duration::from_secs(1);
@@ -34,8 +32,8 @@ type Driver = http1::Connection<TokioIo<ByteStream>, OutgoingBody>;
 pub(crate) enum UpstreamConnection {
     /// Used by one call at a time.
     Http1(Box<Http1Connection>),
-    /// A handle that concurrent calls clone.
-    Http2(http2::SendRequest<OutgoingBody>),
+    /// One call's share of a multiplexed connection.
+    Http2(Http2Stream),
 }
 
 /// An HTTP/1.1 connection to an upstream, with the state that decides whether it can be reused.
@@ -66,25 +64,17 @@ pub(crate) struct SendError {
 }
 
 impl UpstreamConnection {
-    /// Performs the HTTP handshake on `stream`.
-    pub(crate) async fn open(host: &Host, stream: ByteStream, h2: bool) -> Result<Self, UpstreamFault> {
-        let io = TokioIo::new(stream);
-        if h2 {
-            let (sender, driver) = http2::Builder::new(HostExecutor(host.clone()))
-                .initial_stream_window_size(STREAM_WINDOW)
-                .max_header_list_size(u32::try_from(MAX_BUFFER).unwrap_or(u32::MAX))
-                .handshake(io)
-                .await
-                .map_err(|_error| UpstreamFault::Connect)?;
-            // The driver exits when the last handle is dropped.
-            drop(host.spawn("egress-h2", async move { drop(driver.await) }));
-            return Ok(Self::Http2(sender));
+    /// Performs the HTTP handshake on `stream`: for HTTP/2 if `h2` is given.
+    pub(crate) async fn open(
+        host: &Host,
+        stream: ByteStream,
+        h2: Option<Http2Options>,
+    ) -> hyper::Result<Self> {
+        if let Some(options) = h2 {
+            return Ok(Self::Http2(Http2Connection::open(host, stream, options).await?.stream()));
         }
-        let (sender, driver) = http1::Builder::new()
-            .max_buf_size(MAX_BUFFER)
-            .handshake(io)
-            .await
-            .map_err(|_error| UpstreamFault::Connect)?;
+        let (sender, driver) =
+            http1::Builder::new().max_buf_size(MAX_BUFFER).handshake(TokioIo::new(stream)).await?;
         let keep_alive = KeepAliveHint { idle: None, max_calls: None };
         Ok(Self::Http1(Box::new(Http1Connection {
             sender,
@@ -100,22 +90,20 @@ impl UpstreamConnection {
         matches!(self, Self::Http2(_))
     }
 
-    /// Returns another handle if the connection is multiplexed.
-    pub(crate) fn share(&self) -> Option<Self> {
-        match self {
-            Self::Http1(_) => None,
-            Self::Http2(sender) => Some(Self::Http2(sender.clone())),
-        }
-    }
-
     /// Sends a request and waits for the response headers. The caller enforces timeouts.
     pub(crate) async fn send(
         &mut self,
         request: Request<OutgoingBody>,
     ) -> Result<Response<Incoming>, SendError> {
         match self {
-            Self::Http2(sender) => {
-                sender.try_send_request(request).await.map_err(|error| classify_send_error(&error))
+            Self::Http2(stream) => {
+                let sent = stream.connection.sender().try_send_request(request).await;
+                sent.map_err(|error| classify_send_error(&error)).inspect_err(|error| {
+                    // The server is shutting the connection down, or has no room on it.
+                    if error.unprocessed {
+                        stream.connection.retire();
+                    }
+                })
             }
             Self::Http1(conn) => {
                 conn.calls = conn.calls.saturating_add(1);
@@ -145,37 +133,35 @@ impl UpstreamConnection {
         }
     }
 
-    /// Marks the connection idle after a fully read response. Returns false if it cannot be reused.
-    pub(crate) fn release(&mut self, now: Mono) -> bool {
+    /// Ends a call whose response was fully read. Returns the connection if it must go back to the pool, which a
+    /// multiplexed one never left.
+    pub(crate) fn release(self, now: Mono) -> Option<Box<Http1Connection>> {
         match self {
-            Self::Http2(_) => true,
-            Self::Http1(conn) => {
-                conn.idle_since = now;
-                conn.is_alive() && conn.keep_alive.max_calls.is_none_or(|max| conn.calls < max)
+            Self::Http2(mut stream) => {
+                stream.mark_complete();
+                None
             }
-        }
-    }
-
-    /// Whether the connection is open and within the peer's idle timeout. `idle` applies to peers that announce none.
-    pub(crate) fn is_usable(&mut self, now: Mono, idle: Duration) -> bool {
-        match self {
-            Self::Http2(sender) => sender.is_ready(),
-            Self::Http1(conn) => {
-                let idle_timeout =
-                    conn.keep_alive.idle.map_or(idle, |peer| peer.saturating_sub(IDLE_MARGIN).max(peer / 2));
-                now.since(conn.idle_since) < idle_timeout && conn.is_alive()
+            Self::Http1(mut conn) => {
+                conn.mark_idle(now);
+                (conn.is_alive() && conn.keep_alive.max_calls.is_none_or(|max| conn.calls < max))
+                    .then_some(conn)
             }
-        }
-    }
-
-    pub(crate) fn mark_idle(&mut self, now: Mono) {
-        if let Self::Http1(conn) = self {
-            conn.idle_since = now;
         }
     }
 }
 
 impl Http1Connection {
+    /// Whether the connection is open and within the peer's idle timeout. `idle` applies to peers that announce none.
+    pub(crate) fn is_usable(&mut self, now: Mono, idle: Duration) -> bool {
+        let idle_timeout =
+            self.keep_alive.idle.map_or(idle, |peer| peer.saturating_sub(IDLE_MARGIN).max(peer / 2));
+        now.since(self.idle_since) < idle_timeout && self.is_alive()
+    }
+
+    pub(crate) const fn mark_idle(&mut self, now: Mono) {
+        self.idle_since = now;
+    }
+
     async fn send(&mut self, request: Request<OutgoingBody>) -> Result<Response<Incoming>, SendError> {
         let Self { sender, driver, .. } = self;
         let mut response = pin!(sender.try_send_request(request));
@@ -234,14 +220,4 @@ fn is_refused(error: &hyper::Error) -> bool {
         let expected = if cause.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
         cause.reason() == Some(expected)
     })
-}
-
-/// Spawns hyper's HTTP/2 tasks on the host.
-#[derive(Clone)]
-struct HostExecutor(Host);
-
-impl<F: Future<Output: Send + 'static> + Send + 'static> hyper::rt::Executor<F> for HostExecutor {
-    fn execute(&self, work: F) {
-        drop(self.0.spawn("egress-h2", work));
-    }
 }

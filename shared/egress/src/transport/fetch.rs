@@ -10,12 +10,14 @@ use http::{Request, Response};
 use runtime::Host;
 
 use crate::transport::connection::UpstreamConnection;
+use crate::transport::dial::{self, DialError};
+use crate::transport::http2::Http2Options;
 use crate::{Origin, UpstreamTls};
 
 /// A [`fetch`] failed. The server is known not to have received the request only if connecting failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// The TCP connection failed.
+    /// The TCP connection, or the tunnel through a proxy, failed.
     #[error("cannot connect: {0}")]
     Connect(#[source] io::Error),
     /// The TLS handshake failed: the server does not speak TLS, or its certificate is not trusted.
@@ -44,13 +46,12 @@ pub async fn fetch(
     request: Request<Bytes>,
     max_bytes: usize,
 ) -> Result<Response<Bytes>, FetchError> {
-    let stream = host.connect(origin.host(), origin.port()).await.map_err(FetchError::Connect)?;
-    let (stream, h2) = match (origin.is_tls(), tls) {
-        (false, _) => (stream, false),
-        (true, Some(tls)) => tls.handshake(stream, origin.host()).await.map_err(FetchError::Tls)?,
-        (true, None) => return Err(FetchError::Tls(io::Error::other("TLS is not set up"))),
-    };
-    let opened = UpstreamConnection::open(host, stream, h2).await;
+    let (stream, h2) = dial::connect(host, tls, origin).await.map_err(|error| match error {
+        DialError::Connect(error) => FetchError::Connect(error),
+        DialError::Tls(error) => FetchError::Tls(error),
+        DialError::Proxy(error) => FetchError::Connect(io::Error::other(error)),
+    })?;
+    let opened = UpstreamConnection::open(host, stream, h2.then(Http2Options::default)).await;
     let mut connection = opened.map_err(|_fault| FetchError::Broken)?;
     let (mut head, body) = request.into_parts();
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());

@@ -5,8 +5,10 @@ use std::str::FromStr;
 use http::HeaderValue;
 use http::uri::{Authority, Scheme, Uri};
 use wire::catalog::Transport;
+use wire::catalog::network::ProxyChoice;
 
-/// The base URL of an upstream's API: scheme, host, port and an optional path prefix.
+/// The base URL of an upstream's API: scheme, host, port and an optional path prefix. A parsed URL is reached
+/// without a proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     transport: Transport,
@@ -16,6 +18,7 @@ pub struct Origin {
     authority: Authority,
     host_header: HeaderValue,
     prefix: String,
+    proxy: ProxyChoice,
 }
 
 /// A string is not a valid upstream URL.
@@ -46,7 +49,7 @@ impl FromStr for Origin {
         let host_header = HeaderValue::from_str(authority.as_str())
             .map_err(|_bad| ParseOriginError { why: "its host is not a valid header value" })?;
         let prefix = path.map_or("", |path| path.path()).trim_end_matches('/').to_owned();
-        Ok(Self { transport, tls, host, port, authority, host_header, prefix })
+        Ok(Self { transport, tls, host, port, authority, host_header, prefix, proxy: ProxyChoice::Direct })
     }
 }
 
@@ -73,6 +76,26 @@ impl Origin {
     #[must_use]
     pub const fn port(&self) -> u16 {
         self.port
+    }
+
+    /// The same URL, reached through `proxy`.
+    #[must_use]
+    pub fn with_proxy(self, proxy: ProxyChoice) -> Self {
+        Self { proxy, ..self }
+    }
+
+    pub(crate) const fn proxy(&self) -> &ProxyChoice {
+        &self.proxy
+    }
+
+    /// The host and port, as `CONNECT` names them.
+    pub(crate) fn address(&self) -> String {
+        format!("{}:{}", self.authority.host(), self.port)
+    }
+
+    /// Whether both have the same host, port and use of TLS.
+    pub(crate) fn is_same_server(&self, other: &Self) -> bool {
+        (self.tls, self.port) == (other.tls, other.port) && self.host.eq_ignore_ascii_case(&other.host)
     }
 
     pub(crate) const fn host_header(&self) -> &HeaderValue {

@@ -1,9 +1,9 @@
-//! TLS to upstreams, trusting the public CAs and any that an operator adds.
+//! TLS to upstreams, trusting the public CAs, those of the system, and any that an operator adds.
 
 use std::fmt;
 use std::sync::Arc;
 
-use runtime::ByteStream;
+use runtime::{ByteStream, Host};
 use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
@@ -22,20 +22,16 @@ pub struct UpstreamTls {
 pub struct TlsConfigError(String);
 
 impl UpstreamTls {
-    /// Trusts the public CAs.
-    ///
-    /// # Errors
-    /// [`TlsConfigError`] if rustls rejects its default protocol versions.
-    pub fn public() -> Result<Self, TlsConfigError> {
-        Self::with_authorities(b"")
-    }
-
-    /// Trusts the public CAs and the certificates in `pem`.
+    /// Trusts the public CAs, those in the CA store of `host`, and the certificates in `pem`.
     ///
     /// # Errors
     /// [`TlsConfigError`] if `pem` contains an invalid certificate.
-    pub fn with_authorities(pem: &[u8]) -> Result<Self, TlsConfigError> {
+    pub fn new(host: &Host, pem: &[u8]) -> Result<Self, TlsConfigError> {
         let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
+        // System stores often hold old certificates that do not parse.
+        roots.add_parsable_certificates(
+            host.environment().authorities().iter().map(|der| CertificateDer::from(der.as_ref())),
+        );
         for certificate in CertificateDer::pem_slice_iter(pem) {
             let certificate = certificate.map_err(|error| TlsConfigError(error.to_string()))?;
             roots.add(certificate).map_err(|error| TlsConfigError(error.to_string()))?;

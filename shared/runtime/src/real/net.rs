@@ -3,11 +3,21 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quinn::Runtime as _;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::happy_eyeballs;
 use crate::{BoxFuture, ByteStream, HostNetwork, StreamListener};
+
+/// TCP keep-alive of outbound connections. It keeps NAT entries alive while a model computes, and detects a dead peer
+/// after a minute.
+const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(30))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(3);
 
 #[derive(Debug)]
 pub(super) struct SystemNet;
@@ -28,11 +38,16 @@ impl HostNetwork for SystemNet {
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<ByteStream>> {
-        Box::pin(async move {
-            let stream = TcpStream::connect((host, port)).await?;
-            stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as ByteStream)
-        })
+        Box::pin(async move { Ok(Box::new(self.connect_tcp(host, port).await?) as ByteStream) })
+    }
+}
+
+impl SystemNet {
+    async fn connect_tcp(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+        let stream = happy_eyeballs::connect(self.lookup(host, port).await?, TcpStream::connect).await?;
+        stream.set_nodelay(true)?;
+        SockRef::from(&stream).set_tcp_keepalive(&KEEP_ALIVE)?;
+        Ok(stream)
     }
 }
 
@@ -50,5 +65,19 @@ impl StreamListener for SystemListener {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_outbound_connection_has_tcp_keep_alive() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = SystemNet.connect_tcp("127.0.0.1", listener.local_addr().unwrap().port()).await.unwrap();
+        let socket = SockRef::from(&stream);
+        assert!(socket.keepalive().unwrap());
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(30));
     }
 }

@@ -30,6 +30,30 @@ pub enum Auth {
     Sigv4(Sigv4),
     /// A token signed by the gateway.
     Jwt(Jwt),
+    /// The identity that a cloud gives the calling node. There is no stored credential.
+    Identity(base::Only<2, CloudIdentity>),
+}
+
+impl Auth {
+    /// Whether the calling node obtains the credential from its cloud.
+    #[must_use]
+    pub const fn is_identity(&self) -> bool {
+        matches!(self, Self::Identity(_))
+    }
+}
+
+/// A cloud's workload identity. The calling node's environment says where its tokens come from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CloudIdentity {
+    /// Temporary credentials of an IAM role, which sign each request.
+    Aws(Sigv4),
+    /// A Google access token.
+    Google,
+    /// A Microsoft Entra access token.
+    Azure {
+        /// Such as `https://cognitiveservices.azure.com/.default`.
+        scope: String,
+    },
 }
 
 /// The client credentials grant (RFC 6749 §4.4). The credential is `CLIENT_ID:CLIENT_SECRET`.

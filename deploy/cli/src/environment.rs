@@ -1,0 +1,21 @@
+//! Reads the process's environment variables and the system's CA store for a node.
+
+use bytes::Bytes;
+use runtime::{Environment, Host};
+
+/// Returns the host of a node, and logs the settings that cannot be used.
+pub(crate) fn node_host() -> Host {
+    #[expect(clippy::disallowed_methods, reason = "the executable reads the environment here")]
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let store = rustls_native_certs::load_native_certs();
+    if let Some(error) = store.errors.first() {
+        tracing::warn!(%error, "cannot read all of the system's CA store; check SSL_CERT_FILE and SSL_CERT_DIR");
+    }
+    let authorities = store.certs.iter().map(|certificate| Bytes::copy_from_slice(certificate)).collect();
+    let environment = Environment::new(variables).with_authorities(authorities);
+    for error in egress::check_proxy_variables(&environment) {
+        tracing::warn!(%error, "calls to providers that would use this proxy will fail");
+    }
+    Host::real().with_environment(environment)
+}

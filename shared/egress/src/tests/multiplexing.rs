@@ -1,0 +1,154 @@
+//! HTTP/2 connections: silent ones are replaced, and more are opened when all are full.
+
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures_util::future::join_all;
+use http::Response;
+use http_body_util::{BodyExt as _, Full};
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::sync::Notify;
+
+use super::*;
+use crate::UpstreamTls;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// An egress whose only upstream is an HTTP/2 server.
+struct Fixture {
+    host: Host,
+    egress: Egress,
+    server: Arc<Server>,
+}
+
+#[derive(Default)]
+struct Server {
+    accepted: AtomicUsize,
+    closed: AtomicUsize,
+    /// Makes the open connections stop reading and writing, without closing them.
+    silence: Notify,
+}
+
+impl Fixture {
+    /// The server allows `streams` per connection, and answers after `delay`.
+    async fn start(streams: u32, delay: Duration) -> Self {
+        let net = network::MemoryNetwork::new();
+        let (host, server) = (net.host(), Arc::new(Server::default()));
+        let (acceptor, authority) = secured::acceptor(&host, "h2");
+        let listener = host.listen((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
+        let origin = format!("https://{}", listener.local_addr().unwrap()).parse().unwrap();
+        let (spawner, serving) = (host.clone(), Arc::clone(&server));
+        drop(host.spawn("h2", async move {
+            while let Ok((stream, _peer)) = listener.accept().await {
+                let (host, server, stream) = (spawner.clone(), Arc::clone(&serving), acceptor.accept(stream));
+                server.accepted.fetch_add(1, Ordering::SeqCst);
+                drop(spawner.spawn("h2-connection", async move {
+                    let service = service_fn(move |request: http::Request<hyper::body::Incoming>| {
+                        let pause = host.sleep(delay);
+                        async move {
+                            drop(request.into_body().collect().await);
+                            pause.await;
+                            Ok::<_, Infallible>(Response::new(Full::new(Bytes::from_static(
+                                ANSWER.as_bytes(),
+                            ))))
+                        }
+                    });
+                    let stream = TokioIo::new(stream.await.unwrap());
+                    let mut builder = http2::Builder::new(TokioExecutor::new());
+                    let connection =
+                        pin!(builder.max_concurrent_streams(streams).serve_connection(stream, service));
+                    tokio::select! {
+                        biased;
+                        () = server.silence.notified() => std::future::pending().await,
+                        _ended = connection => server.closed.fetch_add(1, Ordering::SeqCst),
+                    }
+                }));
+            }
+        }));
+        let tls = Some(UpstreamTls::new(&host, authority.as_bytes()).unwrap());
+        let egress = Egress::new(&host, EgressOptions { tls, ..options() });
+        let unused = FakeUpstream::start(&net, |_request| Vec::new()).await;
+        egress.install(vec![Upstream { origin, ..upstream("a", &unused) }]);
+        Self { host, egress, server }
+    }
+
+    /// Makes a call that waits `patience` for its response, and returns how long it took.
+    async fn call(&self, patience: Duration) -> Result<Duration, Code> {
+        let (begun, mut head) = (self.host.now(), call(false));
+        head.timeouts.total_ms = patience.as_millis().try_into().unwrap();
+        let reply = self.egress.serve(head, Bytes::from_static(BODY.as_bytes()).into(), None).await;
+        assert_eq!(read(reply.map_err(|failed| failed.failure.code)?).await.0, ANSWER);
+        Ok(self.host.now().since(begun))
+    }
+
+    /// Makes `count` calls at once, and returns the whole seconds that the slowest took.
+    async fn burst(&self, count: usize) -> u64 {
+        let calls = join_all((0..count).map(|_call| self.call(SECOND * 30))).await;
+        calls.into_iter().map(|took| took.unwrap().as_secs()).max().unwrap()
+    }
+
+    /// The numbers of connections that were opened and closed.
+    fn connections(&self) -> [usize; 2] {
+        [&self.server.accepted, &self.server.closed].map(|count| count.load(Ordering::SeqCst))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_times_out_on_a_silent_connection_retires_it() {
+    let world = Fixture::start(100, Duration::ZERO).await;
+    world.call(SECOND).await.unwrap();
+    world.server.silence.notify_waiters();
+    assert_eq!(world.call(SECOND).await, Err(Code::DeadlineExceeded));
+    world.call(SECOND).await.unwrap();
+    assert_eq!(world.connections()[0], 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_ping_closes_an_idle_connection_before_a_call_needs_it() {
+    let world = Fixture::start(100, Duration::ZERO).await;
+    world.call(SECOND).await.unwrap();
+    world.server.silence.notify_waiters();
+    world.host.sleep(SECOND * 26).await;
+    world.call(SECOND).await.unwrap();
+    assert_eq!(world.connections()[0], 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_ping_ends_a_waiting_call_which_is_then_retried() {
+    let world = Fixture::start(100, Duration::ZERO).await;
+    world.call(SECOND).await.unwrap();
+    world.server.silence.notify_waiters();
+    assert_eq!(world.call(SECOND * 50).await.unwrap().as_secs(), 25);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_server_that_answers_pings_keeps_its_connection() {
+    let world = Fixture::start(100, SECOND * 40).await;
+    for _call in 0..2 {
+        assert_eq!(world.call(SECOND * 50).await.unwrap().as_secs(), 40);
+    }
+    assert_eq!(world.connections(), [1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_beyond_the_stream_limit_share_further_connections_which_close_when_idle() {
+    let world = Fixture::start(4, SECOND).await;
+    world.burst(1).await;
+    assert_eq!((world.burst(12).await, world.connections()), (1, [3, 0]));
+    assert_eq!((world.burst(12).await, world.connections()), (1, [3, 0]));
+    for _call in 0..55 {
+        world.burst(1).await;
+    }
+    assert_eq!(world.connections(), [3, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_number_of_connections_is_bounded() {
+    let world = Fixture::start(1, SECOND).await;
+    world.burst(1).await;
+    assert_eq!((world.burst(130).await, world.connections()), (2, [128, 0]));
+}

@@ -1,0 +1,67 @@
+//! Opens a byte stream to an origin: TCP, a proxy's tunnel if one applies, and TLS.
+
+use std::io;
+
+use runtime::{ByteStream, Host};
+
+use crate::transport::proxy::{Proxy, ProxyError};
+use crate::{Origin, UpstreamTls};
+
+/// No connection was established, so the server received nothing.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DialError {
+    #[error("cannot connect: {0}")]
+    Connect(#[source] io::Error),
+    #[error("TLS handshake failed: {0}")]
+    Tls(#[source] io::Error),
+    #[error(transparent)]
+    Proxy(#[from] ProxyError),
+}
+
+impl DialError {
+    pub(crate) fn timed_out() -> Self {
+        Self::Connect(io::ErrorKind::TimedOut.into())
+    }
+}
+
+/// Connects to `origin`. The flag is whether ALPN selected HTTP/2. The caller enforces timeouts.
+pub(crate) async fn connect(
+    host: &Host,
+    tls: Option<&UpstreamTls>,
+    origin: &Origin,
+) -> Result<(ByteStream, bool), DialError> {
+    let stream = match Proxy::select(host.environment(), origin)? {
+        Some(proxy) => Box::pin(tunnel(host, tls, &proxy, origin)).await?,
+        None => host.connect(origin.host(), origin.port()).await.map_err(DialError::Connect)?,
+    };
+    secure(stream, tls, origin).await.map_err(DialError::Tls)
+}
+
+async fn tunnel(
+    host: &Host,
+    tls: Option<&UpstreamTls>,
+    proxy: &Proxy,
+    target: &Origin,
+) -> Result<ByteStream, ProxyError> {
+    let tls = tls.filter(|_tls| proxy.origin.is_tls()).map(UpstreamTls::http1_only);
+    let connecting = async {
+        let stream = host.connect(proxy.origin.host(), proxy.origin.port()).await?;
+        secure(stream, tls.as_ref(), &proxy.origin).await
+    };
+    let (mut stream, _h2) = connecting.await.map_err(|error| proxy.unreachable(error))?;
+    proxy.tunnel(&mut stream, target).await?;
+    Ok(stream)
+}
+
+/// Performs the TLS handshake if `origin` uses TLS.
+async fn secure(
+    stream: ByteStream,
+    tls: Option<&UpstreamTls>,
+    origin: &Origin,
+) -> io::Result<(ByteStream, bool)> {
+    match (origin.is_tls(), tls) {
+        (false, _) => Ok((stream, false)),
+        (true, Some(tls)) => tls.handshake(stream, origin.host()).await,
+        (true, None) => Err(io::Error::other("TLS is not set up")),
+    }
+}
