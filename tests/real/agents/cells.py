@@ -1,0 +1,81 @@
+"""Runs one cell of the matrix: a client against the targets of a route."""
+
+import json
+from contextlib import ExitStack
+from dataclasses import dataclass
+from itertools import permutations
+from pathlib import Path
+
+import checks
+import tasks
+from clients import CLIENTS
+from imitations.server import serving
+from imitations.service import Service
+from mesh import Mesh
+from targets import TARGETS
+
+TURNS_BEFORE_FAILOVER = 2
+
+
+@dataclass(frozen=True)
+class Cell:
+    """With two targets, the first becomes overloaded within the tool loop. With none, there is no gateway."""
+
+    client: str
+    targets: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"{self.client}/{'+'.join(self.targets) or 'direct'}"
+
+
+def run_direct(cell: Cell, directory: Path) -> list[str]:
+    """Shows that the imitation accepts what the client sends to the real service, and that the client can read it."""
+    client = CLIENTS[cell.client]
+    imitation, model = client.native
+    script = tasks.script_for(directory / "work", client.reader)
+    service = imitation(model, script)
+    with serving(service) as url:
+        result = client.run(directory, url, service.credential, model)
+    save_requests(directory, [service])
+    faults = list(checks.completion(result, script, [service]))
+    return faults or [*checks.reasoning(client, service, must_reason=True), *checks.caching(client, service)]
+
+
+def run_through(mesh: Mesh, cell: Cell, number: int, directory: Path) -> list[str]:
+    client, targets = CLIENTS[cell.client], [TARGETS[name] for name in cell.targets]
+    script = tasks.script_for(directory / "work", client.reader)
+    services = [target.imitation(target.model()["upstream_model"], script) for target in targets]
+    if len(services) > 1:
+        services[0].turn_limit = TURNS_BEFORE_FAILOVER
+    route, edge = f"{client.model_prefix}-cell{number}", mesh.edges[number % len(mesh.edges)]
+    with ExitStack() as servers:
+        providers, models = [], []
+        for name, target, service in zip(cell.targets, targets, services, strict=True):
+            url = servers.enter_context(serving(service))
+            provider, model = target.configuration(f"{name}-{number}", url, service.credential)
+            providers.append(provider)
+            models.append(model)
+        mesh.add_route(route, providers, models, edge)
+        result = client.run(directory, edge, mesh.key, route)
+    save_requests(directory, services)
+
+    faults = list(checks.completion(result, script, services))
+    if faults:
+        return faults
+    if len(services[0].turns) < TURNS_BEFORE_FAILOVER:
+        faults.append("the route left its first target too early")
+    for target, service in zip(targets, services, strict=True):
+        has_whole_turn = client.returns_reasoning and service is services[0]
+        faults += checks.reasoning(client, service, must_reason=has_whole_turn or not target.has_thinking_budget)
+        faults += [*checks.caching(client, service), *checks.paths(target, service)]
+    for issuer, other in permutations(services, 2):
+        faults += checks.isolation(issuer, other)
+    receipts = mesh.receipts(route, len(script.steps) + 1)
+    return [*faults, *checks.billing(receipts, list(zip(models, services, strict=True)))]
+
+
+def save_requests(directory: Path, services: list[Service]) -> None:
+    for service in services:
+        for number, request in enumerate(service.requests, 1):
+            head = json.dumps({"target": request.target, "headers": request.headers}).encode()
+            (directory / f"{type(service).__name__}-{number}.jsonl").write_bytes(head + b"\n" + request.content)

@@ -1,0 +1,1 @@
+"""Strict imitations of hosted model services, which listen on loopback."""

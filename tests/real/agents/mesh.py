@@ -1,0 +1,96 @@
+"""A mesh started with `portolan up`, and the operator's commands for it."""
+
+import json
+import secrets
+import subprocess
+import threading
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from urllib.error import HTTPError
+
+import pages
+from imitations.script import Json
+
+TIMEOUT_S = 60
+
+
+class MeshError(Exception):
+    pass
+
+
+def wait_until(condition: Callable[[], bool], what: str) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        if time.monotonic() > deadline:
+            raise MeshError(f"waited {TIMEOUT_S} s for {what}")
+        time.sleep(0.3)
+
+
+class Mesh:
+    def __init__(self, portolan: str, data: Path) -> None:
+        self.portolan, self.data = portolan, data
+        self.key = f"sk-{secrets.token_hex(16)}"
+        nodes = json.loads((data / "mesh.json").read_text())["nodes"]
+        self.edges: list[str] = [node["plain"] for node in nodes if node["role"] == "edge"]
+        self._applying = threading.Lock()
+        shared = pages.mesh_configuration("clients/README.md")
+        shared["keys"][0]["secret"] = self.key
+        self._route = shared.pop("routes")[0]
+        self._apply(shared)
+
+    def add_route(self, name: str, providers: list[Json], models: list[Json], edge: str) -> None:
+        """Returns when the edge serves the route."""
+        route = self._route | {"name": name, "targets": [model["name"] for model in models]}
+        self._apply({"providers": providers, "models": models, "routes": [route]})
+        wait_until(lambda: self._is_listed(edge, name), f"the route {name}")
+
+    def receipts(self, route: str, count: int) -> list[Json]:
+        """The receipts of the route's calls in order, once there are at least `count`."""
+        found: list[Json] = []
+
+        def have_arrived() -> bool:
+            output = self._operate("receipts", "--json", "--partial", "--kind", "call", "--requested-model", route)
+            found[:] = json.loads(output)["receipts"]
+            return len(found) >= count
+
+        wait_until(have_arrived, f"{count} receipts")
+        return sorted(found, key=lambda receipt: receipt["request"])
+
+    def _apply(self, configuration: dict[str, list[Json]]) -> None:
+        with self._applying:
+            file = self.data / "applied.yaml"
+            file.write_text(json.dumps(configuration))
+            self._operate("apply", "-f", str(file))
+
+    def _operate(self, *arguments: str) -> str:
+        command = [self.portolan, *arguments, "--mesh", str(self.data)]
+        result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+        if result.returncode != 0:
+            raise MeshError(f"portolan {arguments[0]}: {result.stderr.strip()}")
+        return result.stdout
+
+    def _is_listed(self, edge: str, name: str) -> bool:
+        request = urllib.request.Request(f"{edge}/v1/models/{name}", headers={"authorization": f"Bearer {self.key}"})
+        try:
+            urllib.request.urlopen(request, timeout=TIMEOUT_S).close()
+        except HTTPError:
+            return False
+        return True
+
+
+@contextmanager
+def running(portolan: str, directory: Path) -> Iterator[Mesh]:
+    log, data = directory / "up.log", directory / "mesh"
+    with log.open("w") as output:
+        process = subprocess.Popen([portolan, "up", "--port", "0", "--data", data], stdout=output, stderr=output)
+    try:
+        wait_until(lambda: "Ctrl-C" in log.read_text() or process.poll() is not None, "the mesh to start")
+        if process.poll() is not None:
+            raise MeshError(f"portolan up: {log.read_text()}")
+        yield Mesh(portolan, data)
+    finally:
+        process.terminate()
+        process.wait()

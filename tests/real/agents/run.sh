@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# Real coding agents and agent SDKs against imitations of hosted providers, through a mesh. PORTOLAN names the executable.
+#   run.sh [--jobs N] [--list] [CELL...]   runs the matrix, or the cells that match patterns such as 'codex/*'
+#   run.sh check                           lints the programs, and tests the imitations
+# shellcheck source=tests/real/peers/lib.sh
+source "$(dirname "$0")/../peers/lib.sh"
+
+here=$(dirname "$PEERS")/agents
+node_agents=$REAL_HOME/node-agents
+python=$REAL_HOME/venv-agents/bin/python
+
+install() {
+    venv agents openai-agents langchain langchain-openai openai anthropic google-genai botocore pyyaml pyjwt cryptography
+    from_conda node nodejs=20
+    mkdir -p "$node_agents"
+    cp "$here"/node/* "$node_agents"
+    if cmp -s "$node_agents/package.json" "$node_agents/installed"; then return 0; fi
+    say "installing with npm: the packages of $here/node/package.json"
+    nice -n "$REAL_NICE" npm install --prefix "$node_agents" --ignore-scripts --no-audit --no-fund --no-package-lock --loglevel error >&2
+    cp "$node_agents/package.json" "$node_agents/installed"
+}
+
+# Runs a command in a new network namespace that has only loopback, where the machine allows it.
+offline() {
+    local namespace=(unshare --net)
+    [ "$(id -u)" = 0 ] || namespace+=(--map-root-user)
+    if "${namespace[@]}" ip link set lo up 2>/dev/null; then
+        isolated "${namespace[@]}" sh -c 'ip link set lo up && exec env "$@"' sh "$@"
+    else
+        say "SKIPPED network isolation: it needs unshare, ip and the right to create a network namespace"
+        isolated "$@"
+    fi
+}
+
+install
+if [ "${1:-}" = check ]; then
+    (cd "$node_agents" && isolated node_modules/.bin/eslint --max-warnings 0 ./*.mjs)
+    offline "$python" "$here/test_imitations.py"
+else
+    offline REAL_HOME="$REAL_HOME" PORTOLAN="$(realpath -m "${PORTOLAN:-target/debug/portolan}")" "$python" "$here/matrix.py" "$@"
+fi
