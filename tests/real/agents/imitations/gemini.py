@@ -6,11 +6,12 @@ import re
 from enum import Enum
 
 from google.genai import types
+from pydantic import BaseModel
 
 from .script import Conversation, Json, Tool
 from .service import Refusal, Reply, Request, Service, Turn, json_reply, pieces, require, sse_reply
 
-FIELDS = {
+FIELDS: dict[str, type[BaseModel]] = {
     "contents": types.Content,
     "systemInstruction": types.Content,
     "tools": types.Tool,
