@@ -148,9 +148,10 @@ impl ForeignCall {
     /// gets unparsed fields of any length; others get earlier reasoning. Signatures count, because they contain
     /// encrypted reasoning.
     pub(super) fn extra_bytes(&self, natively: bool, form: &InputSize) -> u64 {
-        // `form` does not count tools that the model may not call.
-        let is_narrowed =
-            self.chat().is_some_and(|call| matches!(call.tool_choice, Some(ToolChoice::Named(_))));
+        // `form` does not count tools that the model may not call, and its functions can differ from the client's tools.
+        let is_narrowed = self.chat().is_some_and(|call| {
+            matches!(call.tool_choice, Some(ToolChoice::Named(_))) || !call.client_tools.is_empty()
+        });
         if natively && (is_narrowed || !self.parse_losses.is_empty()) {
             return self.body.len().saturating_sub(form.media_bytes) as u64;
         }

@@ -17,9 +17,7 @@ fn damaged_calls_are_refused_or_written_as_json() {
     let (place, mut losses) = (UrlParams { model: "m", stream: true }, ClientApi::Anthropic.losses());
     let call =
         ClientApi::Anthropic.read_call(place, requests::agent().to_string().as_bytes(), &mut losses).unwrap();
-    let mut bodies =
-        UpstreamApi::ALL.map(|target| target.write_call(&call, None, &mut losses).unwrap()).to_vec();
-    bodies.push(ApiAdapter::Responses.write_call(&call, &mut losses).unwrap());
+    let bodies = UpstreamApi::ALL.map(|target| target.write_call(&call, None, &mut losses).unwrap());
     let samples: Vec<_> = ClientApi::ALL.into_iter().zip(bodies).collect();
     let adapters = [ApiAdapter::Responses, ApiAdapter::Bedrock, mapped(|_stream| ())];
     check!().with_type().for_each(|case: &Case| {

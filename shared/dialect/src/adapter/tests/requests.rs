@@ -55,10 +55,11 @@ fn an_agents_conversation_reaches_bedrock() {
 fn an_agents_conversation_reaches_the_responses_api() {
     let message = |role: &str, part: Value| json!({"type": "message", "role": role, "content": [part]});
     let expected = json!({
-        "model": "anthropic.m", "store": false, "stream": false, "max_output_tokens": 4000,
+        "model": "anthropic.m", "store": false, "include": ["reasoning.encrypted_content"], "stream": false, "max_output_tokens": 4000,
         "input": [
             message("system", json!({"type": "input_text", "text": "s"})),
             message("user", json!({"type": "input_image", "image_url": "data:image/png;base64,AAEC", "detail": "auto"})),
+            {"type": "reasoning", "summary": [{"type": "summary_text", "text": "hm"}], "encrypted_content": "sig"},
             {"type": "function_call", "call_id": "k1", "name": "ls", "arguments": "{\"dir\":null}"},
             {"type": "function_call_output", "call_id": "k1", "output": "error: no"},
             message("user", json!({"type": "input_text", "text": "again"})),
@@ -66,7 +67,7 @@ fn an_agents_conversation_reaches_the_responses_api() {
         "tools": [{"type": "function", "name": "ls", "parameters": {"type": "object"}, "strict": false}],
         "reasoning": {"effort": "low"},
     });
-    let lost = vec!["cache_control".into(), "messages[].content[].signature".into()];
+    let lost = vec!["cache_control".into()];
     assert_eq!(sent(&ApiAdapter::Responses, ClientApi::Anthropic, &agent()), Ok((expected, lost)));
 }
 

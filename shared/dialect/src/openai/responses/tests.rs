@@ -1,5 +1,8 @@
 //! Tests requests against their equivalent chat completions, and responses as clients receive them.
 
+mod tools;
+mod upstream;
+
 use base::Code;
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -61,16 +64,13 @@ fn a_request_is_the_same_call_as_its_chat_completion() {
 }
 
 #[test]
-fn stored_state_and_hosted_tools_are_refused_by_name() {
+fn stored_state_and_demanded_hosted_tools_are_refused_by_name() {
     for (request, param) in [
         (json!({"previous_response_id": "resp_1"}), "previous_response_id"),
         (json!({"conversation": {"id": "c"}}), "conversation"),
         (json!({"prompt": {"id": "p"}}), "prompt"),
         (json!({"background": true}), "background"),
-        (json!({"input": [{"type": "item_reference", "id": "i"}]}), "input[0].id"),
-        (json!({"input": [{"id": "i"}]}), "input[0].id"),
-        (json!({"input": [{"type": "web_search_call"}]}), "input[0].type"),
-        (json!({"tools": [{"type": "web_search"}]}), "tools[0].type"),
+        (json!({"input": [{"type": "compaction", "encrypted_content": "e"}]}), "input[0].type"),
         (json!({"tool_choice": {"type": "file_search"}}), "tool_choice.type"),
         (json!({"top_logprobs": 2}), "top_logprobs"),
         (json!({"input": []}), "input"),
@@ -82,11 +82,10 @@ fn stored_state_and_hosted_tools_are_refused_by_name() {
 
 #[test]
 fn what_is_dropped_is_told() {
-    let input =
-        json!([{"role": "user", "content": "a", "x": 1}, {"type": "reasoning", "encrypted_content": "gAAA"}]);
+    let input = json!([{"role": "user", "content": "a", "x": 1}, {"type": "reasoning"}]);
     let request =
         json!({"store": true, "truncation": "auto", "input": input, "text": {"verbosity": "low"}, "y": 1});
-    let lost = ["store", "truncation", "input[0].x", "input[1].encrypted_content", "text.verbosity", "y"];
+    let lost = ["truncation", "input[0].x", "input[1]", "text.verbosity", "y"];
     assert_eq!(read(request).unwrap().1, lost);
 }
 
@@ -183,12 +182,16 @@ fn read(more: Value) -> Result<(ChatCall, Vec<String>), ConversionError> {
 
 /// Returns the response object, which must be the same with and without streaming.
 fn told(parts: Vec<ContentPart>, stop: StopReason) -> Value {
+    told_with(&ChatCall::default(), parts, stop)
+}
+
+fn told_with(call: &ChatCall, parts: Vec<ContentPart>, stop: StopReason) -> Value {
     let answer = ChatResponse {
         choices: vec![ChatChoice { parts, stop: Some(stop), logprobs: None }],
         ..ChatResponse::default()
     };
-    let whole: Value = serde_json::from_slice(&write_response(&answer, &stamp())).unwrap();
-    let (mut writer, mut out) = (ResponsesStreamWriter::new(&stamp()), Vec::new());
+    let whole: Value = serde_json::from_slice(&write_response(&answer, &stamp_of(call))).unwrap();
+    let (mut writer, mut out) = (ResponsesStreamWriter::new(&stamp_of(call)), Vec::new());
     response_to_events(&answer).iter().for_each(|event| writer.write(event, &mut out));
     let last = events(&out).pop().unwrap();
     assert_eq!(last["response"], whole);
@@ -208,11 +211,15 @@ fn call(arguments: &str, signature: Option<&str>) -> ContentPart {
 }
 
 fn stamp() -> ResponseDefaults {
+    stamp_of(&ChatCall::default())
+}
+
+fn stamp_of(call: &ChatCall) -> ResponseDefaults {
     ResponseDefaults {
         id: "resp_1".to_owned(),
         created: 7,
         model: "m".to_owned(),
-        echo: EchoedSettings::from_call(&ChatCall::default()),
+        echo: EchoedSettings::from_call(call),
     }
 }
 

@@ -110,6 +110,12 @@ impl ClientTool {
 }
 
 impl ClientTools {
+    /// Whether all tools are plain functions.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// The tool that a function name stands for. An unknown name is a plain function.
     pub(super) fn tool(&self, function: &str) -> ClientTool {
         let known = self.0.as_ref().and_then(|table| table.by_function.get(function)).cloned();
