@@ -29,12 +29,18 @@ pub fn sign(scheme: &Jwt, credential: &str, at: WallMs, id: u128) -> Result<Stri
     ];
     let claims: Value =
         scheme.claims.iter().map(|(name, value)| (name.as_str(), json!(value))).chain(ours).collect();
-    let signed = [header, claims].map(|part| BASE64URL_NOPAD.encode(part.to_string().as_bytes())).join(".");
+    let signed = [header, claims].map(encode).join(".");
     let signature = match scheme.algorithm {
         JwtAlgorithm::Hs256 => mac(credential.as_bytes(), &signed),
         JwtAlgorithm::Rs256 => rsa_signature(&rsa_key(credential)?, &signed)?,
     };
     Ok(format!("{signed}.{}", BASE64URL_NOPAD.encode(&signature)))
+}
+
+/// Members are sorted, so that a token's bytes do not depend on the order in which they were added.
+fn encode(mut part: Value) -> String {
+    part.sort_all_objects();
+    BASE64URL_NOPAD.encode(part.to_string().as_bytes())
 }
 
 pub(crate) fn rsa_key(pem: &str) -> Result<RsaKeyPair, CredentialFormatError> {

@@ -68,10 +68,14 @@ impl MultiplexedPool {
             dial.spare_streams -= 1;
             return DialPlan::Wait(dial.ended.clone());
         }
-        if self.connections.len() + self.dials.len() >= MAX_CONNECTIONS
-            && let Some(least_loaded) = self.connections.iter().min_by_key(|connection| connection.calls())
-        {
-            return DialPlan::Queue(least_loaded.stream());
+        if self.connections.len() + self.dials.len() >= MAX_CONNECTIONS {
+            // Choosing before the dials have ended would put all waiting calls on the few connections that are open.
+            if let Some(dial) = self.dials.last() {
+                return DialPlan::Wait(dial.ended.clone());
+            }
+            if let Some(least_loaded) = self.connections.iter().min_by_key(|connection| connection.calls()) {
+                return DialPlan::Queue(least_loaded.stream());
+            }
         }
         // Until a connection was full, the server may speak HTTP/1.1, where a call cannot share another's connection.
         let notify = self.stream_limit.map(|limit| {
