@@ -24,14 +24,11 @@ async fn the_request_and_the_response_pass_as_they_are() {
     let (told, sent) =
         stage.exchange(stage.post(PATH, format!(r#"{{"model":"m",{fields}}}"#)), JSON, answer.clone()).await;
     assert_eq!(sent.body(), &format!(r#"{{"model":"up",{fields},"max_output_tokens":50}}"#));
-    assert_eq!(
-        (told.text(), lost(&told), stage.receipt(1).await.cost),
-        (answer.as_str(), String::new(), NanoUsd(30))
-    );
+    assert_eq!((told.text(), lost(&told), stage.receipt(1).await.cost), (answer, String::new(), NanoUsd(30)));
     let completed = json!({"type": "response.completed", "response": response(&json!([]))});
     let events = format!("{CREATED}{DELTA}data: {{\"type\":\"response.novel\"}}\n\ndata: {completed}\n\n");
     let (told, _sent) = stage.exchange(stage.post(PATH, STREAMED), EVENTS, events.clone()).await;
-    assert_eq!((told.text(), stage.receipt(2).await.cost), (events.as_str(), NanoUsd(30)));
+    assert_eq!((told.text(), stage.receipt(2).await.cost), (events, NanoUsd(30)));
 }
 
 #[tokio::test]
