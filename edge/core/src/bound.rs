@@ -3,7 +3,8 @@
 //! Input is bounded by the dialect from the body's size, and never exceeds the model's context. Output per choice is
 //! the smaller of the client's cap and the model's, or else the remaining context; it is multiplied by the number of
 //! choices. If the client gave no cap, or one above the model's, the cap is added to the upstream request, because the
-//! bound would otherwise be a guess. An unbounded quantity is `None`, never zero.
+//! bound would otherwise be a guess. An added cap leaves room for the input. An unbounded quantity is `None`, never
+//! zero.
 //!
 //! Cost uses the price in effect at admission. It assumes the highest input and output rates, the most expensive tier
 //! that the input can reach, and the model's full timeout as duration. [`ChargeableExtras`] add fees, higher rates and further
@@ -11,6 +12,9 @@
 
 use base::{Amount, ChargeableExtras, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
 use wire::catalog::{Model, Operation};
+
+/// Tokens left free for a chat template when a cap is added.
+const TEMPLATE_MARGIN: u64 = 256;
 
 /// The size of a call, as far as it is known before the call is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,7 +86,12 @@ impl CostBound {
             Operation::Embeddings | Operation::Moderations | Operation::Rerank | Operation::Infer => {
                 (Some(Tokens(0)), None)
             }
-            Operation::Chat | Operation::Completions => output_per_choice(size, model, input, strict),
+            Operation::Chat | Operation::Completions => {
+                let (each, wire_cap) = output_per_choice(size, model, input, strict);
+                // Fitting raises a cap to the target's minimum.
+                let min = model.profile.traits.for_dialect(model.dialect).min_output_cap.unwrap_or(0);
+                (each.map(|each| each.max(Tokens(min.into()))), wire_cap)
+            }
             // These APIs accept no cap, so the model's own limit is the bound.
             Operation::Realtime => (model.output_cap, None),
             Operation::Images
@@ -201,6 +210,17 @@ fn input(size: &CallSize, operation: Operation, model: &Model) -> Option<Tokens>
     }
 }
 
+/// The output that fits the context beside the input, because servers reject a cap beyond it. `None` if the context is
+/// unknown or the input alone fills it.
+fn room_for_output(size: &CallSize, model: &Model) -> Option<Tokens> {
+    let (context, likely) = (model.context?.0, size.likely.0);
+    let with_margin = likely.saturating_add(likely / 4).saturating_add(TEMPLATE_MARGIN);
+    let input = size.input.map_or(with_margin, |bound| bound.0.min(with_margin));
+    // Near the end of the context, the margin must not take all that is left.
+    let room = context.saturating_sub(input).max(context.saturating_sub(likely) / 2);
+    (room > 0).then_some(Tokens(room))
+}
+
 /// Returns the maximum tokens per choice, and the cap to send upstream.
 fn output_per_choice(
     size: &CallSize,
@@ -209,9 +229,12 @@ fn output_per_choice(
     strict: bool,
 ) -> (Option<Tokens>, Option<Tokens>) {
     match (size.cap, model.output_cap) {
-        (Some(given), Some(most)) if given > most => return (Some(most), Some(most)),
-        (Some(given), Some(_) | None) => return (Some(given), None),
-        (None, Some(most)) => return (Some(most), Some(most)),
+        (Some(given), Some(most)) if given <= most => return (Some(given), None),
+        (Some(given), None) => return (Some(given), None),
+        (Some(_) | None, Some(most)) => {
+            let cap = room_for_output(size, model).map_or(most, |room| room.min(most));
+            return (Some(cap), Some(cap));
+        }
         (None, None) => {}
     }
     let left = model.context.zip(input).and_then(|(context, input)| context.0.checked_sub(input.0));
@@ -226,6 +249,25 @@ mod tests {
     use wire::catalog::{Dialect, Limits, Timeouts};
 
     use super::*;
+
+    #[test]
+    fn an_added_cap_leaves_room_for_the_input() {
+        let model = Model { context: Some(Tokens(8_192)), output_cap: Some(Tokens(8_000)), ..model() };
+        for (likely, cap, expected) in
+            [(1_000, None, 6_686), (1_000, Some(9_000), 6_686), (8_000, None, 96), (9_000, None, 8_000)]
+        {
+            let size = CallSize { likely: Tokens(likely), cap: cap.map(Tokens), ..text(likely * 4) };
+            let bound = CostBound::of(&size, Operation::Chat, &model, true, NOW);
+            assert_eq!((bound.output, bound.wire_cap), (Some(Tokens(expected)), Some(Tokens(expected))));
+        }
+    }
+
+    #[test]
+    fn a_cap_that_fitting_raises_is_held() {
+        let model = Model { dialect: Dialect::Responses, ..model() };
+        let size = CallSize { cap: Some(Tokens(1)), ..text(10) };
+        assert_eq!(CostBound::of(&size, Operation::Chat, &model, true, NOW).output, Some(Tokens(16)));
+    }
 
     #[test]
     fn the_callers_cap_counts_for_each_answer_and_is_not_touched() {

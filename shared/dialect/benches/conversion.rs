@@ -8,12 +8,15 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 use dialect::canon::{
     ChatCall, ChatChoice, ChatResponse, ChatRole, ChatTurn, ContentPart, ReportedUsage, StopReason,
 };
+use dialect::fit::{FitTarget, fit_call, fit_native};
 use dialect::framing::sse::SseSplitter;
 use dialect::openai::responses::EchoedSettings;
 use dialect::{
     ApiAdapter, ClientApi, ClientFormat, ResponseDefaults, StreamTranscoder, StreamTranslator, UpstreamApi,
     UpstreamStreamMeter, UrlParams, shape,
 };
+use wire::catalog::Dialect;
+use wire::catalog::traits::ModelTraits;
 
 const PAIRS: [(ClientApi, UpstreamApi); 3] = [
     (ClientApi::Openai, UpstreamApi::Openai),
@@ -42,20 +45,39 @@ fn calls(criterion: &mut Criterion) {
         (ChatResponse { choices, usage: Some(ReportedUsage::default()), ..ChatResponse::default() }, stamp());
     for (api, own) in PAIRS {
         let asked = own.write_call(&call, None, &mut api.losses()).unwrap();
+        let (dialect, traits) = model_of(own);
+        criterion.bench_function(&format!("call/{api:?} checked in place"), |bencher| {
+            bencher.iter(|| {
+                fit_native(&asked, FitTarget { client: api, dialect, traits: &traits }, &mut api.losses())
+            });
+        });
         for (theirs, target) in PAIRS.into_iter().filter(|(theirs, _target)| *theirs != api) {
-            let answered = theirs.write_response(&answer, &stamp);
+            let (answered, (dialect, traits)) = (theirs.write_response(&answer, &stamp), model_of(target));
             criterion.bench_function(&format!("call/{api:?} at {target:?}"), |bencher| {
                 bencher.iter(|| {
                     shape::check(&asked, shape::ShapeCheck::UniqueKeys).unwrap();
                     let mut losses = api.losses();
-                    let call =
+                    let mut call =
                         api.read_call(UrlParams { model: "m", stream: false }, &asked, &mut losses).unwrap();
+                    fit_call(&mut call, FitTarget { client: api, dialect, traits: &traits }, &mut losses)
+                        .unwrap();
                     let sent = target.write_call(&call, None, &mut losses).unwrap();
                     (sent, api.write_response(&target.read_response(&answered).unwrap(), &stamp))
                 });
             });
         }
     }
+}
+
+/// The dialect and the traits of a hosted model that speaks `api`.
+fn model_of(api: UpstreamApi) -> (Dialect, ModelTraits) {
+    let (dialect, name) = match api {
+        UpstreamApi::Openai => (Dialect::Openai, "gpt-5.5"),
+        UpstreamApi::Responses => (Dialect::Responses, "gpt-5.5"),
+        UpstreamApi::Anthropic => (Dialect::Anthropic, "claude-opus-4-8"),
+        UpstreamApi::Gemini => (Dialect::Gemini, "gemini-3-pro"),
+    };
+    (dialect, ModelTraits::default().resolved(name, ""))
 }
 
 fn events(criterion: &mut Criterion) {

@@ -28,6 +28,7 @@ pub use reader::AnthropicStreamReader;
 pub use response::{AnthropicResponseDefaults, read_response, write_response};
 pub use support::{feature_support, field_path};
 pub use write::{AnthropicModelProfile, ThinkingMode, write_call, write_count};
+pub(crate) use write::{NO_BUDGET, thinking_budget, write_claude_options};
 pub use writer::AnthropicStreamWriter;
 
 #[cfg(test)]

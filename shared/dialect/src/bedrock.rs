@@ -33,14 +33,16 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         ApiFeature::SystemMidway => Changed("moved to the system prompt"),
         ApiFeature::FileText | ApiFeature::Refusal => Changed("as text"),
         ApiFeature::ToolChoiceNone => {
-            Changed("no tools are offered; refused once the conversation has used some")
+            Changed("no tools are offered, and earlier calls and results become text")
         }
         ApiFeature::ToolChoiceSeveral => Changed("only these tools are offered, and one must be called"),
-        ApiFeature::ThinkingOff | ApiFeature::ThinkingAdaptive | ApiFeature::ThinkingBudget => {
-            Changed("for Claude; reported as a loss for other models")
-        }
+        ApiFeature::TopK
+        | ApiFeature::ThinkingOff
+        | ApiFeature::ThinkingAdaptive
+        | ApiFeature::ThinkingEffort
+        | ApiFeature::ThinkingBudget => Changed("for Claude; reported as a loss for other models"),
         ApiFeature::ServiceTier => Dropped(crate::extras::tier::ONLY_IF_PRICED),
-        ApiFeature::ThinkingEffort | ApiFeature::Metadata => Dropped("is not passed on to this API"),
+        ApiFeature::Metadata => Dropped("is not passed on to this API"),
         ApiFeature::ThoughtText => Dropped("this API accepts only reasoning that it signed"),
         ApiFeature::ImageUrl | ApiFeature::FileUrl | ApiFeature::StoredMedia => Refused(block::SEND_BYTES),
         ApiFeature::JsonObject => {
@@ -52,7 +54,6 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         ApiFeature::SpeakerName
         | ApiFeature::ImageDetail
         | ApiFeature::ParallelTools
-        | ApiFeature::TopK
         | ApiFeature::MinP
         | ApiFeature::Seed
         | ApiFeature::FrequencyPenalty

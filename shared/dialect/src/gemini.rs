@@ -38,6 +38,7 @@ pub use read::read_call;
 pub use reader::GeminiStreamReader;
 pub use response::{GeminiResponseDefaults, read_response, write_response};
 pub use support::{feature_support, field_path};
+pub(crate) use write::thinking_field;
 pub use write::write_call;
 pub use writer::{GeminiStreamWriter, ResponseFraming};
 

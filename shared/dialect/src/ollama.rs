@@ -157,7 +157,7 @@ fn think(thinking: ReasoningConfig) -> Value {
         ReasoningConfig::Adaptive | ReasoningConfig::Budget(_) => json!(true),
         ReasoningConfig::Effort(Effort::Minimal | Effort::Low) => json!("low"),
         ReasoningConfig::Effort(Effort::Medium) => json!("medium"),
-        ReasoningConfig::Effort(Effort::High | Effort::Max) => json!("high"),
+        ReasoningConfig::Effort(Effort::High | Effort::ExtraHigh | Effort::Max) => json!("high"),
     }
 }
 

@@ -1,10 +1,14 @@
-//! Renames, removes and sets top-level fields of a body as an upstream requires. Values pass byte for byte.
+//! Renames, removes and sets top-level fields of a body as an upstream requires. Fields keep their order, and values
+//! pass byte for byte.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 
 use bytes::Bytes;
-use serde_json::value::RawValue;
 use wire::catalog::RequestOverrides;
+
+use crate::raw_object::RawObject;
+
+const CAP_FIELDS: [&str; 2] = ["max_completion_tokens", "max_tokens"];
 
 /// Applies `overrides` to `body`. A body that is not an object is returned unchanged.
 #[must_use]
@@ -17,19 +21,18 @@ pub fn apply_overrides(body: &Bytes, overrides: &RequestOverrides) -> Bytes {
 }
 
 fn rebuild(body: &[u8], overrides: &RequestOverrides) -> serde_json::Result<Vec<u8>> {
-    let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(body)?;
-    let renamed: Vec<_> =
-        overrides.rename.iter().filter_map(|(old, new)| Some((new, members.remove(old)?))).collect();
-    members.extend(renamed.into_iter().map(|(name, value)| (name.clone(), value)));
-    members.retain(|name, _value| !overrides.remove.contains(name));
+    let mut members: RawObject<'_> = serde_json::from_slice(body)?;
+    members.rename(overrides.rename.iter().map(|(old, new)| (old.as_str(), new.as_str())));
+    overrides.remove.iter().for_each(|name| members.remove(name));
     for (name, value) in &overrides.set {
-        members.insert(name.clone(), serde_json::from_str(value)?);
+        members.insert(name.clone(), Cow::Borrowed(serde_json::from_str(value)?));
     }
     // Done last so that nothing overwrites it. If a call has both caps, the hold covers either.
     if let Some(field) = &overrides.cap_field {
-        let caps = ["max_completion_tokens", "max_tokens"].map(|name| members.remove(name));
-        let cap = caps.into_iter().flatten().find(|cap| cap.get() != "null");
-        members.extend(cap.map(|cap| (field.clone(), cap)));
+        let given =
+            CAP_FIELDS.into_iter().find(|name| members.original(name).is_some_and(|cap| cap.get() != "null"));
+        CAP_FIELDS.into_iter().filter(|name| Some(*name) != given).for_each(|name| members.remove(name));
+        members.rename(given.map(|given| (given, field.as_str())));
     }
     serde_json::to_vec(&members)
 }
@@ -49,7 +52,18 @@ mod tests {
         };
         for caps in [r#""max_tokens":5,"max_completion_tokens":null"#, r#""max_completion_tokens":5"#] {
             let body = format!(r#"{{"model":"m",{caps},"m\u006fst":999,"w":{{"b": 1.50}}}}"#).into();
-            assert_eq!(apply_overrides(&body, &overrides), r#"{"most":5,"version":[1],"x":{"b": 1.50}}"#);
+            assert_eq!(apply_overrides(&body, &overrides), r#"{"most":5,"x":{"b": 1.50},"version":[1]}"#);
         }
+    }
+
+    #[test]
+    fn fields_keep_their_order() {
+        let overrides = RequestOverrides {
+            rename: [("z".into(), "y".into()), ("y".into(), "z".into())].into(),
+            set: [("m".into(), "0".into())].into(),
+            ..RequestOverrides::default()
+        };
+        let body = r#"{"z":1,"m":2,"y":3,"a":4}"#.into();
+        assert_eq!(apply_overrides(&body, &overrides), r#"{"y":1,"m":0,"z":3,"a":4}"#);
     }
 }

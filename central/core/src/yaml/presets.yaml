@@ -1,14 +1,16 @@
-# What `preset: NAME` stands for. A provider takes dialect, base_url, auth, request and default_prices; a model takes dialect, request
-# and mapping. Default prices are list prices of December 2026, given only where they are the same for a provider's models.
+# What `preset: NAME` stands for. A provider takes dialect, base_url, auth, request, default_prices, traits, apis, errors and
+# response; a model takes dialect, request, mapping and the last four. Default prices are list prices of December 2026, given only
+# where they are the same for a provider's models.
 
 openai:
   base_url: https://api.openai.com
+  traits: &openai {service: openai}
   # Reasoning models refuse the older name of the cap.
   request: &newer_cap {cap_field: max_completion_tokens}
   apis: {responses: {enabled: true}}
   # Priority costs 1.67 to 2.5 times the standard rates, by model: give it in the model's price.
   default_prices: &half_for_flex {service_tiers: {flex: {times: 0.5}}}
-openai-responses: {dialect: responses, base_url: "https://api.openai.com", default_prices: *half_for_flex}
+openai-responses: {dialect: responses, base_url: "https://api.openai.com", traits: *openai, default_prices: *half_for_flex}
 anthropic:
   dialect: anthropic
   base_url: https://api.anthropic.com
@@ -20,6 +22,7 @@ gemini:
 
 # Give base_url: https://RESOURCE.openai.azure.com, and the deployment as upstream_model.
 azure:
+  traits: &azure {service: azure}
   auth: {scheme: header, name: api-key}
   request:
     chat_path: /openai/v1/chat/completions
@@ -35,13 +38,15 @@ azure:
     cap_field: max_completion_tokens
   apis: &azure_responses {responses: {request: {chat_path: /openai/v1/responses}}}
 azure-responses:
+  traits: *azure
   dialect: responses
   auth: {scheme: header, name: api-key}
   request: {chat_path: /openai/v1/responses}
 azure-deployments:
+  traits: *azure
   auth: {scheme: header, name: api-key}
   request:
-    chat_path: "/openai/deployments/{{model}}/chat/completions?api-version=2024-10-21"
+    chat_path: "/openai/deployments/{{model}}/chat/completions?api-version=2025-04-01-preview"
     embeddings_path: "/openai/deployments/{{model}}/embeddings?api-version=2024-10-21"
     paths:
       completions: "/openai/deployments/{{model}}/completions?api-version=2025-04-01-preview"
@@ -82,19 +87,21 @@ vertex-anthropic:
 
 deepseek:
   base_url: https://api.deepseek.com
+  traits: {service: deepseek}
   # A server that passes over the newer name of the cap would answer without one.
   request: &older_cap {cap_field: max_tokens}
-dashscope: {base_url: "https://dashscope.aliyuncs.com/compatible-mode", request: *older_cap}
-dashscope-intl: {base_url: "https://dashscope-intl.aliyuncs.com/compatible-mode", request: *older_cap}
-moonshot: {base_url: "https://api.moonshot.ai", request: *older_cap}
+dashscope: {base_url: "https://dashscope.aliyuncs.com/compatible-mode", request: *older_cap, traits: {service: dashscope}}
+dashscope-intl: {base_url: "https://dashscope-intl.aliyuncs.com/compatible-mode", request: *older_cap, traits: {service: dashscope}}
+moonshot: {base_url: "https://api.moonshot.ai", request: *older_cap, traits: {service: moonshot}}
 together: {base_url: "https://api.together.ai", request: *older_cap}
 fireworks: {base_url: "https://api.fireworks.ai/inference", request: *older_cap}
 cohere: {dialect: cohere, base_url: "https://api.cohere.com"}
 jina: {base_url: "https://api.jina.ai"}
-groq: {base_url: "https://api.groq.com/openai", request: *newer_cap}
-openrouter: {base_url: "https://openrouter.ai/api"}
+groq: {base_url: "https://api.groq.com/openai", request: *newer_cap, traits: {service: groq}}
+openrouter: {base_url: "https://openrouter.ai/api", traits: {service: openrouter}}
 mistral:
   base_url: https://api.mistral.ai
+  traits: {service: mistral}
   # Its streams tell their usage unasked.
   request: {cap_field: max_tokens, rename: {seed: random_seed}, remove: [stream_options]}
 ark:
@@ -103,7 +110,7 @@ ark:
     chat_path: /chat/completions
     embeddings_path: /embeddings
     cap_field: max_tokens
-zhipu: {base_url: "https://open.bigmodel.cn/api/paas/v4", request: *versioned_root}
+zhipu: {base_url: "https://open.bigmodel.cn/api/paas/v4", request: *versioned_root, traits: {service: zhipu}}
 
 # Servers of one's own.
 vllm: {dialect: openai}

@@ -6,14 +6,13 @@ mod thinking;
 mod turn;
 
 use serde_json::{Map, Value};
+use wire::catalog::traits::ReasoningControl;
 
 use super::support::feature_support;
 use crate::canon::{
-    ApiFeature, ChatCall, ConversionError, LossReport, ResponseFormat, put_conversation_last,
+    ApiFeature, ChatCall, ConversionError, LossReport, ReasoningConfig, ResponseFormat, put_conversation_last,
 };
-
-/// First model version whose thinking is configured by effort.
-const FIRST_EFFORT_VERSION: (u8, u8) = (4, 6);
+pub(crate) use thinking::{NO_BUDGET, thinking_budget};
 
 /// Properties that differ between the models of this API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,7 +23,7 @@ pub struct AnthropicModelProfile {
     pub thinking_mode: ThinkingMode,
 }
 
-/// How thinking is configured for a model. Each model accepts only one mode.
+/// How thinking is configured for a model.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ThinkingMode {
     /// By effort level, since Claude Opus 4.6.
@@ -35,16 +34,13 @@ pub enum ThinkingMode {
 }
 
 impl ThinkingMode {
-    /// Infers the mode from the version in the model name. Servers of non-Claude models accept a budget, if anything.
+    /// Returns the mode for a fitted call. A model that has both keeps the call's budget.
     #[must_use]
-    pub fn for_model(model: &str) -> Self {
-        // Numbers of more than two digits are dates, not versions.
-        let digits = model.split(|character: char| !character.is_ascii_digit());
-        let mut version =
-            digits.filter(|digits| digits.len() <= 2).filter_map(|digits| digits.parse::<u8>().ok());
-        let version = version.next().map(|major| (major, version.next().unwrap_or(0)));
-        let since = version.is_none_or(|version| version >= FIRST_EFFORT_VERSION);
-        if since && model.contains("claude") { Self::ByEffort } else { Self::ByBudget }
+    pub fn of(call: &ChatCall) -> Self {
+        let keeps_budget = matches!(call.thinking, Some(ReasoningConfig::Budget(_)))
+            && call.traits.accepts_reasoning(ReasoningControl::Budget);
+        let is_adaptive = call.traits.accepts_reasoning(ReasoningControl::Adaptive);
+        if is_adaptive && !keeps_budget { Self::ByEffort } else { Self::ByBudget }
     }
 }
 
@@ -73,7 +69,7 @@ pub fn write_call(
         max_tokens: _,
         stops,
         sampling,
-        thinking,
+        thinking: _,
         format,
         choice_count,
         logprobs,
@@ -81,6 +77,7 @@ pub fn write_call(
         metadata,
         service_tier,
         conversation,
+        traits: _,
         client_tools: _,
     } = call;
     let mut body = AnthropicBodyBuilder::new(model, losses);
@@ -88,7 +85,7 @@ pub fn write_call(
     body.put_some("stream", stream.then_some(true));
     body.conversation(system, turns)?;
     body.tools(tools, tool_choice.as_ref(), *parallel_tools)?;
-    body.thinking(*thinking, target.thinking_mode, Some(max_tokens), tool_choice.as_ref())?;
+    body.thinking(call, target.thinking_mode, Some(max_tokens))?;
     body.sampling(sampling)?;
     body.stops(stops)?;
     body.format(format)?;
@@ -120,7 +117,7 @@ pub fn write_count(
         max_tokens: _,
         stops: _,
         sampling: _,
-        thinking,
+        thinking: _,
         format,
         choice_count: _,
         logprobs: _,
@@ -128,16 +125,30 @@ pub fn write_count(
         metadata: _,
         service_tier: _,
         conversation: _,
+        traits: _,
         client_tools: _,
     } = call;
     let mut body = AnthropicBodyBuilder::new(model, losses);
     body.conversation(system, turns)?;
     body.tools(tools, tool_choice.as_ref(), *parallel_tools)?;
-    body.thinking(*thinking, target.thinking_mode, None, tool_choice.as_ref())?;
+    body.thinking(call, target.thinking_mode, None)?;
     if matches!(format, ResponseFormat::Schema(_)) {
         body.format(format)?;
     }
     Ok(body.into_bytes())
+}
+
+/// Writes the fields that follow Claude's rules on any API: `thinking`, the effort in `output_config`, `temperature`,
+/// `top_p` and `top_k`.
+pub(crate) fn write_claude_options(
+    call: &ChatCall,
+    losses: &mut LossReport,
+) -> Result<Map<String, Value>, ConversionError> {
+    let mut body =
+        AnthropicBodyBuilder { fields: Map::new(), config: Map::new(), is_thinking: false, losses };
+    body.thinking(call, ThinkingMode::of(call), call.max_tokens)?;
+    body.sampling(&call.sampling)?;
+    Ok(body.into_fields())
 }
 
 /// A request body under construction.
@@ -176,33 +187,16 @@ impl<'a> AnthropicBodyBuilder<'a> {
         self.losses.drop(self.losses.field_path(feature), note);
     }
 
-    fn into_bytes(mut self) -> Vec<u8> {
+    fn into_bytes(self) -> Vec<u8> {
+        Value::Object(self.into_fields()).to_string().into_bytes()
+    }
+
+    fn into_fields(mut self) -> Map<String, Value> {
         if !self.config.is_empty() {
             let config = std::mem::take(&mut self.config);
             self.put("output_config", config);
         }
         put_conversation_last(&mut self.fields);
-        Value::Object(self.fields).to_string().into_bytes()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn how_a_model_thinks_follows_from_its_name() {
-        for name in ["claude-opus-4-6", "claude-sonnet-4-6-20260101", "claude-opus-5", "claude-latest"] {
-            assert_eq!(ThinkingMode::for_model(name), ThinkingMode::ByEffort, "{name}");
-        }
-        for name in [
-            "claude-3-7-sonnet-20250219",
-            "claude-opus-4-20250514",
-            "claude-haiku-4-5-20251001",
-            "anthropic.claude-sonnet-4-5-20250929-v1:0",
-            "qwen3-8b",
-        ] {
-            assert_eq!(ThinkingMode::for_model(name), ThinkingMode::ByBudget, "{name}");
-        }
+        self.fields
     }
 }

@@ -1,25 +1,27 @@
 //! Writes a canonical call as a Bedrock request. The model and the streaming mode are in the URL path.
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::block::{BedrockBlockWriter, cache_point};
 use super::feature_support;
 use crate::adapter::json::{list, object};
+use crate::anthropic::write_claude_options;
 use crate::canon::{
-    ApiFeature, ChatCall, ChatRole, ContentPart, ConversionError, LossReport, ReasoningConfig,
-    ResponseFormat, ToolChoice, ToolDefinition, reasoning_feature,
+    ApiFeature, ChatCall, ChatRole, ContentPart, ConversionError, LossReport, ResponseFormat, ToolChoice,
+    ToolDefinition, reasoning_feature,
 };
 
-/// Claude's minimum thinking budget in tokens.
-const MIN_THINKING_BUDGET: u64 = 1_024;
+/// The signature family of the models that take Claude's fields.
+const CLAUDE: &str = "anthropic";
 
 pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
     call.check_features(feature_support, losses)?;
     let (system, messages) = conversation(call, &mut BedrockBlockWriter { losses, documents: 0 })?;
+    let mut options = model_options(call, losses)?;
     let inference = object([
         ("maxTokens", json!(call.max_tokens)),
-        ("temperature", json!(call.sampling.temperature)),
-        ("topP", json!(call.sampling.top_p)),
+        ("temperature", options.shift_remove("temperature").into()),
+        ("topP", options.shift_remove("top_p").into()),
         ("stopSequences", list(call.stops.iter().filter(|stop| !stop.is_empty()).cloned().collect())),
     ]);
     Ok(object([
@@ -28,7 +30,7 @@ pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Val
         ("inferenceConfig", inference),
         ("toolConfig", tools(call, losses)?),
         ("outputConfig", format(&call.format)),
-        ("additionalModelRequestFields", object([("thinking", thinking(call, losses))])),
+        ("additionalModelRequestFields", if options.is_empty() { Value::Null } else { options.into() }),
     ]))
 }
 
@@ -98,23 +100,17 @@ fn format(format: &ResponseFormat) -> Value {
     json!({"textFormat": {"type": "json_schema", "structure": {"jsonSchema": schema}}})
 }
 
-/// Bedrock has no thinking field of its own and passes Claude's through.
-fn thinking(call: &ChatCall, losses: &mut LossReport) -> Value {
-    let Some(thinking) = call.thinking else { return Value::Null };
-    let max_budget = call.max_tokens.unwrap_or(u64::MAX).saturating_sub(1);
-    match (thinking, call.model.contains("anthropic.")) {
-        (ReasoningConfig::Effort(_), _) => Value::Null,
-        (ReasoningConfig::Off, true) => json!({"type": "disabled"}),
-        (ReasoningConfig::Adaptive, true) => json!({"type": "adaptive"}),
-        (ReasoningConfig::Budget(tokens), true) if tokens.min(max_budget) >= MIN_THINKING_BUDGET => {
-            json!({"type": "enabled", "budget_tokens": tokens.min(max_budget)})
-        }
-        (ReasoningConfig::Off | ReasoningConfig::Adaptive | ReasoningConfig::Budget(_), _) => {
-            losses.drop(
-                losses.field_path(reasoning_feature(thinking)),
-                "the model's default reasoning is used",
-            );
-            Value::Null
-        }
+/// Returns `temperature`, `top_p` and the fields that Bedrock passes through to the model.
+fn model_options(call: &ChatCall, losses: &mut LossReport) -> Result<Map<String, Value>, ConversionError> {
+    if call.traits.signature_family.as_deref() == Some(CLAUDE) {
+        return write_claude_options(call, losses);
     }
+    if let Some(thinking) = call.thinking {
+        losses.drop(losses.field_path(reasoning_feature(thinking)), "the model's default reasoning is used");
+    }
+    if call.sampling.top_k.is_some() {
+        losses.drop(losses.field_path(ApiFeature::TopK), "this API has no such parameter");
+    }
+    let sampling = [("temperature", &call.sampling.temperature), ("top_p", &call.sampling.top_p)];
+    Ok(sampling.into_iter().map(|(name, number)| (name.to_owned(), json!(number))).collect())
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Number, Value};
+pub use wire::catalog::traits::Effort;
+use wire::catalog::traits::ModelTraits;
 
 use super::{ApiFeature, ContentPart, ConversationOptions};
 
@@ -48,6 +50,8 @@ pub struct ChatCall {
     pub client_tools: crate::openai::responses::ClientTools,
     /// Prompt caching and the return of earlier reasoning.
     pub conversation: ConversationOptions,
+    /// What the target accepts. Empty until the call is fitted.
+    pub traits: ModelTraits,
 }
 
 impl ChatCall {
@@ -172,21 +176,6 @@ pub enum ReasoningConfig {
     Effort(Effort),
     /// A budget in tokens.
     Budget(u64),
-}
-
-/// Reasoning effort level.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Effort {
-    /// Minimal effort.
-    Minimal,
-    /// Low effort.
-    Low,
-    /// Medium effort.
-    Medium,
-    /// High effort.
-    High,
-    /// The highest effort available.
-    Max,
 }
 
 /// The required format of the response text.

@@ -9,12 +9,11 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::FieldLocation;
 use super::find::{items, object_fields};
 use crate::canon::{ConversionError, LossReport};
+use crate::raw_object::RawObject;
 
 /// Fields that servers reject in a request without tools.
 const TOOL_DEPENDENT_FIELDS: [&str; 5] =
     ["tools", "tool_choice", "parallel_tool_calls", "toolConfig", "tool_config"];
-
-type RawObject<'a> = BTreeMap<String, Cow<'a, RawValue>>;
 
 /// New values for an object's fields; `None` removes the field.
 type FieldEdits<'a> = Vec<(&'a str, Option<u64>)>;
@@ -68,12 +67,12 @@ impl<'a> BodyRewrite<'a> {
     }
 
     fn rebuild(&self, body: &[u8], losses: &mut LossReport) -> serde_json::Result<Vec<u8>> {
-        let given: BTreeMap<String, &RawValue> = serde_json::from_slice(body)?;
+        let given: RawObject<'_> = serde_json::from_slice(body)?;
         let [extra_body, tools, choice] =
-            ["extra_body", "tools", "tool_choice"].map(|name| given.get(name).copied());
+            ["extra_body", "tools", "tool_choice"].map(|name| given.original(name));
         let mut body = apply_edits(given, &self.body)?;
         if !self.extra_body.is_empty() {
-            let extra_body = apply_edits(object_fields(extra_body), &self.extra_body)?;
+            let extra_body = apply_edits(members(extra_body), &self.extra_body)?;
             body.insert("extra_body".to_owned(), Cow::Owned(to_raw_value(&extra_body)?));
         }
         if self.edits_tools() {
@@ -85,7 +84,9 @@ impl<'a> BodyRewrite<'a> {
             }
             let tools = self.tools(&tools)?;
             body.insert("tools".to_owned(), Cow::Owned(to_raw_value(&tools)?));
-            body.retain(|name, _value| !tools.is_empty() || !TOOL_DEPENDENT_FIELDS.contains(&name.as_str()));
+            if tools.is_empty() {
+                TOOL_DEPENDENT_FIELDS.into_iter().for_each(|name| body.remove(name));
+            }
         }
         serde_json::to_vec(&body)
     }
@@ -97,7 +98,7 @@ impl<'a> BodyRewrite<'a> {
             match self
                 .in_tools
                 .get(&index)
-                .map(|edits| apply_edits(object_fields(Some(tool)), edits))
+                .map(|edits| apply_edits(members(Some(tool)), edits))
                 .transpose()?
             {
                 None => kept.push(Cow::Borrowed(*tool)),
@@ -115,17 +116,17 @@ pub(super) fn prepend_field(body: &[u8], member: &str) -> Option<Bytes> {
     Some([before, member.as_bytes(), b",", after].concat().into())
 }
 
-fn apply_edits<'a>(
-    given: BTreeMap<String, &'a RawValue>,
-    edits: &FieldEdits<'_>,
-) -> serde_json::Result<RawObject<'a>> {
-    let mut object: RawObject<'_> =
-        given.into_iter().map(|(name, value)| (name, Cow::Borrowed(value))).collect();
+/// The members of an object; none for another value.
+fn members(value: Option<&RawValue>) -> RawObject<'_> {
+    value.and_then(|value| serde_json::from_str(value.get()).ok()).unwrap_or_default()
+}
+
+fn apply_edits<'a>(mut object: RawObject<'a>, edits: &FieldEdits<'_>) -> serde_json::Result<RawObject<'a>> {
     for (name, value) in edits {
         match value {
             Some(number) => object.insert((*name).to_owned(), Cow::Owned(to_raw_value(number)?)),
-            None => object.remove(*name),
-        };
+            None => object.remove(name),
+        }
     }
     Ok(object)
 }

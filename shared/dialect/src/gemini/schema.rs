@@ -1,8 +1,9 @@
 //! Converts between JSON Schema and the `OpenAPI` subset that `parameters` and `responseSchema` accept.
 //!
-//! Keywords that the subset lacks are dropped and reported by path. A recursive schema is rejected, because the subset
-//! has no references.
+//! A constraint that the subset lacks moves to the description and is reported by path, or is rejected if the schema is
+//! strict. A recursive schema is rejected, because the subset has no references.
 
+mod constraints;
 mod read;
 
 use serde_json::{Map, Value, json};
@@ -60,14 +61,17 @@ const FORMATS: [&str; 6] = ["date-time", "enum", "int32", "int64", "float", "dou
 /// Converts JSON Schema to the subset. `path` is the schema's location in the client's body.
 ///
 /// # Errors
-/// [`ConversionError`] if the schema is recursive, has an external reference, or grows too large.
+/// [`ConversionError`] if the schema is recursive, has an external reference, or grows too large, or if it `is_strict`
+/// and has a constraint that the subset cannot enforce.
 pub(super) fn to_subset(
     schema: &Value,
     path: &str,
+    is_strict: bool,
     losses: &mut LossReport,
 ) -> Result<Value, ConversionError> {
     let mut writer = SubsetWriter {
         root: schema,
+        is_strict,
         losses,
         reference_stack: Vec::new(),
         depth: 0,
@@ -79,6 +83,7 @@ pub(super) fn to_subset(
 /// Rewrites a JSON Schema in Gemini's `OpenAPI` subset, inlining references and recording what is lost.
 struct SubsetWriter<'a> {
     root: &'a Value,
+    is_strict: bool,
     losses: &'a mut LossReport,
     /// References currently being inlined.
     reference_stack: Vec<&'a str>,
@@ -109,8 +114,31 @@ impl<'a> SubsetWriter<'a> {
         if let Some(Value::String(reference)) = fields.get("$ref") {
             out = self.inline_reference(reference, path)?;
         }
+        let mut described = Vec::new();
         for (name, value) in fields {
-            self.keyword(name, value, fields, path, &mut out)?;
+            if self.keyword(name, value, fields, path, &mut out)? {
+                continue;
+            }
+            let is_assertion = constraints::is_assertion(name, value);
+            if is_assertion && self.is_strict {
+                let why = "cannot be enforced by this model; remove it, or make the schema not strict";
+                return Err(ConversionError::new(child_path(path, name), why));
+            }
+            let is_described = is_assertion || name == "format";
+            described.extend(is_described.then_some((name.as_str(), value)));
+            self.losses
+                .drop(child_path(path, name), if is_described { "moved to the description" } else { "" });
+        }
+        constraints::describe(&mut out, &described);
+        let listed = fields.get("enum").and_then(Value::as_array).map(Vec::as_slice);
+        if let Some(kind) = listed
+            .or_else(|| fields.get("const").map(std::slice::from_ref))
+            .and_then(constraints::common_type)
+        {
+            // A range of numbers would include the fractions between listed integers.
+            if kind == "INTEGER" || !out.contains_key("type") {
+                out.insert("type".to_owned(), kind.into());
+            }
         }
         infer_type(&mut out);
         Ok(out)
@@ -138,6 +166,7 @@ impl<'a> SubsetWriter<'a> {
         written
     }
 
+    /// Returns whether the subset can express the keyword.
     fn keyword(
         &mut self,
         name: &'a str,
@@ -145,18 +174,18 @@ impl<'a> SubsetWriter<'a> {
         fields: &'a Map<String, Value>,
         path: &str,
         out: &mut Map<String, Value>,
-    ) -> Result<(), ConversionError> {
+    ) -> Result<bool, ConversionError> {
         let inner = child_path(path, name);
         match (name, value) {
             ("$ref", _) => {}
-            ("additionalProperties", Value::Object(_)) => self.losses.drop(inner, ""),
+            ("additionalProperties", Value::Object(_)) => return Ok(false),
             (name, _) if IGNORED_KEYWORDS.contains(&name) => {}
             (name, _) if SHARED_KEYWORDS.contains(&name) => {
                 out.insert(name.to_owned(), value.clone());
             }
             ("type", _) => self.types(value, inner, out),
-            ("enum", Value::Array(values)) => self.values(values, inner, out),
-            ("const", value) => self.values(std::slice::from_ref(value), inner, out),
+            ("enum", Value::Array(values)) => return Ok(self.values(values, inner, out)),
+            ("const", value) => return Ok(self.values(std::slice::from_ref(value), inner, out)),
             ("anyOf" | "oneOf", Value::Array(list)) => self.alternatives(list, inner, out)?,
             ("allOf", Value::Array(list)) => self.merge_all_of(list, &inner, out)?,
             ("properties", Value::Object(list)) => {
@@ -169,14 +198,16 @@ impl<'a> SubsetWriter<'a> {
                 out.insert("format".to_owned(), value.clone());
             }
             ("exclusiveMinimum", bound) => {
-                self.bound(inclusive_bound(bound, true, fields), "minimum", inner, out);
+                let Some(bound) = inclusive_bound(bound, true, fields) else { return Ok(false) };
+                self.put(out, "minimum", bound, inner);
             }
             ("exclusiveMaximum", bound) => {
-                self.bound(inclusive_bound(bound, false, fields), "maximum", inner, out);
+                let Some(bound) = inclusive_bound(bound, false, fields) else { return Ok(false) };
+                self.put(out, "maximum", bound, inner);
             }
-            (_other, _) => self.losses.drop(inner, ""),
+            (_other, _) => return Ok(false),
         }
-        Ok(())
+        Ok(true)
     }
 
     fn properties(&mut self, list: &'a Map<String, Value>, path: &str) -> Result<Value, ConversionError> {
@@ -184,13 +215,6 @@ impl<'a> SubsetWriter<'a> {
             Ok((key.clone(), Value::Object(self.node(schema, &child_path(path, key))?)))
         });
         Ok(Value::Object(written.collect::<Result<_, ConversionError>>()?))
-    }
-
-    fn bound(&mut self, bound: Option<Value>, name: &str, path: String, out: &mut Map<String, Value>) {
-        match bound {
-            Some(bound) => self.put(out, name, bound, path),
-            None => self.losses.drop(path, ""),
-        }
     }
 
     /// Sets a field. A conflict with an existing value is reported as a loss.
@@ -230,17 +254,22 @@ impl<'a> SubsetWriter<'a> {
         }
     }
 
-    /// Writes `enum`, which the subset supports only for strings.
-    fn values(&mut self, values: &[Value], path: String, out: &mut Map<String, Value>) {
-        let texts: Vec<_> = values.iter().filter(|value| !value.is_null()).cloned().collect();
-        if texts.len() < values.len() {
+    /// Writes `enum`, which the subset supports only for strings. Returns whether exactly these values are allowed.
+    fn values(&mut self, values: &[Value], path: String, out: &mut Map<String, Value>) -> bool {
+        let given: Vec<_> = values.iter().filter(|value| !value.is_null()).cloned().collect();
+        if given.len() < values.len() {
             out.insert("nullable".to_owned(), true.into());
         }
-        if texts.is_empty() || !texts.iter().all(Value::is_string) {
-            self.losses.drop(path, "");
-            return;
+        if !given.is_empty() && given.iter().all(Value::is_string) {
+            self.put(out, "enum", given.into(), path);
+            return true;
         }
-        self.put(out, "enum", texts.into(), path);
+        let Some((min, max)) = constraints::exact_range(&given) else {
+            return [true, false].into_iter().all(|flag| given.contains(&flag.into()));
+        };
+        self.put(out, "minimum", min, path.clone());
+        self.put(out, "maximum", max, path);
+        true
     }
 
     fn alternatives(

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 use super::GeminiModelProfile;
 use super::support::feature_support;
 use crate::canon::{ApiFeature, ChatCall, ConversionError, LossReport, put_conversation_last};
+pub(crate) use config::thinking_field;
 
 /// Writes a request body. The model and the streaming mode go in the URL.
 ///
@@ -47,6 +48,7 @@ pub(super) fn write_body(
         metadata,
         service_tier,
         conversation: _,
+        traits: _,
         client_tools: _,
     } = call;
     let mut body = Map::new();

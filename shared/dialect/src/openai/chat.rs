@@ -17,8 +17,8 @@ pub use read::read_call;
 pub use reader::OpenaiStreamReader;
 pub use response::{OpenaiResponseDefaults, read_response, write_response};
 pub use support::{feature_support, field_path};
-pub(crate) use write::nearest_effort;
 pub use write::{CapField, write_call};
+pub(crate) use write::{effort_for_budget, nearest_effort};
 pub use writer::OpenaiStreamWriter;
 
 #[cfg(test)]

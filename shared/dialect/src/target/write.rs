@@ -1,4 +1,4 @@
-//! Writes a canonical call as an upstream request, inferring the model's profile from its name.
+//! Writes a canonical call as an upstream request, in the form that its traits describe.
 
 use super::UpstreamApi;
 use crate::canon::{ChatCall, ConversionError, EmbeddingsCall, LossReport};
@@ -20,16 +20,14 @@ impl UpstreamApi {
             Self::Openai => openai::chat::write_call(call, CapField::default(), losses),
             Self::Responses => crate::ApiAdapter::Responses.write_call(call, losses),
             Self::Anthropic => {
-                let thinking_mode = anthropic::ThinkingMode::for_model(&call.model);
+                let thinking_mode = anthropic::ThinkingMode::of(call);
                 anthropic::write_call(
                     call,
                     anthropic::AnthropicModelProfile { max_tokens: max_output, thinking_mode },
                     losses,
                 )
             }
-            Self::Gemini => {
-                gemini::write_call(call, gemini::GeminiModelProfile::for_model(&call.model), losses)
-            }
+            Self::Gemini => gemini::write_call(call, gemini::GeminiModelProfile::of(&call.traits), losses),
         }
     }
 

@@ -80,10 +80,14 @@ model_traits! {
     min_top_p: Thousandths,
     /// The highest `top_p`.
     max_top_p: Thousandths,
-    /// The lowest frequency and presence penalty is 0 and the highest is this, instead of -2 to 2.
+    /// The highest frequency and presence penalty. If it is set, the lowest is 0.
     max_penalty: Thousandths,
     /// The highest `top_k`.
     max_top_k: u32,
+    /// The most stop sequences.
+    max_stop_sequences: u32,
+    /// The lowest output cap, in tokens.
+    min_output_cap: u32,
     /// The accepted ways to control reasoning; empty if the model does not reason.
     reasoning: FlagSet<ReasoningControl>,
     /// The accepted effort levels.
@@ -104,6 +108,8 @@ model_traits! {
     tools_need_responses: ToolsNeedResponses,
     /// Whether a request may force a tool call.
     forced_tool_choice: bool,
+    /// Whether a tool may be marked `strict`.
+    strict_tools: bool,
     /// Whether a history with tool calls is rejected unless the request offers tools.
     tool_history_needs_tools: bool,
     /// The longest tool name, in bytes.
@@ -130,6 +136,8 @@ model_traits! {
     prefill: bool,
     /// The accepted image formats.
     image_types: FlagSet<ImageType>,
+    /// Whether media given by URL must state its media type.
+    media_url_needs_type: bool,
     /// The accepted form of schemas.
     schema: SchemaForm,
     /// The most cache marks in a request; 0 if the model takes none.
@@ -155,6 +163,12 @@ impl ModelTraits {
     #[must_use]
     pub fn accepts_tools(&self) -> bool {
         self.tools != Some(false)
+    }
+
+    /// Whether the model may have reasoning settings.
+    #[must_use]
+    pub fn may_reason(&self) -> bool {
+        self.reasoning.is_none_or(|accepted| accepted.items().next().is_some())
     }
 
     /// Whether the model may accept a way to control reasoning.

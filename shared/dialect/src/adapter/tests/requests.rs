@@ -93,7 +93,8 @@ pub(super) fn agent() -> Value {
 
 fn sent(adapter: &ApiAdapter, api: ClientApi, body: &Value) -> Result<(Value, Vec<String>), ConversionError> {
     let mut losses = api.losses();
-    let call = api.read_call(UrlParams::default(), body.to_string().as_bytes(), &mut losses)?;
+    let mut call = api.read_call(UrlParams::default(), body.to_string().as_bytes(), &mut losses)?;
+    call.traits = call.traits.resolved("claude-sonnet-4-5", "");
     let told = |sent: Vec<u8>, losses: &LossReport| {
         (json::parse(&sent).unwrap(), losses.listed().iter().map(|loss| loss.path.clone()).collect())
     };

@@ -87,7 +87,7 @@ pub(super) fn output(
     }
     if let Some(word) = config.string("effort")? {
         let path = config.path("effort");
-        let level = effort(&path, &word, losses)?;
+        let level = effort(&path, &word)?;
         match call.thinking {
             None | Some(ReasoningConfig::Adaptive) => call.thinking = Some(ReasoningConfig::Effort(level)),
             Some(ReasoningConfig::Off | ReasoningConfig::Budget(_) | ReasoningConfig::Effort(_)) => {
@@ -123,16 +123,13 @@ fn thinking(mut thinking: ObjectReader, losses: &mut LossReport) -> Result<Reaso
     Ok(read)
 }
 
-fn effort(path: &str, word: &str, losses: &mut LossReport) -> Result<Effort, ConversionError> {
+fn effort(path: &str, word: &str) -> Result<Effort, ConversionError> {
     match word {
         "low" => Ok(Effort::Low),
         "medium" => Ok(Effort::Medium),
         "high" => Ok(Effort::High),
         "max" => Ok(Effort::Max),
-        "xhigh" => {
-            losses.drop(path, "the maximum effort is used");
-            Ok(Effort::Max)
-        }
+        "xhigh" => Ok(Effort::ExtraHigh),
         _other => {
             Err(ConversionError::new(path, "must be \"low\", \"medium\", \"high\", \"xhigh\" or \"max\""))
         }

@@ -124,7 +124,10 @@ fn how_to_think_is_read_from_both_fields() {
     assert_eq!(read(none(), none()), (None, 0));
     assert_eq!(read(adaptive(), none()), (Some(ReasoningConfig::Adaptive), 0));
     assert_eq!(read(adaptive(), json!({"effort": "low"})), (Some(ReasoningConfig::Effort(Effort::Low)), 0));
-    assert_eq!(read(none(), json!({"effort": "xhigh"})), (Some(ReasoningConfig::Effort(Effort::Max)), 1));
+    assert_eq!(
+        read(none(), json!({"effort": "xhigh"})),
+        (Some(ReasoningConfig::Effort(Effort::ExtraHigh)), 0)
+    );
     let enabled = json!({"type": "enabled", "budget_tokens": 2_000, "display": "omitted"});
     assert_eq!(read(enabled, json!({"effort": "low"})), (Some(ReasoningConfig::Budget(2_000)), 2));
     assert_eq!(read(json!({"type": "disabled"}), none()), (Some(ReasoningConfig::Off), 0));

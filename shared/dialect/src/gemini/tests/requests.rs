@@ -258,11 +258,6 @@ fn thinking_is_said_as_the_line_of_models_takes_it() {
     assert_eq!(config(high, ModelFamily::Budgets), (Value::Null, json!(24_576)));
     assert_eq!(config(ReasoningConfig::Off, ModelFamily::Budgets), (Value::Null, json!(0)));
     assert_eq!(config(ReasoningConfig::Off, ModelFamily::Levels), (json!("MINIMAL"), Value::Null));
-    assert_eq!(config(ReasoningConfig::Off, ModelFamily::TwoLevels), (json!("LOW"), Value::Null));
-    assert_eq!(
-        config(ReasoningConfig::Effort(Effort::Medium), ModelFamily::TwoLevels),
-        (json!("HIGH"), Value::Null)
-    );
     assert_eq!(config(ReasoningConfig::Adaptive, ModelFamily::Levels), (Value::Null, json!(-1)));
     let read_config = |config: Value| {
         let body =

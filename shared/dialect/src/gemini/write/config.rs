@@ -1,9 +1,10 @@
 //! Writes the `generationConfig` of a request.
 
-use serde_json::{Map, Number, Value, json};
+use serde_json::{Map, Number, Value};
 
 use crate::canon::{
     ApiFeature, ConversionError, Effort, LossReport, ReasoningConfig, ResponseFormat, SamplingParams, Schema,
+    reasoning_feature,
 };
 use crate::gemini::support::feature_support;
 use crate::gemini::{GeminiModelProfile, ModelFamily, SchemaForm, schema};
@@ -96,30 +97,13 @@ impl<'a> GenerationConfigBuilder<'a> {
     /// Writes the reasoning settings. Enabling reasoning also requests its text, as other APIs return it.
     pub(super) fn thinking(&mut self, thinking: Option<ReasoningConfig>) -> Result<(), ConversionError> {
         let Some(thinking) = thinking else { return Ok(()) };
-        let (feature, config) = match (thinking, self.target.family) {
-            (ReasoningConfig::Off, ModelFamily::Budgets) => {
-                (ApiFeature::ThinkingOff, json!({"thinkingBudget": 0}))
-            }
-            (ReasoningConfig::Off, ModelFamily::Levels | ModelFamily::TwoLevels) => {
-                let lowest = level(Effort::Minimal, self.target.family);
-                (ApiFeature::ThinkingOff, json!({"thinkingLevel": lowest}))
-            }
-            (ReasoningConfig::Adaptive, _) => {
-                (ApiFeature::ThinkingAdaptive, json!({"thinkingBudget": -1, "includeThoughts": true}))
-            }
-            (ReasoningConfig::Budget(tokens), _) => {
-                (ApiFeature::ThinkingBudget, json!({"thinkingBudget": tokens, "includeThoughts": true}))
-            }
-            (ReasoningConfig::Effort(effort), family @ (ModelFamily::Levels | ModelFamily::TwoLevels)) => {
-                let level = level(effort, family);
-                (ApiFeature::ThinkingEffort, json!({"thinkingLevel": level, "includeThoughts": true}))
-            }
-            (ReasoningConfig::Effort(effort), ModelFamily::Budgets) => (
-                ApiFeature::ThinkingEffort,
-                json!({"thinkingBudget": tokens(effort), "includeThoughts": true}),
-            ),
-        };
-        self.put_feature(feature, "thinkingConfig", Some(config))
+        let mut config = Map::new();
+        let (name, value) = thinking_field(thinking, self.target);
+        config.insert(name.to_owned(), value);
+        if thinking != ReasoningConfig::Off {
+            config.insert("includeThoughts".to_owned(), true.into());
+        }
+        self.put_feature(reasoning_feature(thinking), "thinkingConfig", Some(config))
     }
 
     pub(super) fn format(&mut self, format: &ResponseFormat) -> Result<(), ConversionError> {
@@ -134,7 +118,7 @@ impl<'a> GenerationConfigBuilder<'a> {
 
     /// Schemas are always enforced here. The name is a label that no model reads.
     fn schema(&mut self, schema: &Schema) -> Result<(), ConversionError> {
-        let Schema { name: _, description, schema, strict: _ } = schema;
+        let Schema { name: _, description, schema, strict } = schema;
         let mut schema = schema.clone();
         if let (Some(fields), Some(description)) = (schema.as_object_mut(), description) {
             fields.entry("description").or_insert_with(|| description.as_str().into());
@@ -144,7 +128,7 @@ impl<'a> GenerationConfigBuilder<'a> {
             SchemaForm::Json => self.put("responseJsonSchema", schema),
             SchemaForm::Subset => {
                 let place = self.losses.field_path(ApiFeature::JsonSchema);
-                let subset = schema::to_subset(&schema, place, self.losses)?;
+                let subset = schema::to_subset(&schema, place, *strict == Some(true), self.losses)?;
                 self.put("responseSchema", subset);
             }
         }
@@ -169,15 +153,26 @@ fn fold_seed(seed: &Number) -> Value {
     }
 }
 
-fn level(effort: Effort, family: ModelFamily) -> &'static str {
-    let two = family == ModelFamily::TwoLevels;
+/// Returns the field of `thinkingConfig` that expresses a reasoning setting.
+pub(crate) fn thinking_field(thinking: ReasoningConfig, target: GeminiModelProfile) -> (&'static str, Value) {
+    let thinking =
+        target.least_reasoning.filter(|_least| thinking == ReasoningConfig::Off).unwrap_or(thinking);
+    match (thinking, target.family) {
+        (ReasoningConfig::Off, ModelFamily::Budgets) => ("thinkingBudget", 0.into()),
+        (ReasoningConfig::Off, ModelFamily::Levels) => ("thinkingLevel", level(Effort::Minimal).into()),
+        (ReasoningConfig::Adaptive, _) => ("thinkingBudget", (-1).into()),
+        (ReasoningConfig::Budget(tokens), _) => ("thinkingBudget", tokens.into()),
+        (ReasoningConfig::Effort(effort), ModelFamily::Levels) => ("thinkingLevel", level(effort).into()),
+        (ReasoningConfig::Effort(effort), ModelFamily::Budgets) => ("thinkingBudget", tokens(effort).into()),
+    }
+}
+
+const fn level(effort: Effort) -> &'static str {
     match effort {
-        Effort::Minimal if two => "LOW",
         Effort::Minimal => "MINIMAL",
         Effort::Low => "LOW",
-        Effort::Medium if two => "HIGH",
         Effort::Medium => "MEDIUM",
-        Effort::High | Effort::Max => "HIGH",
+        Effort::High | Effort::ExtraHigh | Effort::Max => "HIGH",
     }
 }
 
@@ -187,6 +182,6 @@ const fn tokens(effort: Effort) -> i64 {
     match effort {
         Effort::Minimal | Effort::Low => 1_024,
         Effort::Medium => 8_192,
-        Effort::High | Effort::Max => 24_576,
+        Effort::High | Effort::ExtraHigh | Effort::Max => 24_576,
     }
 }

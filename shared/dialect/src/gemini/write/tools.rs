@@ -64,7 +64,7 @@ fn declaration(
     target: GeminiModelProfile,
     losses: &mut LossReport,
 ) -> Result<Value, ConversionError> {
-    let ToolDefinition { name, description, schema, strict: _, cache } = tool;
+    let ToolDefinition { name, description, schema, strict, cache } = tool;
     if *cache {
         losses.check_feature(ApiFeature::CacheMark, feature_support(ApiFeature::CacheMark))?;
     }
@@ -78,7 +78,7 @@ fn declaration(
         }
         (Some(schema), SchemaForm::Subset) => {
             let place = format!("{}.{name}", losses.field_path(ApiFeature::Tools));
-            let subset = schema::to_subset(schema, &place, losses)?;
+            let subset = schema::to_subset(schema, &place, *strict == Some(true), losses)?;
             // The API rejects an object schema without properties. Omitting `parameters` declares a function without
             // arguments.
             let has_properties =

@@ -34,6 +34,7 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::FrequencyPenalty
         | ApiFeature::PresencePenalty
         | ApiFeature::LogitBias
+        | ApiFeature::ThinkingOff
         | ApiFeature::ThinkingEffort
         | ApiFeature::JsonObject
         | ApiFeature::JsonSchema
@@ -52,9 +53,7 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         }
         ApiFeature::TopK | ApiFeature::MinP | ApiFeature::RepetitionPenalty => Dropped(NO_PARAMETER),
         ApiFeature::ServiceTier => Dropped(crate::extras::tier::ONLY_IF_PRICED),
-        ApiFeature::ThinkingOff | ApiFeature::ThinkingAdaptive => {
-            Dropped("the model's default reasoning is used")
-        }
+        ApiFeature::ThinkingAdaptive => Dropped("the model's default reasoning is used"),
         ApiFeature::Video => {
             Refused("is video, which this model's API does not accept; send frames as images")
         }

@@ -5,6 +5,7 @@ mod message;
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
+use wire::catalog::traits::Keyword as _;
 
 use super::support::feature_support;
 use crate::canon::{
@@ -55,6 +56,7 @@ pub fn write_call(
         metadata,
         service_tier,
         conversation,
+        traits: _,
         client_tools: _,
     } = call;
     let messages = message::messages(system, turns, conversation.chat, losses)?;
@@ -242,23 +244,21 @@ impl OpenaiBodyBuilder<'_> {
 }
 
 /// Returns the nearest effort level; `None` leaves reasoning at the model's default.
-pub(crate) const fn nearest_effort(thinking: ReasoningConfig) -> Option<&'static str> {
+pub(crate) fn nearest_effort(thinking: ReasoningConfig) -> Option<&'static str> {
     match thinking {
-        ReasoningConfig::Off | ReasoningConfig::Adaptive => None,
-        ReasoningConfig::Effort(effort) => Some(effort_name(effort)),
-        ReasoningConfig::Budget(..MEDIUM_EFFORT_MIN_TOKENS) => Some("low"),
-        ReasoningConfig::Budget(MEDIUM_EFFORT_MIN_TOKENS..HIGH_EFFORT_MIN_TOKENS) => Some("medium"),
-        ReasoningConfig::Budget(HIGH_EFFORT_MIN_TOKENS..) => Some("high"),
+        ReasoningConfig::Off => Some("none"),
+        ReasoningConfig::Adaptive => None,
+        ReasoningConfig::Effort(effort) => Some(effort.as_str()),
+        ReasoningConfig::Budget(tokens) => Some(effort_for_budget(tokens).as_str()),
     }
 }
 
-const fn effort_name(effort: Effort) -> &'static str {
-    match effort {
-        Effort::Minimal => "minimal",
-        Effort::Low => "low",
-        Effort::Medium => "medium",
-        Effort::High => "high",
-        Effort::Max => "xhigh",
+/// Returns the effort level nearest to a budget.
+pub(crate) const fn effort_for_budget(tokens: u64) -> Effort {
+    match tokens {
+        ..MEDIUM_EFFORT_MIN_TOKENS => Effort::Low,
+        MEDIUM_EFFORT_MIN_TOKENS..HIGH_EFFORT_MIN_TOKENS => Effort::Medium,
+        HIGH_EFFORT_MIN_TOKENS.. => Effort::High,
     }
 }
 

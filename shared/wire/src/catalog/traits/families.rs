@@ -138,6 +138,39 @@ mod tests {
     }
 
     #[test]
+    fn a_name_selects_its_family_on_every_platform() {
+        for (name, family) in [
+            ("claude-opus-4-20250514", Some("claude-4")),
+            ("claude-sonnet-4-5@20250929", Some("claude-4-5")),
+            ("eu.anthropic.claude-opus-4-8", Some("claude-4-8")),
+            ("anthropic/claude-opus-5.5", Some("claude-5-5")),
+            ("claude-opus-9", Some("claude")),
+            ("openai/o3", Some("o3")),
+            ("gpt-5-2025-08-07", Some("gpt-5")),
+            ("gpt-5.4-pro", Some("gpt-5.2-pro")),
+            ("publishers/google/models/gemini-2.5-flash-lite", Some("gemini-2.5-flash-lite")),
+            ("Qwen/Qwen3.6-27B", Some("qwen-3.5")),
+            ("llama-o3", None),
+        ] {
+            assert_eq!(ModelTraits::default().resolved(name, "").family.as_deref(), family, "{name}");
+        }
+    }
+
+    #[test]
+    fn declared_traits_precede_the_service_the_family_and_the_dialect() {
+        let mut declared = ModelTraits::default();
+        declared.set("family", "claude-4-8").unwrap();
+        declared.set("max_temperature", "0.25").unwrap();
+        let traits = declared.resolved("gpt-5", "https://openrouter.ai:443/api").for_dialect(Dialect::Openai);
+        let entries: Vec<_> = traits.entries().map(|(name, _kind, text)| format!("{name}={text}")).collect();
+        for entry in
+            ["max_temperature=0.25", "max_user_id_length=128", "sampling=", "max_tool_name_length=64"]
+        {
+            assert!(entries.iter().any(|found| found == entry), "{entry}: {entries:?}");
+        }
+    }
+
+    #[test]
     fn a_star_matches_any_text() {
         for (pattern, text, expected) in
             [("a*", "ab", true), ("*b*d", "abcd", true), ("a*a", "a", false), ("*c*b*", "abc", false)]

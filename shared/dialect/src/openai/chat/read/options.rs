@@ -180,9 +180,13 @@ pub(crate) fn thinking(place: &str, word: &str) -> Result<ReasoningConfig, Conve
         "low" => ReasoningConfig::Effort(Effort::Low),
         "medium" => ReasoningConfig::Effort(Effort::Medium),
         "high" => ReasoningConfig::Effort(Effort::High),
-        "xhigh" | "max" => ReasoningConfig::Effort(Effort::Max),
+        "xhigh" => ReasoningConfig::Effort(Effort::ExtraHigh),
+        "max" => ReasoningConfig::Effort(Effort::Max),
         _other => {
-            return Err(ConversionError::new(place, "must be none, minimal, low, medium, high or xhigh"));
+            return Err(ConversionError::new(
+                place,
+                "must be none, minimal, low, medium, high, xhigh or max",
+            ));
         }
     })
 }

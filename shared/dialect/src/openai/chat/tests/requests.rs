@@ -171,7 +171,7 @@ fn what_another_api_has_not_is_refused_by_name_and_what_nobody_knows_is_declared
     let call = read_call(body.to_string().as_bytes(), &mut losses).unwrap();
     assert_eq!(
         (call.thinking, call.format),
-        (Some(ReasoningConfig::Effort(Effort::Max)), ResponseFormat::Json)
+        (Some(ReasoningConfig::Effort(Effort::ExtraHigh)), ResponseFormat::Json)
     );
     let told: Vec<_> = losses.listed().iter().map(|loss| loss.path.as_str()).collect();
     assert_eq!(told, ["messages[0].mood", "store", "vendor"]);

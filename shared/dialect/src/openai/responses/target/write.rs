@@ -23,7 +23,7 @@ pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Val
         ("model", json!(call.model)),
         ("input", items(ChatRole::System, &call.system, marks).chain(turns).collect()),
         ("store", json!(false)),
-        ("include", json!(["reasoning.encrypted_content"])),
+        ("include", json!(call.traits.may_reason().then_some(["reasoning.encrypted_content"]))),
         ("prompt_cache_key", json!(call.conversation.cache_key)),
         ("stream", json!(call.stream)),
         ("max_output_tokens", json!(call.max_tokens)),

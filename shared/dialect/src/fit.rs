@@ -1,0 +1,58 @@
+//! Fits a call to the traits of its target model, and reports each change.
+//!
+//! [`fit_call`] changes a canonical call before it is written. [`fit_native`] makes the same changes in place to a body
+//! in the target's own API. Both are deterministic, and the result for one turn never depends on later turns, so prompt
+//! caches keep working.
+
+mod media;
+mod names;
+mod native;
+mod options;
+mod reasoning;
+mod roles;
+mod tools;
+
+use wire::catalog::Dialect;
+use wire::catalog::traits::ModelTraits;
+
+use crate::ClientApi;
+use crate::canon::{ChatCall, ConversionError, LossReport};
+pub use names::ReplacedNames;
+pub use native::{NativeFit, fit_native};
+pub(crate) use reasoning::least_reasoning;
+
+/// The two ends of a conversion.
+#[derive(Clone, Copy, Debug)]
+pub struct FitTarget<'a> {
+    /// The API that the call arrived in.
+    pub client: ClientApi,
+    /// The API that the call is written in.
+    pub dialect: Dialect,
+    /// The model's resolved traits, without the defaults of the dialect.
+    pub traits: &'a ModelTraits,
+}
+
+/// Fits `call` to its target and stores the target's traits in it, for the writer. Returns the names to restore in the
+/// response.
+///
+/// # Errors
+/// [`ConversionError`] names a field that cannot be fitted without changing the call's meaning.
+pub fn fit_call(
+    call: &mut ChatCall,
+    target: FitTarget<'_>,
+    losses: &mut LossReport,
+) -> Result<ReplacedNames, ConversionError> {
+    let traits = target.traits.for_dialect(target.dialect);
+    let target = FitTarget { traits: &traits, ..target };
+    tools::fit(call, &traits, losses)?;
+    media::fit(call, &traits, losses)?;
+    roles::fit(call, target, losses)?;
+    call.thinking = call.thinking.and_then(|asked| reasoning::fit(asked, target, losses));
+    options::fit(call, &traits, losses);
+    let names = names::fit(call, &traits, losses)?;
+    call.traits = traits;
+    Ok(names)
+}
+
+#[cfg(test)]
+mod tests;
