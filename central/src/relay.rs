@@ -2,6 +2,7 @@
 //! calls.
 
 mod delivery;
+mod pauses;
 
 use std::sync::Arc;
 

@@ -100,6 +100,8 @@ impl Rejection {
         let headers = response.headers_mut();
         headers.extend(self.rate_limit_headers.map(|rates| *rates).unwrap_or_default());
         headers.insert(CONTENT_TYPE, JSON);
+        // The body may have the API's or the upstream's own word for the code.
+        headers.insert(headers::ERROR, HeaderValue::from_static(self.code.as_str()));
         if let Some(wait) = self.retry_after {
             headers.insert(RETRY_AFTER, HeaderValue::from(seconds(wait)));
         }

@@ -121,6 +121,7 @@ impl MeshAcceptor {
             StreamPurpose::Credentials(_) => {
                 self.relay.deliver(&self.host, || self.sessions.has_quorum(), peer, sender).await
             }
+            StreamPurpose::KeyPauses(_) => self.relay.exchange_pauses(peer, (sender, receiver)).await,
             StreamPurpose::Detour(_) => self.detour(connection, sender, receiver).await,
             StreamPurpose::Ping(_) => MeshConnection::pong(sender).await,
             StreamPurpose::Rpc => self.consensus.serve_rpc(connection, sender, receiver).await,
@@ -182,7 +183,11 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Regions
         | StreamPurpose::Credentials(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
-        StreamPurpose::Ping(_) | StreamPurpose::Rpc | StreamPurpose::Status | StreamPurpose::Usage => true,
+        StreamPurpose::KeyPauses(_)
+        | StreamPurpose::Ping(_)
+        | StreamPurpose::Rpc
+        | StreamPurpose::Status
+        | StreamPurpose::Usage => true,
         StreamPurpose::Refusal
         | StreamPurpose::Replay
         | StreamPurpose::Stored

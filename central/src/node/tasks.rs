@@ -38,7 +38,6 @@ impl NodeTasks {
             host, endpoint, credentials, consensus, relay, metrics, usage, trace_stopper, ..
         } = node;
         let links = PeerLinks::new(endpoint.clone());
-        let egress = relay.egress().clone();
         let sessions = EdgeSessions::new(&host, &consensus, stop.clone());
         let regions = RegionScheduler::new(&host, &consensus, &sessions, metrics.plan());
         let overview = StatusCollector {
@@ -57,6 +56,7 @@ impl NodeTasks {
             metrics: Arc::clone(&metrics),
             level: raised,
         };
+        let pauses = relay.clone().share_pauses(host.clone(), links.clone());
         let calls = RelayedCalls::default();
         let acceptor = MeshAcceptor {
             host: host.clone(),
@@ -64,7 +64,7 @@ impl NodeTasks {
             links: links.clone(),
             consensus: consensus.clone(),
             sessions: sessions.clone(),
-            relay,
+            relay: relay.clone(),
             overview: overview.clone(),
             usage: usage.clone(),
             regions: Arc::clone(&regions),
@@ -93,6 +93,7 @@ impl NodeTasks {
             host.spawn("mesh-accept", acceptor.run()).abort_on_drop(),
             host.spawn("pulse", heartbeats).abort_on_drop(),
             host.spawn("links", maintain_links(overview, stop.clone())).abort_on_drop(),
+            host.spawn("key-pauses", pauses).abort_on_drop(),
             node.usage_writer,
         ];
         others.extend(regions.tasks(&node.config.data));
@@ -105,7 +106,8 @@ impl NodeTasks {
         let shipping = node.sink.map(|sink| ClickHouseExporter::start(&host, &consensus, &usage, sink, stop));
         let (shipping, shipped) = shipping.unzip();
         others.extend(shipping);
-        let sources = MetricSources { consensus, sessions, links, usage, egress, shipped };
+        let sources =
+            MetricSources { consensus, sessions, links, usage, egress: relay.egress().clone(), shipped };
         others
             .push(host.spawn("metrics", metrics.watch(host.clone(), sources, stop.clone())).abort_on_drop());
         let (rotating, until, closed) = (credentials.clone(), stop.clone(), stop.clone());

@@ -5,8 +5,9 @@
 //!   [`MAX_ATTEMPTS`] attempts.
 //! - After a 429, a 5xx or a timeout from an upstream, at most [`MAX_UPSTREAM_RETRIES`] retries follow. Another target
 //!   is tried immediately, since a backoff protects only the upstream that failed. The same target is retried only for
-//!   429, 503 and connection failures, after a backoff.
-//! - Any other 4xx is the client's error and is final.
+//!   429, 5xx and connection failures, after a backoff.
+//! - A request that one model refuses as too long, too large or not permitted goes on to other targets, and is never
+//!   repeated. Any other 4xx is the client's error and is final.
 //! - A node that does not know the model gets one retry after a backoff, because configuration does not reach all nodes
 //!   at once.
 //!
@@ -42,6 +43,8 @@ pub struct FailedAttempt {
     pub reached_upstream: bool,
     /// The upstream's `Retry-After`.
     pub retry_after: Option<Duration>,
+    /// Whether one server answered with a 5xx status. If several did, the call has had its retries.
+    pub is_single_5xx: bool,
 }
 
 /// The action after a failed attempt.
@@ -72,6 +75,16 @@ impl FailedAttempt {
         matches!(self.code, Code::NoTarget) && self.retry_after.is_none() && !self.reached_upstream
     }
 
+    /// Whether the upstream refused a request that another may accept.
+    #[must_use]
+    pub const fn is_refusal(&self) -> bool {
+        self.reached_upstream
+            && matches!(
+                self.code,
+                Code::ContextTooLong | Code::BodyTooLarge | Code::Forbidden | Code::NotFound
+            )
+    }
+
     /// Whether the target had no free slot, so that no upstream was called.
     const fn is_full(&self) -> bool {
         matches!(self.code, Code::ModelOverloaded) && !self.reached_upstream
@@ -93,10 +106,10 @@ impl RetryState {
     /// Records a failed attempt and decides the next action. `random` provides jitter.
     pub fn on_failure(&mut self, failed: &FailedAttempt, random: u64) -> RetryDecision {
         self.attempts += 1;
-        self.upstream_attempts += u16::from(failed.reached_upstream);
+        self.upstream_attempts += u16::from(failed.reached_upstream && !failed.is_refusal());
         let elsewhere = match failed.code.elsewhere() {
             Elsewhere::Yes => true,
-            Elsewhere::No => false,
+            Elsewhere::No => failed.is_refusal(),
         };
         if !elsewhere || self.attempts >= MAX_ATTEMPTS || self.upstream_attempts > MAX_UPSTREAM_RETRIES {
             return RetryDecision::Stop;
@@ -117,6 +130,12 @@ impl RetryState {
         self.backed_off = true;
     }
 
+    /// Whether the call has backed off before retrying a target.
+    #[must_use]
+    pub const fn has_backed_off(&self) -> bool {
+        self.backed_off
+    }
+
     fn backoff(self, failed: &FailedAttempt, random: u64) -> Option<Duration> {
         let waiting_helps = matches!(
             failed.code,
@@ -124,7 +143,8 @@ impl RetryState {
                 | Code::ModelOverloaded
                 | Code::UpstreamUnreachable
                 | Code::MeshUnreachable
-        );
+        ) || (failed.is_single_5xx
+            && matches!(failed.code, Code::UpstreamError | Code::UpstreamTimeout));
         let doubled = if failed.is_unknown_model() && !self.backed_off {
             INITIAL_BACKOFF
         } else if waiting_helps && !failed.is_full() && self.attempts <= MAX_UPSTREAM_RETRIES {
@@ -210,9 +230,40 @@ mod tests {
 
     #[test]
     fn a_fault_of_the_caller_is_final() {
-        for code in [Code::InvalidRequest, Code::ContextTooLong, Code::ContentFiltered, Code::UpstreamCut] {
+        for code in [Code::InvalidRequest, Code::ContentFiltered, Code::UpstreamCut] {
             assert_eq!(RetryState::default().on_failure(&failed(code, true), 0), RetryDecision::Stop);
         }
+    }
+
+    #[test]
+    fn a_refusal_goes_on_to_other_targets_only() {
+        let mut retries = RetryState::default();
+        for code in [Code::ContextTooLong, Code::BodyTooLarge, Code::Forbidden, Code::NotFound] {
+            assert_eq!(
+                retries.on_failure(&failed(code, true), 0),
+                RetryDecision::Failover { same_target: None }
+            );
+        }
+        assert_eq!(
+            RetryState::default().on_failure(&failed(Code::BodyTooLarge, false), 0),
+            RetryDecision::Stop
+        );
+    }
+
+    /// REQ RES-3
+    #[test]
+    fn a_server_error_is_repeated_twice() {
+        let (mut retries, error) = (
+            RetryState::default(),
+            FailedAttempt { is_single_5xx: true, ..failed(Code::UpstreamError, true) },
+        );
+        let wait = |ms| RetryDecision::Failover {
+            same_target: Some(SameTargetRetry::After(Duration::from_millis(ms))),
+        };
+        assert_eq!(
+            [(); 3].map(|()| retries.on_failure(&error, 0)),
+            [wait(150), wait(300), RetryDecision::Stop]
+        );
     }
 
     #[test]
@@ -274,6 +325,6 @@ mod tests {
     }
 
     fn failed(code: Code, reached_upstream: bool) -> FailedAttempt {
-        FailedAttempt { code, reached_upstream, retry_after: None }
+        FailedAttempt { code, reached_upstream, retry_after: None, is_single_5xx: false }
     }
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Name, Only, Role};
+use egress::Egress;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
 use runtime::{AbortOnDrop, Host, StopToken};
 use tokio::sync::watch;
@@ -41,8 +42,12 @@ pub(crate) async fn start(
 ) -> CurrentCredentials {
     let mut file = SealedFile::new(&edge.host, node, data.join("credentials.sealed"));
     let (held, current) = watch::channel(Arc::new(file.load().await));
-    let subscriber =
-        CredentialSubscriber { host: edge.host.clone(), links: edge.dispatcher.mesh().clone(), held };
+    let subscriber = CredentialSubscriber {
+        host: edge.host.clone(),
+        links: edge.dispatcher.mesh().clone(),
+        providers: edge.dispatcher.providers().clone(),
+        held,
+    };
     drop(edge.host.spawn("upstream-credentials", subscriber.run(edge.snapshots.clone(), file, stop)));
     current
 }
@@ -52,6 +57,8 @@ pub(crate) async fn start(
 struct CredentialSubscriber {
     host: Host,
     links: PeerLinks,
+    /// The users of the provider keys, whose pauses are shared with the same central nodes.
+    providers: Egress,
     held: watch::Sender<Arc<CredentialSet>>,
 }
 
@@ -59,15 +66,18 @@ impl CredentialSubscriber {
     /// Keeps one subscription at each central node, and the file equal to the set in force.
     async fn run(self, snapshots: SnapshotStore, mut file: SealedFile, stop: StopToken) {
         let (mut changes, mut held) = (snapshots.watch(), self.held.subscribe());
-        let mut subscriptions: BTreeMap<Name, AbortOnDrop<()>> = BTreeMap::new();
+        let mut subscriptions: BTreeMap<Name, [AbortOnDrop<()>; 2]> = BTreeMap::new();
         loop {
             let nodes = snapshots.nodes();
             subscriptions.retain(|name, _| nodes.iter().any(|node| node.name == *name));
             for node in nodes.iter().filter(|node| node.role == Role::Central) {
                 subscriptions.entry(node.name.clone()).or_insert_with(|| {
-                    self.host
-                        .spawn("credential-updates", self.clone().subscribe(node.name.clone()))
-                        .abort_on_drop()
+                    let updates = self.clone().subscribe(node.name.clone());
+                    let pauses = self.providers.clone().share_pauses(self.links.clone(), node.name.clone());
+                    [
+                        self.host.spawn("credential-updates", updates).abort_on_drop(),
+                        self.host.spawn("key-pauses", pauses).abort_on_drop(),
+                    ]
                 });
             }
             let set = Arc::clone(&held.borrow_and_update());

@@ -133,6 +133,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Usage
             | StreamPurpose::Claims
             | StreamPurpose::Credentials(_)
+            | StreamPurpose::KeyPauses(_)
             | StreamPurpose::Detour(_)
             | StreamPurpose::Responses(_)
             | StreamPurpose::Regions => {

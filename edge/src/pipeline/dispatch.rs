@@ -90,6 +90,11 @@ impl Dispatcher {
         &self.egress
     }
 
+    /// The client for the providers that this edge calls itself.
+    pub(crate) const fn providers(&self) -> &Egress {
+        &self.providers
+    }
+
     /// Replaces the providers that this edge calls itself.
     pub(crate) fn install_providers(&self, upstreams: Vec<Upstream>) {
         let names = upstreams.iter().map(|upstream| upstream.name.clone()).collect();
@@ -414,6 +419,7 @@ fn attempt_result(failed: &CallError) -> FailedAttempt {
         code: failed.failure.code,
         reached_upstream: failed.tail.reached_upstream,
         retry_after: failed.failure.retry_after_ms.map(|ms| Duration::from_millis(ms.into())),
+        is_single_5xx: failed.tail.hops.len() == 1 && failed.failure.upstream_status >= Some(500),
     }
 }
 

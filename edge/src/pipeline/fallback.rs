@@ -67,7 +67,10 @@ pub(crate) async fn fall_back(
     rejection: Rejection,
 ) -> Result<StartedResponse, Rejection> {
     let code = rejection.code();
-    if code.elsewhere() == Elsewhere::No && !matches!(code, Code::QueueFull | Code::DeadlineExceeded) {
+    // An upstream's 403 may be the fault of its key.
+    if code.elsewhere() == Elsewhere::No
+        && !matches!(code, Code::QueueFull | Code::DeadlineExceeded | Code::Forbidden)
+    {
         return Err(rejection);
     }
     let stale = state

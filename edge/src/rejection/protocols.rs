@@ -1,23 +1,20 @@
-//! Renders a rejection for KServe, gRPC and the mesh. The first two have no field for the error code, so it goes in a
-//! header.
+//! Renders a rejection for KServe, gRPC and the mesh. The first two have no field for the error code, so clients read it
+//! from the header.
 
 use base::Code;
 use dialect::ClientApi;
-use http::{HeaderValue, Response};
+use http::Response;
 use tonic::metadata::MetadataMap;
 use tonic::{Code as Grpc, Status};
 use wire::call::CallFailure;
 
 use super::Rejection;
-use crate::ingress::{ResponseBody, headers};
+use crate::ingress::ResponseBody;
 
 impl Rejection {
     pub(crate) fn into_kserve(self) -> Response<ResponseBody> {
-        let (code, body) = (self.code, serde_json::json!({"error": self.message}));
-        let mut response =
-            self.response(ClientApi::Openai).map(|_other| ResponseBody::buffered(body.to_string().into()));
-        response.headers_mut().insert(headers::ERROR, HeaderValue::from_static(code.as_str()));
-        response
+        let body = serde_json::json!({"error": self.message});
+        self.response(ClientApi::Openai).map(|_other| ResponseBody::buffered(body.to_string().into()))
     }
 
     /// Maps statuses as in `google/rpc/code.proto`. An exhausted budget gets a code that clients do not retry.

@@ -5,6 +5,7 @@ pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod instance;
 mod multiplexed;
+pub(crate) mod pauses;
 pub(crate) mod provider;
 pub(crate) mod waiting;
 
@@ -29,6 +30,7 @@ use wire::catalog::{
 use crate::pool::connections::KeepAliveOptions;
 use crate::pool::group::InstanceGroup;
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
+use crate::pool::pauses::PauseFeed;
 use crate::pool::provider::{KeySummary, ProviderAccount, UpstreamKey};
 use crate::pool::waiting::{SlotQueue, SlotRequest, TriedTargets};
 use crate::{Credential, HealthProbe, InstanceStatus, MemoryBudget, Origin, UpstreamTls};
@@ -173,6 +175,7 @@ pub(crate) struct EgressState {
     /// Removed instances that may still have calls in flight.
     pub(crate) retired: Lock<Vec<Arc<UpstreamInstance>>>,
     accounts: ArcSwap<Accounts>,
+    pauses: PauseFeed,
     rotation: AtomicU32,
     sweeper: Lock<Option<AbortOnDrop<()>>>,
 }
@@ -204,6 +207,7 @@ impl Egress {
             groups: ArcSwap::default(),
             retired: Lock::default(),
             accounts: ArcSwap::default(),
+            pauses: PauseFeed::default(),
             rotation: AtomicU32::new(0),
             sweeper: Lock::new(None),
         });
@@ -331,8 +335,10 @@ pub(crate) enum SlotResult {
         /// Suggested retry delay.
         after: Duration,
     },
+    /// The configured rates of every instance admit the call only then.
+    OverRate(Mono),
     Ejected(Mono),
-    /// Every provider key is rate-limited or suspended.
+    /// Every provider key is rate-limited or suspended, or every replica is rate-limited.
     KeysBlocked(KeyBlock),
     None,
 }
@@ -345,6 +351,14 @@ impl EgressState {
             Some(_empty) => self.acquire_now(SlotRequest::new(call, tried), now),
             None => SlotResult::None,
         }
+    }
+
+    /// When the configured rates admit the call, if they now keep it from every instance.
+    pub(crate) fn over_rate_until(&self, request: SlotRequest<'_>, now: Mono) -> Option<Mono> {
+        let groups = self.groups.load();
+        let instances = groups.get(&request.call.model)?.instances.iter();
+        let usable = instances.filter(|member| request.may_use(member) && member.is_in_service());
+        usable.map(|member| member.over_rate_until(request, now)).min().flatten()
     }
 
     pub(crate) fn queue(&self, model: &ModelName) -> Option<Arc<SlotQueue>> {

@@ -4,7 +4,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Blame, Code, Elsewhere, Mono, Since};
+use base::{Blame, Code, Elsewhere, Mono, Since, Usage};
 use upstream::{KeyBlock, KeyBlockReason};
 use wire::call::{AttemptNote, CallFailure, CallHead, CallTail, Hop, ServeAt};
 use wire::ledger::Outcome;
@@ -13,7 +13,7 @@ use crate::call::source::AttemptTimeouts;
 use crate::call::{AttemptError, AttemptProgress, AttemptResponse, UpstreamAttempt};
 use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
-use crate::pool::waiting::TriedTargets;
+use crate::pool::waiting::{SlotRequest, TriedTargets};
 use crate::pool::{EgressState, SlotResult};
 use crate::spans::AttemptTrace;
 use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse};
@@ -64,8 +64,13 @@ impl Egress {
             }
             let slot = match shared.acquire(&call, &history.tried, now) {
                 SlotResult::Full { .. } if call.queue_timeout_ms > 0 => {
-                    let until = now + Duration::from_millis(call.queue_timeout_ms.into());
-                    shared.wait_for_slot(&call, &history.tried, until.min(timeouts.deadline)).await
+                    let until =
+                        (now + Duration::from_millis(call.queue_timeout_ms.into())).min(timeouts.deadline);
+                    // Only a stream queues for a configured rate. Other clients are told when to return.
+                    match shared.over_rate_until(SlotRequest::new(&call, &history.tried), now) {
+                        Some(ready) if !call.stream => SlotResult::OverRate(ready),
+                        Some(_) | None => shared.wait_for_slot(&call, &history.tried, until).await,
+                    }
                 }
                 decided => decided,
             };
@@ -79,7 +84,10 @@ impl Egress {
                 Ok(response) => return Ok(self.reply(response, history.into_attempts())),
                 Err(error) => error,
             };
-            let can_retry = error.verdict.elsewhere == Elsewhere::Yes && !body.is_consumed();
+            // The edge must pay for a provider's billed attempt, and hold credit again, before the next.
+            let is_billed = call.serve_at == ServeAt::Provider
+                && error.usage.is_some_and(|usage| usage != Usage::default());
+            let can_retry = error.verdict.elsewhere == Elsewhere::Yes && !body.is_consumed() && !is_billed;
             if !(error.stale_connection && mem::take(&mut may_redial)) {
                 history.exclude_target(instance, &error);
             }
@@ -180,6 +188,12 @@ impl<'a> AttemptHistory<'a> {
         let now = self.shared.host.now();
         let usage = self.last.as_ref().and_then(|last| last.usage);
         let failure = match (self.last.take(), slot) {
+            // The provider's refusal may concern this request, whatever is wrong with other keys.
+            (Some(error), SlotResult::KeysBlocked(KeyBlock { reason: KeyBlockReason::Suspended, .. }))
+                if error.verdict.code.blame() == Blame::Caller =>
+            {
+                failure_from_attempt(*error, None)
+            }
             // The key that recovers first gives a better error and retry hint than the key tried last.
             (Some(error), SlotResult::KeysBlocked(block)) if error.verdict.health.is_key_specific() => {
                 let first = failure_without_slot(slot, now);
@@ -247,6 +261,11 @@ fn failure_without_slot(slot: &SlotResult, now: Mono) -> CallFailure {
             let wait = u32::try_from(after.as_millis()).unwrap_or(u32::MAX);
             (Code::QueueFull, "the queue for this model is full; try again later", Some(wait))
         }
+        SlotResult::OverRate(until) => (
+            Code::RateLimited,
+            "the model's servers are at their configured rate limit; try again after `Retry-After`",
+            Some(wait_ms(*until, now)),
+        ),
         SlotResult::Ejected(until) => (
             Code::NoTarget,
             "every server of the model is unavailable after recent failures; try again shortly",
@@ -254,7 +273,7 @@ fn failure_without_slot(slot: &SlotResult, now: Mono) -> CallFailure {
         ),
         SlotResult::KeysBlocked(KeyBlock { until, reason: KeyBlockReason::RateLimited }) => (
             Code::UpstreamRateLimited,
-            "the model's provider is rate-limiting all of the gateway's API keys; try again later",
+            "the model's server is rate-limiting the gateway; try again later",
             Some(wait_ms(*until, now)),
         ),
         SlotResult::KeysBlocked(KeyBlock { until, reason: KeyBlockReason::Suspended }) => (

@@ -103,6 +103,12 @@ impl CircuitBreaker {
         }
     }
 
+    /// Whether the breaker is open although the instance serves, only slowly.
+    #[must_use]
+    pub const fn is_open_for_slowness(&self) -> bool {
+        matches!(self.tripped(), Some(TripReason::Slow | TripReason::Outlier))
+    }
+
     /// Whether the breaker stays open until [`CircuitBreaker::reset`].
     #[must_use]
     pub fn is_latched(&self) -> bool {
@@ -160,8 +166,8 @@ impl CircuitBreaker {
         self.record_with_alternative(generation, outcome, true, now, random);
     }
 
-    /// Without an alternative instance, the burst and timeout rules are ignored: an instance that serves most calls is
-    /// better than none.
+    /// Without an alternative instance, the burst and timeout rules and a late probe are ignored: an instance that serves
+    /// most calls is better than none.
     pub(crate) fn record_with_alternative(
         &mut self,
         generation: BreakerGeneration,
@@ -188,6 +194,12 @@ impl CircuitBreaker {
                 }) {
                     self.open(trip, now, random);
                 }
+            }
+            BreakerState::Open(TripReason::Slow)
+                if has_alternative
+                    && matches!(outcome, BreakerOutcome::Responded(after) if self.window.is_late(after)) =>
+            {
+                self.open(TripReason::Slow, now, random);
             }
             BreakerState::Open(_) if matches!(outcome, BreakerOutcome::Responded(_)) => self.close(now),
             BreakerState::Open(trip) => self.open(trip, now, random),

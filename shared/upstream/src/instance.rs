@@ -28,19 +28,28 @@ pub enum HealthSignal {
     Overloaded(Duration),
     /// The upstream rejected the credential. This counts against the key, if the call used one.
     AuthRejected,
-    /// The upstream denied this model to the key, which may be valid for others.
+    /// The upstream refused the call. The cause may be the request, or the key's access to the model.
     ModelForbidden,
     /// The model does not exist or is not visible to the key.
     ModelMissing,
-    /// The key hit a rate limit, with the `Retry-After` delay if there was one.
+    /// The key hit a rate limit of the model, with the `Retry-After` delay if there was one.
     RateLimited(Option<Duration>),
+    /// The same for a quota of all of the key's models.
+    AccountLimited(Option<Duration>),
 }
 
 impl HealthSignal {
     /// Whether the signal concerns the call's key rather than the instance.
     #[must_use]
     pub const fn is_key_specific(self) -> bool {
-        matches!(self, Self::AuthRejected | Self::ModelForbidden | Self::ModelMissing | Self::RateLimited(_))
+        matches!(
+            self,
+            Self::AuthRejected
+                | Self::ModelForbidden
+                | Self::ModelMissing
+                | Self::RateLimited(_)
+                | Self::AccountLimited(_)
+        )
     }
 }
 
@@ -88,6 +97,8 @@ pub struct InstanceLimiter {
     rates: UpstreamRates,
     outstanding: u32,
     retry_after_until: Mono,
+    /// The part of that cooldown that a rate limit response requested.
+    rate_limited_until: Mono,
 }
 
 impl InstanceLimiter {
@@ -99,6 +110,7 @@ impl InstanceLimiter {
             rates: UpstreamRates::new(limits),
             outstanding: 0,
             retry_after_until: Mono::ZERO,
+            rate_limited_until: Mono::ZERO,
         }
     }
 
@@ -128,6 +140,18 @@ impl InstanceLimiter {
             .map_or(Availability::Free, |ready_at| Availability::Full { until: Some(ready_at) })
     }
 
+    /// The end of the cooldown after a rate limit response, if one is running.
+    #[must_use]
+    pub fn rate_limited_until(&self, now: Mono) -> Option<Mono> {
+        Some(self.rate_limited_until).filter(|until| now < *until)
+    }
+
+    /// When the configured rates admit a call of `tokens`, or `None` if they do now.
+    #[must_use]
+    pub fn over_rate_until(&self, tokens: u64, now: Mono) -> Option<Mono> {
+        self.rates.ready_at(tokens, now)
+    }
+
     /// Acquires a slot for a call of at most `tokens`. Returns `None` if availability changed since it was checked.
     pub fn acquire(&mut self, tokens: u64, now: Mono) -> Option<InstanceTicket> {
         (self.availability(tokens, now) == Availability::Free).then(|| {
@@ -145,8 +169,14 @@ impl InstanceLimiter {
     /// Releases a slot, and starts a cooldown if the upstream requested one.
     pub fn end(&mut self, health: HealthSignal, now: Mono) {
         self.outstanding = self.outstanding.saturating_sub(1);
-        if let HealthSignal::Overloaded(wait) | HealthSignal::RateLimited(Some(wait)) = health {
+        if let HealthSignal::Overloaded(wait)
+        | HealthSignal::RateLimited(Some(wait))
+        | HealthSignal::AccountLimited(Some(wait)) = health
+        {
             self.retry_after_until = self.retry_after_until.max(now + wait.min(MAX_RETRY_AFTER));
+            if !matches!(health, HealthSignal::Overloaded(_)) {
+                self.rate_limited_until = self.retry_after_until;
+            }
         }
     }
 }

@@ -5,23 +5,27 @@
 //!
 //! - Rejected credential: suspended for 10 to 20 s, doubling with each further rejection up to 5 to 10 minutes. Then
 //!   one call probes it before any other key, and fails over if it is rejected.
-//! - Denied model: suspended in the same way, for that model only. If a second model is denied before the key has
-//!   served any call, it is suspended for all.
-//! - Rate limit with `Retry-After`: cools down for that time, at most 10 minutes.
-//! - Rate limit without `Retry-After`: cools down for 1 to 2 s. Until a call succeeds, this doubles with each such
+//! - A model denied to two tenants in a row: suspended in the same way, for that model only. If a second model is
+//!   suspended before the key has served any call, it is suspended for all. One tenant's denials only make that tenant
+//!   prefer other keys.
+//! - Rate limit with `Retry-After`: the model pauses for that time, at most 10 minutes.
+//! - Rate limit without `Retry-After`: the model pauses for 1 to 2 s. Until a call succeeds, this doubles with each such
 //!   response to a later call, up to 30 to 60 s.
+//! - A quota of the account, or two paused models: the whole key pauses in the same way.
 //! - Reported quota too low for the call: skipped for that model until the quota resets.
 //!
 //! A key's configured limits cover all models together. Failures that are not specific to the key are ignored here.
 
 use std::time::Duration;
 
-use base::{ModelName, Mono, Name};
+use base::{ModelName, Mono, Name, TenantName};
 
 use crate::{Backoff, HealthSignal, ProviderQuota, UpstreamLimits};
 
+mod denials;
 mod key;
 mod models;
+mod pause;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -58,6 +62,7 @@ pub struct KeySettings {
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeyRequest<'a> {
     pub model: &'a ModelName,
+    pub tenant: &'a TenantName,
     /// Upper bound on the call's tokens.
     pub tokens: u64,
 }
@@ -114,6 +119,7 @@ pub enum CooldownCause {
 pub struct KeyTicket {
     name: Name,
     model: ModelName,
+    tenant: TenantName,
     serial: u64,
     tokens: u64,
     /// When the rate limit has replenished those tokens.
@@ -130,7 +136,7 @@ pub struct KeyStatus {
     pub outstanding: u32,
     /// End of the suspension. In the past once a probe is due.
     pub suspended: Option<Mono>,
-    /// End of the rate limit cooldown.
+    /// End of the pause of all models.
     pub rate_limited: Option<Mono>,
     /// Per-model status.
     pub models: Vec<KeyModelStatus>,
@@ -143,7 +149,7 @@ pub struct KeyModelStatus {
     pub model: ModelName,
     /// End of the suspension for this model. In the past once a probe is due.
     pub suspended: Option<Mono>,
-    /// When an exhausted quota resets.
+    /// When an exhausted quota resets, or the model's pause ends.
     pub exhausted: Option<Mono>,
     /// Remaining requests, as last reported by the provider.
     pub requests: Option<u64>,
@@ -214,23 +220,31 @@ impl KeyPool {
         let (serial, key) = (self.serial, self.keys.get_mut(chosen)?);
         let replenished_at = key.acquire(serial, call, now, random);
         let (name, model) = (key.settings.name.clone(), call.model.clone());
-        Some(KeyTicket { name, model, serial, tokens: call.tokens, replenished_at })
+        Some(KeyTicket {
+            name,
+            model,
+            tenant: call.tenant.clone(),
+            serial,
+            tokens: call.tokens,
+            replenished_at,
+        })
     }
 
     /// Picks a key that is due for a probe, or else uses smooth weighted round-robin: each eligible key gains its
-    /// weight, and the highest is chosen and loses the sum of the weights.
+    /// weight, and the highest is chosen and loses the sum of the weights. Keys that refused the tenant come last.
     fn choose(&mut self, call: KeyRequest<'_>, tried: &[Name], now: Mono) -> Option<usize> {
-        let mut eligible = Vec::with_capacity(self.keys.len());
+        let (mut eligible, mut avoided) = (Vec::with_capacity(self.keys.len()), Vec::new());
         for (index, key) in self.keys.iter().enumerate() {
             match key.readiness(call, now) {
                 _any if tried.contains(&key.settings.name) => {}
+                KeyReadiness::Probe | KeyReadiness::Serve if key.is_avoided(call, now) => avoided.push(index),
                 KeyReadiness::Probe => return Some(index),
                 KeyReadiness::Serve => eligible.push(index),
                 KeyReadiness::Wait(_) | KeyReadiness::Blocked(_) => {}
             }
         }
         let (mut sum, mut best) = (0, None);
-        for index in eligible {
+        for index in if eligible.is_empty() { avoided } else { eligible } {
             let key = self.keys.get_mut(index)?;
             let weight = i64::from(key.settings.weight.max(1));
             (sum, key.current_weight) = (sum + weight, key.current_weight + weight);
@@ -279,6 +293,27 @@ impl KeyPool {
     ) -> Option<CooldownCause> {
         let last_serial = self.serial;
         self.key_for(ticket)?.end(CallEnd { ticket, health, now, random, last_serial })
+    }
+
+    /// When the configured rates of an unblocked key first admit the call; `None` if one does now, or there is none.
+    #[must_use]
+    pub fn over_rate_until(&self, call: KeyRequest<'_>, now: Mono) -> Option<Mono> {
+        let unblocked =
+            self.keys.iter().filter(|key| !matches!(key.readiness(call, now), KeyReadiness::Blocked(_)));
+        unblocked.map(|key| key.over_rate_until(call.tokens, now)).min().flatten()
+    }
+
+    /// The running pauses: each one's key, its model unless it covers all, and its end.
+    pub fn pauses(&self, now: Mono) -> impl Iterator<Item = (&Name, Option<&ModelName>, Mono)> {
+        self.keys
+            .iter()
+            .flat_map(move |key| key.pauses(now).map(|(model, until)| (&key.settings.name, model, until)))
+    }
+
+    /// Adopts a pause that another node was asked for. Returns whether it was news.
+    pub fn adopt_pause(&mut self, key: &Name, model: Option<&ModelName>, wait: Duration, now: Mono) -> bool {
+        let key = self.keys.iter_mut().find(|known| known.settings.name == *key);
+        key.is_some_and(|key| key.adopt_pause(model, wait, now))
     }
 
     /// Returns the status of each key at `now`.

@@ -15,6 +15,7 @@ mod limits;
 mod queue;
 mod quota;
 mod replicas;
+mod slow_model;
 mod speed;
 mod tenant_failures;
 mod verdict;
@@ -35,6 +36,7 @@ pub use queue::{
 };
 pub use quota::{ProviderQuota, QuotaRemainder};
 pub use replicas::{Occupancy, ReplicaBalancer, ReplicaTicket};
+pub use slow_model::SlowModelBreaker;
 pub use speed::ModelSpeed;
 pub use tenant_failures::TenantFailureFilter;
 pub use verdict::{FailureVerdict, UpstreamFault, classify_fault, classify_status};

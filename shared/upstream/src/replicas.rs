@@ -255,9 +255,16 @@ impl ReplicaBalancer {
         self.assign(index, self.speed.prefill(input, cached(index)), now)
     }
 
+    /// Assigns a call to a replica that was ejected as slow, because no other can take it.
+    pub fn acquire_slow(&mut self, replica: usize, input: Tokens, now: Mono) -> Option<ReplicaTicket> {
+        self.assign(replica, self.speed.prefill(input, Tokens(0)), now)
+    }
+
     /// Records a call's first byte or failure. `random` is any random number.
     pub fn record(&mut self, ticket: &mut ReplicaTicket, outcome: BreakerOutcome, now: Mono, random: u64) {
-        let has_alternative = self.has_alternative(now);
+        let mut members = self.members.iter().enumerate();
+        let has_alternative =
+            members.any(|(index, member)| index != ticket.replica && member.is_in_service(now));
         let Some(member) = self.members.get_mut(ticket.replica) else { return };
         member.backlog = member.backlog.saturating_sub(std::mem::take(&mut ticket.prefill));
         if let BreakerOutcome::Responded(after) = outcome
@@ -292,8 +299,13 @@ impl ReplicaBalancer {
         }
     }
 
-    /// Runs outlier detection and ejects at most one replica. Call it a few times per second.
+    /// Runs outlier detection and ejects at most one replica. Slow replicas return if no other is in service. Call it a
+    /// few times per second.
     pub fn tick(&mut self, now: Mono, random: u64) {
+        if !self.members.iter().any(|member| member.is_in_service(now)) {
+            let slow = self.members.iter_mut().filter(|member| member.breaker.is_open_for_slowness());
+            slow.for_each(|member| member.breaker.reset(now));
+        }
         if let Some((index, trip)) = outliers::find(&self.members, now)
             && let Some(member) = self.members.get_mut(index)
         {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{Mono, TenantName};
+use base::{Mono, RequestId, TenantName};
 
 const RECENT_WINDOW: Duration = Duration::from_secs(60);
 
@@ -17,6 +17,10 @@ pub struct TenantFailureFilter {
     /// The last two distinct tenants served, most recent first.
     served: [Option<(TenantName, Mono)>; 2],
     failed: BTreeMap<usize, (TenantName, Mono)>,
+    /// The request that failed last at each target.
+    requests: BTreeMap<usize, RequestId>,
+    /// For each target that has failed since it last served: the tenant of all those calls, if it is one.
+    sole_witness: BTreeMap<usize, Option<TenantName>>,
 }
 
 impl TenantFailureFilter {
@@ -35,6 +39,29 @@ impl TenantFailureFilter {
             .insert(target, (tenant.clone(), now))
             .is_some_and(|(last, at)| last == *tenant && now < at + RECENT_WINDOW);
         !is_repeated || !self.serves_others(tenant, now)
+    }
+
+    /// Records that `request` failed at `target`. Returns whether it was also the last to fail there: the retries of a
+    /// request are no further evidence.
+    pub fn is_retry(&mut self, target: usize, request: RequestId) -> bool {
+        self.requests.insert(target, request) == Some(request)
+    }
+
+    /// Records a failure at `target` that the request of `tenant` may have caused, or with `None` that no request did.
+    pub fn record_witness(&mut self, target: usize, tenant: Option<&TenantName>) {
+        let sole = self.sole_witness.entry(target).or_insert_with(|| tenant.cloned());
+        sole.take_if(|sole| Some(&*sole) != tenant);
+    }
+
+    /// Records that `target` served a call.
+    pub fn clear_witnesses(&mut self, target: usize) {
+        self.sole_witness.remove(&target);
+    }
+
+    /// Whether one tenant other than `tenant` had all recent failures at `target`.
+    #[must_use]
+    pub fn failed_only_for_another(&self, target: usize, tenant: &TenantName) -> bool {
+        self.sole_witness.get(&target).is_some_and(|sole| sole.as_ref().is_some_and(|sole| sole != tenant))
     }
 
     /// Whether a tenant other than `tenant` was served recently.

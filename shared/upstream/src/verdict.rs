@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use base::{Code, Elsewhere};
+use wire::catalog::errors::ErrorMeaning;
 
 use crate::HealthSignal;
 
@@ -43,40 +44,67 @@ pub enum UpstreamFault {
 /// Classifies an HTTP status, refined by the `meaning` of the error body. Returns `None` for success. A success whose
 /// body contains an error is classified by `meaning`, or as 500. `wait` is the upstream's `Retry-After`.
 #[must_use]
-pub fn classify_status(status: u16, meaning: Option<Code>, wait: Option<Duration>) -> Option<FailureVerdict> {
-    if (200..300).contains(&status) && meaning.is_none() {
-        return None;
-    }
+pub fn classify_status(
+    status: u16,
+    meaning: Option<ErrorMeaning>,
+    wait: Option<Duration>,
+) -> Option<FailureVerdict> {
     let verdict = |code: Code, health| FailureVerdict { code, health, elsewhere: code.elsewhere() };
-    let neutral = |code| verdict(code, HealthSignal::Unknown);
-    let fails = |code| verdict(code, HealthSignal::Failed);
-    let refused = |code| verdict(code, HealthSignal::AuthRejected);
-    Some(match (meaning, status) {
-        (Some(code @ (Code::ContextTooLong | Code::ContentFiltered)), _) => neutral(code),
-        // A 4xx error may merely quote the client's input.
-        (Some(code @ Code::ModelGpuOom), 400..500) => neutral(code),
-        (Some(code @ Code::ModelGpuOom), _) => verdict(code, HealthSignal::Broken),
-        (_, 429) => verdict(Code::UpstreamRateLimited, HealthSignal::RateLimited(wait)),
-        // The account is out of credit, whatever the status. Other calls with this key would fail too.
-        (Some(code @ (Code::UpstreamAuth | Code::UpstreamRateLimited)), _) => refused(code),
-        // The key may work for other models, and the model may work with other keys.
-        (Some(Code::ModelNotFound), _) => verdict(Code::UpstreamError, HealthSignal::ModelMissing),
-        (Some(Code::Forbidden), _) | (_, 403) => verdict(Code::UpstreamAuth, HealthSignal::ModelForbidden),
-        (Some(Code::ModelOverloaded), _) | (_, 503 | 529) => {
-            verdict(Code::ModelOverloaded, wait.map_or(HealthSignal::Failed, HealthSignal::Overloaded))
-        }
-        (_, 401 | 402 | 407) => refused(Code::UpstreamAuth),
+    let meaning = match (meaning, status) {
+        (None, 200..300) => return None,
         // The gateway chooses the path, method and model name, so these are not the client's fault.
-        (_, 404 | 405 | 410 | 411 | 414 | 431 | 499) => neutral(Code::UpstreamError),
-        (_, 408 | 504 | 524) => fails(Code::UpstreamTimeout),
-        // Bedrock's status for a model failure.
-        (_, 424) => fails(Code::UpstreamError),
-        (_, 413) => neutral(Code::BodyTooLarge),
-        (_, 415) => neutral(Code::UnsupportedMediaType),
-        (_, 400..500) => neutral(Code::InvalidRequest),
-        (_, 100..200 | 300..400) => fails(Code::UpstreamInvalid),
-        (_, _) => fails(Code::UpstreamError),
+        (None, 404 | 405 | 410 | 411 | 414 | 431 | 499) => {
+            return Some(verdict(Code::UpstreamError, HealthSignal::Unknown));
+        }
+        (None, 415) => return Some(verdict(Code::UnsupportedMediaType, HealthSignal::Unknown)),
+        (None, 100..200 | 300..400) => return Some(verdict(Code::UpstreamInvalid, HealthSignal::Failed)),
+        (None, _) | (Some(ErrorMeaning::Overloaded | ErrorMeaning::Timeout), 429) => {
+            meaning_of_status(status)
+        }
+        (Some(meaning), _) => meaning,
+    };
+    let health = match meaning {
+        ErrorMeaning::InvalidRequest
+        | ErrorMeaning::ContextTooLong
+        | ErrorMeaning::ContentFiltered
+        | ErrorMeaning::BodyTooLarge
+        | ErrorMeaning::NotFound => HealthSignal::Unknown,
+        ErrorMeaning::Forbidden => HealthSignal::ModelForbidden,
+        ErrorMeaning::ModelMissing => HealthSignal::ModelMissing,
+        // Under another 4xx status, a rate limit's code may describe this request alone.
+        ErrorMeaning::RateLimited if (400..429).contains(&status) && wait.is_none() => {
+            HealthSignal::ModelForbidden
+        }
+        ErrorMeaning::RateLimited => HealthSignal::RateLimited(wait),
+        ErrorMeaning::QuotaExhausted => HealthSignal::AccountLimited(wait),
+        ErrorMeaning::KeyRejected => HealthSignal::AuthRejected,
+        ErrorMeaning::Overloaded => wait.map_or(HealthSignal::Failed, HealthSignal::Overloaded),
+        // Under a 4xx status, the request was too large for the memory of a healthy server.
+        ErrorMeaning::GpuOom if (400..500).contains(&status) => HealthSignal::Unknown,
+        ErrorMeaning::GpuOom | ErrorMeaning::BrokenReplica => HealthSignal::Broken,
+        ErrorMeaning::Timeout | ErrorMeaning::Failed => HealthSignal::Failed,
+    };
+    let verdict = verdict(meaning.code(), health);
+    // Another key may be allowed what this one is not.
+    Some(if health.is_key_specific() {
+        FailureVerdict { elsewhere: Elsewhere::Yes, ..verdict }
+    } else {
+        verdict
     })
+}
+
+const fn meaning_of_status(status: u16) -> ErrorMeaning {
+    match status {
+        401 | 402 | 407 => ErrorMeaning::KeyRejected,
+        403 => ErrorMeaning::Forbidden,
+        408 | 504 | 524 => ErrorMeaning::Timeout,
+        413 => ErrorMeaning::BodyTooLarge,
+        429 => ErrorMeaning::RateLimited,
+        503 | 529 => ErrorMeaning::Overloaded,
+        // 424 is Bedrock's status for a model failure.
+        400..=423 | 425..=499 => ErrorMeaning::InvalidRequest,
+        _ => ErrorMeaning::Failed,
+    }
 }
 
 /// Classifies a failure without an HTTP status.
@@ -97,7 +125,7 @@ pub const fn classify_fault(fault: UpstreamFault) -> FailureVerdict {
 mod tests {
     use super::*;
 
-    fn judged(status: u16, meaning: Option<Code>) -> (Code, HealthSignal, Elsewhere) {
+    fn judged(status: u16, meaning: Option<ErrorMeaning>) -> (Code, HealthSignal, Elsewhere) {
         let verdict = classify_status(status, meaning, None).unwrap();
         (verdict.code, verdict.health, verdict.elsewhere)
     }
@@ -113,22 +141,23 @@ mod tests {
         let limited = HealthSignal::RateLimited(None);
         assert_eq!(judged(429, None), (Code::UpstreamRateLimited, limited, Elsewhere::Yes));
         assert_eq!(judged(401, None), (Code::UpstreamAuth, HealthSignal::AuthRejected, Elsewhere::Yes));
-        let credit = Some(Code::UpstreamRateLimited);
-        assert_eq!(
-            judged(400, credit),
-            (Code::UpstreamRateLimited, HealthSignal::AuthRejected, Elsewhere::Yes)
-        );
+        let credit = Some(ErrorMeaning::KeyRejected);
+        assert_eq!(judged(400, credit), (Code::UpstreamAuth, HealthSignal::AuthRejected, Elsewhere::Yes));
+        assert_eq!(judged(429, Some(ErrorMeaning::QuotaExhausted)).1, HealthSignal::AccountLimited(None));
+        let large = (Code::BodyTooLarge, HealthSignal::Unknown, Elsewhere::No);
+        assert_eq!(judged(429, Some(ErrorMeaning::BodyTooLarge)), large);
+        assert_eq!(judged(400, Some(ErrorMeaning::RateLimited)).1, HealthSignal::ModelForbidden);
         assert_eq!(judged(404, None), (Code::UpstreamError, HealthSignal::Unknown, Elsewhere::Yes));
     }
 
     #[test]
     fn a_model_refused_to_a_key_says_nothing_of_its_other_models() {
-        let forbidden = (Code::UpstreamAuth, HealthSignal::ModelForbidden, Elsewhere::Yes);
-        assert_eq!((judged(403, None), judged(403, Some(Code::Forbidden))), (forbidden, forbidden));
+        let forbidden = (Code::Forbidden, HealthSignal::ModelForbidden, Elsewhere::Yes);
+        assert_eq!((judged(403, None), judged(403, Some(ErrorMeaning::Forbidden))), (forbidden, forbidden));
         let missing = (Code::UpstreamError, HealthSignal::ModelMissing, Elsewhere::Yes);
-        let none = Some(Code::ModelNotFound);
+        let none = Some(ErrorMeaning::ModelMissing);
         assert_eq!((judged(404, none), judged(403, none)), (missing, missing));
-        assert_eq!(judged(403, Some(Code::UpstreamAuth)).1, HealthSignal::AuthRejected);
+        assert_eq!(judged(403, Some(ErrorMeaning::KeyRejected)).1, HealthSignal::AuthRejected);
     }
 
     /// Cases B088 and B089.
@@ -140,11 +169,11 @@ mod tests {
         for status in [500, 502, 520, 522, 599] {
             assert_eq!(judged(status, None), (Code::UpstreamError, HealthSignal::Failed, Elsewhere::Yes));
         }
-        let context = Some(Code::ContextTooLong);
+        let context = Some(ErrorMeaning::ContextTooLong);
         assert_eq!(judged(500, context), (Code::ContextTooLong, HealthSignal::Unknown, Elsewhere::No));
-        assert_eq!(judged(400, Some(Code::ModelGpuOom)).1, HealthSignal::Unknown);
+        assert_eq!(judged(400, Some(ErrorMeaning::GpuOom)).1, HealthSignal::Unknown);
         assert_eq!(
-            judged(200, Some(Code::ModelGpuOom)),
+            judged(200, Some(ErrorMeaning::GpuOom)),
             (Code::ModelGpuOom, HealthSignal::Broken, Elsewhere::Yes)
         );
         assert_eq!(classify_status(204, None, None), None);

@@ -54,7 +54,7 @@ impl TripReason {
             Self::Timeouts => "timeouts",
             Self::Slow => "time to first byte over `slow_ms`",
             Self::Outlier => "far slower than its peers",
-            Self::Broken => "out of GPU memory",
+            Self::Broken => "out of GPU memory, or another GPU failure",
         }
     }
 }
@@ -118,6 +118,12 @@ impl OutcomeWindow {
         counts.failures += 1;
         self.consecutive_failures = self.consecutive_failures.saturating_add(1);
         self.trip(now)
+    }
+
+    /// Whether a first byte `after` this time is late.
+    #[must_use]
+    pub fn is_late(&self, after: Duration) -> bool {
+        after > self.limit
     }
 
     /// Failures since the last success.

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use base::{Epoch, Era, Incarnation, Name, Only, RegionName, Role, Stamp};
+use base::{Epoch, Era, Incarnation, ModelName, Name, Only, RegionName, Role, Stamp};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{CatalogObject, Change};
@@ -39,8 +39,23 @@ pub enum StreamPurpose {
     Detour(Only<2, ()>),
     /// A liveness check, answered with one empty frame.
     Ping(Only<2, ()>),
+    /// A node that calls providers exchanges [`KeyPause`]s with a central node.
+    KeyPauses(Only<2, ()>),
     /// An edge sends another a [`crate::responses::StoreRequest`].
     Responses(Only<2, ()>),
+}
+
+/// A provider's request not to use a key for a while.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct KeyPause {
+    pub provider: Name,
+    /// The key's name.
+    pub key: Name,
+    /// `None` if the pause covers all models.
+    pub model: Option<ModelName>,
+    /// The remaining time, which needs no common clock.
+    pub wait_ms: u32,
 }
 
 /// The destination of a forwarded stream.

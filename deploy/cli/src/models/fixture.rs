@@ -12,6 +12,7 @@ use dialect::{ApiAdapter, ClientApi, StreamTranscoder, UpstreamApi, UrlParams};
 use serde_json::{Value, json};
 use settings::{FieldReader, text, whole, word};
 use upstream::{UpstreamFault, classify_fault, classify_status};
+use wire::catalog::errors::ErrorPatterns;
 use wire::catalog::{Catalog, Operation, RequestOverrides};
 
 /// The names allowed under `expect`, each with its JSON pointer into the result.
@@ -40,6 +41,7 @@ pub(super) struct MappingFixture {
     operation: Operation,
     upstream_model: String,
     request: RequestOverrides,
+    errors: ErrorPatterns,
     input: FixtureInput,
     expect: BTreeMap<String, Value>,
 }
@@ -72,12 +74,17 @@ impl MappingFixture {
             return None;
         };
         let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
+        let errors = provider.map_or_else(
+            || model.profile.errors.clone(),
+            |of| model.profile.errors.merged_over(&of.profile.errors),
+        );
         let request = model.request.merged_over(&provider.map(|of| of.request.clone()).unwrap_or_default());
         Some(Self {
             name: name?,
             adapter,
             operation: model.operations.first().copied().unwrap_or(Operation::Chat),
             upstream_model: model.upstream_name().to_owned(),
+            errors,
             request,
             input: given?,
             expect,
@@ -111,9 +118,11 @@ impl MappingFixture {
                 let lost: Vec<_> = losses.listed().iter().map(|loss| &loss.path).collect();
                 json!({"sent": parse_json(&dialect::apply_overrides(&body.into(), &self.request)), "lost": lost})
             }
-            Err(unfit) => {
-                error_result(400, &UpstreamError { message: unfit.to_string(), ..UpstreamError::default() })
-            }
+            Err(unfit) => error_result(
+                400,
+                &UpstreamError { message: unfit.to_string(), ..UpstreamError::default() },
+                &ErrorPatterns::default(),
+            ),
         }
     }
 
@@ -139,17 +148,17 @@ impl MappingFixture {
             match self.operation {
                 Operation::Embeddings => self.converted(body, |answer| vectors(&parse_json(&answer))),
                 Operation::Speech => self.converted(body, audio),
-                _text => completion_result(self.adapter.to_chat_completion(&body, &STAMP)),
+                _text => completion_result(self.adapter.to_chat_completion(&body, &STAMP), &self.errors),
             }
         } else {
-            error_result(status, &self.adapter.upstream_error(&body).unwrap_or_default())
+            error_result(status, &self.adapter.upstream_error(&body).unwrap_or_default(), &self.errors)
         }
     }
 
     fn converted(&self, body: Vec<u8>, results: impl FnOnce(Bytes) -> Value) -> Value {
         self.adapter
             .to_openai_response(self.operation, &body.into(), &STAMP)
-            .map_or_else(|bad| completion_result(Err(bad)), results)
+            .map_or_else(|bad| completion_result(Err(bad), &self.errors), results)
     }
 
     fn convert_stream(&self, stream: &str) -> Value {
@@ -163,11 +172,11 @@ impl MappingFixture {
         let chunks =
             Bytes::from([transcoder.push(&stream.to_owned().into()), transcoder.close(true)].concat());
         match transcoder.fault() {
-            Some(fault) => completion_result(Err(fault.clone().into())),
-            None if chunks.is_empty() => completion_result(Err(BadResponseError::Empty)),
+            Some(fault) => completion_result(Err(fault.clone().into()), &self.errors),
+            None if chunks.is_empty() => completion_result(Err(BadResponseError::Empty), &self.errors),
             None if is_speech && transcoder.is_complete() => json!({"audio_bytes": chunks.len()}),
             None if UpstreamApi::Openai.has_stop_reason(&chunks) => {
-                completion_result(UpstreamApi::Openai.stream_to_response(&chunks))
+                completion_result(UpstreamApi::Openai.stream_to_response(&chunks), &self.errors)
             }
             None => fault_result(UpstreamFault::Cut, "the stream ended without an end marker"),
         }
@@ -203,10 +212,10 @@ fn vectors(answer: &Value) -> Value {
     json!({"vectors": all.map(|one| one.get("embedding")).collect::<Vec<_>>(), "usage": answer.get("usage")})
 }
 
-fn completion_result(completion: Result<Bytes, BadResponseError>) -> Value {
+fn completion_result(completion: Result<Bytes, BadResponseError>, patterns: &ErrorPatterns) -> Value {
     match completion.and_then(|body| UpstreamApi::Openai.check_response(&body).map(|_usage| body)) {
         Ok(body) => parse_json(&body),
-        Err(BadResponseError::Error(error)) => error_result(500, &error),
+        Err(BadResponseError::Error(error)) => error_result(500, &error, patterns),
         Err(BadResponseError::Empty) => {
             fault_result(UpstreamFault::Empty, "no text was found at the mapping's `text` path")
         }
@@ -217,8 +226,9 @@ fn completion_result(completion: Result<Bytes, BadResponseError>) -> Value {
     }
 }
 
-fn error_result(status: u16, error: &UpstreamError) -> Value {
-    let verdict = classify_status(error.status.unwrap_or(status), error.error_code(), None);
+fn error_result(status: u16, error: &UpstreamError, patterns: &ErrorPatterns) -> Value {
+    let status = error.status.unwrap_or(status);
+    let verdict = classify_status(status, error.meaning(status, patterns, Some(&[])), None);
     json!({"error": verdict.map(|verdict| verdict.code.as_str()), "message": error.message})
 }
 

@@ -93,7 +93,7 @@ mod tests {
         assert_eq!(meaning("overloaded_error", "x"), Some(Code::ModelOverloaded));
         assert_eq!(meaning("rate_limit_error", "x"), Some(Code::UpstreamRateLimited));
         assert_eq!(meaning("request_too_large", "x"), Some(Code::BodyTooLarge));
-        assert_eq!(meaning("not_found_error", "model: m"), Some(Code::ModelNotFound));
+        assert_eq!(meaning("not_found_error", "model: m"), Some(Code::UpstreamError));
         assert_eq!(meaning("timeout_error", "x"), Some(Code::UpstreamTimeout));
         assert_eq!(meaning("authentication_error", "x"), Some(Code::UpstreamAuth));
         assert_eq!(

@@ -1,5 +1,8 @@
 //! Reads upstream errors and writes client errors in OpenAI's format.
 
+mod known;
+mod meaning;
+
 use base::Code;
 use bytes::Bytes;
 use serde::Serialize;
@@ -18,74 +21,14 @@ pub struct UpstreamError {
     pub status: Option<u16>,
 }
 
-impl UpstreamError {
-    /// Classifies the error, if it is more specific than an HTTP status. Structured fields take precedence over the
-    /// message, which is matched only on unambiguous phrases.
-    #[must_use]
-    pub fn error_code(&self) -> Option<Code> {
-        let named = [self.code.as_str(), self.kind.as_str()].into_iter().find_map(code_from_name);
-        named.or_else(|| code_from_message(&self.message.to_ascii_lowercase()))
-    }
-}
-
-fn code_from_name(name: &str) -> Option<Code> {
-    Some(match name {
-        "context_length_exceeded" | "context_window_exceeded" | "exceed_context_size_error" => {
-            Code::ContextTooLong
-        }
-        "API_KEY_INVALID" | "API_KEY_EXPIRED" | "UNAUTHENTICATED" => Code::UpstreamAuth,
-        "RESOURCE_EXHAUSTED" => Code::UpstreamRateLimited,
-        "PERMISSION_DENIED" => Code::Forbidden,
-        "UNAVAILABLE" => Code::ModelOverloaded,
-        "DEADLINE_EXCEEDED" => Code::UpstreamTimeout,
-        // An account restriction, such as an unsupported region or missing billing.
-        "FAILED_PRECONDITION" => Code::UpstreamError,
-        "content_filter"
-        | "content_policy_violation"
-        | "ContentFiltered"
-        | "ResponsibleAIPolicyViolation" => Code::ContentFiltered,
-        "insufficient_quota" | "billing_hard_limit_reached" | "billing_error" => Code::UpstreamRateLimited,
-        "rate_limit_exceeded" | "rate_limit_error" => Code::UpstreamRateLimited,
-        "invalid_api_key" | "authentication_error" => Code::UpstreamAuth,
-        "permission_error" => Code::Forbidden,
-        "model_not_found" | "not_found_error" => Code::ModelNotFound,
-        "request_too_large" => Code::BodyTooLarge,
-        "timeout_error" => Code::UpstreamTimeout,
-        "overloaded_error" | "server_overloaded" | "unavailable_error" => Code::ModelOverloaded,
-        _other => return None,
-    })
-}
-
-fn code_from_message(message: &str) -> Option<Code> {
-    let contains_all = |words: &[&str]| words.iter().all(|word| message.contains(word));
-    let memory = contains_all(&["out of memory"])
-        && ["cuda", "gpu", "hip", "device"].iter().any(|on| message.contains(on));
-    let context = contains_all(&["maximum context length"])
-        || contains_all(&["exceed", "context size"])
-        || contains_all(&["exceed", "context window"])
-        || contains_all(&["prompt is too long"])
-        || contains_all(&["input is too long"])
-        || contains_all(&["input token count", "exceeds the maximum"]);
-    if memory {
-        Some(Code::ModelGpuOom)
-    } else if context {
-        Some(Code::ContextTooLong)
-    } else if contains_all(&["content management policy"]) {
-        Some(Code::ContentFiltered)
-    } else if contains_all(&["credit balance", "too low"]) {
-        Some(Code::UpstreamRateLimited)
-    } else {
-        None
-    }
-}
-
 /// Parses an error body in the format of OpenAI or a compatible server; `None` if it is not one.
 #[must_use]
 pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
     let root: Value = serde_json::from_slice(body).ok()?;
     let inner = match root.get("error") {
         Some(Value::String(message)) => {
-            return Some(UpstreamError { message: message.clone(), ..UpstreamError::default() });
+            let kind = root.get("error_type").and_then(Value::as_str).unwrap_or_default().to_owned();
+            return Some(UpstreamError { message: message.clone(), kind, ..UpstreamError::default() });
         }
         Some(error @ Value::Object(_)) => error,
         Some(_other) => return None,
@@ -101,7 +44,7 @@ pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
     let deeper = inner
         .pointer("/innererror/code")
         .and_then(Value::as_str)
-        .filter(|code| code_from_name(code).is_some());
+        .filter(|code| known::KNOWN.iter().any(|known| known.codes.contains(code)));
     let (message, code) = (text("message"), deeper.map_or_else(|| text("code"), str::to_owned));
     let status = code.parse().ok().filter(|status| (400..600).contains(status));
     let message = if message.is_empty() { text("detail") } else { message };
@@ -184,7 +127,7 @@ mod tests {
     fn what_a_key_may_not_have_is_no_refusal_of_the_key() {
         let missing =
             r#"{"error":{"type":"invalid_request_error","code":"model_not_found","message":"no access"}}"#;
-        assert_eq!(error_code(missing), Some(Code::ModelNotFound));
+        assert_eq!(error_code(missing), Some(Code::UpstreamError));
         let denied = r#"{"type":"error","error":{"type":"permission_error","message":"denied"}}"#;
         assert_eq!(error_code(denied), Some(Code::Forbidden));
         assert_eq!(error_code(r#"{"error":{"code":"invalid_api_key"}}"#), Some(Code::UpstreamAuth));

@@ -15,6 +15,7 @@ use dialect::openai::StreamReadError;
 use dialect::{StreamTranscoder, UpstreamStreamMeter};
 use upstream::{FailureVerdict, HealthSignal, UpstreamFault, classify_fault, classify_status};
 
+use crate::Upstream;
 use crate::call::source::BodySource;
 use inspect::EventInspector;
 
@@ -146,6 +147,10 @@ impl UpstreamEvents {
         self.meter.fault().or_else(|| self.transcoder.as_ref()?.fault())
     }
 
+    fn fault_verdict(&self) -> Option<FailureVerdict> {
+        Some(classify_stream_error(self.fault()?, &self.source.as_ref()?.permit.instance().spec))
+    }
+
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(source) = &mut self.source else { return Poll::Ready(()) };
         let read = ready!(source.poll(cx));
@@ -184,7 +189,7 @@ impl UpstreamEvents {
         if let Some(source) = source.as_mut().filter(|_| seeks_content && !inspector.seeks_content) {
             source.on_content();
         }
-        if let Some(verdict) = self.fault().map(classify_stream_error) {
+        if let Some(verdict) = self.fault_verdict() {
             self.fail(verdict);
         } else if taken.is_err() || self.inspector.is_broken {
             self.fail(classify_fault(UpstreamFault::Malformed));
@@ -211,7 +216,7 @@ impl UpstreamEvents {
         }
         let rest = mem::replace(&mut self.splitter, SseSplitter::new(0)).into_remainder();
         self.pending.extend(self.inspector.close(&mut self.meter, &rest));
-        if let Some(verdict) = self.fault().map(classify_stream_error) {
+        if let Some(verdict) = self.fault_verdict() {
             return self.fail(verdict);
         }
         if self.inspector.is_broken {
@@ -243,12 +248,13 @@ impl UpstreamEvents {
 }
 
 /// Classifies a stream fault. An error event is treated like its HTTP status, or like 500 if it has none.
-pub(crate) fn classify_stream_error(fault: &StreamReadError) -> FailureVerdict {
+pub(crate) fn classify_stream_error(fault: &StreamReadError, upstream: &Upstream) -> FailureVerdict {
     match fault {
         StreamReadError::Malformed => classify_fault(UpstreamFault::Malformed),
         StreamReadError::Truncated => classify_fault(UpstreamFault::Cut),
         StreamReadError::Error(error) => {
-            classify_status(error.status.unwrap_or(500), error.error_code(), None)
+            let status = error.status.unwrap_or(500);
+            classify_status(status, error.meaning(status, &upstream.profile.errors, None), None)
                 .unwrap_or_else(|| classify_fault(UpstreamFault::Malformed))
         }
     }

@@ -91,7 +91,9 @@ impl OpaqueStream {
             Ok(Some(piece)) => return Poll::Ready(Some(piece)),
             Ok(None) => None,
             Err(BodyReadError::Transport(fault)) => Some(classify_fault(fault)),
-            Err(BodyReadError::Content(fault)) => Some(events::classify_stream_error(&fault)),
+            Err(BodyReadError::Content(fault)) => {
+                Some(events::classify_stream_error(&fault, &reader.source.permit.instance().spec))
+            }
         };
         reader.source.permit.set_health(failed.map_or(HealthSignal::Good, |verdict| verdict.health));
         if let Some(reader) = self.reader.take().filter(|_reading| failed.is_none()) {

@@ -1,5 +1,7 @@
 //! The receiving half of an attempt: reads enough of the response to decide whether it is valid.
 
+mod classify;
+
 use std::future::poll_fn;
 use std::time::Duration;
 
@@ -8,11 +10,11 @@ use bytes::Bytes;
 use dialect::framing::msgpack;
 use dialect::kserve::{InferDirection, grpc, rest};
 use dialect::openai::chat::OpenaiResponseDefaults;
-use dialect::openai::{BadResponseError, UpstreamError, results};
+use dialect::openai::{BadResponseError, results};
 use dialect::{ApiAdapter, ClientApi, StreamTranscoder, UpstreamApi, UpstreamStreamMeter};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
 use http::response::Parts;
-use upstream::{HealthSignal, UpstreamFault, classify_fault, classify_status, retry_after};
+use upstream::{HealthSignal, UpstreamFault, retry_after};
 use wire::catalog::{Operation, Transport};
 
 use super::{AttemptProgress, ExchangeError, MAX_ERROR_BODY, ResponseContent, UpstreamAttempt};
@@ -22,6 +24,7 @@ use crate::call::source::BodySource;
 use crate::forward::errors::error_message;
 use crate::pool::instance::UpstreamInstance;
 use crate::{Upstream, target_of};
+use classify::{has_error_format, unparsed_error};
 
 const EVENT_STREAM: &str = "text/event-stream";
 const JSON: &str = "application/json";
@@ -181,7 +184,7 @@ impl UpstreamAttempt<'_> {
         let converted = match upstream.adapter_for(self.call) {
             Some(adapter) => self
                 .with_stamp(upstream, |stamp| adapter.to_openai_response(operation, &body, stamp))
-                .map_err(|bad| self.bad_response_error(bad, &body))?,
+                .map_err(|bad| self.bad_response_error(upstream, bad, &body))?,
             None => body.clone(),
         };
         let validator = instance
@@ -205,7 +208,9 @@ impl UpstreamAttempt<'_> {
     ) -> Result<(Bytes, Option<Usage>), ExchangeError> {
         let (target, operation, with_usage) = (self.target(), self.call.operation, !self.call.hide_usage);
         if operation == Operation::Chat && target.is_stream(&body) {
-            body = target.stream_to_response(&body).map_err(|bad| self.bad_response_error(bad, &body))?;
+            body = target
+                .stream_to_response(&body)
+                .map_err(|bad| self.bad_response_error(upstream, bad, &body))?;
         }
         let checked = match operation {
             Operation::Chat => target.check_response(&body),
@@ -220,7 +225,7 @@ impl UpstreamAttempt<'_> {
                 upstream.tokens_per_s,
             ),
         };
-        let usage = checked.map_err(|bad| self.bad_response_error(bad, &body))?;
+        let usage = checked.map_err(|bad| self.bad_response_error(upstream, bad, &body))?;
         let converted = match operation {
             _any if !self.call.stream => body,
             Operation::Chat => target
@@ -243,15 +248,14 @@ impl UpstreamAttempt<'_> {
     }
 
     /// Classifies a response that has a success status but no valid content.
-    fn bad_response_error(&self, bad: BadResponseError, body: &[u8]) -> ExchangeError {
+    fn bad_response_error(&self, upstream: &Upstream, bad: BadResponseError, body: &[u8]) -> ExchangeError {
         let error = match bad {
             BadResponseError::Malformed => return ExchangeError::from_fault(UpstreamFault::Malformed),
             BadResponseError::Empty => return ExchangeError::from_fault(UpstreamFault::Empty),
             BadResponseError::Error(error) => error,
         };
         let wait = self.target().retry_after(body);
-        let verdict = classify_status(error.status.unwrap_or(500), error.error_code(), wait)
-            .unwrap_or_else(|| classify_fault(UpstreamFault::Malformed));
+        let verdict = self.classify(upstream, error.status.unwrap_or(500), &error, wait);
         let upstream_message = error.message.as_str().into();
         let message = error_message(verdict.code, error.message);
         ExchangeError {
@@ -283,13 +287,15 @@ impl UpstreamAttempt<'_> {
         let wait = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
         let wait = wait.and_then(|value| retry_after(value, self.shared.host.wall()));
         let wait = wait.or_else(|| upstream_message.and_then(|body| target.retry_after(body)));
-        let meaning = error.as_ref().and_then(UpstreamError::error_code);
-        let verdict = classify_status(effective_status, meaning, wait)
-            .unwrap_or_else(|| classify_fault(UpstreamFault::Malformed));
+        let matched =
+            error.clone().or_else(|| upstream_message.map(|body| unparsed_error(body))).unwrap_or_default();
+        let verdict = self.classify(&source.permit.instance().spec, effective_status, &matched, wait);
         source.permit.set_health(verdict.health);
         let usage = upstream_message.and_then(|body| self.usage_of_failure(adapter.as_ref(), body));
         source.permit.settle(Some(usage.unwrap_or_default()));
-        let forward_body = adapter.is_none() && error.is_some() && verdict.code.blame() == Blame::Caller;
+        let forward_body = adapter.is_none()
+            && verdict.code.blame() == Blame::Caller
+            && upstream_message.is_some_and(|body| has_error_format(target, body));
         let words = error.map(|error| error.message).unwrap_or_default();
         let upstream_message = words.as_str().into();
         let message = error_message(verdict.code, words);
@@ -312,7 +318,9 @@ impl UpstreamAttempt<'_> {
     async fn read(&self, reader: &mut BodyReader) -> Result<Option<Bytes>, ExchangeError> {
         poll_fn(|cx| reader.poll(cx)).await.map_err(|broken| match broken {
             BodyReadError::Transport(fault) => ExchangeError::from_fault(fault),
-            BodyReadError::Content(fault) => self.bad_response_error(fault.into(), &[]),
+            BodyReadError::Content(fault) => {
+                self.bad_response_error(&reader.source.permit.instance().spec, fault.into(), &[])
+            }
         })
     }
 

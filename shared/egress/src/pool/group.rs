@@ -1,14 +1,15 @@
 //! Instance selection among the upstreams of one model.
 //!
 //! Limits and provider keys determine which instances are eligible. An ejected instance that is due for a probe goes
-//! first, because the call is retried elsewhere if it fails. Otherwise [`ReplicaBalancer`] chooses.
+//! first, because the call is retried elsewhere if it fails. Otherwise [`ReplicaBalancer`] chooses. An instance that was
+//! ejected only as slow takes the calls that no other can.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::Mono;
 use runtime::Lock;
-use upstream::{Availability, BreakerOptions, KeyBlock, ModelSpeed, ReplicaBalancer};
+use upstream::{Availability, BreakerOptions, KeyBlock, KeyBlockReason, ModelSpeed, ReplicaBalancer};
 use wire::catalog::ServingPolicy;
 
 use crate::Upstream;
@@ -89,8 +90,24 @@ impl InstanceGroup {
         let mut replicas = self.replicas.lock();
         let (mut free, mut best, mut blocked, mut due) =
             (Vec::new(), None::<Availability>, None::<KeyBlock>, None);
+        let mut slow = None;
         for member in self.instances.iter().filter(|member| request.may_use(member)) {
+            let has_probe = member.spec.probe.is_some();
+            let is_untested = !has_probe
+                && replicas.tenant_failures.failed_only_for_another(member.index(), &request.call.tenant);
             let breaker = replicas.breaker(member.index())?;
+            if is_untested {
+                // Another tenant's requests may have caused the failures, so this call probes at once.
+                breaker.abandon(breaker.generation(), now);
+            }
+            if breaker.is_open_for_slowness()
+                && member.availability(request, now) == Ok(Some(Availability::Free))
+            {
+                slow = Some(member.index());
+                if has_probe {
+                    continue;
+                }
+            }
             let availability = match breaker.tripped() {
                 _ if breaker.is_latched() => {
                     Ok(Some(Availability::Ejected { until: now + LATCHED_RETRY_AFTER }))
@@ -120,10 +137,14 @@ impl InstanceGroup {
                 random,
             ),
         };
-        let Some(ticket) = ticket else {
+        let slow = slow.filter(|_| !matches!(best, Some(Availability::Full { .. })));
+        let Some(ticket) = ticket.or_else(|| replicas.acquire_slow(slow?, request.call.input, now)) else {
+            let limited = blocked.filter(|block| block.reason == KeyBlockReason::RateLimited);
             return Some(match best {
                 Some(Availability::Full { until }) => SlotResult::Full { until },
-                Some(Availability::Ejected { until }) => SlotResult::Ejected(until),
+                Some(Availability::Ejected { until }) => {
+                    limited.map_or(SlotResult::Ejected(until), SlotResult::KeysBlocked)
+                }
                 Some(Availability::Free) | None => blocked.map_or(SlotResult::None, SlotResult::KeysBlocked),
             });
         };

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, TenantName, Usage};
+use base::{Mono, Name, RequestId, TenantName, Usage};
 use http::HeaderMap;
 use runtime::Lock;
 use schema::SchemaValidator;
 use upstream::{
-    Availability, BreakerOutcome, HealthSignal, InstanceTicket, KeyAvailability, KeyBlock, ModelSpeed,
-    ProviderQuota, ReplicaBalancer, ReplicaTicket, ServerLoad, TripReason,
+    Availability, BreakerOutcome, HealthSignal, InstanceTicket, KeyAvailability, KeyBlock, KeyBlockReason,
+    ModelSpeed, ProviderQuota, ReplicaBalancer, ReplicaTicket, ServerLoad, TripReason,
 };
 
 use crate::pool::EgressState;
@@ -98,13 +98,18 @@ impl UpstreamInstance {
     /// Returns whether the instance can serve a call now, or `None` if the call has already failed with every key.
     ///
     /// # Errors
-    /// [`KeyBlock`] if every key is rate-limited or suspended.
+    /// [`KeyBlock`] if every key is rate-limited or suspended, or the server itself asked for a pause.
     pub(crate) fn availability(
         &self,
         request: SlotRequest<'_>,
         now: Mono,
     ) -> Result<Option<Availability>, KeyBlock> {
-        let offer = self.runtime.state.lock().availability(request.call.tokens, now);
+        let state = self.runtime.state.lock();
+        if let Some(until) = state.rate_limited_until(now) {
+            return Err(KeyBlock { until, reason: KeyBlockReason::RateLimited });
+        }
+        let offer = state.availability(request.call.tokens, now);
+        drop(state);
         let (Some(account), Availability::Free) = (&self.account, offer) else {
             return Ok(Some(offer));
         };
@@ -114,6 +119,12 @@ impl UpstreamInstance {
             KeyAvailability::Blocked(barred) => Err(barred),
             KeyAvailability::None => Ok(None),
         }
+    }
+
+    /// When the configured rates of the instance and its keys admit the call, or `None` if they do now.
+    pub(crate) fn over_rate_until(&self, request: SlotRequest<'_>, now: Mono) -> Option<Mono> {
+        let own = self.runtime.state.lock().over_rate_until(request.call.tokens, now);
+        own.max(self.account.as_ref().and_then(|account| account.over_rate_until(request.key_request(), now)))
     }
 
     pub(crate) fn is_in_service(&self) -> bool {
@@ -182,6 +193,9 @@ pub(crate) struct InstancePermit {
     is_prompt: bool,
     is_probe: bool,
     tenant: TenantName,
+    request: RequestId,
+    /// Whether the edge has made earlier attempts for the request.
+    is_repeat: bool,
     /// Whether the server may have received the request.
     is_sent: bool,
     /// Whether the response was already recorded in the circuit breaker.
@@ -227,6 +241,8 @@ impl InstancePermit {
             is_prompt,
             is_probe: false,
             tenant: request.call.tenant.clone(),
+            request: request.call.request,
+            is_repeat: request.call.attempt > 1,
             is_sent: false,
             has_response: false,
             first_token: Duration::ZERO,
@@ -254,12 +270,13 @@ impl InstancePermit {
     fn outcome(&self, health: HealthSignal, now: Mono) -> Option<BreakerOutcome> {
         match health {
             HealthSignal::Good => (!self.has_response).then(|| self.success_outcome(now)),
-            HealthSignal::Overloaded(_) | HealthSignal::RateLimited(Some(_)) => {
-                Some(BreakerOutcome::Responded(Duration::ZERO))
-            }
-            HealthSignal::Unknown | HealthSignal::ModelMissing | HealthSignal::RateLimited(None) => {
-                self.is_probe.then(|| self.success_outcome(now))
-            }
+            HealthSignal::Overloaded(_)
+            | HealthSignal::RateLimited(Some(_))
+            | HealthSignal::AccountLimited(Some(_)) => Some(BreakerOutcome::Responded(Duration::ZERO)),
+            HealthSignal::Unknown
+            | HealthSignal::ModelMissing
+            | HealthSignal::RateLimited(None)
+            | HealthSignal::AccountLimited(None) => self.is_probe.then(|| self.success_outcome(now)),
             HealthSignal::TimedOut => Some(BreakerOutcome::TimedOut),
             HealthSignal::Failed
             | HealthSignal::AuthRejected
@@ -268,8 +285,8 @@ impl InstancePermit {
         }
     }
 
-    /// Defers ambiguous outcomes to a health check, if the instance has one: errors that only one tenant gets, and slow
-    /// calls that their clients abandoned.
+    /// Withholds ambiguous outcomes from the circuit breaker: errors that only one request or tenant gets, and slow calls
+    /// that their clients abandoned. A health check decides instead, or else another tenant's call.
     fn filter_outcome(
         &self,
         outcome: Option<BreakerOutcome>,
@@ -279,19 +296,33 @@ impl InstancePermit {
         let (spec, index) = (&self.instance.spec, self.instance.index());
         let was_abandoned =
             !self.has_response && now >= self.started + Duration::from_millis(spec.serving.slow_ms.into());
+        let (failures, has_probe) = (&mut replicas.tenant_failures, spec.probe.is_some());
         match outcome {
-            _ if spec.probe.is_none() => {}
-            Some(BreakerOutcome::Failed | BreakerOutcome::TimedOut) if self.is_sent => {
-                if !replicas.tenant_failures.record_failure(index, &self.tenant, now) && !self.is_probe {
-                    replicas.breaker(index)?.mark_suspect(now);
+            Some(failure @ (BreakerOutcome::Failed | BreakerOutcome::TimedOut)) => {
+                failures.record_witness(index, self.is_sent.then_some(&self.tenant));
+                // Without a health check, every further timeout would cost a client its whole wait.
+                if !self.is_sent || (failure == BreakerOutcome::TimedOut && !has_probe) {
+                    return outcome;
+                }
+                let is_retry = failures.is_retry(index, self.request) && self.is_repeat;
+                let counts = failures.record_failure(index, &self.tenant, now) && !is_retry;
+                let breaker = replicas.breaker(index)?;
+                if !counts && !self.is_probe && (has_probe || breaker.tripped().is_none()) {
+                    breaker.mark_suspect(now);
                     return None;
                 }
             }
-            None if was_abandoned => {
+            None if was_abandoned && has_probe => {
                 return replicas.breaker(index)?.mark_suspect(now).then_some(BreakerOutcome::TimedOut);
+            }
+            Some(BreakerOutcome::Responded(_))
+                if self.is_probe && replicas.breaker(index)?.tripped() == Some(TripReason::Slow) =>
+            {
+                return Some(BreakerOutcome::Responded(now.since(self.started)));
             }
             _ if self.health == HealthSignal::Good && !self.is_probe => {
                 replicas.tenant_failures.served(&self.tenant, now);
+                replicas.tenant_failures.clear_witnesses(index);
             }
             Some(_) | None => {}
         }
@@ -392,7 +423,7 @@ impl Drop for InstancePermit {
         match &self.key {
             None => self.shared.dispatch_queue(&self.queue),
             Some(key) => {
-                key.end(self.health, now, jitter(now), &self.shared.options.keys);
+                key.end(self.health, now, jitter(now), &self.shared);
                 key.account().queues().iter().for_each(|queue| self.shared.dispatch_queue(queue));
             }
         }

@@ -11,8 +11,10 @@ use upstream::{
     CooldownCause, HealthSignal, KeyAvailability, KeyModelStatus, KeyPool, KeyRequest, KeySettings,
     KeyTicket, ProviderQuota,
 };
+use wire::control::KeyPause;
 
 use crate::Credential;
+use crate::pool::EgressState;
 use crate::pool::waiting::SlotQueue;
 
 /// An API key of a provider.
@@ -61,7 +63,7 @@ pub struct KeySummary {
     pub outstanding: u32,
     /// Set after the provider rejected the key: time until the next probe, zero if one is due.
     pub suspended: Option<Duration>,
-    /// Set after the provider rate-limited the key: remaining cooldown.
+    /// Set while all models of the key are paused: the remaining time.
     pub rate_limited: Option<Duration>,
     /// Per-model status.
     pub models: Vec<KeyModelSummary>,
@@ -74,7 +76,7 @@ pub struct KeyModelSummary {
     pub model: ModelName,
     /// Set after the provider denied this model to the key: time until the next probe, zero if one is due.
     pub suspended: Option<Duration>,
-    /// Set while a provider quota is exhausted: time until it resets.
+    /// Set while a provider quota is exhausted or the model is paused: the remaining time.
     pub exhausted: Option<Duration>,
     /// Remaining requests, as last reported by the provider.
     pub requests: Option<u64>,
@@ -143,6 +145,27 @@ impl ProviderAccount {
         Some(KeyPermit { account: Arc::clone(self), credential: key.credential.clone(), ticket })
     }
 
+    pub(crate) fn over_rate_until(&self, call: KeyRequest<'_>, now: Mono) -> Option<Mono> {
+        self.shared.state.lock().over_rate_until(call, now)
+    }
+
+    /// The running pauses of the account's keys.
+    pub(crate) fn pauses(&self, now: Mono) -> Vec<KeyPause> {
+        let pause = |(key, model, until): (&Name, Option<&ModelName>, Mono)| KeyPause {
+            provider: self.name.clone(),
+            key: key.clone(),
+            model: model.cloned(),
+            wait_ms: u32::try_from(until.since(now).as_millis()).unwrap_or(u32::MAX),
+        };
+        self.shared.state.lock().pauses(now).map(pause).collect()
+    }
+
+    /// Adopts another node's pause. Returns whether it was news.
+    pub(crate) fn adopt_pause(&self, pause: &KeyPause, now: Mono) -> bool {
+        let wait = Duration::from_millis(pause.wait_ms.into());
+        self.shared.state.lock().adopt_pause(&pause.key, pause.model.as_ref(), wait, now)
+    }
+
     pub(crate) fn status(&self, now: Mono) -> Vec<KeySummary> {
         let state = |key: upstream::KeyStatus| KeySummary {
             provider: self.name.clone(),
@@ -204,28 +227,28 @@ impl KeyPermit {
         self.account.shared.state.lock().settle(&mut self.ticket, tokens.0);
     }
 
-    /// Releases the slot and updates the key's health and metrics.
-    pub(crate) fn end(&self, health: HealthSignal, now: Mono, random: u64, metrics: &KeyMetrics) {
+    /// Releases the slot, updates the key's health and metrics, and tells other nodes of a new pause.
+    pub(crate) fn end(&self, health: HealthSignal, now: Mono, random: u64, shared: &EgressState) {
         let cooldown = self.account.shared.state.lock().end(&self.ticket, health, now, random);
-        self.count_cooldown(cooldown, metrics);
-        metrics.record_call(&self.account.name, self.name(), result(health));
         let (provider, key, model) = (&self.account.name, self.name(), self.ticket.model());
-        match health {
-            HealthSignal::AuthRejected => {
+        self.count_cooldown(cooldown, &shared.options.keys);
+        shared.options.keys.record_call(provider, key, result(health));
+        match cooldown {
+            Some(CooldownCause::Suspended) => {
                 tracing::warn!(%provider, %key, "the provider rejected an API key; suspending the key");
             }
-            HealthSignal::ModelForbidden | HealthSignal::ModelMissing => {
+            Some(CooldownCause::SuspendedForModel) => {
                 tracing::warn!(%provider, %key, %model, "the provider denied a model to a key; suspending the key for that model");
             }
-            HealthSignal::RateLimited(wait) => {
-                tracing::debug!(%provider, %key, ?wait, "the provider rate-limited a key");
+            Some(CooldownCause::RateLimited) => {
+                tracing::debug!(%provider, %key, %model, "the provider rate-limited a key");
+                let is_new =
+                    |pause: &KeyPause| pause.key == *key && pause.model.as_ref().is_none_or(|of| of == model);
+                for pause in self.account.pauses(now).into_iter().filter(is_new) {
+                    shared.pauses.announce(pause, None);
+                }
             }
-            HealthSignal::Good
-            | HealthSignal::Unknown
-            | HealthSignal::Failed
-            | HealthSignal::TimedOut
-            | HealthSignal::Broken
-            | HealthSignal::Overloaded(_) => {}
+            Some(CooldownCause::QuotaExhausted) | None => {}
         }
     }
 }
@@ -233,7 +256,7 @@ impl KeyPermit {
 const fn result(health: HealthSignal) -> KeyResult {
     match health {
         HealthSignal::Good => KeyResult::Served,
-        HealthSignal::RateLimited(_) => KeyResult::Limited,
+        HealthSignal::RateLimited(_) | HealthSignal::AccountLimited(_) => KeyResult::Limited,
         HealthSignal::AuthRejected => KeyResult::Refused,
         HealthSignal::ModelForbidden | HealthSignal::ModelMissing => KeyResult::ModelRefused,
         HealthSignal::Failed

@@ -50,7 +50,7 @@ impl<'a> SlotRequest<'a> {
     }
 
     pub(crate) const fn key_request(self) -> KeyRequest<'a> {
-        KeyRequest { model: &self.call.model, tokens: self.call.tokens }
+        KeyRequest { model: &self.call.model, tenant: &self.call.tenant, tokens: self.call.tokens }
     }
 }
 

@@ -119,6 +119,21 @@ async fn b086_a_wait_that_upstreams_ask_for_is_told() {
     assert_eq!((first.requests().len(), second.requests().len()), (1, 1));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_asked_for_a_pause_gives_later_calls_the_remaining_wait() {
+    let net = network::MemoryNetwork::new();
+    let fake =
+        FakeUpstream::start(&net, |_request| vec![with_status("429 Slow", "retry-after: 20\r\n", "{}")])
+            .await;
+    let egress = Egress::new(&net.host(), options());
+    egress.install(vec![Upstream { keys: Vec::new(), ..upstream("a", &fake) }]);
+    ask(&egress, false).await.unwrap_err();
+    net.host().sleep(Duration::from_secs(5)).await;
+    let failure = ask(&egress, false).await.unwrap_err().failure;
+    assert_eq!((failure.code, fake.requests().len()), (Code::UpstreamRateLimited, 1));
+    assert!(failure.retry_after_ms.is_some_and(|wait| (14_900..=15_000).contains(&wait)), "{failure:?}");
+}
+
 /// Case B101: refused and timed-out connections also trip the circuit breaker.
 #[tokio::test(start_paused = true)]
 async fn b101_an_instance_that_takes_no_connection_goes_out() {

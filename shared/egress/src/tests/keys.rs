@@ -60,7 +60,9 @@ async fn b126_a_call_goes_on_with_another_key_and_later_ones_leave_the_refused_a
     assert!(egress.instances().iter().all(|one| one.serving));
     let states = egress.keys();
     assert!(state(&states, "sk-revoked").suspended.is_some_and(|left| left >= Duration::from_secs(9)));
-    assert!(state(&states, "sk-limited").rate_limited.is_some_and(|left| left > Duration::from_secs(6)));
+    assert!(
+        state(&states, "sk-limited").models[0].exhausted.is_some_and(|left| left > Duration::from_secs(6))
+    );
     assert_eq!((state(&states, "sk-good").suspended, state(&states, "sk-good").outstanding), (None, 0));
 }
 
@@ -166,6 +168,52 @@ async fn limiting(net: &network::MemoryNetwork) -> FakeUpstream {
     .await
 }
 
+async fn ask_as(egress: &Egress, tenant: &str, model: &str, body: &'static str) -> CallResult {
+    let head = CallHead { tenant: tenant.parse().unwrap(), model: model.parse().unwrap(), ..call(false) };
+    egress.serve(head, Bytes::from_static(body.as_bytes()).into(), None).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_tenants_request_takes_nothing_from_another_however_often_it_fails() {
+    for (status, error, code) in [
+        ("413 Large", r#"{"error":{"code":"rate_limit_exceeded","message":"large"}}"#, Code::BodyTooLarge),
+        ("429 Large", r#"{"error":{"message":"Request too large for m"}}"#, Code::BodyTooLarge),
+        ("403 No", "<html>blocked</html>", Code::Forbidden),
+        ("404 No", r#"{"error":{"type":"not_found_error","message":"no file"}}"#, Code::NotFound),
+        ("404 No", r#"{"error":{"code":"model_not_found","message":"no tool model"}}"#, Code::UpstreamError),
+        ("400 No", r#"{"error":{"message":"unknown role: API usage limits"}}"#, Code::InvalidRequest),
+        ("500 Oops", "{}", Code::UpstreamError),
+    ] {
+        let net = network::MemoryNetwork::new();
+        let answer = move |request: &str| {
+            vec![if request.contains("usage") { with_status(status, "", error) } else { ok(ANSWER) }]
+        };
+        let fake = FakeUpstream::reading(&net, answer).await;
+        let egress = keyed(&net, &fake, &[key("sk-a", 1)]);
+        let refused =
+            async |model| ask_as(&egress, "acme", model, r#"{"role":"api usage limits"}"#).await.unwrap_err();
+        assert_eq!(refused("m").await.failure.code, code, "{error}");
+        for model in ["m", "broken"].repeat(10) {
+            refused(model).await;
+        }
+        for model in ["m", "broken"] {
+            assert!(ask_as(&egress, "other", model, "{}").await.is_ok(), "{error}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_of_the_account_suspends_the_key_at_once() {
+    let net = network::MemoryNetwork::new();
+    let error = r#"{"error":{"message":"You have reached your specified API usage limits."}}"#;
+    let fake = FakeUpstream::start(&net, move |_request| vec![with_status("400 No", "", error)]).await;
+    let egress = keyed(&net, &fake, &[key("sk-a", 1)]);
+    for (model, hops) in [("m", 1), ("broken", 0)] {
+        let failed = ask_as(&egress, "acme", model, "{}").await.unwrap_err();
+        assert_eq!((failed.failure.code, failed.tail.hops.len()), (Code::UpstreamAuth, hops));
+    }
+}
+
 async fn ask_broken(egress: &Egress) -> CallResult {
     let head = CallHead { model: "broken".parse().unwrap(), ..call(false) };
     egress.serve(head, Bytes::from_static(br#"{"model":"broken"}"#).into(), None).await
@@ -191,15 +239,17 @@ async fn a_key_that_is_limited_without_a_time_is_left_alone_and_alone_tells_when
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forbidden_model_suspends_the_key_for_that_model_alone() {
+async fn a_model_forbidden_to_two_tenants_suspends_the_key_for_that_model_alone() {
     let net = network::MemoryNetwork::new();
     let fake = limiting(&net).await;
     let egress = keyed(&net, &fake, &[key("sk-narrow", 1)]);
-    for hops in [1, 0] {
-        let failed = ask_broken(&egress).await.unwrap_err();
-        assert_eq!((failed.failure.code, failed.tail.hops.len()), (Code::UpstreamAuth, hops));
-        assert!(failed.failure.retry_after_ms.is_some_and(|wait| (9_000..=20_000).contains(&wait)));
+    for tenant in ["acme", "acme", "acme", "acme", "other"] {
+        let failure = ask_as(&egress, tenant, "broken", r#"{"model":"broken"}"#).await.unwrap_err().failure;
+        assert_eq!((failure.code, failure.message.as_str()), (Code::Forbidden, "not this one"));
     }
+    let failed = ask_broken(&egress).await.unwrap_err();
+    assert_eq!((failed.failure.code, failed.tail.hops.len()), (Code::UpstreamAuth, 0));
+    assert!(failed.failure.retry_after_ms.is_some_and(|wait| (9_000..=20_000).contains(&wait)));
     assert!(ask(&egress, false).await.is_ok());
     let states = egress.keys();
     let narrow = state(&states, "sk-narrow");

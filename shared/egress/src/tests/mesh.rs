@@ -84,6 +84,48 @@ async fn a_call_is_served_by_another_node() {
 }
 
 #[tokio::test]
+async fn a_pause_that_one_edge_is_asked_for_reaches_central_and_the_other_edges() {
+    let host = Host::real();
+    host.formats().raise(2);
+    let limiting = |_request| vec![with_status("429 Slow", "retry-after: 50\r\n", "{}")];
+    let fake = FakeUpstream::start_on(&host, limiting).await;
+    let authority = pki::create_authority(&host, &node("test"), DAY).unwrap();
+    let (hub, central) = (endpoint(&host, &authority, "central/eu/c1"), egress(&host, &[&fake]));
+    let (edges, mut exchanges) = ([(); 2].map(|()| egress(&host, &[&fake])), Vec::new());
+    for (edge, name) in edges.iter().zip(["edge/eu/e1", "edge/us/e2"]) {
+        let (near, expect) = (endpoint(&host, &authority, name), ExpectedPeer::role(base::Role::Central));
+        let dialling = near.connect(hub.local_addr().unwrap(), &expect, ConnectionPurpose::Calls);
+        let (dialled, accepted) = futures_util::future::join(dialling, hub.accept()).await;
+        let (dialled, accepted, edge, central) =
+            (dialled.unwrap(), accepted.unwrap(), edge.clone(), central.clone());
+        exchanges.push(host.spawn("edge", async move {
+            let _endpoint = near;
+            let stream = dialled.open(StreamPurpose::KeyPauses(base::Only(()))).await?;
+            edge.exchange_pauses(base::Role::Edge, dialled.peer(), stream, |_provider| true).await
+        }));
+        exchanges.push(host.spawn("central", async move {
+            let (_purpose, sender, receiver) = accepted.accept_stream().await?;
+            central
+                .exchange_pauses(base::Role::Central, accepted.peer(), (sender, receiver), |_provider| true)
+                .await
+        }));
+    }
+    ask(&edges[0], false).await.unwrap_err();
+    let is_paused = async {
+        while edges[1].keys()[0].models.is_empty() {
+            tokio::task::yield_now().await;
+        }
+    };
+    host.timeout(Duration::from_secs(10), is_paused).await.unwrap();
+    for other in [&central, &edges[1]] {
+        let failure = ask(other, false).await.unwrap_err().failure;
+        assert_eq!((failure.code, fake.requests().len()), (Code::UpstreamRateLimited, 1));
+        assert!(failure.retry_after_ms.is_some_and(|wait| wait > 30_000), "{failure:?}");
+    }
+    exchanges.iter().for_each(runtime::Task::abort);
+}
+
+#[tokio::test]
 async fn a_node_that_closes_as_soon_as_it_has_answered_loses_nothing_of_the_answer() {
     let host = Host::real();
     let fake = FakeUpstream::start_on(&host, |_request| healthy_stream()).await;

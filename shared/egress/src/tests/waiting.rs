@@ -146,6 +146,9 @@ async fn an_instance_over_its_rate_is_passed_over_and_else_waited_for_until_the_
     assert_eq!(refused.failure.code, Code::ModelOverloaded);
     let wait = refused.failure.retry_after_ms.unwrap();
     assert!((29_000..=30_000).contains(&wait), "{wait}");
+    let short = CallHead { queue_timeout_ms: 60_000, ..call(false) };
+    let told = egress.serve(short, Bytes::from_static(b"{}").into(), None).await.unwrap_err().failure;
+    assert_eq!((told.code, told.retry_after_ms), (Code::RateLimited, Some(wait)), "only a stream queues");
     let waiting = waits(&net, &egress, 60_000).await;
     assert!(waiting.await.unwrap().is_ok());
     let waited = net.host().now().since(begun);

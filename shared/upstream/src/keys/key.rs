@@ -1,12 +1,16 @@
 //! The state of one provider key: its availability, and how call outcomes change it.
 
+use std::time::Duration;
+
 use base::{ModelName, Mono};
 
+use super::denials::Denials;
 use super::models::{KeyModelState, ModelStates, QuotaWindow};
+use super::pause::Pause;
 use super::state::CredentialState;
 use super::{
     CooldownCause, KeyBlock, KeyBlockReason, KeyModelStatus, KeyRequest, KeySettings, KeyStatus, KeyTicket,
-    MAX_QUOTA_WAIT, MAX_RETRY_AFTER, RATE_LIMIT_BACKOFF,
+    MAX_QUOTA_WAIT,
 };
 use crate::limits::UpstreamRates;
 use crate::{HealthSignal, ProviderQuota};
@@ -27,21 +31,12 @@ pub(super) struct PooledKey {
 /// The observed health of a key's credential.
 #[derive(Clone, Debug)]
 struct KeyHealth {
-    /// End of the rate limit cooldown.
-    cooldown_until: Mono,
+    /// The pause of all models.
+    pause: Pause,
     state: CredentialState,
-    streak: RateLimitStreak,
-    /// Whether a model was denied since the key last served a call.
+    /// Whether a model was suspended since the key last served a call.
     model_denied: bool,
     models: ModelStates,
-}
-
-/// Consecutive rate limit responses without `Retry-After`.
-#[derive(Clone, Copy, Debug)]
-struct RateLimitStreak {
-    rounds: u32,
-    /// Calls up to this serial number started before the latest such response, and are ignored.
-    after: u64,
 }
 
 /// Whether one key can accept a call.
@@ -90,7 +85,8 @@ impl PooledKey {
             [known.state.suspended(), model_state.and_then(|model_state| model_state.state.suspended())];
         let exhausted = model_state.and_then(|model_state| model_state.exhausted_until(call.tokens, now));
         let soon = exhausted.filter(|until| until.since(now) <= MAX_QUOTA_WAIT);
-        let rate_limited = [Some(known.cooldown_until), exhausted.filter(|_until| soon.is_none())];
+        let paused = model_state.map(|model_state| model_state.pause.until);
+        let rate_limited = [Some(known.pause.until), paused, exhausted.filter(|_until| soon.is_none())];
         let suspended = refused.into_iter().flatten().filter(due).max();
         let blocked = [
             (suspended, KeyBlockReason::Suspended),
@@ -112,6 +108,31 @@ impl PooledKey {
             }
             None => KeyReadiness::Probe,
         }
+    }
+
+    /// Whether the key recently refused the model to the call's tenant.
+    pub(super) fn is_avoided(&self, call: KeyRequest<'_>, now: Mono) -> bool {
+        self.known.models.get(call.model).is_some_and(|state| state.denials.is_avoided_by(call.tenant, now))
+    }
+
+    /// When the configured rates admit a call of `tokens`, or `None` if they do now.
+    pub(super) fn over_rate_until(&self, tokens: u64, now: Mono) -> Option<Mono> {
+        self.rates.ready_at(tokens, now)
+    }
+
+    /// The ends of the running pauses, by model; `None` stands for all models.
+    pub(super) fn pauses(&self, now: Mono) -> impl Iterator<Item = (Option<&ModelName>, Mono)> {
+        let of_models = self.known.models.iter().map(|(model, state)| (Some(model), state.pause.until));
+        of_models.chain([(None, self.known.pause.until)]).filter(move |(_model, until)| *until > now)
+    }
+
+    /// Adopts another node's pause. Returns whether it was news.
+    pub(super) fn adopt_pause(&mut self, model: Option<&ModelName>, wait: Duration, now: Mono) -> bool {
+        let Some(model) = model else { return self.known.pause.adopt(wait, now) };
+        let is_news =
+            self.known.models.get_or_insert(model, now).is_some_and(|state| state.pause.adopt(wait, now));
+        self.known.widen_pause(model);
+        is_news
     }
 
     /// Charges call `serial` to the key. Returns when its tokens are replenished.
@@ -161,7 +182,9 @@ impl PooledKey {
         let of_model = |(model, model_state): (&ModelName, &KeyModelState)| KeyModelStatus {
             model: model.clone(),
             suspended: model_state.state.suspended(),
-            exhausted: model_state.exhausted_until(0, now),
+            exhausted: model_state
+                .exhausted_until(0, now)
+                .max(Some(model_state.pause.until).filter(|until| *until > now)),
             requests: left(model_state.requests),
             tokens: left(model_state.tokens),
         };
@@ -171,7 +194,7 @@ impl PooledKey {
             weight: self.settings.weight,
             outstanding: self.outstanding,
             suspended: self.known.state.suspended(),
-            rate_limited: Some(self.known.cooldown_until).filter(|from| *from > now),
+            rate_limited: Some(self.known.pause.until).filter(|from| *from > now),
             models: models.filter(KeyModelStatus::has_data).collect(),
         }
     }
@@ -179,85 +202,82 @@ impl PooledKey {
 
 impl KeyHealth {
     fn new() -> Self {
-        let streak = RateLimitStreak { rounds: 0, after: 0 };
         Self {
-            cooldown_until: Mono::ZERO,
+            pause: Pause::default(),
             state: CredentialState::Accepted,
-            streak,
             model_denied: false,
             models: ModelStates::default(),
         }
     }
 
     /// The end time of each kind of cooldown, most severe first.
-    fn cooldowns(&self, model: &ModelName) -> [(CooldownCause, Mono); 3] {
+    fn cooldowns(&self, model: &ModelName) -> [(CooldownCause, Mono); 4] {
         let until = |state: CredentialState| state.suspended().unwrap_or(Mono::ZERO);
-        let model_state = self.models.get(model).map_or(Mono::ZERO, |model_state| until(model_state.state));
+        let model_state = self.models.get(model);
         [
             (CooldownCause::Suspended, until(self.state)),
-            (CooldownCause::SuspendedForModel, model_state),
-            (CooldownCause::RateLimited, self.cooldown_until),
+            (CooldownCause::SuspendedForModel, model_state.map_or(Mono::ZERO, |of| until(of.state))),
+            (CooldownCause::RateLimited, self.pause.until),
+            (CooldownCause::RateLimited, model_state.map_or(Mono::ZERO, |of| of.pause.until)),
         ]
     }
 
-    const fn record_success(&mut self, ticket: &KeyTicket) {
+    fn record_success(&mut self, ticket: &KeyTicket) {
         self.model_denied = false;
-        if ticket.serial > self.streak.after {
-            self.streak.rounds = 0;
+        self.pause.record_success(ticket.serial);
+        if let Some(model_state) = self.models.get_mut(&ticket.model) {
+            model_state.pause.record_success(ticket.serial);
+            model_state.denials = Denials::default();
         }
     }
 
-    fn end(&mut self, CallEnd { ticket, health, now, random, last_serial }: CallEnd<'_>) {
-        let mut of_model = health;
-        let of_key = match health {
-            HealthSignal::Good => {
-                self.record_success(ticket);
-                health
+    /// Pauses the whole key for as long as both `model` and another model are paused.
+    fn widen_pause(&mut self, model: &ModelName) {
+        let others = self.models.iter().filter(|(other, _state)| *other != model);
+        let other = others.map(|(_model, state)| state.pause.until).max();
+        let own = self.models.get(model).map(|state| state.pause.until);
+        self.pause.until = self.pause.until.max(own.min(other).unwrap_or(Mono::ZERO));
+    }
+
+    /// Records a refusal of the ticket's model. Returns whether it suspends the model for the first time in a row.
+    fn record_denial(&mut self, CallEnd { ticket, now, random, .. }: CallEnd<'_>) -> bool {
+        let Some(model_state) = self.models.get_or_insert(&ticket.model, now) else { return false };
+        // One tenant's refusal does not renew a suspension either, so it ends a probe.
+        model_state.state = model_state.state.on_response(ticket.serial);
+        if model_state.state != CredentialState::Accepted {
+            return false;
+        }
+        let Some(round) = model_state.denials.record(&ticket.tenant, now, random) else { return false };
+        model_state.state = CredentialState::suspension(round, now, random);
+        round == 0
+    }
+
+    fn end(&mut self, end: CallEnd<'_>) {
+        let CallEnd { ticket, health, now, random, .. } = end;
+        let (mut of_key, mut of_model) = (health, health);
+        match health {
+            HealthSignal::Good => self.record_success(ticket),
+            HealthSignal::RateLimited(wait) => {
+                let model_state = self.models.get_or_insert(&ticket.model, now);
+                model_state.map_or(&mut self.pause, |of| &mut of.pause).record_limit(wait, end);
+                self.widen_pause(&ticket.model);
             }
-            HealthSignal::RateLimited(Some(_)) if base::mutant!(PaceIgnored) => health,
-            HealthSignal::RateLimited(Some(wait)) => {
-                self.cooldown_until = self.cooldown_until.max(now + wait.min(MAX_RETRY_AFTER));
-                health
+            HealthSignal::AccountLimited(wait) => self.pause.record_limit(wait, end),
+            HealthSignal::ModelForbidden | HealthSignal::ModelMissing => {
+                // Models that do not exist are no evidence about the key.
+                let is_second_model = self.record_denial(end)
+                    && health == HealthSignal::ModelForbidden
+                    && std::mem::replace(&mut self.model_denied, true);
+                of_key = if is_second_model { HealthSignal::AuthRejected } else { HealthSignal::Good };
             }
-            HealthSignal::RateLimited(None) => {
-                if ticket.serial > self.streak.after {
-                    self.cooldown_until =
-                        self.cooldown_until.max(now + RATE_LIMIT_BACKOFF.delay(self.streak.rounds, random));
-                    self.streak =
-                        RateLimitStreak { rounds: self.streak.rounds.saturating_add(1), after: last_serial };
-                }
-                health
-            }
-            HealthSignal::ModelForbidden => {
-                of_model = HealthSignal::AuthRejected;
-                // A repeated denial of the same model is no evidence about other models.
-                let first = !self.models.is_denied(&ticket.model);
-                let again = first && std::mem::replace(&mut self.model_denied, true);
-                if again { HealthSignal::AuthRejected } else { HealthSignal::Unknown }
-            }
-            HealthSignal::ModelMissing => {
-                of_model = HealthSignal::AuthRejected;
-                // The provider accepted the credential in order to give this response.
-                HealthSignal::Good
-            }
-            HealthSignal::AuthRejected => {
-                of_model = HealthSignal::Unknown;
-                health
-            }
+            HealthSignal::AuthRejected => of_model = HealthSignal::Unknown,
             HealthSignal::Unknown
             | HealthSignal::Failed
             | HealthSignal::TimedOut
             | HealthSignal::Broken
-            | HealthSignal::Overloaded(_) => health,
-        };
-        self.state = self.state.on_call_end(ticket.serial, of_key, now, random);
-        if of_model == HealthSignal::AuthRejected
-            && let Some(model_state) = self.models.get_or_insert(&ticket.model, now)
-        {
-            model_state.state = model_state.state.on_call_end(ticket.serial, of_model, now, random);
-        } else {
-            self.models
-                .change(&ticket.model, |state| state.on_call_end(ticket.serial, of_model, now, random));
+            | HealthSignal::Overloaded(_) => {}
         }
+        self.state = self.state.on_call_end(ticket.serial, of_key, now, random);
+        self.models.change(&ticket.model, |state| state.on_call_end(ticket.serial, of_model, now, random));
     }
 }

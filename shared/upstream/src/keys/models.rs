@@ -1,9 +1,11 @@
-//! Per-model state of a key: whether the provider allows the model, and the remaining quota that it reported.
+//! Per-model state of a key: whether the provider allows the model, its pause, and the remaining quota that it reported.
 
 use std::collections::BTreeMap;
 
 use base::{ModelName, Mono};
 
+use super::denials::Denials;
+use super::pause::Pause;
 use super::state::CredentialState;
 use crate::{ProviderQuota, QuotaRemainder};
 
@@ -15,9 +17,11 @@ const MAX_MODELS: usize = 1_024;
 pub(super) struct ModelStates(BTreeMap<ModelName, KeyModelState>);
 
 /// The state of a key for one model.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct KeyModelState {
     pub(super) state: CredentialState,
+    pub(super) denials: Denials,
+    pub(super) pause: Pause,
     pub(super) requests: Option<QuotaWindow>,
     pub(super) tokens: Option<QuotaWindow>,
     input: Option<QuotaWindow>,
@@ -34,6 +38,10 @@ pub(super) struct QuotaWindow {
 impl ModelStates {
     pub(super) fn get(&self, model: &ModelName) -> Option<&KeyModelState> {
         self.0.get(model)
+    }
+
+    pub(super) fn get_mut(&mut self, model: &ModelName) -> Option<&mut KeyModelState> {
+        self.0.get_mut(model)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&ModelName, &KeyModelState)> {
@@ -64,8 +72,10 @@ impl ModelStates {
         if self.0.len() >= MAX_MODELS && !self.0.contains_key(model) {
             return None;
         }
-        Some(self.0.entry(model.clone()).or_insert(KeyModelState {
+        Some(self.0.entry(model.clone()).or_insert_with(|| KeyModelState {
             state: CredentialState::Accepted,
+            denials: Denials::default(),
+            pause: Pause::default(),
             requests: None,
             tokens: None,
             input: None,
@@ -107,6 +117,8 @@ impl KeyModelState {
     fn has_data(&self, now: Mono) -> bool {
         let limits = [self.requests, self.tokens, self.input, self.output];
         self.state != CredentialState::Accepted
+            || self.pause.until > now
+            || self.denials.is_recent(now)
             || limits.into_iter().flatten().any(|window| window.until > now)
     }
 }

@@ -25,6 +25,11 @@ impl CredentialState {
         }
     }
 
+    /// A suspension that follows `round` earlier ones.
+    pub(super) fn suspension(round: u32, now: Mono, random: u64) -> Self {
+        Self::Suspended { until: now + SUSPENSION_BACKOFF.delay(round, random), round }
+    }
+
     /// Transition when call `serial` starts.
     pub(super) fn on_call_start(self, serial: u64, now: Mono, random: u64) -> Self {
         match self {
@@ -42,13 +47,14 @@ impl CredentialState {
 
     /// Transition when call `serial` ends. Calls that started before a suspension cannot lift it.
     pub(super) fn on_call_end(self, serial: u64, health: HealthSignal, now: Mono, random: u64) -> Self {
-        let suspended =
-            |round| Self::Suspended { until: now + SUSPENSION_BACKOFF.delay(round, random), round };
+        let suspended = |round| Self::suspension(round, now, random);
         match (self, health) {
             (Self::Accepted, HealthSignal::AuthRejected) => suspended(0),
             (Self::Probing { serial: probe, round, .. }, health) if probe == serial => match health {
                 // A rate limit response proves that the credential is valid.
-                HealthSignal::Good | HealthSignal::RateLimited(_) => Self::Accepted,
+                HealthSignal::Good | HealthSignal::RateLimited(_) | HealthSignal::AccountLimited(_) => {
+                    Self::Accepted
+                }
                 HealthSignal::AuthRejected => suspended(round.saturating_add(1)),
                 HealthSignal::Unknown
                 | HealthSignal::Failed

@@ -1,9 +1,12 @@
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::QuotaRemainder;
+
+static ACME: LazyLock<TenantName> = LazyLock::new(|| "acme".parse().unwrap());
 
 const fn at(ms: u64) -> Mono {
     Mono::from_nanos(ms * 1_000_000)
@@ -28,19 +31,37 @@ fn model(name: &str) -> ModelName {
 
 /// The availability for a call of model `m`.
 fn offer(keys: &KeyPool, tokens: u64, tried: &[Name], now: Mono) -> KeyAvailability {
-    keys.availability(KeyRequest { model: &model("m"), tokens }, tried, now)
+    keys.availability(KeyRequest { model: &model("m"), tenant: &ACME, tokens }, tried, now)
 }
 
 /// Acquires a key for a call of model `m`.
 fn take(keys: &mut KeyPool, tokens: u64, tried: &[Name], now: Mono, random: u64) -> Option<KeyTicket> {
-    keys.acquire(KeyRequest { model: &model("m"), tokens }, tried, now, random)
+    keys.acquire(KeyRequest { model: &model("m"), tenant: &ACME, tokens }, tried, now, random)
 }
 
 /// Runs one call of a model that ends with `health`, and returns the key used.
 fn call_of(of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> String {
-    let ticket = keys.acquire(KeyRequest { model: &model(of), tokens: 0 }, &[], now, 0).unwrap();
+    call_by("acme", of, keys, now, health)
+}
+
+fn call_by(tenant: &str, of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> String {
+    let call = KeyRequest { model: &model(of), tenant: &tenant.parse().unwrap(), tokens: 0 };
+    let ticket = keys.acquire(call, &[], now, 0).unwrap();
     keys.end(&ticket, health, now, 0);
     ticket.name().to_string()
+}
+
+/// Runs a call of each of two tenants. Returns the cooldowns that they start.
+fn both_tenants(of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> [Option<CooldownCause>; 2] {
+    ["acme", "other"].map(|tenant| {
+        let call = KeyRequest { model: &model(of), tenant: &tenant.parse().unwrap(), tokens: 0 };
+        let ticket = keys.acquire(call, &[name("b")], now, 0).unwrap();
+        keys.end(&ticket, health, now, 0)
+    })
+}
+
+fn one() -> KeyPool {
+    KeyPool::new(&terms(&[("a", 1)]))
 }
 
 fn two() -> KeyPool {
@@ -110,7 +131,7 @@ fn a_limit_paces_its_key_alone_and_the_first_that_is_back_is_told() {
     assert_eq!(take(&mut keys, 0, &[], at(6_999), 0), None);
     assert_eq!(call(&mut keys, at(7_000), HealthSignal::Good), "a");
     let status = keys.status(at(1));
-    assert_eq!((status[0].rate_limited, status[1].suspended), (Some(at(7_000)), Some(at(10_000))));
+    assert_eq!((status[0].models[0].exhausted, status[1].suspended), (Some(at(7_000)), Some(at(10_000))));
 }
 
 #[test]
@@ -154,17 +175,18 @@ fn a_limited_key_leaves_the_call_to_the_next() {
 }
 
 #[test]
-fn a_model_that_is_refused_to_a_key_leaves_its_other_models_and_other_keys_alone() {
+fn a_model_that_is_refused_to_two_tenants_leaves_its_other_models_and_other_keys_alone() {
     for health in [HealthSignal::ModelForbidden, HealthSignal::ModelMissing] {
         let mut keys = two();
-        assert_eq!(call_of("m", &mut keys, at(0), health), "a");
+        let suspension = [None, Some(CooldownCause::SuspendedForModel)];
+        assert_eq!(both_tenants("m", &mut keys, at(0), health), suspension);
         let served: String = (0..4).map(|_call| call_of("m", &mut keys, at(0), HealthSignal::Good)).collect();
         assert_eq!(served, "bbbb");
         let served: String = (0..4).map(|_call| call_of("n", &mut keys, at(0), HealthSignal::Good)).collect();
         assert_eq!(served.matches('a').count(), 2, "{served}");
         let status = keys.status(at(0));
         assert_eq!((status[0].suspended, status[0].models[0].suspended), (None, Some(at(10_000))));
-        assert_eq!(call_of("m", &mut keys, at(10_000), health), "a");
+        assert_eq!(both_tenants("m", &mut keys, at(10_000), health), suspension);
         assert_eq!(call_of("m", &mut keys, at(29_999), HealthSignal::Good), "b");
         assert_eq!(call_of("m", &mut keys, at(30_000), HealthSignal::Good), "a");
         assert!(keys.status(at(30_000))[0].models.is_empty());
@@ -173,24 +195,84 @@ fn a_model_that_is_refused_to_a_key_leaves_its_other_models_and_other_keys_alone
 
 #[test]
 fn two_models_forbidden_in_a_row_suspend_a_key_for_all_and_a_success_between_them_does_not() {
-    let one = || KeyPool::new(&terms(&[("a", 1)]));
     let away = |keys: &KeyPool| keys.status(at(0))[0].suspended;
     let mut keys = one();
-    call_of("m", &mut keys, at(0), HealthSignal::ModelForbidden);
+    both_tenants("m", &mut keys, at(0), HealthSignal::ModelForbidden);
     call_of("n", &mut keys, at(0), HealthSignal::Good);
-    call_of("o", &mut keys, at(0), HealthSignal::ModelForbidden);
+    both_tenants("o", &mut keys, at(0), HealthSignal::ModelForbidden);
     assert_eq!(away(&keys), None);
-    call_of("n", &mut keys, at(0), HealthSignal::ModelForbidden);
+    both_tenants("n", &mut keys, at(0), HealthSignal::ModelForbidden);
     assert_eq!(away(&keys), Some(at(10_000)));
     // A repeated denial of the same model is no new evidence; the next call decides.
-    call_of("m", &mut keys, at(10_000), HealthSignal::ModelForbidden);
+    both_tenants("m", &mut keys, at(10_000), HealthSignal::ModelForbidden);
     call_of("p", &mut keys, at(10_000), HealthSignal::Good);
     assert_eq!(away(&keys), None);
     // Two models that do not exist are no fault of the key.
     let mut keys = one();
-    call_of("m", &mut keys, at(0), HealthSignal::ModelMissing);
-    call_of("n", &mut keys, at(0), HealthSignal::ModelMissing);
+    both_tenants("m", &mut keys, at(0), HealthSignal::ModelMissing);
+    both_tenants("n", &mut keys, at(0), HealthSignal::ModelMissing);
     assert_eq!(away(&keys), None);
+}
+
+#[test]
+fn one_tenants_refusals_suspend_nothing_however_often_they_come() {
+    let mut keys = one();
+    for round in 0..100 {
+        call_of(["m", "n"][round % 2], &mut keys, at(round as u64 * 100), HealthSignal::ModelForbidden);
+    }
+    assert_eq!(call_by("other", "m", &mut keys, at(10_000), HealthSignal::Good), "a");
+    // A success separates two tenants' refusals, and so does a minute.
+    call_by("other", "m", &mut keys, at(10_000), HealthSignal::ModelForbidden);
+    call_by("third", "m", &mut keys, at(70_000), HealthSignal::ModelForbidden);
+    assert_eq!(offer(&keys, 0, &[], at(70_000)), KeyAvailability::Free);
+    // Nor does one tenant renew a suspension.
+    call(&mut keys, at(70_000), HealthSignal::ModelForbidden);
+    assert!(matches!(offer(&keys, 0, &[], at(70_000)), KeyAvailability::Blocked(_)));
+    call(&mut keys, at(80_000), HealthSignal::ModelForbidden);
+    let _in_flight = take(&mut keys, 0, &[], at(80_000), 0).unwrap();
+    assert_eq!(call_by("other", "m", &mut keys, at(80_000), HealthSignal::Good), "a");
+}
+
+#[test]
+fn a_tenant_leaves_a_key_that_refuses_it_and_others_do_not() {
+    let mut keys = two();
+    assert_eq!(call(&mut keys, at(0), HealthSignal::ModelForbidden), "a");
+    let served = |keys: &mut KeyPool, tenant, ms| -> String {
+        (0..4).map(|_call| call_by(tenant, "m", keys, at(ms), HealthSignal::Unknown)).collect()
+    };
+    assert_eq!(served(&mut keys, "acme", 9_999), "bbbb");
+    assert_eq!(served(&mut keys, "other", 9_999).matches('a').count(), 2);
+    assert_eq!(served(&mut keys, "acme", 10_000).matches('a').count(), 2);
+}
+
+#[test]
+fn a_limit_pauses_one_model_and_the_whole_key_only_with_a_second_or_for_the_account() {
+    let wait = |seconds| Some(Duration::from_secs(seconds));
+    let until = |keys: &KeyPool, of: &str| match keys.availability(
+        KeyRequest { model: &model(of), tenant: &ACME, tokens: 0 },
+        &[],
+        at(0),
+    ) {
+        KeyAvailability::Blocked(block) => Some(block.until),
+        KeyAvailability::Free | KeyAvailability::Full { .. } | KeyAvailability::None => None,
+    };
+    let mut keys = one();
+    call_of("m", &mut keys, at(0), HealthSignal::RateLimited(wait(60)));
+    assert_eq!((until(&keys, "m"), until(&keys, "n")), (Some(at(60_000)), None));
+    call_of("n", &mut keys, at(0), HealthSignal::RateLimited(wait(5)));
+    assert_eq!((until(&keys, "m"), until(&keys, "o")), (Some(at(60_000)), Some(at(5_000))));
+    let mut keys = one();
+    call_of("m", &mut keys, at(0), HealthSignal::AccountLimited(wait(9)));
+    assert_eq!(until(&keys, "n"), Some(at(9_000)));
+}
+
+#[test]
+fn another_nodes_pause_is_adopted_once() {
+    let (mut keys, key, of) = (one(), name("a"), model("m"));
+    let told = [0, 300, 2_000].map(|ms| keys.adopt_pause(&key, Some(&of), Duration::from_secs(50), at(ms)));
+    assert_eq!(told, [true, false, true]);
+    assert!(!keys.adopt_pause(&name("unknown"), None, Duration::from_secs(50), at(0)));
+    assert_eq!(keys.pauses(at(0)).collect::<Vec<_>>(), [(&key, Some(&of), at(52_000))]);
 }
 
 #[test]
@@ -201,9 +283,7 @@ fn what_leaves_a_key_alone_is_told_once() {
         tickets.map(|ticket| keys.end(&ticket?, health, at(now), 0))
     };
     assert_eq!(end(0, HealthSignal::RateLimited(None)), [Some(CooldownCause::RateLimited), None]);
-    assert_eq!(end(10_000, HealthSignal::ModelForbidden), [Some(CooldownCause::SuspendedForModel), None]);
-    // As a probe, one call at a time.
-    assert_eq!(end(20_000, HealthSignal::ModelMissing), [Some(CooldownCause::SuspendedForModel), None]);
+    assert_eq!(end(10_000, HealthSignal::ModelForbidden), [None, None]);
     assert_eq!(end(60_000, HealthSignal::Good), [None, None]);
     assert_eq!(end(60_000, HealthSignal::AuthRejected), [Some(CooldownCause::Suspended), None]);
     assert_eq!(end(70_000, HealthSignal::Unknown), [None, None]);
@@ -237,7 +317,7 @@ fn a_key_of_whose_limits_too_little_is_left_is_not_asked_for_that_model_until_th
     let spent = take(&mut keys, 0, &[name("b")], at(0), 0).unwrap();
     keys.update_quota(&spent, &says(0, 100, 60_000), at(0));
     assert_eq!(one(&keys, 0), paced);
-    let elsewhere = KeyRequest { model: &model("n"), tokens: 1_000 };
+    let elsewhere = KeyRequest { model: &model("n"), tenant: &ACME, tokens: 1_000 };
     assert_eq!(keys.availability(elsewhere, &[name("b")], at(0)), KeyAvailability::Free);
     let known = &keys.status(at(0))[0].models[0];
     assert_eq!((known.requests, known.tokens, known.exhausted), (Some(0), Some(100), Some(at(60_000))));
@@ -259,7 +339,12 @@ fn what_is_known_of_models_is_bounded() {
     let mut keys = KeyPool::new(&terms(&[("a", 1)]));
     for number in 0..3_000 {
         let ticket = keys
-            .acquire(KeyRequest { model: &model(&format!("m{number}")), tokens: 0 }, &[], at(number), 0)
+            .acquire(
+                KeyRequest { model: &model(&format!("m{number}")), tenant: &ACME, tokens: 0 },
+                &[],
+                at(number),
+                0,
+            )
             .unwrap();
         keys.update_quota(&ticket, &says(1, 1, 1_500), at(number));
         keys.end(&ticket, HealthSignal::Good, at(number), 0);
@@ -327,7 +412,8 @@ proptest! {
             now = now + Duration::from_millis(wait);
             let before = keys.status(now);
             let of = model(["m", "n"][usize::from(random % 2 == 0)]);
-            let wanted = KeyRequest { model: &of, tokens: random % 100 };
+            let tenant = ["acme", "other"][usize::from(random % 3 == 0)].parse().unwrap();
+            let wanted = KeyRequest { model: &of, tenant: &tenant, tokens: random % 100 };
             let offered = keys.availability(wanted, &[], now) == KeyAvailability::Free;
             if step < 4 || open.is_empty() {
                 let ticket = keys.acquire(wanted, &[], now, random);

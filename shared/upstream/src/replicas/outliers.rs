@@ -1,7 +1,7 @@
 //! Outlier detection: ejects a replica that is slow.
 //!
-//! A slow replica still serves, and ejecting it adds load to the others. So at most a third are ejected, and none is
-//! when most are slow, which indicates overload.
+//! A slow replica still serves, and ejecting it adds load to the others. So at most a third are ejected, or one of
+//! two, and none is when most are slow, which indicates overload.
 
 use base::Mono;
 
@@ -15,11 +15,22 @@ pub(super) fn find(members: &[ReplicaState], now: Mono) -> Option<(usize, TripRe
     let serving = || members.iter().enumerate().filter(|(_, member)| member.is_in_service(now));
     let (count, ejected) =
         (serving().count(), members.iter().filter_map(|member| member.breaker.tripped()).count());
-    if (ejected + 1) * 3 > count + ejected {
+    let is_pair = (count, ejected) == (2, 0);
+    if (ejected + 1) * 3 > count + ejected && !is_pair {
         return None;
     }
     let (index, worst) = serving().max_by(|(_, a), (_, b)| a.slowdown.total_cmp(&b.slowdown))?;
     let peers = || serving().filter(|(other, _)| *other != index).map(|(_, member)| member);
+    if is_pair {
+        // One peer gives no deviation. It must be healthy enough to take all calls.
+        let is_healthy = |window: &OutcomeWindow| {
+            let counts = window.counts(OutcomeWindow::SPAN, now);
+            window.consecutive_failures() == 0 && counts.late * 100 <= counts.calls
+        };
+        let is_slow =
+            worst.breaker.window().is_slow(now) && peers().all(|peer| is_healthy(peer.breaker.window()));
+        return is_slow.then_some((index, TripReason::Slow));
+    }
     let mean = peers().map(|peer| peer.slowdown).sum::<f64>() / (count - 1) as f64;
     let variance = peers().map(|peer| (peer.slowdown - mean).powi(2)).sum::<f64>() / (count - 1) as f64;
     // Floor the deviation, so that near-identical peers do not turn a small difference into an outlier.

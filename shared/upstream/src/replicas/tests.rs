@@ -50,6 +50,38 @@ fn one_slow_replica_is_removed_but_overload_removes_none() {
     assert_eq!(trips(2_000, [4_000, 5_000, 6_000]), [None; 3]);
 }
 
+/// REQ RES-1
+#[test]
+fn one_of_two_replicas_is_ejected_while_it_is_slow_and_the_other_is_healthy() {
+    let respond = |replicas: &mut ReplicaBalancer, index, ms| {
+        let mut seat = replicas.acquire_slow(index, Tokens(100), NOW).unwrap();
+        replicas.record(&mut seat, BreakerOutcome::Responded(Duration::from_millis(ms)), NOW, 0);
+        replicas.end(seat);
+    };
+    let trips = |replicas: &mut ReplicaBalancer| {
+        replicas.tick(NOW, 0);
+        [0, 1].map(|index| replicas.breaker(index).unwrap().tripped())
+    };
+    let after = |times_ms: [u64; 2]| {
+        let mut pair = replicas(2);
+        times_ms
+            .into_iter()
+            .enumerate()
+            .cycle()
+            .take(12)
+            .for_each(|(index, ms)| respond(&mut pair, index, ms));
+        pair
+    };
+    assert_eq!(trips(&mut after([3_200, 3_500])), [None, None]);
+    assert_eq!(trips(&mut after([100, 2_000])), [None, None]);
+    let mut pair = after([100, 3_500]);
+    assert_eq!(trips(&mut pair), [None, Some(TripReason::Slow)]);
+    respond(&mut pair, 1, 3_500);
+    assert_eq!(trips(&mut pair), [None, Some(TripReason::Slow)]);
+    pair.breaker(0).unwrap().open(TripReason::Broken, NOW, 0);
+    assert_eq!(trips(&mut pair), [Some(TripReason::Broken), None]);
+}
+
 /// REQ RTE-7
 #[test]
 fn each_strategy_prefers_its_own_replica() {

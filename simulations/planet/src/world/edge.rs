@@ -271,8 +271,12 @@ impl PlanetWorld<'_> {
     }
 
     fn may_retry(&mut self, request: usize, code: Code) -> bool {
-        let failed =
-            FailedAttempt { code, reached_upstream: code != Code::MeshUnreachable, retry_after: None };
+        let failed = FailedAttempt {
+            code,
+            reached_upstream: code != Code::MeshUnreachable,
+            retry_after: None,
+            is_single_5xx: false,
+        };
         let may = self
             .waiting
             .get_mut(&request)

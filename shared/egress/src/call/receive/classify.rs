@@ -1,0 +1,41 @@
+//! Classifies an error that an upstream reported, with the model's error patterns.
+
+use std::time::Duration;
+
+use dialect::UpstreamApi;
+use dialect::openai::UpstreamError;
+use serde_json::Value;
+use upstream::{FailureVerdict, UpstreamFault, classify_fault, classify_status};
+
+use crate::Upstream;
+use crate::call::UpstreamAttempt;
+
+impl UpstreamAttempt<'_> {
+    /// Classifies `error`, which came with `status` and a request to `wait`.
+    pub(super) fn classify(
+        &self,
+        upstream: &Upstream,
+        status: u16,
+        error: &UpstreamError,
+        wait: Option<Duration>,
+    ) -> FailureVerdict {
+        let headers = self.call.headers.iter().map(|(_name, value)| value.as_slice());
+        let request: Option<Vec<&[u8]>> = self.body.as_bytes().map(|body| headers.chain([&**body]).collect());
+        let meaning = error.meaning(status, &upstream.profile.errors, request.as_deref());
+        classify_status(status, meaning, wait).unwrap_or_else(|| classify_fault(UpstreamFault::Malformed))
+    }
+}
+
+/// An error body in no known format, as a message that patterns can match. It is shown to nobody.
+pub(super) fn unparsed_error(body: &[u8]) -> UpstreamError {
+    UpstreamError { message: String::from_utf8_lossy(body).into_owned(), ..UpstreamError::default() }
+}
+
+/// Whether a client of `api` can read `body` as an error. Compatible servers often have a format of their own.
+pub(super) fn has_error_format(api: UpstreamApi, body: &[u8]) -> bool {
+    let root: Value = serde_json::from_slice(body).unwrap_or_default();
+    let has = |pointer| root.pointer(pointer).is_some_and(Value::is_string);
+    has("/error/message")
+        && (api != UpstreamApi::Anthropic || has("/type"))
+        && (api != UpstreamApi::Gemini || has("/error/status"))
+}
