@@ -56,7 +56,6 @@ impl NodeTasks {
             metrics: Arc::clone(&metrics),
             level: raised,
         };
-        let pauses = relay.clone().share_pauses(host.clone(), links.clone());
         let calls = RelayedCalls::default();
         let acceptor = MeshAcceptor {
             host: host.clone(),
@@ -93,7 +92,7 @@ impl NodeTasks {
             host.spawn("mesh-accept", acceptor.run()).abort_on_drop(),
             host.spawn("pulse", heartbeats).abort_on_drop(),
             host.spawn("links", maintain_links(overview, stop.clone())).abort_on_drop(),
-            host.spawn("key-pauses", pauses).abort_on_drop(),
+            host.spawn("key-pauses", relay.clone().share_pauses(host.clone(), links.clone())).abort_on_drop(),
             node.usage_writer,
         ];
         others.extend(regions.tasks(&node.config.data));
