@@ -29,8 +29,11 @@ pub(crate) struct Rejection {
     retry_after: Option<Duration>,
     /// The upstream's own status and body, if the client is at fault.
     upstream: Option<Box<(u16, Bytes)>>,
+    /// The status with which the upstream failed, whoever is at fault.
+    upstream_status: Option<u16>,
     allow: Option<&'static str>,
-    rate_limit_headers: Option<Box<HeaderMap>>,
+    /// Rate limit headers, or the upstream's request id.
+    headers: Option<Box<HeaderMap>>,
     /// The debug header, for keys with debug permission.
     debug: Option<Box<HeaderValue>>,
 }
@@ -43,8 +46,9 @@ impl Rejection {
             param: None,
             retry_after: None,
             upstream: None,
+            upstream_status: None,
             allow: None,
-            rate_limit_headers: None,
+            headers: None,
             debug: None,
         }
     }
@@ -52,6 +56,14 @@ impl Rejection {
     /// Adds the debug header.
     pub(crate) fn with_debug_header(self, value: Option<HeaderValue>) -> Self {
         Self { debug: value.map(Box::new), ..self }
+    }
+
+    /// Adds the id under which the upstream knows the failed request.
+    pub(crate) fn with_upstream_request_id(mut self, id: Option<&str>) -> Self {
+        if let Some(id) = id.and_then(|id| HeaderValue::from_str(id).ok()) {
+            self.headers.get_or_insert_default().insert(egress::call::headers::UPSTREAM_REQUEST_ID, id);
+        }
+        self
     }
 
     pub(crate) fn with_param(self, param: impl Into<Cow<'static, str>>) -> Self {
@@ -64,7 +76,7 @@ impl Rejection {
     }
 
     pub(crate) fn rate_limit_headers(self, value: HeaderMap) -> Self {
-        Self { rate_limit_headers: (!value.is_empty()).then(|| Box::new(value)), ..self }
+        Self { headers: (!value.is_empty()).then(|| Box::new(value)), ..self }
     }
 
     pub(crate) fn retry_after(self, wait: Duration) -> Self {
@@ -98,7 +110,7 @@ impl Rejection {
         let mut response = Response::new(ResponseBody::buffered(body));
         *response.status_mut() = status;
         let headers = response.headers_mut();
-        headers.extend(self.rate_limit_headers.map(|rates| *rates).unwrap_or_default());
+        headers.extend(self.headers.map(|more| *more).unwrap_or_default());
         headers.insert(CONTENT_TYPE, JSON);
         // The body may have the API's or the upstream's own word for the code.
         headers.insert(headers::ERROR, HeaderValue::from_static(self.code.as_str()));
@@ -134,7 +146,12 @@ impl From<CallFailure> for Rejection {
             (Some(_) | None, Some(_) | None) => None,
         };
         let retry_after = failure.retry_after_ms.map(|ms| Duration::from_millis(ms.into()));
-        Self { retry_after, upstream, ..Self::new(failure.code, failure.message) }
+        Self {
+            retry_after,
+            upstream,
+            upstream_status: failure.upstream_status,
+            ..Self::new(failure.code, failure.message)
+        }
     }
 }
 

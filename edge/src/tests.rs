@@ -1,6 +1,7 @@
 //! Tests of a whole edge over loopback, without central: real listeners, a scripted model server, and clients of every
 //! HTTP version.
 
+mod answers;
 mod bad_input;
 mod body_memory;
 mod caller;

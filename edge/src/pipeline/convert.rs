@@ -6,12 +6,14 @@
 //! target cannot express is rejected by name, or dropped and reported.
 
 mod apis;
+mod checks;
 mod foreign;
 pub(crate) mod losses;
 mod media;
 pub(crate) mod probe;
 pub(crate) mod response;
 mod tensors;
+mod timeouts;
 mod write;
 
 use std::collections::BTreeSet;
@@ -34,7 +36,7 @@ use http::header::{CONTENT_TYPE, TRANSFER_ENCODING};
 use runtime::Host;
 use telemetry::trace::TraceContext;
 use wire::call::{CallHead, ServeAt};
-use wire::catalog::{CallFeature, Dialect, Model, Operation, Timeouts};
+use wire::catalog::{CallFeature, Dialect, Model, Operation};
 
 use crate::identity::Caller;
 use crate::ingress::{CallKind, CallTarget};
@@ -487,11 +489,8 @@ pub(crate) fn outbound(
     let (attempt, bound) = target;
     let AttemptParams { number, trace, elapsed, queue_timeout, session } = params;
     let model = &attempt.candidate.model;
-    let mut timeouts = remaining(model.timeouts, elapsed).ok_or(OutboundError::DeadlineExceeded)?;
-    if call.operation == Operation::Realtime {
-        // A realtime session is idle for as long as its client is.
-        timeouts.idle_ms = timeouts.total_ms;
-    }
+    let timeouts = timeouts::for_attempt(model.timeouts, call.operation, call.stream(), elapsed)
+        .ok_or(OutboundError::DeadlineExceeded)?;
     let target = egress::target_of(model.dialect, call.native_responses);
     let SerializedCall { body, losses, encoding, content_headers } =
         call.serialize((model, bound)).map_err(OutboundError::Unsupported)?;
@@ -505,7 +504,10 @@ pub(crate) fn outbound(
     let is_own = call.is_native(model)
         && call.form.framing == ResponseFraming::Sse
         && (call.form.api != ClientApi::Responses || call.passes_through((model, bound)));
-    let translation = (!is_own).then(|| ResponseTranslator::of(target, arrival, call, encoding));
+    let stops =
+        call.stops_to_enforce(&losses, !is_own).map_err(|why| OutboundError::Unsupported(why.into()))?;
+    let translation = (!is_own || !stops.is_empty())
+        .then(|| ResponseTranslator::of(target, arrival, call, encoding).with_stops(stops));
     let principal = caller.principal();
     let head = CallHead {
         request: arrival.request,
@@ -534,12 +536,6 @@ pub(crate) fn outbound(
         native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
     };
     Ok(OutboundCall { head, body, losses, translation })
-}
-
-fn remaining(timeouts: Timeouts, elapsed: Duration) -> Option<Timeouts> {
-    let elapsed_ms = u32::try_from(elapsed.as_millis()).unwrap_or(u32::MAX);
-    let total_ms = timeouts.total_ms.checked_sub(elapsed_ms).filter(|remaining| *remaining > 0)?;
-    Some(Timeouts { total_ms, ..timeouts })
 }
 
 #[cfg(test)]
@@ -709,12 +705,5 @@ mod tests {
         let mut catalog = Catalog::default();
         catalog.models.insert(model.name.clone(), model.clone());
         catalog
-    }
-
-    #[test]
-    fn the_calls_time_is_what_is_left_of_it() {
-        let timeouts = Timeouts { total_ms: 1_000, ..Timeouts::default() };
-        let after = |ms| remaining(timeouts, Duration::from_millis(ms)).map(|remaining| remaining.total_ms);
-        assert_eq!((after(0), after(400), after(1_000)), (Some(1_000), Some(600), None));
     }
 }

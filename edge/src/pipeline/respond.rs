@@ -1,7 +1,7 @@
 //! Sends a response to the client.
 //!
 //! A response in another API is translated first. A buffered response is sent with its length. An event stream is sent
-//! as fast as the client reads it, so backpressure reaches the upstream. Idle time is filled with keep-alive comments
+//! as fast as the client reads it, so backpressure reaches the upstream. Idle time is filled with keep-alives
 //! between events. A stream that is truncated, or that exceeds its hold under a strict budget, ends with an error
 //! event; a finish reason is never invented.
 //!
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use base::{Code, Mono, Usage};
 use bytes::Bytes;
+use dialect::framing::sse;
 use dialect::gemini::ResponseFraming;
 use dialect::{ClientApi, ClientFormat, StreamTranslator, TranslationError, estimated};
 use egress::{CallProgress, UpstreamBody};
@@ -59,6 +60,7 @@ pub(crate) fn respond(
     };
     let now = edge.host.now();
     state.on_response_started(status, now);
+    state.set_upstream_request_id(&headers);
     let form = form(&state);
     let streams = is_event_stream(&headers);
     if let Some(lost) = state.view().and_then(|open| losses::header(&open.losses)) {
@@ -130,11 +132,13 @@ fn respond_without_model(
 /// Settles a call that got no response.
 pub(crate) fn settle_failure(edge: &Edge, mut state: CallState, rejection: Rejection) -> Rejection {
     let debug_info = debug::header(edge, &state, None);
+    let rejection =
+        rejection.with_upstream_request_id(state.view().and_then(|open| open.upstream_request_id.as_deref()));
     state.settle_failure(rejection.code(), rejection.status());
     rejection.with_debug_header(debug_info)
 }
 
-/// Sends a stream's headers before any model has responded. Keep-alive comments follow until one does; a failure
+/// Sends a stream's headers before any model has responded. Keep-alives follow until one does; a failure
 /// becomes an error event.
 pub(crate) fn respond_with_keep_alives(
     edge: &Arc<Edge>,
@@ -153,6 +157,7 @@ pub(crate) fn respond_with_keep_alives(
         let rejection = match dispatched {
             Ok(StartedResponse { status, headers, start, rest, translator }) if is_event_stream(&headers) => {
                 state.on_response_started(status, now);
+                state.set_upstream_request_id(&headers);
                 return match rest {
                     RemainingBody::Streaming(body) => {
                         let relay = ResponseRelay::new(start, body, translator, state, now);
@@ -243,6 +248,8 @@ struct ResponseRelay {
     closing: ClosingEvents,
     /// Time of the last event or keep-alive.
     last_activity: Mono,
+    /// Whether the client has received an event with an id of the upstream.
+    has_sent_id: bool,
     idle_timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -255,7 +262,17 @@ impl ResponseRelay {
         now: Mono,
     ) -> Self {
         let (form, closing) = (form(&state), ClosingEvents::of(&state));
-        Self { form, start, body, translator, state, closing, last_activity: now, idle_timer: None }
+        Self {
+            form,
+            start,
+            body,
+            translator,
+            state,
+            closing,
+            last_activity: now,
+            has_sent_id: false,
+            idle_timer: None,
+        }
     }
 
     async fn relay_events(mut self, edge: &Edge, sender: &BodySender) -> BodyEnd {
@@ -320,7 +337,10 @@ impl ResponseRelay {
     /// Converts events to the client's API.
     fn translate(&mut self, events: &Bytes) -> Result<Bytes, TranslationError> {
         match &mut self.translator {
-            None => Ok(events.clone()),
+            None => {
+                self.has_sent_id = self.has_sent_id || sse::has_id(events);
+                Ok(events.clone())
+            }
             Some(translator) => translator.push(events),
         }
     }
@@ -381,7 +401,7 @@ impl ResponseRelay {
         BodyEnd::Complete
     }
 
-    /// Waits for the next events, sending keep-alive comments meanwhile. One timer serves the whole stream; it is reset
+    /// Waits for the next events, sending keep-alives meanwhile. One timer serves the whole stream; it is reset
     /// when it fires, not on each event.
     async fn next(&mut self, edge: &Edge, sender: &BodySender) -> Option<Bytes> {
         loop {
@@ -396,7 +416,10 @@ impl ResponseRelay {
                 () = idle_timer.as_mut() => {}
             }
             if edge.host.now() >= self.last_activity + edge.node_limits.keep_alive {
-                sender.send(self.form.keep_alive()).await;
+                let keep_alive = self.form.keep_alive();
+                sender
+                    .send(if self.has_sent_id { sse::comment_after_id(&keep_alive) } else { keep_alive })
+                    .await;
                 self.last_activity = edge.host.now();
             }
             idle_timer.set(edge.host.sleep_until(self.last_activity + edge.node_limits.keep_alive));

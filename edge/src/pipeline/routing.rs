@@ -112,6 +112,14 @@ pub(crate) fn route(
     route_over(offer, caller, call, attribution, context)
 }
 
+/// For embeddings, the space of the first model under the requested name. Vectors of another space would be useless to
+/// the client, who could not tell.
+fn embedding_space<'a>(caller: &'a Caller, call: &ParsedCall) -> Option<&'a str> {
+    let operation = Some(call.operation()).filter(|operation| *operation == Operation::Embeddings)?;
+    let mut models = caller.snapshot().offer(call.model())?.candidates().map(|candidate| &candidate.model);
+    Some(models.find(|model| model.operations.contains(&operation))?.embedding_space())
+}
+
 /// Like [`route`], for an `offer` that the client is already known to be allowed.
 ///
 /// # Errors
@@ -124,7 +132,11 @@ pub(crate) fn route_over(
     RoutingContext { home, scores, at, drawn: random }: RoutingContext<'_>,
 ) -> Result<CallRoute, RouteError> {
     let (operation, offer) = (call.operation(), &call.with_chosen_apis(offer));
-    let offered = || offer.candidates().filter(|candidate| candidate.model.operations.contains(&operation));
+    let space = embedding_space(caller, call);
+    let offered = || {
+        let models = offer.candidates().filter(|candidate| candidate.model.operations.contains(&operation));
+        models.filter(|candidate| space.is_none_or(|space| candidate.model.embedding_space() == space))
+    };
     if offered().next().is_none() {
         return Err(RouteError::Unsupported(operation));
     }

@@ -11,7 +11,7 @@
 //! 5. Emits the metrics, the call record and the span.
 //!
 //! The charge is the usage that the upstream reported, or else an estimate (`estimate`); the hold's bound is never
-//! billed. A call that fails before its first byte costs the client nothing, nor does one that is cancelled before an
+//! billed. A call that fails before its first content costs the client nothing, nor does one that is cancelled before an
 //! upstream can have seen it. A realtime session is billed per response (`per_response`), and a crash is covered by the
 //! intent log (`intent`).
 
@@ -91,6 +91,8 @@ pub(crate) struct OpenCall {
     pub(crate) losses: LossReport,
     /// The provider key of the last attempt, if it was reported.
     provider_key: Option<Name>,
+    /// The id that the upstream gave to the last attempt.
+    pub(crate) upstream_request_id: Option<String>,
     pub(crate) hops: Vec<Hop>,
     /// Failed attempts that providers may bill.
     pub(crate) overhead: Vec<OverheadRecord>,
@@ -172,6 +174,7 @@ impl CallState {
             attempts: 0,
             losses: ClientApi::Openai.losses(),
             provider_key: None,
+            upstream_request_id: None,
             hops: Vec::new(),
             overhead: Vec::new(),
             notes: Vec::new(),
@@ -216,7 +219,7 @@ impl CallState {
             }
             open.attempts += 1;
             open.losses = losses;
-            open.provider_key = None;
+            (open.provider_key, open.upstream_request_id) = (None, None);
             open.progress = CallProgress::not_started();
             open.current_attempt = Some(AttemptTimer::begin(open.edge.host.now(), open.hops.len()));
         }
@@ -249,11 +252,21 @@ impl CallState {
         }
     }
 
-    /// Records that the current attempt failed before its first byte, and charges any overhead.
+    /// Records the upstream's request id from the `headers` of its response.
+    pub(crate) fn set_upstream_request_id(&mut self, headers: &HeaderMap) {
+        if let Some(open) = &mut self.0 {
+            let id = headers.get(egress::call::headers::UPSTREAM_REQUEST_ID);
+            open.upstream_request_id = id.and_then(|id| Some(id.to_str().ok()?.to_owned()));
+        }
+    }
+
+    /// Records that the current attempt failed before its first content, and charges any overhead.
     pub(crate) fn on_attempt_failed(&mut self, failed: &CallError) {
         self.add_notes(failed.notes.clone());
         if let Some(open) = &mut self.0 {
             let now = open.edge.host.now();
+            let last = failed.notes.last().filter(|note| usize::from(note.hop) + 1 == failed.tail.hops.len());
+            open.upstream_request_id = last.and_then(|note| note.request_id.0.clone());
             let overhead = open.overhead_bill(failed, now);
             open.finish_attempt(&failed.tail, now);
             open.progress = CallProgress::Unknown;

@@ -20,7 +20,12 @@ impl Rejection {
     /// Maps statuses as in `google/rpc/code.proto`. An exhausted budget gets a code that clients do not retry.
     pub(crate) fn into_grpc(self) -> Status {
         let code = match self.code.status() {
-            _any if self.code == Code::UpstreamError => Grpc::Internal,
+            _any if self.code == Code::UpstreamError => match self.upstream_status {
+                Some(dialect::kserve::grpc::UNKNOWN_STATUS) => Grpc::Unknown,
+                Some(501) => Grpc::Unimplemented,
+                Some(_) | None => Grpc::Internal,
+            },
+            _any if self.code == Code::UpstreamInvalid => Grpc::Internal,
             401 => Grpc::Unauthenticated,
             402 => Grpc::FailedPrecondition,
             403 => Grpc::PermissionDenied,

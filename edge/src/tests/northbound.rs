@@ -263,7 +263,11 @@ async fn silence_before_the_first_event_is_filled_as_the_framing_allows_and_a_fa
     let sse = ask(&caller, &format!("{STREAM}?alt=sse"), contents(&json!({}))).await.text();
     assert!(sse.trim_start().starts_with("data: {\"error\""), "{sse}");
     let events = ask(&caller, MESSAGES, message(&json!({"stream": true}))).await.text();
-    assert!(events.starts_with(": keep-alive\n\n") && events.contains("event: error\n"), "{events}");
+    assert!(
+        events.starts_with("event: ping\ndata: {\"type\": \"ping\"}\n\n")
+            && events.contains("event: error\n"),
+        "{events}"
+    );
 }
 
 #[tokio::test]

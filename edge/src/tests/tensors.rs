@@ -76,6 +76,28 @@ async fn declared_tensors_are_told_and_held_to_both_ways() {
 }
 
 #[tokio::test]
+async fn a_response_without_a_grpc_status_is_mapped_as_grpc_specifies() {
+    for (http, expected) in [(200, "2"), (400, "13"), (404, "12"), (429, "14"), (500, "2"), (504, "14")] {
+        let stage =
+            TwoEdgeSetup::with("dialect: kserve-grpc, price: {input: 0}", "grpc", 1, |_config| {}).await;
+        let serving = async {
+            loop {
+                let (_sent, saying) =
+                    stage.asked().await.head(http, &[("content-type", grpc::FRAMED_MEDIA_TYPE)]);
+                saying.say(LengthPrefix::Grpc.frame(&encoded(InferDirection::Response, &words("a"))));
+                drop(saying.0.send(Ok(Frame::trailers(http::HeaderMap::new()))));
+            }
+        };
+        let told = tokio::select! {
+            biased;
+            told = call(&stage, "ModelInfer", &["1"]) => told,
+            never = serving => never,
+        };
+        assert_eq!(told.headers["grpc-status"], expected, "{http}");
+    }
+}
+
+#[tokio::test]
 async fn b123_the_trailers_decide_whatever_came_before_them() {
     for (theirs, status, ours) in
         [("0", 200, "0"), ("3", 400, "3"), ("4", 504, "4"), ("8", 429, "8"), ("10", 502, "13")]

@@ -9,6 +9,7 @@ use crate::canon::{ChatCall, ChatEvent, ChatResponse, ConversionError, LossRepor
 use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
 use crate::gemini::ResponseFraming;
 use crate::openai::responses;
+use crate::stops::{StopFilter, StopSequences};
 use crate::{UpstreamApi, UpstreamStreamReader, anthropic, gemini, history, openai};
 
 /// An API that clients use.
@@ -184,9 +185,10 @@ impl ClientFormat {
     pub const fn keep_alive(self) -> Bytes {
         Bytes::from_static(match self.api {
             // An SSE comment (WHATWG HTML §9.2.6), which parsers ignore.
-            ClientApi::Openai | ClientApi::Anthropic | ClientApi::Responses => b": keep-alive\n\n",
-            // Google's clients treat any non-blank line as a response.
-            ClientApi::Gemini => b"\n",
+            ClientApi::Openai | ClientApi::Responses => b": keep-alive\n\n",
+            ClientApi::Anthropic => b"event: ping\ndata: {\"type\": \"ping\"}\n\n",
+            // Google's clients treat any non-blank line as a response, and some split events at two line feeds.
+            ClientApi::Gemini => b"\n\n",
         })
     }
 
@@ -221,6 +223,7 @@ pub struct StreamTranslator {
     reader: UpstreamStreamReader,
     writer: ClientStreamWriter,
     tagger: Option<history::ResponseTagger>,
+    stops: Option<StopFilter>,
     events: Vec<ChatEvent>,
     broken: bool,
 }
@@ -254,13 +257,19 @@ impl StreamTranslator {
             }
         };
         let (splitter, reader) = (SseSplitter::new(max_event), UpstreamStreamReader::new(target));
-        Self { splitter, reader, writer, tagger: None, events: Vec::new(), broken: false }
+        Self { splitter, reader, writer, tagger: None, stops: None, events: Vec::new(), broken: false }
     }
 
     /// Passes the events through `tagger`.
     #[must_use]
     pub fn with_tagger(self, tagger: history::ResponseTagger) -> Self {
         Self { tagger: Some(tagger), ..self }
+    }
+
+    /// Ends the text of each choice at the first of `sequences`.
+    #[must_use]
+    pub fn with_stops(self, sequences: &StopSequences) -> Self {
+        Self { stops: (!sequences.is_empty()).then(|| StopFilter::new(sequences.clone())), ..self }
     }
 
     /// Consumes the next upstream bytes and returns zero or more complete client events.
@@ -321,6 +330,9 @@ impl StreamTranslator {
 
     fn drain_output(&mut self) -> Result<Bytes, TranslationError> {
         let mut out = Vec::new();
+        if let Some(stops) = &mut self.stops {
+            stops.apply(&mut self.events);
+        }
         let mut write = |event: &ChatEvent| match &mut self.writer {
             ClientStreamWriter::Openai(writer) => writer.write(event, &mut out),
             ClientStreamWriter::Anthropic(writer) => writer.write(event, &mut out),

@@ -43,7 +43,7 @@ impl EventProgress {
         if let Some(choices) = payload.get("choices") {
             return of_choices(list(choices));
         }
-        match payload.get("type").and_then(Value::as_str).or(kind.filter(|kind| *kind != "message")) {
+        match payload.get("type").and_then(Value::as_str).or_else(|| kind.filter(|kind| *kind != "message")) {
             Some(kind) if is_ping(kind) => Self::Ping,
             Some(kind) if typed_has_content(kind, &payload) => Self::Content,
             Some(_opening) => Self::Opening,

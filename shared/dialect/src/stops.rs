@@ -22,7 +22,7 @@ pub struct StopSequences(Vec<String>);
 
 /// Applies stop sequences to the events of one stream.
 #[derive(Debug)]
-pub struct StopFilter {
+pub(crate) struct StopFilter {
     sequences: StopSequences,
     /// The open parts by choice and part. A text part has the end of its text that may be the start of a sequence.
     open: BTreeMap<(u32, u32), Option<String>>,
@@ -91,14 +91,12 @@ impl StopSequences {
 }
 
 impl StopFilter {
-    /// Creates the filter for one stream.
-    #[must_use]
-    pub const fn new(sequences: StopSequences) -> Self {
+    pub(crate) const fn new(sequences: StopSequences) -> Self {
         Self { sequences, open: BTreeMap::new(), matched: BTreeMap::new() }
     }
 
     /// Replaces `events` with those that the client gets.
-    pub fn apply(&mut self, events: &mut Vec<ChatEvent>) {
+    pub(crate) fn apply(&mut self, events: &mut Vec<ChatEvent>) {
         for event in std::mem::take(events) {
             self.add(event, events);
         }

@@ -22,7 +22,7 @@ struct Request {
     #[serde(alias = "output_dimension", alias = "outputDimensionality")]
     dimensions: Option<u64>,
     #[serde(default)]
-    requests: Vec<Request>,
+    requests: Vec<Self>,
     encoding_format: Option<String>,
     #[serde(alias = "embed_dtype")]
     output_dtype: Option<String>,

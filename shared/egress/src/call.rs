@@ -10,10 +10,11 @@ mod send;
 pub(crate) mod source;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use base::{Code, Elsewhere, Mono, Name, Usage};
 use bytes::Bytes;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
 use telemetry::redact::redact;
 use telemetry::trace::{TraceContext, Tracer};
 use upstream::{FailureVerdict, HealthSignal, UpstreamFault, classify_fault};
@@ -58,6 +59,10 @@ pub(crate) struct AttemptProgress {
     started: Mono,
     connected: Option<Mono>,
     pub(crate) first_byte: Option<Mono>,
+    /// The id that the upstream gave to the request.
+    pub(crate) request_id: Option<String>,
+    /// The usage in a preamble that is being held back.
+    pub(crate) usage: Option<Box<Usage>>,
     /// Set if the call is traced.
     trace: Option<AttemptTrace>,
 }
@@ -111,7 +116,16 @@ struct ExchangeError {
 impl AttemptProgress {
     pub(crate) fn begin(permit: &InstancePermit, now: Mono, trace: Option<AttemptTrace>) -> Self {
         let (upstream, key) = (permit.instance().spec.name.clone(), permit.key().cloned());
-        Self { upstream, key, started: now, connected: None, first_byte: None, trace }
+        Self {
+            upstream,
+            key,
+            started: now,
+            connected: None,
+            first_byte: None,
+            request_id: None,
+            usage: None,
+            trace,
+        }
     }
 
     /// Whether the upstream may have started processing the request.
@@ -320,6 +334,11 @@ impl UpstreamAttempt<'_> {
         };
         let (mut parts, feed) = response.into_parts();
         permit.observe_headers(&mut parts.headers);
+        let has_no_secret =
+            |id: &&str| auth.as_ref().is_none_or(|auth| auth.mask_secrets(id.as_bytes()) == id.as_bytes());
+        progress.request_id =
+            headers::request_id(&parts.headers, self.call.request).filter(has_no_secret).map(str::to_owned);
+        let instance = Arc::clone(permit.instance());
         // The first-byte timeout covers both the headers and the start of the body: headers alone are not a response.
         let (timeouts, keep_alive) = (self.timeouts, self.shared.keep_alive);
         let source = BodySource::new(BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent });
@@ -334,8 +353,10 @@ impl UpstreamAttempt<'_> {
             .read_content(source, &mut parts, progress)
             .await
             .map_err(|miss| miss.scrubbed(auth.as_ref()))?;
-        let mut headers = parts.headers;
-        headers::for_caller(&mut headers);
+        let mut headers = headers::for_caller(&parts.headers, &instance.spec.profile.response);
+        if let Some(id) = progress.request_id.take().and_then(|id| HeaderValue::try_from(id).ok()) {
+            headers.insert(headers::UPSTREAM_REQUEST_ID, id);
+        }
         if let Some(auth) = &auth {
             auth.remove_secret_headers(&mut headers);
         }

@@ -153,10 +153,21 @@ impl<'a> AttemptHistory<'a> {
             .as_ref()
             .is_some_and(|last| last.progress.key.is_some() && last.verdict.health.is_key_specific());
         self.reached = error.reached_upstream || (self.reached && !key_was_rejected);
-        if error.status.is_some() || !error.upstream_message.is_empty() || error.usage.is_some() {
+        let request_id = Since(error.progress.request_id.clone());
+        if error.status.is_some()
+            || !error.upstream_message.is_empty()
+            || error.usage.is_some()
+            || request_id.is_some()
+        {
             let hop = u16::try_from(self.hops.len()).unwrap_or(u16::MAX);
             let (upstream_message, usage) = (error.upstream_message.to_string(), Since(error.usage));
-            self.notes.push(AttemptNote { hop, status: error.status, message: upstream_message, usage });
+            self.notes.push(AttemptNote {
+                hop,
+                status: error.status,
+                message: upstream_message,
+                usage,
+                request_id,
+            });
         }
         self.record_hop(&error.progress, error.status, error.verdict.code);
         self.last = Some(error);
@@ -217,12 +228,17 @@ impl<'a> AttemptHistory<'a> {
 impl Drop for AttemptHistory<'_> {
     /// A drop during an attempt or in the queue means that the client disconnected.
     fn drop(&mut self) {
+        let mut usage = None;
         if let Some(attempt_progress) = self.current.take() {
+            usage = attempt_progress.usage.as_deref().copied();
             self.reached |= attempt_progress.reached_upstream();
             self.record_hop(&attempt_progress, None, Code::CallerGone);
         }
         if let Some(progress) = self.progress.take() {
-            *progress = CallProgress::Known(cancelled_tail(self.reached, mem::take(&mut self.hops)));
+            *progress = CallProgress::Known(CallTail {
+                usage,
+                ..cancelled_tail(self.reached, mem::take(&mut self.hops))
+            });
         }
     }
 }

@@ -181,7 +181,11 @@ fn told(left: CallProgress) -> CallTail {
 async fn a_call_crosses_untouched_but_for_credentials() {
     let net = network::MemoryNetwork::new();
     let fake = FakeUpstream::start(&net, |_request| {
-        vec![with_status("200 OK", "set-cookie: a=b\r\nx-ms: 7\r\nconnection: keep-alive\r\n", ANSWER)]
+        vec![with_status(
+            "200 OK",
+            "set-cookie: a=b\r\nx-ms: 7\r\nopenai-processing-ms: 7\r\nconnection: keep-alive\r\n",
+            ANSWER,
+        )]
     })
     .await;
     let egress = egress(&net.host(), &[&fake]);
@@ -189,7 +193,10 @@ async fn a_call_crosses_untouched_but_for_credentials() {
     let reply = ask(&egress, false).await.unwrap();
 
     let names: Vec<_> = reply.headers.keys().map(|name| name.as_str().to_owned()).collect();
-    assert_eq!((reply.status, names), (200, vec!["content-type".to_owned(), "x-ms".to_owned()]));
+    assert_eq!(
+        (reply.status, names),
+        (200, vec!["content-type".to_owned(), "openai-processing-ms".to_owned()])
+    );
     let (body, tail) = read(reply).await;
     assert_eq!(body, ANSWER);
     let usage = tail.usage.unwrap();

@@ -56,6 +56,8 @@ pub struct CallRecord {
     pub provider: Option<Name>,
     /// The name of the provider key used.
     pub provider_key: Option<Name>,
+    /// The id that the upstream gave to the last attempt.
+    pub upstream_request_id: Option<String>,
     /// The scenario that the client named.
     pub scenario: Option<Name>,
     /// The hash of the end user that the client named.
@@ -396,6 +398,7 @@ mod tests {
             status: Some(500),
             message: "no".to_owned(),
             usage: base::Since(Some(Usage::default())),
+            request_id: base::Since(Some("their-77".to_owned())),
         };
         let hops = vec![AttemptRecord::new(&hop, Some(&note))];
         let record = serde_json::to_value(CallRecord { hops, ..record() }).unwrap();
@@ -435,6 +438,7 @@ mod tests {
             served_by: None,
             provider: None,
             provider_key: None,
+            upstream_request_id: None,
             scenario: None,
             user: None,
             idempotency_key: None,

@@ -80,7 +80,7 @@ impl CallHead {
 pub struct ReplyHead {
     /// HTTP status.
     pub status: u16,
-    /// Headers for the caller, hop-by-hop ones and cookies removed.
+    /// The headers that the caller may see.
     pub headers: Vec<(String, Vec<u8>)>,
     /// The name of the provider key that was used.
     pub provider_key: Option<Name>,
@@ -141,6 +141,8 @@ pub struct AttemptNote {
     pub message: String,
     /// The usage that the upstream reported despite the failure.
     pub usage: Since<2, Option<Usage>>,
+    /// The id that the upstream gave to the request.
+    pub request_id: Since<2, Option<String>>,
 }
 
 /// One attempt at an upstream, or at a node that reported nothing about its own attempts.

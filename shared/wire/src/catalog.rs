@@ -206,7 +206,7 @@ pub struct Replica {
 pub struct Timeouts {
     /// Until a connection is established.
     pub connect_ms: u32,
-    /// From sending the request until the first byte of the response body.
+    /// From sending the request until a stream's first content, or the start of a non-streaming body.
     pub first_byte_ms: u32,
     /// Between two chunks of the response.
     pub idle_ms: u32,
@@ -215,7 +215,8 @@ pub struct Timeouts {
 }
 
 impl Default for Timeouts {
-    /// 2 s, 60 s, 60 s and 10 min: a slow first token is common, a silent minute is not.
+    /// 2 s, 60 s, 60 s and 10 min. These values are stored for fields that are not set, so they never change. An edge
+    /// replaces the two of 60 s with longer ones for calls that generate output.
     fn default() -> Self {
         Self { connect_ms: 2_000, first_byte_ms: 60_000, idle_ms: 60_000, total_ms: 600_000 }
     }

@@ -3,6 +3,7 @@
 
 mod account;
 mod entry;
+mod preamble;
 mod reply;
 
 use std::collections::BTreeMap;
@@ -30,6 +31,7 @@ use crate::history::{HistoryRecorder, KeyDecision, KeyedRequest, ServedEnd};
 use crate::scenario::{ServerBehaviour, ServerSpec};
 use account::ProviderAccount;
 use entry::RequestLogEntry;
+use preamble::Preamble;
 use reply::{ChatReply, ParsedChatRequest};
 
 /// Requests that warm a cache.
@@ -180,7 +182,10 @@ impl ModelServer {
         }
         let reply = ChatReply::new(&self.0.spec.name, ask, tokens, mood.usage);
         let mut response = if reply.is_stream() {
-            streamed(host.clone(), reply, mood, entry)
+            match Preamble::draw(&does, &mut random) {
+                Some(preamble) => preamble.respond(host.clone(), reply, mood, entry),
+                None => streamed(host.clone(), reply, mood, entry),
+            }
         } else {
             whole(host, &reply, mood, entry).await?
         };

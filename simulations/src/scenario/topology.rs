@@ -170,6 +170,12 @@ pub struct ServerBehaviour {
     pub hang: Probability,
     /// It breaks the connection off after some tokens, or before the first.
     pub reset: Probability,
+    /// The delay from a stream's first chunk, which has only the role, to its first token; absent: there is no such
+    /// chunk.
+    pub preamble: Option<DurationRange>,
+    /// After a `preamble`, it sends an error event, breaks the connection off or falls silent. Half of these preambles
+    /// report the input tokens.
+    pub false_start: Probability,
     /// It tells no usage.
     pub no_usage: Probability,
     /// It tells a usage that is not true, but below any bound.
@@ -196,6 +202,8 @@ impl Default for ServerBehaviour {
             drip: Probability(0),
             hang: Probability(0),
             reset: Probability(0),
+            preamble: None,
+            false_start: Probability(0),
             no_usage: Probability(0),
             lying_usage: Probability(0),
             ends_after: None,

@@ -205,17 +205,22 @@ impl ResumableStream {
         Some(self.reader)
     }
 
-    /// Adds ids to the events of a chunk, buffers them and returns them. Comments pass unchanged.
+    /// Adds ids to the events of a chunk, buffers them and returns them. Comments get no id, and no blank line.
     fn buffer_events(&mut self, chunk: &Bytes) -> Bytes {
-        let mut out = Vec::new();
-        for event in sse::split_events(chunk) {
+        let (events, mut out) = (sse::split_events(chunk), Vec::new());
+        if events.is_empty() {
+            return chunk.clone();
+        }
+        for event in events {
             if sse::read_event(&event).data == SseData::Absent {
-                out.extend_from_slice(&event);
+                out.extend_from_slice(&sse::comment_after_id(&event));
                 continue;
             }
             let id = format!("id: {}/{}\n", self.name, self.count() + 1);
-            let (event, mut held) =
-                ([id.as_bytes(), event.trim_ascii_start()].concat(), self.memory.buffer());
+            // An id of the upstream would replace this one.
+            let lines = event.trim_ascii_start().split_inclusive(|byte| *byte == b'\n');
+            let lines = [id.as_bytes()].into_iter().chain(lines.filter(|line| !line.starts_with(b"id:")));
+            let (event, mut held) = (lines.collect::<Vec<_>>().concat(), self.memory.buffer());
             out.extend_from_slice(&event);
             let fits = held.push(event.into()).is_ok();
             self.bytes += held.len();

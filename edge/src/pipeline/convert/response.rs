@@ -5,6 +5,7 @@ use bytes::Bytes;
 use dialect::gemini::{self, EmbedMethod};
 use dialect::openai::responses::RESPONSE_ID_PREFIX;
 use dialect::openai::{BadResponseError, VectorEncoding, write_embeddings};
+use dialect::stops::StopSequences;
 use dialect::{
     ClientApi, ClientFormat, MAX_EVENT, ResponseDefaults, StreamTranslator, TranslationError, UpstreamApi,
 };
@@ -25,6 +26,9 @@ pub(crate) struct ResponseTranslator {
     encoding: VectorEncoding,
     batch: EmbedMethod,
     stamp: ResponseDefaults,
+    stops: StopSequences,
+    /// The number of dimensions that the client requested.
+    width: Option<u64>,
 }
 
 impl ResponseTranslator {
@@ -49,7 +53,21 @@ impl ResponseTranslator {
             model: call.model().to_owned(),
             echo: call.echo(),
         };
-        Self { target, operation: call.operation(), form, encoding, batch: call.batch(), stamp }
+        Self {
+            target,
+            operation: call.operation(),
+            form,
+            encoding,
+            batch: call.batch(),
+            stamp,
+            stops: StopSequences::default(),
+            width: call.requested_width(),
+        }
+    }
+
+    /// Ends the response's text at the first of `stops`.
+    pub(crate) fn with_stops(self, stops: StopSequences) -> Self {
+        Self { stops, ..self }
     }
 
     /// Translates a non-streaming response.
@@ -58,9 +76,21 @@ impl ResponseTranslator {
     /// [`BadResponseError`] if the body is not a valid response.
     pub(crate) fn translate_body(&self, body: &[u8]) -> Result<Bytes, BadResponseError> {
         let translated = match self.operation {
-            Operation::Chat => self.form.api.write_response(&self.target.read_response(body)?, &self.stamp),
+            Operation::Chat => {
+                let mut response = self.target.read_response(body)?;
+                self.stops.apply(&mut response);
+                self.form.api.write_response(&response, &self.stamp)
+            }
             _embeddings => {
                 let vectors = self.target.read_embeddings(body)?;
+                // The serving node cannot check a width that a mapping does not send.
+                if vectors
+                    .vectors
+                    .iter()
+                    .any(|vector| self.width.is_some_and(|width| width != vector.len() as u64))
+                {
+                    return Err(BadResponseError::Malformed);
+                }
                 match self.form.api {
                     ClientApi::Gemini => gemini::write_embeddings(&vectors, self.batch),
                     ClientApi::Openai | ClientApi::Anthropic | ClientApi::Responses => {
@@ -83,6 +113,6 @@ impl ResponseTranslator {
 
     /// A translator for a stream in progress.
     pub(crate) fn stream(&self) -> StreamTranslator {
-        StreamTranslator::new(self.target, self.form, &self.stamp, MAX_EVENT)
+        StreamTranslator::new(self.target, self.form, &self.stamp, MAX_EVENT).with_stops(&self.stops)
     }
 }

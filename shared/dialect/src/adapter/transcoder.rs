@@ -11,8 +11,8 @@ use crate::framing::characters::CharacterJoiner;
 use crate::framing::eventstream::EventStreamMessage;
 use crate::framing::sse::{EventAction, read_event};
 use crate::framing::{array, eventstream, lines, sse};
-use crate::openai::StreamReadError;
 use crate::openai::chat::{OpenaiResponseDefaults, OpenaiStreamWriter};
+use crate::openai::{BadResponseError, StreamReadError};
 use crate::{bedrock, cohere, mapped, ollama, progress};
 
 /// Converts one stream of an adapted API to chat completion chunks.
@@ -91,6 +91,25 @@ impl StreamTranscoder {
             audio: None,
             fault: None,
         })
+    }
+
+    /// Converts the whole stream of a server that streamed although it was not asked to.
+    ///
+    /// # Errors
+    /// [`BadResponseError`] if `body` is not a complete stream.
+    pub fn convert_whole(
+        adapter: &ApiAdapter,
+        body: &Bytes,
+        stamp: &OpenaiResponseDefaults<'_>,
+    ) -> Result<Bytes, BadResponseError> {
+        let mut transcoder =
+            Self::new(adapter, false, stamp, body.len()).ok_or(BadResponseError::Malformed)?;
+        let chunks = [transcoder.push(body), transcoder.close(true)].concat();
+        if transcoder.is_complete() && !transcoder.builder.is_empty() {
+            Ok(chunks.into())
+        } else {
+            Err(transcoder.fault.map_or(BadResponseError::Malformed, BadResponseError::from))
+        }
     }
 
     /// Switches to speech output: raw audio bytes instead of chunks.

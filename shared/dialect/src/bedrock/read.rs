@@ -75,7 +75,11 @@ fn stop(body: &Value) -> Result<StopReason, StreamReadError> {
         "end_turn" => Ok(StopReason::End),
         "tool_use" => Ok(StopReason::ToolCalls),
         "max_tokens" => Ok(StopReason::Length),
-        "stop_sequence" => Ok(StopReason::Sequence(None)),
+        "stop_sequence" => {
+            let sequence =
+                body.pointer("/additionalModelResponseFields/stop_sequence").and_then(Value::as_str);
+            Ok(StopReason::Sequence(sequence.map(str::to_owned)))
+        }
         "guardrail_intervened" | "content_filtered" => Ok(StopReason::ContentFilter),
         "model_context_window_exceeded" => Ok(StopReason::ContextWindow),
         // The upstream did the work and bills for it.

@@ -212,6 +212,19 @@ pub fn ends_event(bytes: &[u8]) -> bool {
     [&b"\n\n"[..], b"\r\n\r\n", b"\r\r", b"\n\r\n"].iter().any(|end| bytes.ends_with(end))
 }
 
+/// Whether one of these events has an `id` field.
+#[must_use]
+pub fn has_id(events: &[u8]) -> bool {
+    events.starts_with(b"id:") || memchr::memmem::find(events, b"\nid:").is_some()
+}
+
+/// Returns a comment without its blank line, and anything else unchanged. Once a stream has had an event with an id,
+/// OpenAI's Python client reads each blank line as an event, and fails on one without data.
+#[must_use]
+pub fn comment_after_id(event: &Bytes) -> Bytes {
+    if event.starts_with(b":") { [event.trim_ascii_end(), b"\n"].concat().into() } else { event.clone() }
+}
+
 /// Returns the payloads of complete events.
 #[must_use]
 pub fn payloads(events: &Bytes) -> Vec<Vec<u8>> {

@@ -61,7 +61,9 @@ impl GeminiStreamReader {
             return Err(StreamReadError::Error(upstream_error(data).unwrap_or_default()));
         }
         let chunk = chunk::read(payload).map_err(|_other_shape| StreamReadError::Malformed)?;
-        if !self.started {
+        // An event before the first candidate may lack the id and the model.
+        if !self.started && (!chunk.candidates.is_empty() || !(chunk.id.is_empty() || chunk.model.is_empty()))
+        {
             self.started = true;
             self.id.clone_from(&chunk.id);
             events.push(ChatEvent::Start { id: chunk.id, model: chunk.model, created: None });

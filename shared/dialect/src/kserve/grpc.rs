@@ -14,6 +14,9 @@ pub const SERVICE_PREFIX: &str = "/inference.GRPCInferenceService/";
 /// The media type of gRPC-framed messages.
 pub const FRAMED_MEDIA_TYPE: &str = "application/grpc";
 
+/// The HTTP status that stands for gRPC's `UNKNOWN` between nodes and in records. Proxies use it for an unknown error.
+pub const UNKNOWN_STATUS: u16 = 520;
+
 /// The media type of one unframed message.
 pub const UNFRAMED_MEDIA_TYPE: &str = "application/x-protobuf";
 

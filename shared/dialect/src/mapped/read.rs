@@ -152,6 +152,7 @@ fn finish(
     let Some(reason) = reason else { return Ok(()) };
     match mapping.finish.get(&reason) {
         Some(MappedFinish::Stop) if !has_text => return Err(StreamReadError::Malformed),
+        Some(MappedFinish::Stop) if reason == "stop_sequence" => builder.stop(StopReason::Sequence(None)),
         Some(MappedFinish::Stop) => builder.stop(StopReason::End),
         Some(MappedFinish::Length) => builder.stop(StopReason::Length),
         Some(MappedFinish::ContentFilter) => builder.stop(StopReason::ContentFilter),

@@ -1,8 +1,13 @@
-//! Header filtering. Request headers use an allowlist, because a denylist would miss some header that carries a key
-//! (case B112). Response headers all pass, except those about the upstream's connection or origin.
+//! Header filtering. Both directions use an allowlist, because a denylist would miss some header that carries a key
+//! (case B112) or names the operator's account.
 
-use http::HeaderName;
+use base::RequestId;
 use http::header::{CONNECTION, HeaderMap};
+use http::{HeaderName, HeaderValue};
+use wire::catalog::response::ResponseRules;
+
+/// The response header with the id that the upstream gave to the request.
+pub const UPSTREAM_REQUEST_ID: HeaderName = HeaderName::from_static("x-portolan-upstream-request-id");
 
 /// Client headers that are forwarded to upstreams. None carries a credential.
 const TO_UPSTREAM: [&str; 11] = [
@@ -22,36 +27,33 @@ const TO_UPSTREAM: [&str; 11] = [
 /// Prefix of the metadata headers of OpenAI's and Anthropic's SDKs: language, version, retry count.
 const SDK_METADATA_PREFIX: &str = "x-stainless-";
 
-/// Upstream headers that are never forwarded. They describe the upstream's connection, its origin or the body before
-/// processing.
-const NOT_TO_CALLER: [&str; 22] = [
-    "alt-svc",
-    "clear-site-data",
-    "connection",
-    "content-encoding",
-    "content-length",
-    "date",
-    "etag",
-    "keep-alive",
-    "location",
-    "nel",
-    "proxy-authenticate",
-    "proxy-connection",
-    "refresh",
-    "report-to",
-    "server",
-    "set-cookie",
-    "strict-transport-security",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-    "www-authenticate",
+/// Upstream headers that reach the client: those that describe the body, and those that clients read.
+const TO_CALLER: [&str; 11] = [
+    "cache-control",
+    "content-disposition",
+    "content-language",
+    "content-type",
+    "deprecation",
+    dialect::kserve::rest::JSON_LENGTH_HEADER,
+    "openai-model",
+    "openai-processing-ms",
+    "openai-version",
+    "sunset",
+    "x-reasoning-included",
 ];
 
-/// Prefixes of CORS, transport and provider rate limit headers, and of the headers that only the gateway may set.
-const STRIPPED_PREFIXES: [&str; 6] =
-    ["access-control-", "grpc-", "sec-websocket-", "x-portolan-", "x-ratelimit-", "anthropic-ratelimit-"];
+/// Headers in which upstreams return their id of a request, by preference.
+const REQUEST_IDS: [&str; 6] = [
+    "request-id",
+    "x-request-id",
+    "x-amzn-requestid",
+    "apim-request-id",
+    "mistral-correlation-id",
+    "x-ds-trace-id",
+];
+
+/// Maximum length in bytes of an upstream's request id.
+const MAX_REQUEST_ID: usize = 128;
 
 /// Whether the client header `name` (lower case) is forwarded to upstreams.
 #[must_use]
@@ -66,26 +68,33 @@ pub fn for_upstream(headers: &HeaderMap) -> Vec<(String, Vec<u8>)> {
     passing.map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec())).collect()
 }
 
-/// Removes the response headers that the client must not see.
-pub(crate) fn for_caller(headers: &mut HeaderMap) {
-    let nominated: Vec<HeaderName> = headers
-        .get_all(CONNECTION)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(','))
-        .filter_map(|name| name.trim().parse().ok())
-        .collect();
-    for name in &nominated {
-        headers.remove(name);
+/// Sends the gateway's request id in the header that OpenAI logs, and in `x-request-id` unless the client set that.
+pub(crate) fn add_request_id(request: RequestId, headers: &mut HeaderMap) {
+    // Probes have no id.
+    if request != RequestId::default()
+        && let Ok(id) = HeaderValue::try_from(request.to_string())
+    {
+        headers.entry("x-request-id").or_insert_with(|| id.clone());
+        headers.insert("x-client-request-id", id);
     }
-    let is_stripped = |name: &&HeaderName| {
-        let name = name.as_str();
-        NOT_TO_CALLER.contains(&name) || STRIPPED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Returns the upstream's own id of the request, which is not an echo of `ours`.
+pub(crate) fn request_id(headers: &HeaderMap, ours: RequestId) -> Option<&str> {
+    let mut ids = REQUEST_IDS.iter().filter_map(|name| headers.get(*name)?.to_str().ok());
+    ids.find(|id| (1..=MAX_REQUEST_ID).contains(&id.len()) && id.parse().ok() != Some(ours))
+}
+
+/// Returns the response headers that the client may see.
+pub(crate) fn for_caller(headers: &HeaderMap, rules: &ResponseRules) -> HeaderMap {
+    let is_hop_by_hop = |name: &str| {
+        let lists = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
+        lists.flat_map(|list| list.split(',')).any(|listed| listed.trim().eq_ignore_ascii_case(name))
     };
-    let stripped: Vec<HeaderName> = headers.keys().filter(is_stripped).cloned().collect();
-    for name in &stripped {
-        headers.remove(name);
-    }
+    let passes =
+        |name: &str| (TO_CALLER.contains(&name) || rules.allows_header(name)) && !is_hop_by_hop(name);
+    let passing = headers.iter().filter(|(name, _value)| passes(name.as_str()));
+    passing.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
 #[cfg(test)]
@@ -116,8 +125,8 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_to_the_upstreams_connection_stays_there() {
-        let mut answer = map(&[
+    fn response_headers_pass_by_a_list_that_operators_extend() {
+        let answer = map(&[
             ("connection", "keep-alive, X-Hop"),
             ("keep-alive", "timeout=5"),
             ("x-hop", "1"),
@@ -127,10 +136,26 @@ mod tests {
             ("x-ratelimit-remaining-tokens", "149984"),
             ("anthropic-ratelimit-requests-reset", "2026-01-01T00:00:00Z"),
             ("openai-processing-ms", "7"),
-            ("x-unknown", "kept"),
+            ("x-internal-host", "gpu-7"),
+            ("anthropic-organization-id", "org"),
         ]);
-        for_caller(&mut answer);
-        let names: Vec<_> = answer.keys().map(HeaderName::as_str).collect();
-        assert_eq!(names, ["openai-processing-ms", "x-unknown"]);
+        let passing = |allowed: &[&str]| {
+            let headers = allowed.iter().map(|name| (*name).to_owned()).collect();
+            let passed = for_caller(&answer, &ResponseRules { headers, ..ResponseRules::default() });
+            passed.keys().map(HeaderName::as_str).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(passing(&[]), "openai-processing-ms");
+        assert_eq!(passing(&["x-internal", "anthropic-*"]), "openai-processing-ms anthropic-organization-id");
+        assert_eq!(passing(&["*"]), "openai-processing-ms x-internal-host anthropic-organization-id");
+    }
+
+    #[test]
+    fn an_echo_of_the_gateways_request_id_is_not_the_upstreams() {
+        let ours = RequestId(7);
+        let mut headers = HeaderMap::new();
+        add_request_id(ours, &mut headers);
+        assert_eq!(request_id(&headers, ours), None);
+        headers.extend(map(&[("apim-request-id", "their-77")]));
+        assert_eq!(request_id(&headers, ours), Some("their-77"));
     }
 }

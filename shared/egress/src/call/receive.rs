@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use base::{Blame, Code, Usage};
 use bytes::Bytes;
+use dialect::framing::characters::CharacterJoiner;
 use dialect::framing::msgpack;
 use dialect::kserve::{InferDirection, grpc, rest};
 use dialect::openai::chat::OpenaiResponseDefaults;
 use dialect::openai::{BadResponseError, results};
-use dialect::{ApiAdapter, ClientApi, StreamTranscoder, UpstreamApi, UpstreamStreamMeter};
+use dialect::{ApiAdapter, ClientApi, StreamTranscoder, UpstreamApi, UpstreamStreamMeter, vectors};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
 use http::response::Parts;
 use upstream::{HealthSignal, UpstreamFault, retry_after};
@@ -116,8 +117,13 @@ impl UpstreamAttempt<'_> {
             UpstreamStreamMeter::typed(source.permit.instance().spec.tokens_per_s)
         };
         let mut events = Box::new(UpstreamEvents::new(source, transcoder, meter, max));
-        let started = poll_fn(|cx| events.poll_started(cx)).await;
-        progress.first_byte = events.first_byte();
+        let started = poll_fn(|cx| {
+            let started = events.poll_started(cx);
+            progress.first_byte = events.first_byte();
+            progress.usage = events.usage().filter(|_| started.is_pending()).map(Box::new);
+            started
+        })
+        .await;
         match started {
             Ok(()) => Ok(ResponseContent::Events(events)),
             Err(verdict) => {
@@ -165,6 +171,7 @@ impl UpstreamAttempt<'_> {
             };
             body.and_then(|body| self.check_body(&instance.spec, headers, body))
                 .map_err(|failure| failure.with_usage(self.usage_of_failure(adapter, &raw)))
+                .and_then(|(body, usage)| Ok((self.check_vectors(body, usage)?, usage)))
         });
         let (body, usage) = checked.inspect_err(|failure| {
             source.permit.set_health(failure.verdict.health);
@@ -183,7 +190,12 @@ impl UpstreamAttempt<'_> {
         let body = decode_msgpack(upstream, body);
         let converted = match upstream.adapter_for(self.call) {
             Some(adapter) => self
-                .with_stamp(upstream, |stamp| adapter.to_openai_response(operation, &body, stamp))
+                .with_stamp(upstream, |stamp| match adapter.to_openai_response(operation, &body, stamp) {
+                    Err(BadResponseError::Malformed) if operation == Operation::Chat => {
+                        StreamTranscoder::convert_whole(adapter, &body, stamp)
+                    }
+                    converted => converted,
+                })
                 .map_err(|bad| self.bad_response_error(upstream, bad, &body))?,
             None => body.clone(),
         };
@@ -208,6 +220,10 @@ impl UpstreamAttempt<'_> {
     ) -> Result<(Bytes, Option<Usage>), ExchangeError> {
         let (target, operation, with_usage) = (self.target(), self.call.operation, !self.call.hide_usage);
         if operation == Operation::Chat && target.is_stream(&body) {
+            let joined = CharacterJoiner::default().join(&body);
+            body = joined
+                .map_err(|_broken| ExchangeError::from_fault(UpstreamFault::Malformed))?
+                .map_or(body, Bytes::from);
             body = target
                 .stream_to_response(&body)
                 .map_err(|bad| self.bad_response_error(upstream, bad, &body))?;
@@ -234,6 +250,18 @@ impl UpstreamAttempt<'_> {
             other => results::response_to_stream(other, &body, with_usage),
         };
         Ok((converted, usage))
+    }
+
+    /// Checks the width of an embeddings response's vectors, and sorts them. A server that ignores `dimensions` is
+    /// healthy for other requests.
+    fn check_vectors(&self, body: Bytes, usage: Option<Usage>) -> Result<Bytes, ExchangeError> {
+        if self.call.operation != Operation::Embeddings {
+            return Ok(body);
+        }
+        let requested = self.body.as_bytes().and_then(|request| vectors::requested_width(request));
+        vectors::check_vectors(&body, requested).map_err(|wrong| {
+            ExchangeError::without_health_signal(Code::UpstreamInvalid, wrong.to_string()).with_usage(usage)
+        })
     }
 
     const fn target(&self) -> UpstreamApi {

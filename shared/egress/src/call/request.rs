@@ -41,6 +41,7 @@ pub(crate) fn build(
         headers.insert(HOST, upstream.origin.host_header().clone());
     }
     copy_client_headers(call, headers);
+    headers::add_request_id(call.request, headers);
     headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
     // Responses are parsed in transit. A compressed response is rejected.
     headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));

@@ -120,3 +120,33 @@ async fn half_a_character_waits_for_its_other_half_or_fails_the_stream() {
     let (body, tail, _ms) = serve(Dialect::Ollama, [&halves[..1], &end].concat()).await;
     assert_eq!((body.unwrap().contains("\"stop\""), tail.code), (false, Some(Code::UpstreamInvalid)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_leaves_during_the_preamble_is_settled_by_its_usage() {
+    let net = network::MemoryNetwork::new();
+    let fake =
+        FakeUpstream::start(&net, |_request| vec![sent(STREAM), chunk(MESSAGE_START), Step::Hang]).await;
+    let (host, dialect, mut progress) = (net.host(), Dialect::Anthropic, CallProgress::Unknown);
+    let egress = Egress::new(&host, options());
+    egress.install(vec![Upstream { dialect, ..upstream("a", &fake) }]);
+    let serving =
+        egress.serve(CallHead { dialect, ..call(true) }, Bytes::from(BODY).into(), Some(&mut progress));
+    host.timeout(Duration::from_secs(1), Box::pin(serving)).await.unwrap_err();
+    let tail = told(progress);
+    assert_eq!((tail.reached_upstream, tail.usage.unwrap().input.0), (true, 25));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_providers_attempt_with_usage_goes_back_to_the_edge_before_another_key_is_tried() {
+    let limited = "event: error\ndata: {\"type\":\"error\",\"error\":{\"type\":\"rate_limit_error\",\"message\":\"no\"}}\n\n";
+    let net = network::MemoryNetwork::new();
+    let fake =
+        FakeUpstream::start(&net, |_request| vec![sent(STREAM), chunk(MESSAGE_START), chunk(limited)]).await;
+    let (at, dialect, keys) = (ServeAt::Provider, Dialect::Anthropic, vec![key("one", 1), key("two", 1)]);
+    let egress = Egress::new(&net.host(), options());
+    egress.install(vec![Upstream { at, dialect, keys, ..upstream("a", &fake) }]);
+    let head = CallHead { serve_at: at, dialect, ..call(true) };
+    let failed = egress.serve(head, Bytes::from(BODY).into(), None).await.unwrap_err();
+    assert_eq!((failed.failure.code, failed.tail.usage.unwrap().input.0), (Code::UpstreamRateLimited, 25));
+    assert_eq!(fake.requests().len(), 1);
+}

@@ -38,6 +38,8 @@ enum GrpcError {
     Transport(UpstreamFault),
     /// The gRPC status of the call.
     Status(Status),
+    /// The call ended without a gRPC status. This is its HTTP status.
+    NoStatus(StatusCode),
     /// An error message inside a streamed response. It has no status code.
     InStream(String),
 }
@@ -74,9 +76,6 @@ pub(crate) async fn read_response(
     limit: usize,
 ) -> Result<Response<RawBody>, UpstreamFault> {
     let (head, incoming) = response.into_parts();
-    if !head.status.is_success() {
-        return Ok(Response::from_parts(head, RawBody::from_bytes(Bytes::new())));
-    }
     let (splitter, schema) = (PrefixedSplitter::new(LengthPrefix::Grpc, limit), Arc::clone(&upstream.schema));
     let responses = GrpcResponses {
         incoming,
@@ -87,6 +86,7 @@ pub(crate) async fn read_response(
     };
     let begun = match Status::from_header_map(&head.headers) {
         Some(trailers_only) => Err(GrpcError::Status(trailers_only)),
+        None if head.status != StatusCode::OK => Err(GrpcError::NoStatus(head.status)),
         None if streams => responses.read_streaming().await,
         None => responses.read_unary().await,
     };
@@ -100,6 +100,9 @@ pub(crate) async fn read_response(
         Ok(feed) => (StatusCode::OK, feed),
         Err(GrpcError::Transport(fault)) => return Err(fault),
         Err(GrpcError::Status(status)) => (http_status(status.code()), error(status.message())),
+        Err(GrpcError::NoStatus(http)) => {
+            (without_grpc_status(http), error(&format!("HTTP {} without grpc-status", http.as_u16())))
+        }
         Err(GrpcError::InStream(text)) => (StatusCode::BAD_REQUEST, error(&text)),
     };
     let mut response = Response::from_parts(head, feed);
@@ -138,7 +141,7 @@ impl GrpcResponses {
             match responses.next().await {
                 Ok(piece) => Ok(Some((piece, responses))),
                 Err(GrpcError::Transport(fault)) => Err(fault),
-                Err(GrpcError::Status(_)) => Err(UpstreamFault::Cut),
+                Err(GrpcError::Status(_) | GrpcError::NoStatus(_)) => Err(UpstreamFault::Cut),
                 Err(GrpcError::InStream(_)) => Err(UpstreamFault::Aborted),
             }
         });
@@ -171,8 +174,8 @@ impl GrpcResponses {
                 .incoming
                 .frame()
                 .await
-                .and_then(Result::ok)
-                .ok_or(GrpcError::Transport(UpstreamFault::Cut))?;
+                .ok_or(GrpcError::NoStatus(StatusCode::OK))?
+                .map_err(|_broken| GrpcError::Transport(UpstreamFault::Cut))?;
             match frame.trailers_ref().and_then(Status::from_header_map) {
                 Some(status) if status.code() == Code::Ok && self.splitter.is_empty() => return Ok(None),
                 Some(status) => return Err(GrpcError::Status(status)),
@@ -186,9 +189,21 @@ fn malformed<T>(_why: T) -> GrpcError {
     GrpcError::Transport(UpstreamFault::Malformed)
 }
 
+/// Follows gRPC's `doc/http-grpc-status-mapping.md`. Such a response comes from a proxy or a server that does not speak
+/// gRPC, so none blames the client.
+fn without_grpc_status(http: StatusCode) -> StatusCode {
+    match http.as_u16() {
+        400 => http_status(Code::Internal),
+        401 | 403 => http,
+        404 => StatusCode::NOT_IMPLEMENTED,
+        429 | 502..=504 => http_status(Code::Unavailable),
+        _other => http_status(Code::Unknown),
+    }
+}
+
 /// Follows `google/rpc/code.proto`, except that codes which a server may return for its own state never blame the
 /// client.
-const fn http_status(code: Code) -> StatusCode {
+fn http_status(code: Code) -> StatusCode {
     match code {
         Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => StatusCode::BAD_REQUEST,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
@@ -197,6 +212,9 @@ const fn http_status(code: Code) -> StatusCode {
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Code::Unknown => {
+            StatusCode::from_u16(grpc::UNKNOWN_STATUS).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+        }
         _of_the_server => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }

@@ -28,6 +28,9 @@ pub struct AttemptRecord {
     /// The usage that the upstream reported for a failed attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<Usage>,
+    /// The id that the upstream gave to a failed attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<String>,
     /// Time until a connection was available.
     pub connected_us: u32,
     /// Time until the first body byte. Absent if none arrived.
@@ -49,6 +52,7 @@ impl AttemptRecord {
             code: hop.result.err(),
             message: message.map(str::to_owned),
             usage: note.and_then(|note| note.usage.0),
+            request_id: note.and_then(|note| note.request_id.0.clone()),
             connected_us: hop.connected_us,
             first_byte_us: hop.first_byte_us,
             total_us: hop.total_us,

@@ -102,6 +102,16 @@ impl ChatReply {
         answer
     }
 
+    pub(super) const fn input(&self) -> u64 {
+        self.ask.input
+    }
+
+    /// An event with only the role, and with `usage` if that is set.
+    pub(super) fn role(&self, usage: Option<(u64, u64)>) -> String {
+        let delta = json!({"role": "assistant", "content": ""});
+        self.chunk(&json!([{"index": 0, "delta": delta, "finish_reason": null}]), usage)
+    }
+
     /// The event of the token at `at`.
     pub(super) fn event(&self, at: u64) -> String {
         let delta = if at == 0 {

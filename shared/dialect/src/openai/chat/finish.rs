@@ -1,12 +1,22 @@
 //! Maps the finish reasons of chat completions.
 
-use crate::canon::StopReason;
+use serde_json::Value;
+
+use crate::canon::{ObjectReader, StopReason};
+
+/// The native finish reason of a choice that a stop sequence ended.
+const STOP_SEQUENCE: &str = "stop_sequence";
+
+/// The field in which vLLM names the stop sequence that matched. The gateway writes it too.
+pub(super) const MATCHED_SEQUENCE: &str = "stop_reason";
 
 /// Parses a finish reason. `called` says whether a tool was called, since servers report `stop` for a forced tool call.
-pub(super) fn read(reason: &str, called: bool) -> StopReason {
+pub(super) fn read(reason: &str, called: bool, choice: &mut ObjectReader) -> StopReason {
     match reason {
         "stop" | "eos" | "eos_token" if called => StopReason::ToolCalls,
-        "stop" | "eos" | "eos_token" => StopReason::End,
+        "stop" => matched_sequence(choice).unwrap_or(StopReason::End),
+        "eos" | "eos_token" => StopReason::End,
+        STOP_SEQUENCE => matched_sequence(choice).unwrap_or(StopReason::Sequence(None)),
         "length" | "max_tokens" => StopReason::Length,
         "tool_calls" | "function_call" => StopReason::ToolCalls,
         "content_filter" => StopReason::ContentFilter,
@@ -14,10 +24,21 @@ pub(super) fn read(reason: &str, called: bool) -> StopReason {
     }
 }
 
+/// The API has no finish reason for a stop sequence, so servers add fields of their own. A number in them is a token.
+fn matched_sequence(choice: &mut ObjectReader) -> Option<StopReason> {
+    let is_reported = choice.take("native_finish_reason").is_some_and(|native| native == STOP_SEQUENCE);
+    let sequence = [MATCHED_SEQUENCE, "matched_stop"].into_iter().find_map(|name| match choice.take(name) {
+        Some(Value::String(sequence)) if !sequence.is_empty() => Some(sequence),
+        Some(_) | None => None,
+    });
+    (is_reported || sequence.is_some()).then_some(StopReason::Sequence(sequence))
+}
+
 /// Returns this API's name for the reason, plus the upstream's own name if this API has no equivalent.
 pub(super) fn write(stop: &StopReason) -> (&'static str, Option<&str>) {
     match stop {
-        StopReason::End | StopReason::Sequence(_) => ("stop", None),
+        StopReason::End => ("stop", None),
+        StopReason::Sequence(_) => ("stop", Some(STOP_SEQUENCE)),
         StopReason::Length => ("length", None),
         StopReason::ContextWindow => ("length", Some("model_context_window_exceeded")),
         StopReason::ToolCalls => ("tool_calls", None),

@@ -60,7 +60,7 @@ fn choice(item: &mut ObjectReader) -> Result<ChatChoice, ConversionError> {
     };
     let called = parts.iter().any(|part| matches!(part, ContentPart::ToolCall(_)));
     let reason = item.string("finish_reason")?.filter(|reason| !reason.is_empty());
-    let stop = reason.map(|reason| finish::read(&reason, called));
+    let stop = reason.map(|reason| finish::read(&reason, called, item));
     Ok(ChatChoice { parts, stop, logprobs: item.take("logprobs") })
 }
 
@@ -197,6 +197,9 @@ pub(super) fn add_finish(choice: &mut Map<String, Value>, stop: Option<&StopReas
     choice.insert("finish_reason".to_owned(), reason.into());
     if let Some(native) = native.flatten() {
         choice.insert("native_finish_reason".to_owned(), native.into());
+    }
+    if let Some(StopReason::Sequence(Some(sequence))) = stop {
+        choice.insert(finish::MATCHED_SEQUENCE.to_owned(), sequence.as_str().into());
     }
 }
 

@@ -52,9 +52,9 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         ApiFeature::Audio | ApiFeature::Video | ApiFeature::Answers | ApiFeature::Logprobs => {
             Refused("is not supported by this model's API; remove it or use a model that supports it")
         }
+        ApiFeature::Stops => Dropped("enforced by the gateway"),
         ApiFeature::SpeakerName
         | ApiFeature::CacheMark
-        | ApiFeature::Stops
         | ApiFeature::TopK
         | ApiFeature::MinP
         | ApiFeature::Seed

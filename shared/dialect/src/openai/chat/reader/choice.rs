@@ -74,7 +74,8 @@ impl OpenaiChoiceState {
         match item.string("finish_reason")? {
             Some(reason) if !reason.is_empty() && !self.ended => {
                 self.end(choice, events)?;
-                events.push(ChatEvent::Stop { choice, stop: finish::read(&reason, self.call_count > 0) });
+                events
+                    .push(ChatEvent::Stop { choice, stop: finish::read(&reason, self.call_count > 0, item) });
             }
             Some(_) | None => {}
         }

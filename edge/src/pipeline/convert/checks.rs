@@ -1,0 +1,55 @@
+//! The parts of a request that the gateway enforces on a translated response: stop sequences and the width of vectors.
+
+use dialect::canon::{ApiFeature, ConversionError, LossReport};
+use dialect::stops::StopSequences;
+use serde::Deserialize;
+use wire::catalog::Operation;
+
+use super::ParsedCall;
+
+/// The `stop` of a chat request in OpenAI's form.
+#[derive(Deserialize)]
+struct Request {
+    stop: Stop,
+}
+
+/// One stop sequence or several.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Stop {
+    One(String),
+    Many(Vec<String>),
+}
+
+impl ParsedCall {
+    /// The stop sequences to enforce. `losses` shows whether the target gets them. If it does, enforcing them changes
+    /// nothing, but costs little in a response that `is_translated` anyway.
+    ///
+    /// # Errors
+    /// [`ConversionError`] if neither the target nor the gateway can enforce them.
+    pub(super) fn stops_to_enforce(
+        &self,
+        losses: &LossReport,
+        is_translated: bool,
+    ) -> Result<StopSequences, ConversionError> {
+        let field = self.form.api.losses().field_path(ApiFeature::Stops);
+        let is_lost = losses.listed().iter().any(|loss| loss.path == field);
+        let may_have_stops = self.operation == Operation::Chat
+            && (is_lost || is_translated)
+            && memchr::memmem::find(&self.body, b"\"stop\"").is_some();
+        let sequences = match may_have_stops.then(|| serde_json::from_slice(&self.body)) {
+            Some(Ok(Request { stop: Stop::One(one) })) => vec![one],
+            Some(Ok(Request { stop: Stop::Many(all) })) => all,
+            Some(Err(_)) | None => Vec::new(),
+        };
+        match StopSequences::new(sequences) {
+            Err(limit) if is_lost => Err(ConversionError::new(field, limit.to_string())),
+            within => Ok(within.unwrap_or_default()),
+        }
+    }
+
+    /// The number of dimensions that an embeddings call asks for.
+    pub(super) fn requested_width(&self) -> Option<u64> {
+        (self.operation == Operation::Embeddings).then(|| dialect::vectors::requested_width(&self.body))?
+    }
+}
