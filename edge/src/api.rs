@@ -9,6 +9,7 @@ mod grpc;
 pub(crate) mod info;
 mod kserve;
 mod realtime;
+mod responses;
 pub(crate) mod router;
 pub(crate) mod stored;
 
@@ -52,6 +53,7 @@ impl EndpointRequest {
             Endpoint::Grpc => grpc::handle(self, body).await,
             Endpoint::Files => files::files(&self, body).await,
             Endpoint::Batches => files::batches(&self, body).await,
+            Endpoint::StoredResponses => responses::handle(&self).await,
             Endpoint::Resume => stored::resume(&self).await,
         }
     }

@@ -42,6 +42,8 @@ pub struct Config {
     pub cors: CorsOrigins,
     /// Uploads, stored files and batches.
     pub files: FilesConfig,
+    /// Stored responses of the Responses API.
+    pub responses: ResponsesConfig,
     /// Call records.
     pub record: RecordConfig,
     /// Trace export; `None` disables it.
@@ -175,6 +177,37 @@ impl Default for FilesConfig {
             stored_bytes: 8 << 30,
             tenant_bytes: 2 << 30,
             batch_hours: None,
+        }
+    }
+}
+
+/// Limits on stored responses, which hold prompts and completions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResponsesConfig {
+    /// Whether this edge stores responses.
+    pub store: bool,
+    /// Whether they are also written to the data directory, so that they survive a restart.
+    pub persist: bool,
+    /// Total bytes of stored responses.
+    pub stored_bytes: usize,
+    /// Bytes of stored responses per tenant.
+    pub tenant_bytes: usize,
+    /// Most responses that one request may continue.
+    pub chain_length: u32,
+    /// Time after its last use at which a response expires.
+    pub retention: Duration,
+}
+
+impl Default for ResponsesConfig {
+    fn default() -> Self {
+        Self {
+            store: true,
+            persist: true,
+            stored_bytes: 512 << 20,
+            tenant_bytes: 128 << 20,
+            chain_length: 2_048,
+            // As at OpenAI.
+            retention: Duration::from_secs(30 * 86_400),
         }
     }
 }

@@ -12,7 +12,8 @@ use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use percent_encoding::percent_decode_str;
 use ring::digest;
-use wire::catalog::{Residency, UNKNOWN_COUNTRY};
+use wire::catalog::storage::TenantStorage;
+use wire::catalog::{Model, Residency, UNKNOWN_COUNTRY};
 
 use crate::ingress::ClientLocation;
 use crate::snapshot::{ConfigSnapshot, Principal, SnapshotStore};
@@ -62,6 +63,8 @@ pub(crate) struct Caller {
     principal: Arc<Principal>,
     snapshot: Arc<ConfigSnapshot>,
     residency: Residency,
+    /// Provider ids in the call that only a grant allows.
+    granted_ids: Vec<String>,
 }
 
 impl Caller {
@@ -84,6 +87,26 @@ impl Caller {
         };
         let residency = if base::mutant!(ResidencyForgotten) { Residency::default() } else { residency };
         if residency.allows(home) { Ok(Self { residency, ..self }) } else { Err(AuthError::ResidencyDenied) }
+    }
+
+    /// Narrows the call to the `residency` of the stored items that it uses, and to the models at which its
+    /// `granted_ids` are granted.
+    pub(crate) fn restrict(&mut self, residency: &Residency, granted_ids: Vec<String>) {
+        (self.residency, self.granted_ids) = (self.residency.intersect(residency), granted_ids);
+    }
+
+    /// Whether the call's provider ids may be sent to `model`.
+    pub(crate) fn may_send_ids(&self, model: &Model) -> bool {
+        self.granted_ids.iter().all(|id| self.storage().is_some_and(|storage| storage.is_granted(id, model)))
+    }
+
+    /// The tenant's settings for stored responses and provider ids.
+    pub(crate) fn storage(&self) -> Option<&TenantStorage> {
+        self.snapshot.catalog().tenants.get(&self.principal.tenant).map(|tenant| &*tenant.storage.0)
+    }
+
+    pub(crate) fn has_other_tenants(&self) -> bool {
+        self.snapshot.catalog().tenants.len() > 1
     }
 
     pub(crate) const fn principal(&self) -> &Arc<Principal> {
@@ -116,9 +139,12 @@ pub(crate) fn identify(
         Some(principal) if !principal.steering.residency.allows(snapshots.home()) => {
             Err(AuthError::ResidencyDenied)
         }
-        Some(principal) => {
-            Ok(Caller { residency: principal.steering.residency.clone(), principal, snapshot })
-        }
+        Some(principal) => Ok(Caller {
+            residency: principal.steering.residency.clone(),
+            principal,
+            snapshot,
+            granted_ids: Vec::new(),
+        }),
     }
 }
 

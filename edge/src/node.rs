@@ -40,6 +40,7 @@ use crate::pipeline::observe::refusals::RefusalLog;
 use crate::pipeline::routing::detours;
 use crate::pipeline::services::{Edge, WaitGroup};
 use crate::pipeline::settle::scenarios::ScenarioLimiter;
+use crate::pipeline::store::ResponseStore;
 use crate::pipeline::upload::Uploads;
 use crate::regions::reachability::LinkView;
 use crate::regions::{self, LocalEdge};
@@ -219,6 +220,7 @@ impl BoundEdge {
         let (view, calls) = (LinkView::default(), WaitGroup::new());
         let remote = IdempotencyClient::new(&host, &links, &snapshots, &budgets);
         let steering = metrics.steering.clone();
+        let responses = ResponseStore::start(&host, &config, &snapshots, &metrics, background.clone());
         let edge = Arc::new(Edge {
             host: host.clone(),
             node: identity.node.clone(),
@@ -237,6 +239,7 @@ impl BoundEdge {
             recorder,
             refusals: RefusalLog::default(),
             idempotency: IdempotencyStore::start(&host, remote, background.clone()),
+            responses,
             stale_cache: ResponseCache::default(),
             uploads: Uploads::new(&host, &config),
             scenarios: ScenarioLimiter::default(),
@@ -476,6 +479,7 @@ impl RunningEdge {
             tracing::warn!(calls = remaining, "drain timeout exceeded; aborting the remaining calls");
         }
         self.edge.idempotency.flush().await;
+        self.edge.responses.flush().await;
     }
 
     /// Simulates a crash, except that the mesh endpoint is closed.

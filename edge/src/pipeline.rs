@@ -6,6 +6,7 @@
 //! | [`arrival`] | Applies the node's own limits and parses the request headers. |
 //! | [`crate::identity`] | Authenticates the API key, before the body is read. |
 //! | [`upload`] | Reads the body within its size and time limits. |
+//! | [`references`] | Expands references to responses in the [`store`], checks provider ids, and later stores the response. |
 //! | [`convert`] | Parses the body in the client's dialect, and later writes it in the target's. |
 //! | [`idempotency`] | Claims the `Idempotency-Key`, or replays the first response from [`cache`]. |
 //! | [`routing`] | Resolves the model name to targets and bounds the cost of each. |
@@ -31,10 +32,12 @@ mod fallback;
 pub(crate) mod idempotency;
 pub(crate) mod observe;
 pub(crate) mod realtime;
+pub(crate) mod references;
 pub(crate) mod respond;
 pub(crate) mod routing;
 pub(crate) mod services;
 pub(crate) mod settle;
+pub(crate) mod store;
 pub(crate) mod upload;
 pub(crate) mod websocket;
 
@@ -76,7 +79,7 @@ pub(crate) async fn call(
 ) -> Result<Response<ResponseBody>, Rejection> {
     let host = &edge.host;
     // Identity comes before the body is read, so that an unauthenticated client cannot upload much.
-    let caller = match edge.authenticate(arrival.key, &arrival.connection) {
+    let mut caller = match edge.authenticate(arrival.key, &arrival.connection) {
         Ok(caller) => caller,
         Err(unknown) => {
             return Err(refusals::record_rejection(
@@ -90,14 +93,22 @@ pub(crate) async fn call(
     };
     let identified = Some(host.now());
     let details = RequestDetails { identified, ..RequestDetails::default() };
-    let mut guard = AdmissionGuard { edge, arrival: &mut arrival, caller: &caller, details, decided: false };
+    let mut guard =
+        AdmissionGuard { edge, arrival: &mut arrival, caller: &mut caller, details, decided: false };
     let admitted = guard.admit(body).await;
     guard.decided = true;
     let details = std::mem::take(&mut guard.details);
     drop(guard);
     let (claim, slot) = (arrival.claim.clone(), arrival.stale_slot.clone());
+    let recorder = arrival.recorder.clone();
     let mut result = match admitted {
-        Ok(Continue(admitted)) => execute(edge, arrival, caller, identified, admitted).await,
+        Ok(Continue(admitted)) => {
+            let result = execute(edge, arrival, caller, identified, admitted).await;
+            match recorder {
+                Some(recorder) => result.map(|response| recorder.tee(response)),
+                None => result,
+            }
+        }
         Ok(Break(replayed)) => {
             observe::replayed(edge, &arrival, &caller, &details, &replayed);
             edge.metrics.edge().idempotency("replayed");
@@ -129,7 +140,7 @@ struct AdmittedCall {
 struct AdmissionGuard<'a> {
     edge: &'a Arc<Edge>,
     arrival: &'a mut Arrival,
-    caller: &'a identity::Caller,
+    caller: &'a mut identity::Caller,
     details: RequestDetails,
     decided: bool,
 }
@@ -142,7 +153,7 @@ impl AdmissionGuard<'_> {
         let Self { edge, arrival, caller, details, .. } = self;
         let host = &edge.host;
         arrival.share = arrival.connection.count_call(caller)?;
-        let mut call = {
+        let (mut call, references) = {
             let reading = pin!(body::read_call(edge, arrival, caller, body, details));
             shares::read_under_limits(edge, caller, arrival.target.form.api, reading).await?
         };
@@ -157,6 +168,7 @@ impl AdmissionGuard<'_> {
                 ClaimOutcome::Repeat(replayed) => return Ok(Break(replayed)),
             }
         }
+        arrival.recorder = references.authorize(edge, caller, &call).await?;
         // Tokens are counted where the model's tokenizer is known, and estimated elsewhere.
         if let Some(offer) = caller.snapshot().offer(call.model()).cloned() {
             call.count_tokens(&edge.token_counter, host, &offer).await;

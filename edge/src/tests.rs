@@ -30,6 +30,7 @@ mod sockets;
 mod spending;
 mod stage;
 mod stored;
+mod stored_responses;
 mod tensors;
 mod uploads;
 mod usage;

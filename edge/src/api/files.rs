@@ -58,7 +58,7 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
     }
 }
 
-fn admit(endpoint: &EndpointRequest) -> Result<(Caller, LimitPermits), Rejection> {
+pub(super) fn admit(endpoint: &EndpointRequest) -> Result<(Caller, LimitPermits), Rejection> {
     let (edge, caller) = (&endpoint.edge, endpoint.caller()?);
     let checked =
         admission::check_caller_limits(edge, &caller).inspect_err(|denied| edge.metrics.denied(denied));
@@ -71,7 +71,7 @@ fn admit(endpoint: &EndpointRequest) -> Result<(Caller, LimitPermits), Rejection
 }
 
 /// Path segments after the collection name.
-fn segments(endpoint: &EndpointRequest) -> Vec<&str> {
+pub(super) fn segments(endpoint: &EndpointRequest) -> Vec<&str> {
     endpoint.head.uri.path().split('/').skip(3).filter(|segment| !segment.is_empty()).collect()
 }
 

@@ -7,8 +7,8 @@ use telemetry::record::{RecordSampling, RecordSink};
 use wire::catalog::Limits;
 
 use super::{
-    Config, ConfigError, FilesConfig, IngressConfig, MeshConfig, NodeLimits, RecordConfig, TlsFiles,
-    TracesConfig,
+    Config, ConfigError, FilesConfig, IngressConfig, MeshConfig, NodeLimits, RecordConfig, ResponsesConfig,
+    TlsFiles, TracesConfig,
 };
 
 /// Long enough for most responses, and shorter than orchestrators' grace periods (30 s by default in Kubernetes).
@@ -65,6 +65,7 @@ fn root(fields: &mut FieldReader<'_, '_>) -> Option<Config> {
     let guard = fields.mapping("guard", guard);
     let cors = fields.mapping("cors", super::cors::read);
     let files = fields.mapping("files", files);
+    let responses = fields.mapping("responses", responses);
     let record = fields.mapping("record", record);
     let traces = fields.mapping("traces", traces);
     let authorities = fields.optional("upstream_authorities", path);
@@ -88,6 +89,7 @@ fn root(fields: &mut FieldReader<'_, '_>) -> Option<Config> {
         node_limits: guard?.unwrap_or_default(),
         cors: cors?.unwrap_or_default(),
         files: files?.unwrap_or_default(),
+        responses: responses?.unwrap_or_default(),
         record: record?.unwrap_or_default(),
         traces: traces?,
         upstream_ca_file: authorities?,
@@ -202,6 +204,26 @@ fn held_bytes(fields: &mut FieldReader<'_, '_>, body_bytes: Option<usize>, defau
         return None;
     }
     Some(held)
+}
+
+fn responses(fields: &mut FieldReader<'_, '_>) -> Option<ResponsesConfig> {
+    let defaults = ResponsesConfig::default();
+    let seconds = |value: &SettingValue| ranged(value, 1, 365 * 86_400).map(Duration::from_secs);
+    let length = |value: &SettingValue| ranged(value, 1, 65_536).and_then(narrow);
+    let store = fields.or("store", flag, defaults.store);
+    let persist = fields.or("persist", flag, defaults.persist);
+    let stored_bytes = fields.or("stored_bytes", byte_limit, defaults.stored_bytes);
+    let tenant_bytes = fields.or("tenant_bytes", byte_limit, defaults.tenant_bytes);
+    let chain_length = fields.or("chain_length", length, defaults.chain_length);
+    let retention = fields.or("retention_s", seconds, defaults.retention);
+    Some(ResponsesConfig {
+        store: store?,
+        persist: persist?,
+        stored_bytes: stored_bytes?,
+        tenant_bytes: tenant_bytes?,
+        chain_length: chain_length?,
+        retention: retention?,
+    })
 }
 
 fn files(fields: &mut FieldReader<'_, '_>) -> Option<FilesConfig> {

@@ -82,3 +82,18 @@ fn metrics_are_served_by_default_only_where_the_address_is_loopback() {
             && !served("127.0.0.1:1", "metrics = false")
     );
 }
+
+#[test]
+fn the_response_store_has_defaults_and_checked_limits() {
+    let parse = |table: &str| {
+        let text = format!(
+            "data = \"d\"\ncentral = [\"10.0.0.1:1\"]\n[mesh]\nlisten = \"10.0.0.9:1\"\ncredentials = \"c\"\n\
+             [[ingress]]\nlisten = \"127.0.0.1:1\"\n[responses]\n{table}"
+        );
+        Config::parse("edge.toml", &text).map(|config| config.responses)
+    };
+    let expected =
+        ResponsesConfig { persist: false, retention: Duration::from_secs(60), ..ResponsesConfig::default() };
+    assert_eq!(parse("persist = false\nretention_s = 60"), Ok(expected));
+    assert!(parse("chain_length = 0").unwrap_err().to_string().contains("must be from 1 to 65536"));
+}

@@ -14,9 +14,6 @@ use super::ConnectionInfo;
 pub(crate) enum PathError {
     #[error("no such path")]
     NotFound,
-    /// The request is for a stored response of the Responses API, and none are stored.
-    #[error("no response is stored")]
-    StoredResponse,
     /// Holds the allowed methods.
     #[error("the path takes {0} only")]
     MethodNotAllowed(&'static str),
@@ -51,6 +48,7 @@ pub(crate) enum Endpoint {
     Grpc,
     Files,
     Batches,
+    StoredResponses,
     Resume,
 }
 
@@ -149,7 +147,7 @@ pub(crate) fn form(uri: &Uri, headers: &HeaderMap) -> ClientFormat {
         ClientApi::Anthropic
     } else if path.starts_with("/v1beta/") || verb.is_some() {
         ClientApi::Gemini
-    } else if path == RESPONSES {
+    } else if path == RESPONSES || path == RESPONSES_COUNT {
         ClientApi::Responses
     } else if operation(path).is_some() {
         ClientApi::Openai
@@ -179,13 +177,12 @@ pub(crate) fn match_path(
     let call = |verb| PathMatch::Call(CallTarget { form, verb, model: String::new() });
     let matched = match uri.path() {
         CHAT | RESPONSES | MESSAGES => call(CallKind::Chat),
-        COUNT => call(CallKind::CountTokens),
+        COUNT | RESPONSES_COUNT => call(CallKind::CountTokens),
         EMBEDDINGS => call(CallKind::Embed),
         "/v1/models" | "/v1beta/models" => PathMatch::Models,
         "/healthz" => PathMatch::Health,
         "/readyz" => PathMatch::Ready,
         "/metrics" if connection.metrics => PathMatch::Metrics,
-        other if other.starts_with("/v1/responses/") => return Err(PathError::StoredResponse),
         other if operation(other).is_some() => {
             call(operation(other).map(CallKind::Other).unwrap_or_default())
         }
@@ -234,6 +231,7 @@ pub(crate) fn match_endpoint(head: &Parts) -> Option<Endpoint> {
         "/v1/realtime" => Endpoint::Realtime,
         _any if below("/v1/files") => Endpoint::Files,
         _any if below("/v1/batches") => Endpoint::Batches,
+        _any if path.starts_with("/v1/responses/") && path != RESPONSES_COUNT => Endpoint::StoredResponses,
         _any if below("/v2") && path != RERANK_V2 => Endpoint::Kserve,
         _any if path.starts_with(dialect::kserve::grpc::SERVICE_PREFIX) => Endpoint::Grpc,
         _any => return None,
@@ -259,6 +257,7 @@ pub(crate) fn parameter(uri: &Uri, name: &str) -> Option<String> {
 const RERANK_V2: &str = "/v2/rerank";
 const CHAT: &str = "/v1/chat/completions";
 const RESPONSES: &str = "/v1/responses";
+const RESPONSES_COUNT: &str = "/v1/responses/input_tokens";
 const EMBEDDINGS: &str = "/v1/embeddings";
 const MESSAGES: &str = "/v1/messages";
 const COUNT: &str = "/v1/messages/count_tokens";

@@ -16,6 +16,7 @@ use wire::control::StreamPurpose;
 use crate::api::stored::{self, StoredObjects};
 use crate::node::dns;
 use crate::pipeline::services::{Edge, WaitGroup};
+use crate::pipeline::store;
 
 /// The state needed to serve other nodes.
 #[derive(Clone, Debug)]
@@ -61,6 +62,12 @@ async fn detour(
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "a detour of another edge ended early");
+    }
+}
+
+async fn serve_store(edge: Arc<Edge>, origin: MeshConnection, sender: FrameSender, receiver: FrameReceiver) {
+    if let Err(error) = store::remote::serve(&edge, origin.peer(), sender, receiver).await {
+        tracing::debug!(%error, "failed to serve a stored response");
     }
 }
 
@@ -117,6 +124,12 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                     drop(permit);
                 }));
             }
+            StreamPurpose::Responses(_) => {
+                drop(host.spawn(
+                    "responses",
+                    serve_store(Arc::clone(&server.edge), connection.clone(), sender, receiver),
+                ));
+            }
             StreamPurpose::Health => {
                 let reporting = dns::report_health(
                     host.clone(),
@@ -135,7 +148,6 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Credentials(_)
             | StreamPurpose::KeyPauses(_)
             | StreamPurpose::Detour(_)
-            | StreamPurpose::Responses(_)
             | StreamPurpose::Regions => {
                 tracing::warn!(peer = %connection.peer(), "rejected a kind of stream that edges do not serve");
             }

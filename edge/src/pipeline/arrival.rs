@@ -16,6 +16,7 @@ use crate::limits::{LimitPermits, LimitRequest};
 use crate::pipeline::admission::{AdmissionError, LimitLevel};
 use crate::pipeline::fallback::StaleCacheSlot;
 use crate::pipeline::idempotency::{self, ClaimGuard};
+use crate::pipeline::references::ResponseRecorder;
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
@@ -43,6 +44,8 @@ pub(crate) struct Arrival {
     pub(crate) client_sees_headers: bool,
     /// The call's entry in the stale-if-error cache, if its route uses that.
     pub(crate) stale_slot: Option<Arc<StaleCacheSlot>>,
+    /// Set if later requests may refer to the response.
+    pub(crate) recorder: Option<Arc<ResponseRecorder>>,
     /// Whether the client requested debug output.
     pub(crate) debug: bool,
     /// Whether upstreams of the Responses dialect answer in their own format. Nodes of the first release cannot pass
@@ -96,6 +99,7 @@ pub(crate) fn arrive(
         claim: None,
         client_sees_headers: false,
         stale_slot: None,
+        recorder: None,
         debug: false,
         native_responses: edge.host.formats().in_force() >= 2,
         trace,

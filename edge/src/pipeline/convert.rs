@@ -7,6 +7,7 @@
 
 mod apis;
 mod checks;
+pub(crate) mod continuation;
 mod foreign;
 pub(crate) mod losses;
 mod media;
@@ -44,6 +45,7 @@ use crate::pipeline::arrival::Arrival;
 use crate::pipeline::upload::MultipartForm;
 use crate::rejection::Rejection;
 use crate::tokenize::{InputTokens, TokenCounter};
+use continuation::Continuation;
 use foreign::ForeignCall;
 use media::UploadedFiles;
 pub(crate) use probe::probe;
@@ -92,6 +94,8 @@ pub(crate) struct ParsedCall {
     body: Bytes,
     scanned: ScannedRequest,
     input_tokens: InputTokens,
+    /// Set if one model can be sent `previous_response_id` instead of the history.
+    continuation: Option<Box<Continuation>>,
     /// Features that the call uses but that are disabled.
     disabled_features: BTreeSet<CallFeature>,
     /// See [`Arrival::native_responses`].
@@ -198,6 +202,7 @@ pub(crate) fn read(target: &CallTarget, body: Bytes) -> Result<ParsedCall, Parse
         scanned,
         body,
         input_tokens: InputTokens::default(),
+        continuation: None,
         disabled_features: BTreeSet::new(),
         native_responses: false,
     })
@@ -404,7 +409,7 @@ impl ParsedCall {
         let stored = if self.form.api == ClientApi::Responses { "stored input" } else { "thread" };
         let input = if is_passthrough && priced.has_stored_input() { Err(stored) } else { input };
         CallSize {
-            input: input.ok(),
+            input: input.ok().map(|input| input.saturating_add(self.stored_tokens(model))),
             unbounded: input.err(),
             likely,
             // A model's configured sizes for audio and files are upper bounds, not estimates.
@@ -493,7 +498,7 @@ pub(crate) fn outbound(
         .ok_or(OutboundError::DeadlineExceeded)?;
     let target = egress::target_of(model.dialect, call.native_responses);
     let SerializedCall { body, losses, encoding, content_headers } =
-        call.serialize((model, bound)).map_err(OutboundError::Unsupported)?;
+        call.sent_to((model, bound)).serialize((model, bound)).map_err(OutboundError::Unsupported)?;
     let mut headers = egress::call::headers::for_upstream(&arrival.headers);
     headers.retain(|(name, _value)| {
         name != dialect::kserve::rest::JSON_LENGTH_HEADER

@@ -62,10 +62,6 @@ impl From<PathError> for Rejection {
                 Code::NotFound,
                 "There is no such path. Chat requests go to /v1/chat/completions, /v1/responses, /v1/messages or /v1beta/models/MODEL:generateContent; GET /v1/models lists the available models.",
             ),
-            PathError::StoredResponse => Self::new(
-                Code::NotFound,
-                "Responses are not stored. Keep the `output`, and send it in the `input` of the next request.",
-            ),
             PathError::HeadersTooLarge { limit } => {
                 Self::new(Code::HeadersTooLarge, format!("The headers exceed the limit of {limit} bytes."))
             }

@@ -141,8 +141,11 @@ pub(crate) fn route_over(
         return Err(RouteError::Unsupported(operation));
     }
     let residency = caller.residency().clone();
-    let offered =
-        || offered().filter(|candidate| residency.regions().is_none() || candidate.is_within(&residency));
+    let offered = || {
+        offered()
+            .filter(|candidate| residency.regions().is_none() || candidate.is_within(&residency))
+            .filter(|candidate| caller.may_send_ids(&candidate.model))
+    };
     if offered().next().is_none() {
         return Err(RouteError::OutsideResidency(residency));
     }

@@ -22,6 +22,7 @@ use crate::pipeline::idempotency::IdempotencyStore;
 use crate::pipeline::observe::metrics::CallMetrics;
 use crate::pipeline::observe::refusals::RefusalLog;
 use crate::pipeline::settle::scenarios::ScenarioLimiter;
+use crate::pipeline::store::ResponseStore;
 use crate::pipeline::upload::Uploads;
 use crate::rng::Rng;
 use crate::snapshot::{SharedLimiter, SnapshotStore};
@@ -49,6 +50,8 @@ pub(crate) struct Edge {
     pub(crate) recorder: CallRecorder,
     pub(crate) refusals: RefusalLog,
     pub(crate) idempotency: Arc<IdempotencyStore>,
+    /// Stored responses of the Responses API, and the ids that providers have given to tenants.
+    pub(crate) responses: Arc<ResponseStore>,
     /// Responses cached for the stale-if-error fallback.
     pub(crate) stale_cache: ResponseCache<fallback::StaleCacheKey>,
     pub(crate) uploads: Uploads,

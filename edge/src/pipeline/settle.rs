@@ -220,6 +220,9 @@ impl CallState {
             open.attempts += 1;
             open.losses = losses;
             (open.provider_key, open.upstream_request_id) = (None, None);
+            if let Some(recorder) = &open.arrival.recorder {
+                recorder.on_attempt(&attempt.candidate.model.name, &mut open.losses);
+            }
             open.progress = CallProgress::not_started();
             open.current_attempt = Some(AttemptTimer::begin(open.edge.host.now(), open.hops.len()));
         }

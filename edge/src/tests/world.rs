@@ -83,7 +83,7 @@ impl TestEdge {
         let [plain, secure] = node.addresses()[..] else { panic!("two listeners") };
         let (draining, drain) = StopHandle::new();
         let (rest, until_rest) = StopHandle::new();
-        let running = node.start(&drain, &until_rest).await.unwrap();
+        let running = Box::pin(node.start(&drain, &until_rest)).await.unwrap();
         let edge = Arc::clone(&running.edge);
         let world =
             Self { host, edge, plain, secure, address, draining, running, authority, dir, _rest: rest };
@@ -214,6 +214,7 @@ fn config(dir: &Path) -> Config {
             sampling: RecordSampling { success_per_mille: 1_000, slow: HOUR },
         },
         files: FilesConfig::default(),
+        responses: crate::config::ResponsesConfig::default(),
         traces: None,
         upstream_ca_file: None,
         drain: Duration::from_secs(5),

@@ -29,8 +29,8 @@ metrics! {
     IDEMPOTENCY = "portolan_idempotency", "Calls with an idempotency key, by event (claimed, local, replayed, unreported)";
     STORE_BYTES = "portolan_store_bytes", "Bytes counted against the limits of the response store, by kind (responses, ids)";
     STORE_RECORDS = "portolan_store_records", "Records in the response store, by kind (responses, ids)";
-    STORE_EVICTIONS = "portolan_store_evictions", "Records evicted from the response store, by reason (tenant_full, edge_full, expired, disallowed)";
-    STORE_EVENTS = "portolan_store_events", "Events of the response store, by event (stored, too_large, fetched, peer_unreachable, id_refused, disk_error)";
+    STORE_EVICTIONS = "portolan_store_evictions", "Records evicted from the response store, by reason (`tenant_full`, `edge_full`, `expired`, `disallowed`)";
+    STORE_EVENTS = "portolan_store_events", "Events of the response store, by event (`stored`, `too_large`, `fetched`, `peer_unreachable`, `id_refused`, `disk_error`)";
     CALL_SECONDS = "portolan_call_seconds", "Time from the first request byte to the last response byte, in seconds, by model";
     FIRST_BYTE_SECONDS = "portolan_first_byte_seconds", "Time to the first response byte (for streams, TTFT), in seconds, by model";
     CHUNK_GAP_SECONDS = "portolan_longest_chunk_gap_seconds", "Longest time between two chunks of a stream, in seconds, by model";

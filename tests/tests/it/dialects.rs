@@ -249,8 +249,12 @@ async fn responds(mesh: &Mesh, asking: &DialectClient, (model, cost): (&str, u64
 
     let broken = asking.respond(json!({"model": model, "input": "break", "stream": true})).await;
     assert_eq!(last(&broken)["type"], "response.failed", "{broken:?}");
+    let next = json!({"model": model, "input": [result], "previous_response_id": body["id"]});
+    let continued = asking.respond(next).await.json();
+    assert_eq!(continued["output"][0]["content"][0]["text"], "all is well", "{continued}");
+    assert_eq!(continued["previous_response_id"], body["id"]);
     let refused =
-        asking.respond(json!({"model": model, "input": "hi", "previous_response_id": body["id"]})).await;
+        asking.respond(json!({"model": model, "input": "hi", "previous_response_id": "resp_unknown"})).await;
     assert!(
         refused.status == 400 && refused.json()["error"]["param"] == "previous_response_id",
         "{refused:?}"

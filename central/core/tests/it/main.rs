@@ -6,3 +6,4 @@ mod credit;
 mod files;
 mod golden;
 mod state;
+mod storage;

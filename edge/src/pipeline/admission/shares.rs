@@ -28,7 +28,7 @@ impl ConnectionInfo {
     /// `overloaded` when the tenant has its share of connections.
     pub(crate) fn count_connection(&self, caller: &Caller) -> Result<(), Rejection> {
         let share =
-            self.share.as_ref().filter(|share| share.held.get().is_none() && has_other_tenants(caller));
+            self.share.as_ref().filter(|share| share.held.get().is_none() && caller.has_other_tenants());
         let Some(share) = share else { return Ok(()) };
         let taken = share.shares.connections.for_tenant(&caller.principal().tenant).reserve(1);
         share.refused.store(taken.is_err(), Ordering::Relaxed);
@@ -44,7 +44,7 @@ impl ConnectionInfo {
     pub(crate) fn count_call(&self, caller: &Caller) -> Result<Option<BodyBuffer>, Rejection> {
         self.count_connection(caller)?;
         let calls = self.share.as_ref().and_then(|share| share.shares.calls.as_ref());
-        let calls = calls.filter(|_| has_other_tenants(caller));
+        let calls = calls.filter(|_| caller.has_other_tenants());
         let taken = calls.map(|calls| calls.for_tenant(&caller.principal().tenant).reserve(1));
         taken.transpose().map_err(|_full| over_share("calls in progress"))
     }
@@ -84,10 +84,6 @@ fn acquire_caller_limits(edge: &Edge, caller: &Caller) -> Result<LimitPermits, A
     let (permits, _allowance) = LimitPermits::acquire(&edge.limit_queue, &limit_requests, edge.host.now())
         .map_err(AdmissionError::Limit)?;
     Ok(permits)
-}
-
-fn has_other_tenants(caller: &Caller) -> bool {
-    caller.snapshot().catalog().tenants.len() > 1
 }
 
 fn over_share(of: &str) -> Rejection {

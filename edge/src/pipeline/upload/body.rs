@@ -10,6 +10,7 @@ use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::{self, ParsedCall};
 use crate::pipeline::idempotency;
 use crate::pipeline::observe::RequestDetails;
+use crate::pipeline::references::{self, References};
 use crate::pipeline::services::Edge;
 use crate::pipeline::upload::MultipartForm;
 use crate::rejection::Rejection;
@@ -21,16 +22,16 @@ pub(crate) async fn read_call(
     caller: &identity::Caller,
     body: RequestBody,
     details: &mut RequestDetails,
-) -> Result<ParsedCall, Rejection> {
+) -> Result<(ParsedCall, References), Rejection> {
     let (target, headers) = (&arrival.target, &arrival.headers);
-    let (mut call, content) = if convert::is_multipart(arrival.operation, headers) {
+    let ((mut call, references), content) = if convert::is_multipart(arrival.operation, headers) {
         let mut form = Box::pin(MultipartForm::read(edge, caller, headers, body)).await?;
         if let Some(deployment) = target.deployment() {
             form.set_text("model", deployment);
         }
         details.bytes_in = form.size();
         let content = Bytes::copy_from_slice(form.digest());
-        (Box::pin(convert::read_multipart(target, form)).await?, content)
+        ((Box::pin(convert::read_multipart(target, form)).await?, References::default()), content)
     } else {
         convert::check_json_headers(headers)?;
         let mut body = read_body(edge, caller, headers, body).await?;
@@ -38,7 +39,7 @@ pub(crate) async fn read_call(
         if let Some(deployment) = target.deployment() {
             body = with_model(edge, caller, body, deployment)?;
         }
-        (convert::read_buffered(target, headers, body.clone())?, body)
+        (references::read_call(edge, arrival, caller, &body).await?, body)
     };
     call.resolve(caller.snapshot().offers(), arrival.native_responses)?;
     let is_cached =
@@ -46,7 +47,7 @@ pub(crate) async fn read_call(
     details.fingerprint =
         (is_cached || arrival.idempotency_key.is_some()).then(|| idempotency::fingerprint(target, &content));
     (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
-    Ok(call)
+    Ok((call, references))
 }
 
 /// Sets the model of a JSON body. The copy replaces the original in the memory budget.

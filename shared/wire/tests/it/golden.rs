@@ -60,6 +60,34 @@ fn detours_and_credentials() {
 }
 
 #[test]
+fn stored_responses() {
+    use wire::responses::{StoreQuery, StoreRecord, StoreReply, StoreRequest, StoredTurn};
+
+    let turn = StoredTurn {
+        previous: Some("p".to_owned()),
+        input: vec!["1".into()],
+        response: "2".into(),
+        held_by: Some("m".parse().unwrap()),
+    };
+    let record = StoreRecord {
+        tenant: "t".parse().unwrap(),
+        residency: ["r".parse().unwrap()].into_iter().collect(),
+        created: base::WallMs::from_millis(7),
+        ids: vec!["i".to_owned()],
+        turn: Some(turn),
+    };
+    let id = || "i".to_owned();
+    let queries = [
+        StoreQuery::Find(vec![id()]),
+        StoreQuery::Chain(id()),
+        StoreQuery::Foreign(vec![id()]),
+        StoreQuery::Delete(id()),
+    ];
+    let requests = queries.map(|query| StoreRequest { tenant: record.tenant.clone(), query });
+    golden("stored-responses", &(requests, StoreReply { records: vec![record], matched: Some(id()) }));
+}
+
+#[test]
 fn regions() {
     use wire::regions::{
         EdgeObservations, Fleet, LoadDatagram, LoadSignal, PlanMetadata, PlanUpdate, PoolId, PoolLoadReport,

@@ -16,9 +16,6 @@ use crate::extras::is_hosted_tool;
 use crate::openai::request::apply_edits;
 use crate::openai::scan::{object, span};
 
-/// Fields that refer to state at the provider, which all tenants of a provider key share.
-const STORED_STATE: [&str; 3] = ["previous_response_id", "conversation", "prompt"];
-
 /// An input item, reduced to the fields that decide whether it passes.
 #[derive(Default, Deserialize)]
 struct ItemHead<'a> {
@@ -59,7 +56,7 @@ impl<'a> ItemHead<'a> {
     fn removal(&self) -> Option<&'static str> {
         let is_foreign = |content: &RawValue| is_gateway_content(content.get().trim_start_matches('"'));
         match self.kind() {
-            "item_reference" => Some("the item is not stored"),
+            "item_reference" if self.has_gateway_id() => Some("the item is not stored"),
             "reasoning" if self.has_gateway_id() || self.encrypted_content.is_some_and(is_foreign) => {
                 Some("another model produced this reasoning")
             }
@@ -91,12 +88,8 @@ impl<'a> ItemHead<'a> {
 
 /// Refuses a request that no upstream may receive, given which of its fields are set.
 pub(crate) fn refusal(is_set: impl Fn(&str) -> bool) -> Option<ConversionError> {
-    if is_set("background") {
-        let hint = "is not supported, because the usage of such a response cannot be metered; use `stream`";
-        return Some(ConversionError::new("background", hint));
-    }
-    let name = STORED_STATE.into_iter().find(|name| is_set(name))?;
-    Some(ConversionError::new(name, "refers to stored state; send the whole conversation in `input`"))
+    let hint = "is not supported, because the usage of such a response cannot be metered; use `stream`";
+    is_set("background").then(|| ConversionError::new("background", hint))
 }
 
 pub(crate) fn inspect(input: Option<&RawValue>) -> InputFacts {

@@ -1,0 +1,126 @@
+//! Routes for stored responses of the Responses API: retrieval, deletion and the list of input items. Each request
+//! counts once against the client's limits.
+
+use std::collections::BTreeSet;
+
+use base::Code;
+use bytes::Bytes;
+use dialect::canon::ConversionError;
+use percent_encoding::percent_decode_str;
+use serde_json::{Value, json};
+
+use super::{EndpointRequest, files, info};
+use crate::ingress::{self, PathError};
+use crate::pipeline::HandlerResult;
+use crate::pipeline::references::expand;
+use crate::pipeline::references::json::{Members, array, quoted};
+use crate::pipeline::store::lookup::{Lookup, LookupError};
+use crate::rejection::Rejection;
+
+/// The default and the largest number of items in a page, as at OpenAI.
+const PAGE_ITEMS: (usize, usize) = (20, 100);
+
+pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
+    let (caller, _permits) = files::admit(endpoint)?;
+    let segments = files::segments(endpoint);
+    let (id, rest) = segments.split_first().ok_or(PathError::NotFound)?;
+    let (id, mut lookup) = (percent_decode_str(id).decode_utf8_lossy(), Lookup::new(&endpoint.edge, &caller));
+    let unsupported = |why| Err(Rejection::new(Code::Unsupported, why));
+    let body = match (endpoint.head.method.as_str(), rest) {
+        ("POST", []) if id == "compact" => {
+            return unsupported(
+                "Compaction is not served at this path. Send `context_management` to /v1/responses, or let the client summarise the conversation.",
+            );
+        }
+        ("POST", ["cancel"]) => {
+            return unsupported(
+                "Only background responses can be cancelled, and they are not supported. Close the connection instead.",
+            );
+        }
+        ("GET", []) if ingress::parameter(&endpoint.head.uri, "stream").is_some_and(|on| on == "true") => {
+            return Err(ConversionError::new(
+                "stream",
+                "is not supported; a stored response is returned whole",
+            )
+            .into());
+        }
+        ("GET", []) => {
+            lookup.find(vec![id.to_string()]).await;
+            lookup.response(&id)?.turn.as_ref().ok_or(LookupError::NotFound)?.response.clone()
+        }
+        ("DELETE", []) => {
+            lookup.delete(&id).await?;
+            json!({"id": id, "object": "response.deleted", "deleted": true}).to_string().into()
+        }
+        ("GET", ["input_items"]) => page(endpoint, &id, input_items(&mut lookup, &id).await?)?,
+        (_, []) => return Err(PathError::MethodNotAllowed("GET, DELETE").into()),
+        (_, ["input_items"]) => return Err(PathError::MethodNotAllowed("GET").into()),
+        _other => return Err(PathError::NotFound.into()),
+    };
+    Ok(info::json(body))
+}
+
+/// The items that the model was given: those of earlier turns, and the request's own.
+async fn input_items(lookup: &mut Lookup<'_>, id: &str) -> Result<Vec<Bytes>, LookupError> {
+    let chain = lookup.chain(id).await?;
+    let (last, earlier) = chain.split_last().ok_or(LookupError::NotFound)?;
+    let turn = last.turn.as_ref().ok_or(LookupError::NotFound)?;
+    Ok([expand::history(earlier), turn.input.clone()].concat())
+}
+
+fn page(endpoint: &EndpointRequest, response: &str, items: Vec<Bytes>) -> Result<Bytes, ConversionError> {
+    let [limit, after, order] =
+        ["limit", "after", "order"].map(|name| ingress::parameter(&endpoint.head.uri, name));
+    let limit = limit.map_or(Some(PAGE_ITEMS.0), |given| given.parse().ok());
+    let limit = limit.filter(|limit| (1..=PAGE_ITEMS.1).contains(limit));
+    let limit = limit.ok_or_else(|| ConversionError::new("limit", "must be from 1 to 100"))?;
+    // Paging needs distinct ids, so an item that lacks one, or repeats one, is named after its position.
+    let mut seen = BTreeSet::new();
+    let name = |(index, item): (usize, Bytes)| {
+        let own =
+            Members::read(&item).and_then(|item| item.string("id")).filter(|id| seen.insert(id.clone()));
+        (
+            own.unwrap_or_else(|| {
+                format!("msg_gw{}_in{index}", response.trim_start_matches("resp_").trim_start_matches("gw"))
+            }),
+            item,
+        )
+    };
+    let mut items: Vec<_> = items.into_iter().enumerate().map(name).collect();
+    match order.as_deref() {
+        None | Some("desc") => items.reverse(),
+        Some("asc") => {}
+        Some(_other) => return Err(ConversionError::new("order", "must be asc or desc")),
+    }
+    if let Some(after) = after {
+        let position = items.iter().position(|(id, _item)| *id == after);
+        items.drain(..=position.ok_or_else(|| ConversionError::new("after", "is not an item of this list"))?);
+    }
+    let has_more = items.len() > limit;
+    items.truncate(limit);
+    let [first, last] =
+        [items.first(), items.last()].map(|item| Value::from(item.map(|(id, _item)| id.as_str())));
+    let data: Vec<_> =
+        items.iter().map(|(id, item)| listed(id, item).unwrap_or_else(|| item.clone())).collect();
+    let end = format!(r#","first_id":{first},"last_id":{last},"has_more":{has_more}}}"#);
+    Ok([br#"{"object":"list","data":"#.as_slice(), &array(data.iter()), end.as_bytes()].concat().into())
+}
+
+/// An item in the form that lists have: with an id, a type and a status, and with a message's text in parts.
+fn listed(id: &str, item: &[u8]) -> Option<Bytes> {
+    let mut item = Members::read(item)?;
+    item.set("id", quoted(id));
+    for (name, default) in [("type", "message"), ("status", "completed")] {
+        if item.get(name).is_none() {
+            item.set(name, quoted(default));
+        }
+    }
+    if let Some(text) = item.string("content") {
+        let part = match item.string("role").as_deref() {
+            Some("assistant") => json!({"type": "output_text", "text": text, "annotations": []}),
+            _input => json!({"type": "input_text", "text": text}),
+        };
+        item.set("content", json!([part]).to_string());
+    }
+    Some(item.write())
+}

@@ -1,0 +1,42 @@
+//! Sends `previous_response_id` instead of the expanded history to the model whose upstream has stored that response,
+//! so that its reasoning and the state of its hosted tools carry over.
+
+use base::{ModelName, Tokens};
+use edge_core::bound::CostBound;
+use wire::catalog::{Dialect, Model};
+
+use super::ParsedCall;
+
+/// The unexpanded form of a call, for one model.
+#[derive(Debug)]
+pub(crate) struct Continuation {
+    pub(crate) model: ModelName,
+    pub(crate) call: ParsedCall,
+    /// Upper bound on the input that the upstream adds from its own store.
+    pub(crate) stored: Tokens,
+}
+
+impl ParsedCall {
+    pub(crate) fn set_continuation(&mut self, mut continuation: Continuation) {
+        // It is sent only where the expanded call would pass through.
+        continuation.call.native_responses = true;
+        self.continuation = Some(Box::new(continuation));
+    }
+
+    /// The form of the call to send to `model`.
+    pub(super) fn sent_to(&self, (model, bound): (&Model, &CostBound)) -> &Self {
+        let continuation = self.continuation_at(model).filter(|_one| self.passes_through((model, bound)));
+        continuation.map_or(self, |continuation| &continuation.call)
+    }
+
+    /// The tokens that `model` may be given beyond the expanded call.
+    pub(super) fn stored_tokens(&self, model: &Model) -> Tokens {
+        self.continuation_at(model).map_or(Tokens(0), |continuation| continuation.stored)
+    }
+
+    fn continuation_at(&self, model: &Model) -> Option<&Continuation> {
+        self.continuation
+            .as_deref()
+            .filter(|one| one.model == model.name && model.dialect == Dialect::Responses)
+    }
+}

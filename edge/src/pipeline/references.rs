@@ -1,0 +1,89 @@
+//! Resolves what a request refers to by id, and records what its response may later be referred to by.
+//!
+//! This stage works on the client's JSON, before conversion and after it, so it does not depend on the target.
+//! [`expand`] replaces `previous_response_id` and item references with stored items. [`ownership`] refuses the ids of
+//! objects at providers unless they are the tenant's. [`record`] stores the response.
+
+pub(crate) mod expand;
+pub(crate) mod json;
+mod ownership;
+mod record;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dialect::ClientApi;
+use wire::catalog::{Operation, Residency};
+
+use crate::identity::Caller;
+use crate::ingress::CallKind;
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::convert::continuation::Continuation;
+use crate::pipeline::convert::{self, ParsedCall};
+use crate::pipeline::services::Edge;
+use crate::rejection::Rejection;
+use expand::Expansion;
+use ownership::RequestIds;
+pub(crate) use record::ResponseRecorder;
+
+/// The references of one request.
+#[derive(Debug, Default)]
+pub(crate) struct References {
+    ids: RequestIds,
+    /// Set for the Responses API.
+    expansion: Option<Box<Expansion>>,
+}
+
+/// Parses a JSON call, with the stored items that it refers to.
+pub(crate) async fn read_call(
+    edge: &Edge,
+    arrival: &Arrival,
+    caller: &Caller,
+    body: &Bytes,
+) -> Result<(ParsedCall, References), Rejection> {
+    let (target, api) = (&arrival.target, arrival.target.form.api);
+    let parse = |body: &Bytes| convert::read_buffered(target, &arrival.headers, body.clone());
+    let mut references = References::default();
+    let call = if api == ClientApi::Responses {
+        let Some(request) = expand::Request::read(body) else {
+            // The parser describes what is wrong with the body.
+            parse(body)?;
+            return Err(expand::malformed());
+        };
+        let (expanded, mut expansion) = Box::pin(request.expand(edge, caller)).await?;
+        let mut call = parse(&expanded)?;
+        if let Some((model, stored, own)) = expansion.unexpanded.take()
+            && let Ok(unexpanded) = parse(&own)
+        {
+            call.set_continuation(Continuation { model, call: unexpanded, stored });
+        }
+        references.expansion = Some(Box::new(expansion));
+        call
+    } else {
+        parse(body)?
+    };
+    if arrival.operation != Operation::Infer && target.verb != CallKind::CountTokens {
+        references.ids = RequestIds::scan(api, body);
+    }
+    Ok((call, references))
+}
+
+impl References {
+    /// Checks the request's provider ids, and restricts `caller` to the regions and models that its references allow.
+    /// Returns a recorder if the response matters to later requests.
+    pub(crate) async fn authorize(
+        self,
+        edge: &Arc<Edge>,
+        caller: &mut Caller,
+        call: &ParsedCall,
+    ) -> Result<Option<Arc<ResponseRecorder>>, Rejection> {
+        let Self { ids, expansion } = self;
+        if expansion.is_none() && ids.is_empty() {
+            return Ok(None);
+        }
+        let granted = Box::pin(ids.check(edge, caller, call)).await?;
+        let residency = expansion.as_ref().map_or_else(Residency::default, |one| one.residency.clone());
+        caller.restrict(&residency, granted);
+        Ok(ResponseRecorder::new(edge, caller, call.form().api, ids, expansion))
+    }
+}

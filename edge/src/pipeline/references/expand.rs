@@ -1,0 +1,338 @@
+//! Replaces the `previous_response_id` and the item references of a Responses API request with the stored items, so
+//! that cost bounds, routing and failover see the whole conversation.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Code, ModelName, Tokens};
+use bytes::Bytes;
+use dialect::canon::ConversionError;
+use serde_json::json;
+use wire::call::CallFailure;
+use wire::catalog::Residency;
+use wire::responses::{StoreRecord, StoredTurn};
+
+use super::json::{self, Members};
+use crate::identity::Caller;
+use crate::ingress::BodyError;
+use crate::pipeline::services::Edge;
+use crate::pipeline::store::lookup::{Lookup, LookupError};
+use crate::rejection::Rejection;
+
+pub(super) const PREVIOUS: &str = "previous_response_id";
+
+/// Longer ids are not looked up or stored. OpenAI's have at most 64 bytes; some proxies' have several hundred.
+pub(super) const MAX_ID_BYTES: usize = 1_024;
+
+/// Most items that one request may give by id.
+const MAX_REFERENCES: usize = 8_192;
+
+/// A response is continued at its provider only for this long, since the provider's retention is not known.
+const PROVIDER_RETENTION: Duration = Duration::from_secs(86_400);
+
+/// Marks the ids that conversion gives to responses and items. No provider stores anything under them.
+pub(super) const GATEWAY_MARK: &str = "_gw";
+
+/// Types of calls that hold everything that a model is given. A provider may complete any other from its own store.
+const COMPLETE_TYPES: [&str; 6] = [
+    "function_call",
+    "custom_tool_call",
+    "local_shell_call",
+    "shell_call",
+    "apply_patch_call",
+    "computer_call",
+];
+
+/// A request's body, split into its members and input items.
+#[derive(Debug)]
+pub(super) struct Request<'a> {
+    body: &'a Bytes,
+    members: Members<'a>,
+    /// `None` if `input` is of the wrong type, which the parser reports.
+    items: Option<Vec<InputItem>>,
+}
+
+/// An element of `input`.
+#[derive(Debug)]
+struct InputItem {
+    json: Bytes,
+    /// Its id, if something may be loaded by it.
+    id: Option<String>,
+    /// Whether it has nothing but its id and type.
+    is_bare: bool,
+}
+
+/// What expansion has learnt about a request.
+#[derive(Debug)]
+pub(super) struct Expansion {
+    /// The request's `store`.
+    pub(super) store: bool,
+    /// The responses that it continues, the oldest first.
+    pub(super) chain: Vec<Arc<StoreRecord>>,
+    /// Its own input items, with references resolved.
+    pub(super) input: Vec<Bytes>,
+    /// The regions that all stored items must stay in.
+    pub(super) residency: Residency,
+    pub(super) losses: Vec<(String, &'static str)>,
+    /// The model whose upstream has the previous response, a bound on the tokens stored there, and the body to send it.
+    pub(super) unexpanded: Option<(ModelName, Tokens, Bytes)>,
+}
+
+impl<'a> Request<'a> {
+    /// `None` if the body, or an object in its `input`, is not an object with distinct keys.
+    pub(super) fn read(body: &'a Bytes) -> Option<Self> {
+        let members = Members::read(body)?;
+        let items = match members.get("input") {
+            None => Some(Vec::new()),
+            Some(text) if text.starts_with(b"\"") => {
+                let json = [br#"{"role":"user","content":"#.as_slice(), text, b"}"].concat().into();
+                Some(vec![InputItem { json, id: None, is_bare: false }])
+            }
+            Some(_array) => match members.elements("input") {
+                Some(all) => Some(
+                    all.into_iter().map(|one| InputItem::read(body.slice_ref(one))).collect::<Option<_>>()?,
+                ),
+                None => None,
+            },
+        };
+        Some(Self { body, members, items })
+    }
+
+    /// Returns the body with the stored items in its `input`. A body without references is returned unchanged.
+    pub(super) async fn expand(self, edge: &Edge, caller: &Caller) -> Result<(Bytes, Expansion), Rejection> {
+        let Self { body, mut members, items } = self;
+        let items =
+            items.ok_or_else(|| ConversionError::new("input", "must be a string or a list of items"))?;
+        let mut lookup = Lookup::new(edge, caller);
+        let chain = match members.get(PREVIOUS).map(|_given| members.string(PREVIOUS)) {
+            None => Vec::new(),
+            Some(None) => return Err(ConversionError::new(PREVIOUS, "must be a string").into()),
+            Some(Some(id)) if id.len() > MAX_ID_BYTES => return Err(no_previous(LookupError::NotFound)),
+            Some(Some(id)) => lookup.chain(&id).await.map_err(no_previous)?,
+        };
+        let mut expansion = Expansion {
+            store: members.get("store") != Some(b"false"),
+            residency: chain.iter().fold(Residency::default(), |all, one| all.intersect(&one.residency)),
+            chain,
+            input: Vec::with_capacity(items.len()),
+            losses: Vec::new(),
+            unexpanded: None,
+        };
+        if members.get("store") == Some(b"true") && !stores_responses(edge, caller) {
+            expansion.losses.push(("store".to_owned(), "the gateway does not store your responses"));
+        }
+        let is_changed = expansion.resolve(&mut lookup, items, caller.has_other_tenants()).await?;
+        if !is_changed && expansion.chain.is_empty() {
+            return Ok((body.clone(), expansion));
+        }
+        if let Some((model, tokens)) = expansion.holder(edge) {
+            let own = if is_changed {
+                with_input(edge, caller, members.clone(), expansion.input.iter())?
+            } else {
+                body.clone()
+            };
+            expansion.unexpanded = Some((model, tokens, own));
+        }
+        match expansion.provider_root() {
+            Some(id) => members.set(PREVIOUS, json::quoted(id)),
+            None => members.remove(PREVIOUS),
+        }
+        let history = history(&expansion.chain);
+        let expanded = with_input(edge, caller, members, history.iter().chain(&expansion.input))?;
+        Ok((expanded, expansion))
+    }
+}
+
+impl Expansion {
+    /// The id of the response that the request continues.
+    pub(super) fn previous(&self) -> Option<&String> {
+        self.chain.last()?.ids.first()
+    }
+
+    /// The id of the chain's first response, if only the provider has stored it.
+    pub(super) fn provider_root(&self) -> Option<&String> {
+        self.chain.first().filter(|root| root.turn.is_none())?.ids.first()
+    }
+
+    /// The model whose upstream has the previous response. Every token stored there was the input or output of some
+    /// turn, so the sum of the chain's usage bounds them.
+    fn holder(&self, edge: &Edge) -> Option<(ModelName, Tokens)> {
+        let last =
+            self.chain.last().filter(|last| edge.host.wall().since(last.created) < PROVIDER_RETENTION)?;
+        let model = last.turn.as_ref()?.held_by.clone()?;
+        let tokens = self.chain.iter().try_fold(0_u64, |sum, record| {
+            let usage = Members::read(Members::read(&record.turn.as_ref()?.response)?.get("usage")?)?;
+            let count = |name| serde_json::from_slice::<u64>(usage.get(name)?).ok();
+            Some(sum.saturating_add(count("input_tokens")?).saturating_add(count("output_tokens")?))
+        })?;
+        Some((model, Tokens(tokens)))
+    }
+
+    /// Fills `input`. Returns whether it differs from `items`. Where other tenants share the providers, an id that is
+    /// not this tenant's is removed even from an item with content.
+    async fn resolve(
+        &mut self,
+        lookup: &mut Lookup<'_>,
+        mut items: Vec<InputItem>,
+        is_shared: bool,
+    ) -> Result<bool, ConversionError> {
+        for item in items.iter_mut().filter(|item| !item.is_bare) {
+            item.id.take_if(|id| !is_shared || id.contains(GATEWAY_MARK));
+        }
+        let ids: Vec<_> =
+            items.iter().filter_map(|item| item.id.clone()).filter(|id| id.len() <= MAX_ID_BYTES).collect();
+        if ids.len() > MAX_REFERENCES {
+            return Err(ConversionError::new(
+                "input",
+                format!("may refer to at most {MAX_REFERENCES} stored items"),
+            ));
+        }
+        if !ids.is_empty() {
+            lookup.find(ids).await;
+        }
+        let (mut is_changed, mut outputs) = (false, BTreeMap::new());
+        for (index, InputItem { json, id, is_bare }) in items.into_iter().enumerate() {
+            let resolved = match id.as_ref().map(|id| (id, lookup.get(id))) {
+                None => Some(json.clone()),
+                Some((id, Some(record))) => {
+                    self.residency = self.residency.intersect(&record.residency);
+                    match record.turn.as_ref().filter(|_turn| is_bare) {
+                        Some(turn) => {
+                            outputs.entry(record.ids.first()).or_insert_with(|| by_id(turn)).get(id).cloned()
+                        }
+                        None => Some(json.clone()),
+                    }
+                }
+                // Conversion and passthrough drop and report the gateway's own reasoning, so later items keep their positions.
+                Some((id, None)) if id.starts_with("rs_gw") => Some(json.clone()),
+                Some((_id, None)) if is_bare => None,
+                Some((_id, None)) => {
+                    self.losses.push((format!("input[{index}].id"), "no such item is stored"));
+                    Members::read(&json).map(|mut item| {
+                        item.remove("id");
+                        item.write()
+                    })
+                }
+            };
+            if resolved.is_none() {
+                self.losses.push((format!("input[{index}]"), "no such item is stored"));
+            }
+            is_changed |= id.is_some() && resolved.as_ref() != Some(&json);
+            self.input.extend(resolved);
+        }
+        Ok(is_changed)
+    }
+}
+
+impl InputItem {
+    fn read(json: Bytes) -> Option<Self> {
+        if !json.starts_with(b"{") {
+            return Some(Self { json, id: None, is_bare: false });
+        }
+        let item = Members::read(&json)?;
+        let kind = item.string("type");
+        let is_empty = |name| item.get(name).is_none_or(|value| value == b"[]");
+        let is_bare = kind.as_deref() == Some("item_reference")
+            || item.names().all(|name| ["id", "type", "status"].contains(&name) || is_empty(name));
+        let is_complete = item.get("encrypted_content").is_some_and(|content| content != b"\"\"")
+            || match kind.as_deref() {
+                None | Some("message") => !is_empty("content"),
+                Some(kind) => COMPLETE_TYPES.contains(&kind) || kind.ends_with("_output"),
+            };
+        let id = item.string("id").filter(|_id| is_bare || !is_complete);
+        Some(Self { json, id, is_bare })
+    }
+}
+
+/// An output item's id, if it will be checked when the client sends the item back.
+pub(super) fn checked_id(item: &[u8]) -> Option<String> {
+    InputItem::read(Bytes::copy_from_slice(item))?.id.filter(|id| id.len() <= MAX_ID_BYTES)
+}
+
+/// Whether this edge stores the caller's responses.
+pub(super) fn stores_responses(edge: &Edge, caller: &Caller) -> bool {
+    edge.responses.config.store && caller.storage().is_some_and(|storage| !storage.discards_responses)
+}
+
+/// The input and output items of a chain, in order.
+pub(crate) fn history(chain: &[Arc<StoreRecord>]) -> Vec<Bytes> {
+    let turns = chain.iter().filter_map(|record| record.turn.as_ref());
+    turns.flat_map(|turn| turn.input.iter().cloned().chain(output(turn))).collect()
+}
+
+fn output(turn: &StoredTurn) -> Vec<Bytes> {
+    let items = Members::read(&turn.response).and_then(|response| response.elements("output"));
+    items.into_iter().flatten().map(|item| turn.response.slice_ref(item)).collect()
+}
+
+fn by_id(turn: &StoredTurn) -> BTreeMap<String, Bytes> {
+    let id = |item: &Bytes| Members::read(item)?.string("id");
+    output(turn).into_iter().filter_map(|item| Some((id(&item)?, item))).collect()
+}
+
+/// Writes a request with another `input`, within the limits on a body's size and on the tenant's memory.
+fn with_input<'a>(
+    edge: &Edge,
+    caller: &Caller,
+    mut members: Members<'_>,
+    items: impl Iterator<Item = &'a Bytes> + Clone,
+) -> Result<Bytes, Rejection> {
+    members.set("input", "");
+    let size =
+        items.clone().fold(members.write().len() + 1, |size, item| size.saturating_add(item.len() + 1));
+    let limit = edge.node_limits.body_bytes;
+    if size > limit {
+        let why = format!(
+            "With its stored items the request exceeds the limit of {limit} bytes. Start a new conversation from a summary."
+        );
+        return Err(Rejection::new(Code::BodyTooLarge, why));
+    }
+    let memory = edge.body_memory.for_tenant(&caller.principal().tenant);
+    let mut body = memory.reserve(size).map_err(BodyError::MemoryExhausted)?;
+    members.set("input", json::array(items));
+    body.push(members.write()).map_err(BodyError::MemoryExhausted)?;
+    Ok(body.finish())
+}
+
+/// The error for a body that the parser accepts although [`Request::read`] does not.
+pub(super) fn malformed() -> Rejection {
+    ConversionError::new("", "The body and its input items must be JSON objects with distinct, valid keys.")
+        .into()
+}
+
+/// An unknown, an expired and another tenant's response all get the same error, with OpenAI's code.
+fn no_previous(error: LookupError) -> Rejection {
+    let message = "Previous response not found. It may have expired or been deleted; send the whole conversation in `input`.";
+    match error {
+        // The body is the one that OpenAI would send. Records and metrics keep the gateway's code.
+        LookupError::NotFound => {
+            let (code, kind) = ("previous_response_not_found", "invalid_request_error");
+            let body = json!({"error": {"message": message, "type": kind, "param": PREVIOUS, "code": code}});
+            let failure = Rejection::new(Code::InvalidRequest, message).into_failure();
+            CallFailure { upstream_status: Some(400), body: Some(body.to_string().into()), ..failure }.into()
+        }
+        LookupError::Unreachable | LookupError::TooLong(_) => Rejection::from(error).with_param(PREVIOUS),
+    }
+}
+
+impl From<LookupError> for Rejection {
+    fn from(error: LookupError) -> Self {
+        match error {
+            LookupError::NotFound => Self::new(
+                Code::NotFound,
+                "Your tenant has no such response; it may have expired or been deleted.",
+            ),
+            LookupError::Unreachable => Self::new(
+                Code::MeshUnreachable,
+                "A node that may store this object is unreachable. Retry shortly.",
+            ),
+            LookupError::TooLong(limit) => Self::new(
+                Code::InvalidRequest,
+                format!(
+                    "The conversation has more than {limit} responses. Send its items in `input`, or start a new one."
+                ),
+            ),
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Stores a response, and the ids that it gives to its tenant, as it passes to the client. Each is stored before the
+//! client receives it, so that an immediate next request finds it.
+
+use std::sync::Arc;
+
+use base::ModelName;
+use bytes::Bytes;
+use dialect::ClientApi;
+use dialect::canon::LossReport;
+use dialect::framing::sse;
+use http::Response;
+use memchr::memmem;
+use runtime::Lock;
+use wire::responses::{StoreRecord, StoredTurn};
+
+use super::expand::{self, Expansion, GATEWAY_MARK, MAX_ID_BYTES, PREVIOUS};
+use super::json::{self, Members};
+use super::ownership::{MAX_IDS, RequestIds};
+use crate::identity::Caller;
+use crate::ingress::{BodyEnd, ResponseBody, headers};
+use crate::pipeline::respond;
+use crate::pipeline::services::Edge;
+
+/// The events that carry the final response object.
+const FINAL_EVENTS: [&str; 3] = ["response.completed", "response.incomplete", "response.failed"];
+
+/// Records one call's response.
+#[derive(Debug)]
+pub(crate) struct ResponseRecorder {
+    edge: Arc<Edge>,
+    caller: Caller,
+    api: ClientApi,
+    ids: RequestIds,
+    expansion: Option<Box<Expansion>>,
+    /// The model of the latest attempt.
+    model: Lock<Option<ModelName>>,
+}
+
+impl ResponseRecorder {
+    /// `None` if there is nothing to record, report or repeat in the response.
+    pub(super) fn new(
+        edge: &Arc<Edge>,
+        caller: &Caller,
+        api: ClientApi,
+        ids: RequestIds,
+        mut expansion: Option<Box<Expansion>>,
+    ) -> Option<Arc<Self>> {
+        let is_plain = |one: &Expansion| !one.store && one.chain.is_empty() && one.losses.is_empty();
+        expansion.take_if(|one| is_plain(one) && !caller.has_other_tenants());
+        if let Some(unstored) = expansion.as_mut().filter(|one| !one.store) {
+            // The items would hold the request's body in memory until the response ends.
+            unstored.input = Vec::new();
+        }
+        (ids.creates || expansion.is_some()).then(|| {
+            let (edge, caller) = (Arc::clone(edge), caller.clone());
+            Arc::new(Self { edge, caller, api, ids, expansion, model: Lock::default() })
+        })
+    }
+
+    /// Notes an attempt's model, and adds the unresolved references to its losses.
+    pub(crate) fn on_attempt(&self, model: &ModelName, losses: &mut LossReport) {
+        *self.model.lock() = Some(model.clone());
+        for (path, note) in self.expansion.iter().flat_map(|expansion| &expansion.losses) {
+            losses.drop(path.as_str(), note);
+        }
+    }
+
+    /// Passes a response through.
+    pub(crate) fn tee(self: Arc<Self>, response: Response<ResponseBody>) -> Response<ResponseBody> {
+        // A cached response was recorded when it was new, and may have been deleted since.
+        let is_cached = response.headers().get(headers::FALLBACK).is_some_and(|kind| kind == "cached");
+        if !response.status().is_success() || is_cached {
+            return response;
+        }
+        if let Some(body) = response.body().as_buffered() {
+            self.record_ids(body);
+            return match self.on_response(body, true) {
+                Some(patched) => response.map(|_original| ResponseBody::buffered(patched)),
+                None => response,
+            };
+        }
+        if !respond::is_event_stream(response.headers()) {
+            return response;
+        }
+        let stall_monitor = self.edge.stall_monitor.clone();
+        response.map(|mut body| {
+            ResponseBody::streaming(&stall_monitor, |sender| async move {
+                loop {
+                    match body.next_chunk().await {
+                        Ok(Some(events)) => sender.send(self.on_events(events)).await,
+                        Ok(None) => return BodyEnd::Complete,
+                        Err(_aborted) => return BodyEnd::Aborted,
+                    }
+                }
+            })
+        })
+    }
+
+    /// Takes whole events, and returns those to send.
+    fn on_events(&self, events: Bytes) -> Bytes {
+        let mark: &[u8] = match self.api {
+            ClientApi::Responses => b"\"response\"",
+            ClientApi::Openai => b"\"audio\"",
+            ClientApi::Anthropic | ClientApi::Gemini => b"id\"",
+        };
+        if memmem::find(&events, mark).is_none() {
+            return events;
+        }
+        let (mut out, mut read) = (Vec::with_capacity(events.len()), 0);
+        for event in sse::split_events(&events) {
+            read += event.len();
+            out.extend_from_slice(self.on_event(&event).as_deref().unwrap_or(&event));
+        }
+        out.extend_from_slice(events.get(read..).unwrap_or_default());
+        out.into()
+    }
+
+    /// Returns a replacement if the event must change.
+    fn on_event(&self, event: &[u8]) -> Option<Vec<u8>> {
+        let event = sse::read_event(event);
+        // JSON has line breaks only between tokens.
+        let data = event.data.lines().join(&b' ');
+        if self.api != ClientApi::Responses {
+            self.record_ids(&data);
+            return None;
+        }
+        let mut payload = Members::read(&data)?;
+        let is_final = payload.string("type").is_some_and(|kind| FINAL_EVENTS.contains(&kind.as_str()));
+        let response = payload.get("response")?;
+        if is_final {
+            self.record_ids(response);
+        }
+        payload.set("response", self.on_response(response, is_final)?);
+        let kind = event.kind.map(|kind| [b"event: ".as_slice(), kind, b"\n"].concat()).unwrap_or_default();
+        Some([kind.as_slice(), b"data: ", &payload.write(), b"\n\n"].concat())
+    }
+
+    /// Stores a final response object. Returns a replacement if it does not repeat the request's
+    /// `previous_response_id`, or has the wrong `store`.
+    fn on_response(&self, json: &[u8], is_final: bool) -> Option<Bytes> {
+        let (expansion, mut response) = (self.expansion.as_deref()?, Members::read(json)?);
+        let id = response.string("id").filter(|id| (1..=MAX_ID_BYTES).contains(&id.len()))?;
+        let (echoed, mut is_patched) = (response.get("store"), false);
+        if let Some(previous) =
+            expansion.previous().filter(|id| response.string(PREVIOUS).as_ref() != Some(id))
+        {
+            response.set(PREVIOUS, json::quoted(previous));
+            is_patched = true;
+        }
+        let original = response.clone();
+        let written = |response: &Members<'_>, is_patched: bool| is_patched.then(|| response.write());
+        if !expansion.store {
+            if is_final && !id.contains(GATEWAY_MARK) {
+                let items = original.elements("output").into_iter().flatten();
+                self.store_ids(items.filter_map(expand::checked_id).take(MAX_IDS));
+            }
+            return written(&original, is_patched);
+        }
+        let stores = expand::stores_responses(&self.edge, &self.caller);
+        let is_denied = echoed == Some(b"false");
+        if stores && is_denied {
+            response.set("store", "true");
+        }
+        let patched = written(&response, is_patched || (stores && is_denied));
+        if !is_final {
+            return patched;
+        }
+        let is_at_provider = !id.contains(GATEWAY_MARK) && !is_denied;
+        let items = original.elements("output").into_iter().flatten();
+        let items =
+            items.filter_map(|item| Members::read(item)?.string("id")).filter(|id| id.len() <= MAX_ID_BYTES);
+        let ids: Vec<_> = [id].into_iter().chain(items.take(MAX_IDS)).collect();
+        let turn = stores.then(|| {
+            let response = patched.clone().unwrap_or_else(|| Bytes::copy_from_slice(json));
+            let held_by = self.holder(echoed.is_some()).filter(|_model| is_at_provider);
+            turn(expansion, ids.first(), response, held_by)
+        });
+        if turn.is_some() && self.store(ids.clone(), turn) {
+            return patched;
+        }
+        if is_at_provider {
+            self.store(ids, None);
+        }
+        written(&original, is_patched)
+    }
+
+    /// The serving model, if its next request is sure to reach the account or server that has stored the response. A
+    /// model server must have confirmed that it stores responses.
+    fn holder(&self, is_confirmed: bool) -> Option<ModelName> {
+        let (name, catalog) = (self.model.lock().clone()?, self.caller.snapshot().catalog());
+        let model = catalog.models.get(&name)?;
+        let is_single = match (&model.provider, model.replicas.len()) {
+            (Some(provider), 0) => catalog.providers.get(provider)?.keys.len() <= 1,
+            (None, 1) => is_confirmed,
+            _several => false,
+        };
+        is_single.then_some(name)
+    }
+
+    fn record_ids(&self, json: &[u8]) {
+        if self.ids.creates {
+            self.store_ids(self.ids.created(self.api, json).into_iter());
+        }
+    }
+
+    /// Records ids as the tenant's.
+    fn store_ids(&self, ids: impl Iterator<Item = String>) {
+        let tenant = &self.caller.principal().tenant;
+        let new: Vec<_> = ids.filter(|id| self.edge.responses.get(tenant, id).is_none()).collect();
+        if !new.is_empty() {
+            self.store(new, None);
+        }
+    }
+
+    fn store(&self, ids: Vec<String>, turn: Option<StoredTurn>) -> bool {
+        let (tenant, residency) = (self.caller.principal().tenant.clone(), self.caller.residency().clone());
+        self.edge.responses.insert(Arc::new(StoreRecord {
+            tenant,
+            residency,
+            created: self.edge.host.wall(),
+            ids,
+            turn,
+        }))
+    }
+}
+
+/// The turn to store under `id`. Its items are copied, so that they do not hold on to the request's body.
+fn turn(
+    expansion: &Expansion,
+    id: Option<&String>,
+    response: Bytes,
+    held_by: Option<ModelName>,
+) -> StoredTurn {
+    // A server that repeats its ids would make the turn replace its own predecessor, so it takes over the history.
+    let repeats = expansion.chain.iter().any(|earlier| earlier.ids.first() == id);
+    let (previous, history) = if repeats {
+        (expansion.provider_root().filter(|root| Some(*root) != id), expand::history(&expansion.chain))
+    } else {
+        (expansion.previous(), Vec::new())
+    };
+    let input = history.iter().chain(&expansion.input).map(|item| Bytes::copy_from_slice(item)).collect();
+    StoredTurn { previous: previous.cloned(), input, response, held_by }
+}

@@ -1,0 +1,182 @@
+//! The response store: the turns of Responses API conversations, and the ids that providers have given to tenants.
+//!
+//! Records are held in memory, by tenant, and written to disk in the background. A record that this edge lacks is
+//! requested from the other edges within the caller's residency, and copied here.
+
+mod disk;
+pub(crate) mod lookup;
+pub(crate) mod remote;
+mod table;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::TenantName;
+use runtime::{Host, Lock, StopToken};
+use telemetry::metrics::{EdgeMetrics, StoreMetrics};
+use tokio::sync::{Mutex, Notify, watch};
+use wire::responses::StoreRecord;
+
+use crate::config::{Config, ResponsesConfig};
+use crate::snapshot::SnapshotStore;
+use disk::RecordFiles;
+use table::{RecordTable, TableLimits};
+
+/// Bytes of the records of provider ids, in total and per tenant. They have their own limits, so that prompts do not
+/// evict them.
+const ID_BYTES: (usize, usize) = (128 << 20, 64 << 20);
+
+/// Changes are collected for this long before they are written.
+const WRITE_DELAY: Duration = Duration::from_millis(200);
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// One edge's stored responses and provider ids.
+#[derive(Debug)]
+pub(crate) struct ResponseStore {
+    host: Host,
+    pub(crate) config: ResponsesConfig,
+    pub(crate) metrics: StoreMetrics,
+    turns: Lock<RecordTable>,
+    ids: Lock<RecordTable>,
+    /// Locked while files are loaded or written.
+    files: Mutex<RecordFiles>,
+    changed: Notify,
+    is_loaded: watch::Sender<bool>,
+    unowned: Lock<lookup::UnownedIds>,
+}
+
+impl ResponseStore {
+    /// Loads the records in the data directory in the background. Until `stop`, saves changes and removes records
+    /// that have expired or that the configuration no longer allows.
+    pub(crate) fn start(
+        host: &Host,
+        node: &Config,
+        snapshots: &SnapshotStore,
+        metrics: &EdgeMetrics,
+        stop: StopToken,
+    ) -> Arc<Self> {
+        let (config, metrics) = (node.responses, metrics.store.clone());
+        let table = |kind, (total, per_tenant)| {
+            let limits = TableLimits { total, per_tenant, retention: config.retention };
+            Lock::new(RecordTable::new(kind, limits, metrics.clone()))
+        };
+        let started = Arc::new(Self {
+            host: host.clone(),
+            config,
+            turns: table("responses", (config.stored_bytes, config.tenant_bytes)),
+            ids: table("ids", ID_BYTES),
+            metrics,
+            files: Mutex::new(RecordFiles::new(host, node.data.join("responses"))),
+            changed: Notify::new(),
+            is_loaded: watch::Sender::new(false),
+            unowned: Lock::default(),
+        });
+        let (store, snapshots) = (Arc::clone(&started), snapshots.clone());
+        drop(host.spawn("response-store", async move {
+            tokio::select! {
+                biased;
+                () = stop.requested() => {}
+                () = store.maintain(&snapshots) => {}
+            }
+        }));
+        started
+    }
+
+    /// Adds a record. Returns false if responses are not stored here, or if it exceeds its tenant's limit.
+    pub(crate) fn insert(&self, record: Arc<StoreRecord>) -> bool {
+        if record.turn.is_some() && !self.config.store {
+            return false;
+        }
+        let (number, now) = (self.host.random_u128(), self.host.wall());
+        let is_stored = self.table_of(&record).lock().insert(number, record, now);
+        self.metrics.count(if is_stored { "stored" } else { "too_large" });
+        self.changed.notify_one();
+        is_stored
+    }
+
+    /// The tenant's record with this id at this edge. Counts as a use.
+    pub(crate) fn get(&self, tenant: &TenantName, id: &str) -> Option<Arc<StoreRecord>> {
+        let now = self.host.wall();
+        [&self.turns, &self.ids].into_iter().find_map(|table| table.lock().get(tenant, id, now))
+    }
+
+    /// Writes all changes so far to disk.
+    pub(crate) async fn flush(&self) {
+        let files = self.files.lock().await;
+        let changes = [&self.turns, &self.ids].map(|table| table.lock().take_changes());
+        // Files of an earlier process are removed even if nothing is saved now.
+        let changes = changes.into_iter().flatten();
+        let changes: Vec<_> = changes.filter(|(_, record)| self.config.persist || record.is_none()).collect();
+        if let Err(error) = files.apply(changes).await {
+            self.metrics.count("disk_error");
+            tracing::warn!(%error, "cannot save stored responses; a restart will lose some");
+        }
+    }
+
+    /// Deletes a response from memory and disk. Returns whether this edge had it.
+    async fn delete(&self, tenant: &TenantName, id: &str) -> bool {
+        self.loaded().await;
+        let existed = self.turns.lock().delete(tenant, id, self.host.wall());
+        if existed {
+            self.changed.notify_one();
+        }
+        existed
+    }
+
+    /// The first of `ids` that another tenant owns at this edge.
+    fn foreign<'a>(&self, tenant: &TenantName, ids: &'a [String]) -> Option<&'a String> {
+        ids.iter().find(|id| self.ids.lock().belongs_to_another(tenant, id))
+    }
+
+    /// Waits until the records of the earlier process are loaded.
+    async fn loaded(&self) {
+        drop(self.is_loaded.subscribe().wait_for(|is_loaded| *is_loaded).await);
+    }
+
+    const fn table_of(&self, record: &StoreRecord) -> &Lock<RecordTable> {
+        if record.turn.is_some() { &self.turns } else { &self.ids }
+    }
+
+    async fn maintain(&self, snapshots: &SnapshotStore) {
+        self.load().await;
+        let mut next_sweep = self.host.now();
+        loop {
+            if self.host.now() >= next_sweep {
+                self.sweep(snapshots);
+                next_sweep = self.host.now() + SWEEP_INTERVAL;
+            }
+            self.flush().await;
+            if self.host.timeout(next_sweep.since(self.host.now()), self.changed.notified()).await.is_ok() {
+                self.host.sleep(WRITE_DELAY).await;
+            }
+        }
+    }
+
+    async fn load(&self) {
+        let restore = |number, record: StoreRecord| {
+            let is_wanted = self.config.persist && (self.config.store || record.turn.is_none());
+            is_wanted && self.table_of(&record).lock().restore(number, Arc::new(record))
+        };
+        if let Err(error) = self.files.lock().await.load(restore).await {
+            self.metrics.count("disk_error");
+            tracing::warn!(%error, "cannot load stored responses");
+        }
+        self.turns.lock().inherit_uses();
+        self.is_loaded.send_replace(true);
+    }
+
+    /// Removes expired records, and those of tenants that are gone, have opted out, or may no longer use this region.
+    pub(crate) fn sweep(&self, snapshots: &SnapshotStore) {
+        let (snapshot, now) = (snapshots.load(), self.host.wall());
+        let is_configured = snapshots.age(self.host.now()) != Duration::MAX;
+        for (table, has_prompts) in [(&self.turns, true), (&self.ids, false)] {
+            table.lock().sweep(now, |name| {
+                snapshot.catalog().tenants.get(name).map_or(!is_configured, |tenant| {
+                    tenant.steering.residency.allows(snapshots.home())
+                        && !(has_prompts && tenant.storage.discards_responses)
+                })
+            });
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The files of the response store: one per record, with a CRC-32C before the encoded record.
+//!
+//! Files are not synced, so a power loss can damage recent ones; loading removes those. Removals are synced.
+
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use runtime::{Host, OpenMode};
+use wire::codec;
+use wire::responses::StoreRecord;
+
+const SUFFIX: &str = ".record";
+
+/// The directory of records.
+#[derive(Debug)]
+pub(super) struct RecordFiles {
+    host: Host,
+    dir: PathBuf,
+}
+
+impl RecordFiles {
+    pub(super) fn new(host: &Host, dir: PathBuf) -> Self {
+        Self { host: host.clone(), dir }
+    }
+
+    /// Gives each record to `restore`, and removes the files that are damaged or that it declines. Continues after an
+    /// error, and returns the first.
+    pub(super) async fn load(&self, restore: impl Fn(u128, StoreRecord) -> bool) -> io::Result<()> {
+        let disk = self.host.disk();
+        let mut result = Ok(());
+        for name in absent_as_default(disk.list(&self.dir).await)? {
+            let number = name.strip_suffix(SUFFIX).and_then(|hex| u128::from_str_radix(hex, 16).ok());
+            let (Some(number), path) = (number, self.dir.join(name)) else { continue };
+            let loaded = match disk.read(&path).await {
+                Ok(bytes) if decode(&bytes).is_some_and(|record| restore(number, record)) => Ok(()),
+                Ok(_unwanted) => disk.remove(&path).await,
+                Err(error) => Err(error),
+            };
+            result = result.and(loaded);
+        }
+        result
+    }
+
+    /// Removes and writes files, in that order. Continues after an error, and returns the first.
+    pub(super) async fn apply(&self, changes: Vec<(u128, Option<Arc<StoreRecord>>)>) -> io::Result<()> {
+        let (disk, mut result) = (self.host.disk(), Ok(()));
+        let (removed, added): (Vec<_>, Vec<_>) =
+            changes.into_iter().partition(|(_, record)| record.is_none());
+        for (number, _none) in &removed {
+            result = result.and(absent_as_default(disk.remove(&self.path(*number)).await));
+        }
+        if !removed.is_empty() {
+            result = result.and(absent_as_default(disk.sync_dir(&self.dir).await));
+        }
+        for (number, record) in added {
+            if let Some(record) = record {
+                result = result.and(self.write(number, &record).await);
+            }
+        }
+        result
+    }
+
+    async fn write(&self, number: u128, record: &StoreRecord) -> io::Result<()> {
+        let (disk, path) = (self.host.disk(), self.path(number));
+        let file = match disk.open(&path, OpenMode::Create).await {
+            Err(absent) if absent.kind() == ErrorKind::NotFound => {
+                disk.create_dir_all(&self.dir).await?;
+                disk.open(&path, OpenMode::Create).await?
+            }
+            opened => opened?,
+        };
+        let encoded = codec::encode_state(record).map_err(io::Error::other)?;
+        file.write_at(0, [crc32c::crc32c(&encoded).to_le_bytes().as_slice(), &encoded].concat().into()).await
+    }
+
+    fn path(&self, number: u128) -> PathBuf {
+        self.dir.join(format!("{number:032x}{SUFFIX}"))
+    }
+}
+
+fn decode(bytes: &[u8]) -> Option<StoreRecord> {
+    let (checksum, encoded) = bytes.split_first_chunk()?;
+    (u32::from_le_bytes(*checksum) == crc32c::crc32c(encoded)).then(|| codec::decode_state(encoded).ok())?
+}
+
+fn absent_as_default<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
+}

@@ -1,0 +1,174 @@
+//! Finds a tenant's records at this edge, or else at the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use base::TenantName;
+use futures_util::StreamExt as _;
+use wire::responses::{StoreQuery, StoreRecord};
+
+use super::remote;
+use crate::identity::Caller;
+use crate::pipeline::services::Edge;
+
+/// Most ids remembered as belonging to no other tenant.
+const MAX_UNOWNED_IDS: usize = 8_192;
+
+/// Granted ids that no edge knew as another tenant's. An id belongs to its creator from the start, so that stays true.
+pub(super) type UnownedIds = BTreeSet<(TenantName, String)>;
+
+/// The reason why a response and its predecessors are not available.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum LookupError {
+    #[error("the tenant has no such response")]
+    NotFound,
+    #[error("an edge that may have the response is unreachable")]
+    Unreachable,
+    #[error("the chain has more than {0} responses")]
+    TooLong(u32),
+}
+
+/// The records that one request has found.
+#[derive(Debug)]
+pub(crate) struct Lookup<'a> {
+    edge: &'a Edge,
+    caller: &'a Caller,
+    /// Holds records from other edges too, which this edge may be unable to store.
+    found: BTreeMap<String, Arc<StoreRecord>>,
+    /// Whether some edge gave no reply.
+    is_partial: bool,
+}
+
+impl<'a> Lookup<'a> {
+    pub(crate) const fn new(edge: &'a Edge, caller: &'a Caller) -> Self {
+        Self { edge, caller, found: BTreeMap::new(), is_partial: false }
+    }
+
+    /// A record that [`Self::find`] has found.
+    pub(crate) fn get(&self, id: &str) -> Option<&Arc<StoreRecord>> {
+        self.found.get(id)
+    }
+
+    /// The error for an id that was not found.
+    pub(crate) const fn missing(&self) -> LookupError {
+        if self.is_partial { LookupError::Unreachable } else { LookupError::NotFound }
+    }
+
+    /// Finds the records with these ids, as far as they exist.
+    pub(crate) async fn find(&mut self, mut ids: Vec<String>) {
+        self.edge.responses.loaded().await;
+        ids.retain(|id| self.local(id).is_none());
+        while !ids.is_empty() {
+            let wanted = ids.len();
+            self.fetch(StoreQuery::Find(ids.clone()), &ids).await;
+            ids.retain(|id| !self.found.contains_key(id));
+            if ids.len() == wanted {
+                break;
+            }
+        }
+    }
+
+    /// A response and those that it continues, the oldest first. Only the oldest can lack a turn: the provider alone
+    /// has stored it.
+    pub(crate) async fn chain(&mut self, id: &str) -> Result<Vec<Arc<StoreRecord>>, LookupError> {
+        self.edge.responses.loaded().await;
+        let (limit, mut has_fetched) = (self.edge.responses.config.chain_length, false);
+        let (mut chain, mut next) = (Vec::new(), Some(id.to_owned()));
+        while let Some(id) = next {
+            if chain.len() >= limit as usize {
+                return Err(LookupError::TooLong(limit));
+            }
+            if self.local(&id).is_none() {
+                // Usually only the last turn is missing, so the first request does not ask for its predecessors.
+                let ids = vec![id.clone()];
+                let query =
+                    if has_fetched { StoreQuery::Chain(id.clone()) } else { StoreQuery::Find(ids.clone()) };
+                self.fetch(query, &ids).await;
+                has_fetched = true;
+            }
+            let record = self.response(&id)?;
+            next = record.turn.as_ref().and_then(|turn| turn.previous.clone());
+            chain.push(record);
+        }
+        chain.reverse();
+        Ok(chain)
+    }
+
+    /// The record that was found for a response's id. The id of an item does not name its response.
+    pub(crate) fn response(&self, id: &str) -> Result<Arc<StoreRecord>, LookupError> {
+        let record = self.get(id).filter(|record| record.ids.first().is_some_and(|first| first == id));
+        record.cloned().ok_or_else(|| self.missing())
+    }
+
+    /// One of `ids` that belongs to another tenant. Other edges are asked only about those that are not `certain`.
+    pub(crate) async fn foreign(&self, ids: &[String], certain: impl Fn(&str) -> bool) -> Option<String> {
+        let (store, tenant) = (&self.edge.responses, &self.caller.principal().tenant);
+        store.loaded().await;
+        if let Some(id) = store.foreign(tenant, ids) {
+            return Some(id.clone());
+        }
+        let is_open =
+            |id: &&String| !certain(id) && !store.unowned.lock().contains(&(tenant.clone(), (*id).clone()));
+        let open: Vec<_> = ids.iter().filter(is_open).cloned().collect();
+        if open.is_empty() {
+            return None;
+        }
+        let query = StoreQuery::Foreign(open.clone());
+        let (mut replies, mut is_complete) =
+            (remote::ask_all(self.edge, (tenant, self.caller.residency()), query), true);
+        while let Some(reply) = replies.next().await {
+            is_complete &= reply.is_some();
+            if let Some(id) = reply.and_then(|reply| reply.matched) {
+                return Some(id);
+            }
+        }
+        let mut unowned = store.unowned.lock();
+        if unowned.len() + open.len() > MAX_UNOWNED_IDS {
+            unowned.clear();
+        }
+        unowned.extend(open.into_iter().filter(|_id| is_complete).map(|id| (tenant.clone(), id)));
+        None
+    }
+
+    /// Deletes a response at every edge that may have a copy.
+    pub(crate) async fn delete(&self, id: &str) -> Result<(), LookupError> {
+        let principal = self.caller.principal();
+        let mut existed = self.edge.responses.delete(&principal.tenant, id).await;
+        let scope = (&principal.tenant, &principal.steering.residency);
+        let replies: Vec<_> =
+            remote::ask_all(self.edge, scope, StoreQuery::Delete(id.to_owned())).collect().await;
+        for reply in replies {
+            existed |= reply.ok_or(LookupError::Unreachable)?.matched.is_some();
+        }
+        if existed { Ok(()) } else { Err(LookupError::NotFound) }
+    }
+
+    fn local(&mut self, id: &str) -> Option<&Arc<StoreRecord>> {
+        if !self.found.contains_key(id) {
+            let record = self.edge.responses.get(&self.caller.principal().tenant, id)?;
+            self.found.insert(id.to_owned(), record);
+        }
+        self.found.get(id)
+    }
+
+    /// Asks the other edges until all `wanted` ids are found or every edge has replied.
+    async fn fetch(&mut self, query: StoreQuery, wanted: &[String]) {
+        let (store, tenant) = (&self.edge.responses, &self.caller.principal().tenant);
+        let mut replies = remote::ask_all(self.edge, (tenant, self.caller.residency()), query);
+        while let Some(reply) = replies.next().await {
+            self.is_partial |= reply.is_none();
+            for record in reply.into_iter().flat_map(|reply| reply.records) {
+                let is_new = record.ids.first().is_some_and(|id| self.local(id).is_none());
+                if is_new && record.tenant == *tenant {
+                    let record = Arc::new(record);
+                    self.found.extend(record.ids.iter().map(|id| (id.clone(), Arc::clone(&record))));
+                    store.metrics.count("fetched");
+                    store.insert(record);
+                }
+            }
+            if wanted.iter().all(|id| self.found.contains_key(id)) {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,446 @@
+//! Stored responses and the ownership of provider ids, with two tenants and two edges.
+
+use std::path::Path;
+use std::time::Duration;
+
+use http::Method;
+use mesh::pki::{self, IssuedCertificate};
+use runtime::Host;
+use serde_json::{Value, json};
+use wire::catalog::Catalog;
+
+use super::caller::{TestClient, TestResponse, Transport};
+use super::server::{Behaviour, MockServer};
+use super::stage::{self, OpenResponse, until};
+use super::world::TestEdge;
+use crate::config::Config;
+
+const OTHER: &str = "sk-other";
+
+/// A response of a Responses upstream that stores it, with a reasoning item and a container.
+const NATIVE: &str = r#"{"id":"resp_1","object":"response","created_at":1,"model":"m","status":"completed","store":true,"output":[{"type":"reasoning","id":"rs_1","summary":[]},{"type":"message","id":"msg_1","role":"assistant","status":"completed","content":[{"type":"output_text","text":"native","annotations":[]}]}],"usage":{"input_tokens":7,"output_tokens":3,"total_tokens":10}}"#;
+
+const SPOKEN: &str = r#"{"id":"c1","object":"chat.completion","choices":[{"index":0,"message":{"role":"assistant","audio":{"id":"audio_1"}},"finish_reason":"stop"}],"usage":{"prompt_tokens":7,"completion_tokens":3}}"#;
+
+#[tokio::test]
+async fn a_chain_reaches_a_chat_model_as_the_whole_conversation() {
+    let mesh = Mesh::start().await;
+    let edge = mesh.edge("here", "", |_| {}).await;
+    let first = respond(&edge.caller(), json!({"input": "one", "instructions": "be brief"})).await.json();
+    assert_eq!(first["store"], true);
+
+    // The next turn is sent as soon as the client has seen the final event.
+    mesh.server.does(Behaviour::Words(&["streamed"]));
+    let body = json!({"model": "m", "input": "two", "previous_response_id": first["id"], "stream": true});
+    let request = edge.caller().post("/v1/responses", body.to_string());
+    let events =
+        OpenResponse(edge.caller().open(Transport::Plain1, request).await).until("response.completed").await;
+    let objects =
+        events.lines().filter_map(|line| serde_json::from_str::<Value>(line.strip_prefix("data: ")?).ok());
+    let objects: Vec<_> = objects.filter_map(|event| event.get("response").cloned()).collect();
+    assert!(
+        objects.iter().all(|one| one["previous_response_id"] == first["id"] && one["store"] == true),
+        "{events}"
+    );
+    let second = objects.last().unwrap();
+
+    mesh.server.does(Behaviour::Complete);
+    let third = follow(&edge.caller(), second, "three").await.json();
+    assert_eq!(third["previous_response_id"], second["id"]);
+    assert_eq!(mesh.last_texts(), ["one", "hello", "two", "streamed", "three"]);
+    for response in [&first, second, &third] {
+        assert_eq!(&send(&edge.caller(), Method::GET, &path(response)).await.json(), response);
+    }
+    let stored = edge.edge.responses.get(&"acme".parse().unwrap(), third["id"].as_str().unwrap()).unwrap();
+    assert_eq!(stored.turn.as_ref().unwrap().input, [r#"{"role":"user","content":"three"}"#]);
+}
+
+#[tokio::test]
+async fn unknown_foreign_unstored_and_deleted_responses_get_the_same_error() {
+    let mesh = Mesh::start().await;
+    let edge = mesh.edge("here", "", |_| {}).await;
+    let (own, other) = (edge.caller(), edge.caller().with_key(OTHER));
+    let stored = respond(&own, json!({"input": "secret"})).await.json();
+    let unstored = respond(&own, json!({"input": "hi", "store": false})).await.json();
+    assert_eq!(unstored["store"], false);
+
+    let unknown = follow(&own, &json!({"id": "resp_none"}), "hi").await;
+    assert_eq!(unknown.error(), (400, "previous_response_not_found".into()));
+    assert_eq!(unknown.json()["error"]["param"], "previous_response_id");
+    assert_eq!(follow(&other, &stored, "hi").await.body, unknown.body);
+    assert_eq!(follow(&own, &unstored, "hi").await.body, unknown.body);
+    assert_eq!(follow(&own, &stored["output"][0], "hi").await.body, unknown.body);
+    for (method, below) in [(Method::GET, ""), (Method::GET, "/input_items"), (Method::DELETE, "")] {
+        assert_eq!(send(&other, method, &(path(&stored) + below)).await.error(), (404, "not_found".into()));
+    }
+    assert_eq!(send(&own, Method::DELETE, &path(&stored)).await.json()["deleted"], true);
+    assert_eq!(follow(&own, &stored, "hi").await.body, unknown.body);
+    assert_eq!(mesh.server.asked().len(), 2);
+}
+
+#[tokio::test]
+async fn an_item_reference_is_resolved_for_its_tenant_and_otherwise_dropped_and_reported() {
+    let mesh = Mesh::start().await;
+    let edge = mesh.edge("here", "", |_| {}).await;
+    let id = respond(&edge.caller(), json!({"input": "one"})).await.json()["output"][0]["id"].clone();
+    for reference in [json!({"type": "item_reference", "id": id}), json!({"id": id})] {
+        let body = json!({"input": [{"role": "user", "content": "one"}, reference, {"role": "user", "content": "two"}]});
+        let own = respond(&edge.caller(), body.clone()).await;
+        assert_eq!(
+            (own.headers.get("x-portolan-lost"), mesh.last_texts()),
+            (None, ["one", "hello", "two"].map(String::from).to_vec())
+        );
+        let other = respond(&edge.caller().with_key(OTHER), body).await;
+        assert_eq!(other.headers["x-portolan-lost"], "input[1] (no such item is stored)");
+        assert!(!mesh.last_texts().concat().contains("hello"));
+    }
+}
+
+#[tokio::test]
+async fn input_items_are_listed_in_pages() {
+    let mesh = Mesh::start().await;
+    let edge = mesh.edge("here", "", |_| {}).await;
+    let first = respond(&edge.caller(), json!({"input": "one"})).await.json();
+    let items = path(&follow(&edge.caller(), &first, "two").await.json()) + "/input_items";
+    let list = async |query: &str| send(&edge.caller(), Method::GET, &format!("{items}?{query}")).await;
+    let texts = |page: &Value| {
+        page["data"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|item| item["content"][0]["text"].clone())
+            .collect::<Value>()
+    };
+    let page = list("limit=2").await.json();
+    assert_eq!((texts(&page), &page["has_more"]), (json!(["two", "hello"]), &json!(true)));
+    let page = list(&format!("after={}", page["last_id"].as_str().unwrap())).await.json();
+    assert_eq!((texts(&page), &page["has_more"]), (json!(["one"]), &json!(false)));
+    assert_eq!(texts(&list("order=asc").await.json()), json!(["one", "hello", "two"]));
+    for (query, param) in [("limit=101", "limit"), ("order=up", "order"), ("after=none", "after")] {
+        assert_eq!(list(query).await.json()["error"]["param"], param);
+    }
+}
+
+#[tokio::test]
+async fn the_store_and_its_chains_are_bounded() {
+    let mesh = Mesh::start().await;
+    let limit =
+        |config: &mut Config| (config.responses.tenant_bytes, config.responses.chain_length) = (100_000, 2);
+    let edge = mesh.edge("here", "", limit).await;
+    let (own, other) = (edge.caller(), edge.caller().with_key(OTHER));
+    let kept = respond(&other, json!({"input": "small"})).await.json();
+    let mut large = Vec::new();
+    for _turn in 0..3 {
+        large.push(respond(&own, json!({"input": "x".repeat(40_000)})).await.json());
+    }
+    assert_eq!(follow(&own, &large[0], "hi").await.error().1, "previous_response_not_found");
+    assert_eq!(follow(&own, &large[2], &"x".repeat(40_000)).await.error(), (413, "body_too_large".into()));
+    let metrics = send(&own, Method::GET, "/metrics").await.text();
+    assert!(metrics.contains(r#"portolan_store_evictions_total{reason="tenant_full"} 1"#), "{metrics}");
+    assert!(metrics.contains(r#"portolan_store_records{kind="responses"} 3"#));
+
+    let second = follow(&other, &kept, "two").await.json();
+    let third = follow(&other, &second, "three").await.json();
+    assert!(follow(&other, &third, "four").await.text().contains("more than 2 responses"));
+}
+
+#[tokio::test]
+async fn nothing_is_stored_where_the_edge_or_the_tenant_has_turned_it_off() {
+    let mesh = Mesh::start().await;
+    let off = mesh.edge("here", "", |config| config.responses.store = false).await;
+    let opted_out = mesh.edge("there", "store_responses: false", |_| {}).await;
+    for edge in [off, opted_out] {
+        let answer = respond(&edge.caller(), json!({"input": "hi", "store": true})).await;
+        assert_eq!(answer.headers["x-portolan-lost"], "store (the gateway does not store your responses)");
+        assert_eq!(answer.json()["store"], false);
+        assert_eq!(
+            follow(&edge.caller(), &answer.json(), "hi").await.error().1,
+            "previous_response_not_found"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_conversation_moves_between_edges_and_is_deleted_at_all() {
+    let mesh = Mesh::start().await;
+    let [here, there] = mesh.pair("").await;
+    let first = respond(&here.caller(), json!({"input": "one"})).await.json();
+    let second = follow(&here.caller(), &first, "two").await.json();
+    assert_eq!(
+        follow(&there.caller().with_key(OTHER), &second, "hi").await.error().1,
+        "previous_response_not_found"
+    );
+    let third = follow(&there.caller(), &second, "three").await.json();
+    assert_eq!(mesh.last_texts(), ["one", "hello", "two", "hello", "three"]);
+    respond(
+        &here.caller(),
+        json!({"input": [{"role": "user", "content": "four"}, {"id": third["output"][0]["id"]}]}),
+    )
+    .await;
+    assert_eq!(mesh.last_texts(), ["four", "hello"]);
+
+    assert_eq!(send(&there.caller(), Method::DELETE, &path(&first)).await.status, 200);
+    for edge in [&here, &there] {
+        assert_eq!(send(&edge.caller(), Method::GET, &path(&first)).await.status, 404);
+        assert_eq!(follow(&edge.caller(), &third, "hi").await.error().1, "previous_response_not_found");
+    }
+
+    // An edge that is down may have the response, so the client is told to retry.
+    let last = respond(&here.caller(), json!({"input": "one"})).await.json();
+    here.running.abandon().await;
+    assert_eq!(follow(&there.caller(), &last, "hi").await.error(), (502, "mesh_unreachable".into()));
+}
+
+#[tokio::test]
+async fn a_response_stays_within_the_residency_of_its_call() {
+    let mesh = Mesh::start().await;
+    let [here, there] = mesh.pair("").await;
+    here.install(2, mesh.catalog("callers: [{from: [unknown], residency: [here]}]")).await;
+    let first = respond(&here.caller(), json!({"input": "one"})).await.json();
+    here.install(3, mesh.catalog("")).await;
+    assert_eq!(follow(&there.caller(), &first, "two").await.error().1, "previous_response_not_found");
+
+    // Neither is its history sent to a model elsewhere, and its successor inherits the restriction.
+    let remote = json!({"model": "remote", "input": "two", "previous_response_id": first["id"]});
+    assert_eq!(respond(&here.caller(), remote).await.error().1, "residency_denied");
+    let second = follow(&here.caller(), &first, "two").await.json();
+    assert_eq!(send(&there.caller(), Method::GET, &path(&second)).await.status, 404);
+
+    here.install(4, mesh.catalog("residency: [there]")).await;
+    here.edge.responses.sweep(&here.edge.snapshots);
+    assert_eq!(here.edge.responses.get(&"acme".parse().unwrap(), first["id"].as_str().unwrap()), None);
+}
+
+#[tokio::test]
+async fn below_level_2_edges_are_not_asked_and_unknown_ids_pass() {
+    let mesh = Mesh { level: 1, ..Mesh::start().await };
+    let [here, there] = mesh.pair("").await;
+    let first = respond(&here.caller(), json!({"input": "one"})).await.json();
+    assert_eq!(follow(&there.caller(), &first, "two").await.error().1, "previous_response_not_found");
+    assert_eq!(follow(&here.caller(), &first, "two").await.status, 200);
+    assert_eq!(with_file(&here.caller(), "m", "file-1").await.status, 200);
+}
+
+#[tokio::test]
+async fn responses_survive_a_restart_unless_they_were_deleted_or_damaged() {
+    let (mesh, data) = (Mesh::start().await, tempfile::tempdir().unwrap());
+    let mut edge = mesh.edge("here", "", |config| config.data = data.path().join("before")).await;
+    let first = respond(&edge.caller(), json!({"input": "one"})).await.json();
+    let deleted = respond(&edge.caller(), json!({"input": "gone"})).await.json();
+    let disk = edge.host.disk().clone();
+    let files = async |dir: &Path| disk.list(dir).await.unwrap_or_default().len();
+    let (before, after) = (data.path().join("before/responses"), data.path().join("after/responses"));
+    until(async || (files(&before).await == 2).then_some(())).await;
+    let second = follow(&edge.caller(), &first, "two").await.json();
+    send(&edge.caller(), Method::DELETE, &path(&deleted)).await;
+    edge.draining.stop();
+    edge.running.drain().await;
+
+    // The first edge still locks its data directory.
+    disk.create_dir_all(&data.path().join("after")).await.unwrap();
+    disk.rename(&before, &after).await.unwrap();
+    runtime::write_atomic(&*disk, &after.join("0a.record"), "damaged".into()).await.unwrap();
+    let edge = mesh.edge("here", "", |config| config.data = data.path().join("after")).await;
+    assert_eq!(send(&edge.caller(), Method::GET, &path(&deleted)).await.status, 404);
+    assert_eq!(files(&after).await, 2);
+    follow(&edge.caller(), &second, "three").await;
+    assert_eq!(mesh.last_texts(), ["one", "hello", "two", "hello", "three"]);
+}
+
+#[tokio::test]
+async fn an_id_from_a_response_is_its_tenants_at_every_edge_and_no_grant_overrides_that() {
+    let mesh = Mesh::start().await;
+    let [here, there] = mesh.pair("provider_ids: [{ids: ['*']}]").await;
+    mesh.server.does(Behaviour::Fail(200, SPOKEN));
+    let speak = json!({"model": "m", "modalities": ["text", "audio"], "messages": [{"role": "user", "content": "hi"}]});
+    assert_eq!(here.caller().with_key(OTHER).chat(speak.to_string()).await.text(), SPOKEN);
+    let again =
+        |id| json!({"model": "m", "messages": [{"role": "assistant", "audio": {"id": id}}]}).to_string();
+    for edge in [&there, &here] {
+        let refused = edge.caller().chat(again("audio_1")).await;
+        assert_eq!(
+            (refused.status.as_u16(), &refused.json()["error"]["param"]),
+            (400, &json!("messages.audio.id"))
+        );
+        assert_eq!(edge.caller().with_key(OTHER).chat(again("audio_1")).await.status, 200);
+        assert_eq!(edge.caller().with_key(OTHER).chat(again("audio_2")).await.status, 400);
+    }
+    assert_eq!(mesh.server.asked().len(), 3);
+}
+
+#[tokio::test]
+async fn an_id_from_outside_the_gateway_needs_a_grant_for_the_model() {
+    let mesh = Mesh::start().await;
+    let edge = mesh.edge("here", "provider_ids: [{model: m, ids: [file-1, 'file-a*']}]", |_| {}).await;
+    for (key, model, id, status) in [
+        ("sk-test", "m", "file-1", 200),
+        ("sk-test", "m", "file-ab", 200),
+        ("sk-test", "m", "file-12", 400),
+        ("sk-test", "native", "file-1", 400),
+        (OTHER, "m", "file-1", 400),
+    ] {
+        assert_eq!(
+            with_file(&edge.caller().with_key(key), model, id).await.status,
+            status,
+            "{key} {model} {id}"
+        );
+    }
+    assert_eq!(mesh.server.asked().len(), 2);
+    assert_eq!(with_file(&edge.caller(), "both", "file-1").await.status, 200);
+    assert_eq!((mesh.server.asked().len(), &mesh.server.asked()[2]["model"]), (3, &json!("m")));
+}
+
+#[tokio::test]
+async fn the_upstream_that_has_a_response_is_sent_its_id_and_any_other_the_history() {
+    let mesh = Mesh::start().await;
+    let edge = mesh.edge("here", "", |_| {}).await;
+    mesh.server.does(Behaviour::Fail(200, NATIVE));
+    let first = respond(&edge.caller(), json!({"model": "native", "input": "one"})).await;
+    assert_eq!(first.text(), NATIVE);
+    let next =
+        |model| json!({"model": model, "input": "two", "previous_response_id": "resp_1", "store": false});
+    assert_eq!(respond(&edge.caller(), next("native")).await.json()["previous_response_id"], "resp_1");
+    let sent = mesh.server.asked().pop().unwrap();
+    assert_eq!((&sent["previous_response_id"], &sent["input"]), (&json!("resp_1"), &json!("two")));
+
+    let other = edge.caller().with_key(OTHER);
+    assert_eq!(respond(&other, next("native")).await.error().1, "previous_response_not_found");
+    let summary = json!([{"type": "summary_text", "text": "s"}]);
+    let items = json!([{"role": "user", "content": "hi"}, {"id": "msg_1"}, {"type": "reasoning", "id": "rs_1", "summary": summary}]);
+    respond(&other, json!({"model": "native", "input": items, "store": false})).await;
+    assert_eq!(
+        mesh.server.asked().pop().unwrap()["input"],
+        json!([items[0], {"type": "reasoning", "summary": summary}])
+    );
+    let conversation =
+        respond(&other, json!({"model": "native", "input": "hi", "conversation": "conv_1"})).await;
+    assert_eq!(conversation.json()["error"]["param"], "conversation");
+
+    mesh.server.does(Behaviour::Complete);
+    respond(&edge.caller(), next("m")).await;
+    assert_eq!(mesh.last_texts(), ["one", "native", "two"]);
+}
+
+#[tokio::test]
+async fn a_tenant_that_has_opted_out_still_uses_what_the_upstream_stores() {
+    let mesh = Mesh::start().await;
+    let edge = mesh.edge("here", "store_responses: false", |_| {}).await;
+    mesh.server.does(Behaviour::Fail(200, NATIVE));
+    respond(&edge.caller(), json!({"model": "native", "input": "one"})).await;
+    let input = json!([{"type": "item_reference", "id": "rs_1"}, {"role": "user", "content": "two"}]);
+    let next = json!({"model": "native", "input": input, "previous_response_id": "resp_1"});
+    assert_eq!(respond(&edge.caller().with_key(OTHER), next.clone()).await.status, 400);
+    assert_eq!(respond(&edge.caller(), next).await.status, 200);
+    let sent = mesh.server.asked().pop().unwrap();
+    assert_eq!((&sent["previous_response_id"], &sent["input"]), (&json!("resp_1"), &input));
+    assert_eq!(send(&edge.caller(), Method::GET, "/v1/responses/resp_1").await.status, 404);
+}
+
+#[tokio::test]
+async fn the_items_of_an_unstored_response_keep_their_ids_for_its_tenant() {
+    let mesh = Mesh::start().await;
+    let edge = mesh.edge("here", "", |_| {}).await;
+    mesh.server.does(Behaviour::Fail(200, NATIVE));
+    let first =
+        respond(&edge.caller(), json!({"model": "native", "input": "one", "store": false})).await.json();
+    let next = json!({"model": "native", "input": first["output"], "store": false});
+    respond(&edge.caller(), next).await;
+    assert_eq!(mesh.server.asked()[1]["input"], first["output"]);
+    assert_eq!(follow(&edge.caller(), &first, "two").await.error().1, "previous_response_not_found");
+}
+
+/// A mesh whose models are all served by one scripted server.
+struct Mesh {
+    authority: IssuedCertificate,
+    server: MockServer,
+    level: u16,
+}
+
+impl Mesh {
+    async fn start() -> Self {
+        let host = Host::real();
+        let authority = pki::create_authority(&host, &"test".parse().unwrap(), Duration::from_secs(3_600));
+        Self {
+            authority: authority.unwrap(),
+            server: MockServer::start(&host, Behaviour::Complete).await,
+            level: 2,
+        }
+    }
+
+    /// `acme` holds further fields of that tenant.
+    fn catalog(&self, acme: &str) -> Catalog {
+        let replica = |region| format!("{{name: {region}, region: {region}, url: '{}'}}", self.server.url);
+        let (here, there) = (replica("here"), replica("there"));
+        let mut catalog = stage::catalog(&format!(
+            "models: [{{name: m, replicas: [{here}, {there}]}}, {{name: remote, replicas: [{there}]}}, {{name: native, dialect: responses, replicas: [{here}]}}]\n\
+             routes: [{{name: both, targets: [native, m]}}]"
+        ));
+        let file = central_core::yaml::SourceFile {
+            name: "acme".into(),
+            text: format!("tenants: [{{name: acme, {acme}}}]"),
+        };
+        let parsed =
+            central_core::yaml::read(&[file], &catalog, &std::collections::BTreeSet::new(), &|_secret| {
+                super::fixtures::hash(OTHER)
+            });
+        parsed
+            .unwrap()
+            .objects
+            .into_iter()
+            .for_each(|object| catalog.apply(wire::catalog::Change::Put(object)));
+        catalog.models.remove("tiny");
+        catalog
+    }
+
+    async fn edge(&self, region: &str, acme: &str, adjust: impl FnOnce(&mut Config)) -> TestEdge {
+        let host = Host::real();
+        host.formats().raise(self.level);
+        TestEdge::join_on(host, &self.authority, region, self.catalog(acme), |config, _| adjust(config)).await
+    }
+
+    async fn pair(&self, acme: &str) -> [TestEdge; 2] {
+        let edges = [self.edge("here", acme, |_| {}).await, self.edge("there", acme, |_| {}).await];
+        for edge in &edges {
+            edge.edge.snapshots.install_nodes(edges.iter().map(|edge| edge.address.clone()).collect());
+        }
+        until(async || {
+            (edges[0].edge.dispatcher.reaches("there") && edges[1].edge.dispatcher.reaches("here"))
+                .then_some(())
+        })
+        .await;
+        edges
+    }
+
+    /// The texts of the messages in the server's last chat request.
+    fn last_texts(&self) -> Vec<String> {
+        let text = |message: &Value| {
+            let content = &message["content"];
+            content.as_str().map_or_else(|| content.to_string(), str::to_owned)
+        };
+        self.server.asked().pop().unwrap()["messages"].as_array().unwrap().iter().map(text).collect()
+    }
+}
+
+async fn respond(client: &TestClient, mut body: Value) -> TestResponse {
+    body.as_object_mut().unwrap().entry("model").or_insert_with(|| "m".into());
+    client.over(Transport::Plain1, client.post("/v1/responses", body.to_string())).await
+}
+
+async fn follow(client: &TestClient, previous: &Value, input: &str) -> TestResponse {
+    respond(client, json!({"input": input, "previous_response_id": previous["id"]})).await
+}
+
+async fn with_file(client: &TestClient, model: &str, id: &str) -> TestResponse {
+    let content = json!([{"type": "file", "file": {"file_id": id}}]);
+    client.chat(json!({"model": model, "messages": [{"role": "user", "content": content}]}).to_string()).await
+}
+
+async fn send(client: &TestClient, method: Method, path: &str) -> TestResponse {
+    let mut request = client.get(path);
+    *request.method_mut() = method;
+    client.over(Transport::Plain1, request).await
+}
+
+fn path(response: &Value) -> String {
+    format!("/v1/responses/{}", response["id"].as_str().unwrap())
+}
