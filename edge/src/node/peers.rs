@@ -125,10 +125,8 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 }));
             }
             StreamPurpose::Responses(_) => {
-                drop(host.spawn(
-                    "responses",
-                    serve_store(Arc::clone(&server.edge), connection.clone(), sender, receiver),
-                ));
+                let serving = serve_store(Arc::clone(&server.edge), connection.clone(), sender, receiver);
+                drop(host.spawn("responses", serving));
             }
             StreamPurpose::Health => {
                 let reporting = dns::report_health(

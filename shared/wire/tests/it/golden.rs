@@ -72,7 +72,7 @@ fn stored_responses() {
     let record = StoreRecord {
         tenant: "t".parse().unwrap(),
         residency: ["r".parse().unwrap()].into_iter().collect(),
-        created: base::WallMs::from_millis(7),
+        created: WallMs::from_millis(7),
         ids: vec!["i".to_owned()],
         turn: Some(turn),
     };
