@@ -18,10 +18,11 @@ use dialect::{
 use wire::catalog::Dialect;
 use wire::catalog::traits::ModelTraits;
 
-const PAIRS: [(ClientApi, UpstreamApi); 3] = [
+const PAIRS: [(ClientApi, UpstreamApi); 4] = [
     (ClientApi::Openai, UpstreamApi::Openai),
     (ClientApi::Anthropic, UpstreamApi::Anthropic),
     (ClientApi::Gemini, UpstreamApi::Gemini),
+    (ClientApi::Responses, UpstreamApi::Responses),
 ];
 const EVENTS: u64 = 1_000;
 const LIMIT: usize = 1 << 20;
@@ -108,7 +109,7 @@ fn events(criterion: &mut Criterion) {
     }
     let mut source = translator(UpstreamApi::Openai, ClientApi::Responses);
     let stream: Vec<Bytes> = (0..EVENTS).map(|_nth| source.push(&CHUNK.into()).unwrap()).collect();
-    group.bench_function("Responses to Openai", |bencher| {
+    group.bench_function("Responses adapted at level 1", |bencher| {
         bencher.iter(|| {
             let stamp = dialect::openai::chat::OpenaiResponseDefaults { id: "id", created: 0, model: "m" };
             let mut transcoder = StreamTranscoder::new(&ApiAdapter::Responses, false, &stamp, LIMIT).unwrap();
