@@ -9,6 +9,7 @@ mod debugging;
 mod detours;
 mod disconnects;
 mod fallback;
+mod fitting;
 pub(crate) mod fixtures;
 mod framing;
 mod golden;

@@ -1,4 +1,5 @@
-//! `portolan models`: prints presets, and runs fixtures through the same conversions that nodes use. Works offline.
+//! `portolan models`: prints presets and traits, and runs fixtures through the same conversions that nodes use. Works
+//! offline.
 
 mod fixture;
 
@@ -8,6 +9,7 @@ use std::path::{Path, PathBuf};
 use base::KeyHash;
 use central_core::yaml::{self as config, SourceFile};
 use settings::{FieldReader, SettingError, SettingNode};
+use wire::catalog::traits::TraitKind;
 use wire::catalog::{Catalog, Change};
 
 use crate::args::ModelsCommand;
@@ -21,7 +23,27 @@ pub(crate) fn run(command: &ModelsCommand) -> CliResult {
             out::raw(config::PRESETS);
             Ok(())
         }
+        ModelsCommand::Traits { files } => {
+            print_traits(&catalog(files)?);
+            Ok(())
+        }
         ModelsCommand::Test { files, fixtures: file } => test(&fixtures(file, &catalog(files)?)?),
+    }
+}
+
+fn print_traits(catalog: &Catalog) {
+    for model in catalog.models.values() {
+        let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
+        let known = model.resolved_traits(provider);
+        out::line(format_args!("{}:", model.name));
+        for (name, kind, value) in known.for_dialect(model.dialect).entries() {
+            let value = if kind == TraitKind::List { format!("[{value}]") } else { value };
+            let is_default = known.entries().all(|(other, _kind, _value)| other != name);
+            out::line(format_args!(
+                "  {name}: {value}{}",
+                if is_default { " # converted requests only" } else { "" }
+            ));
+        }
     }
 }
 

@@ -497,7 +497,7 @@ pub(crate) fn outbound(
     let timeouts = timeouts::for_attempt(model.timeouts, call.operation, call.stream(), elapsed)
         .ok_or(OutboundError::DeadlineExceeded)?;
     let target = egress::target_of(model.dialect, call.native_responses);
-    let SerializedCall { body, losses, encoding, content_headers } =
+    let SerializedCall { body, losses, names, encoding, content_headers } =
         call.sent_to((model, bound)).serialize((model, bound)).map_err(OutboundError::Unsupported)?;
     let mut headers = egress::call::headers::for_upstream(&arrival.headers);
     headers.retain(|(name, _value)| {
@@ -511,8 +511,12 @@ pub(crate) fn outbound(
         && (call.form.api != ClientApi::Responses || call.passes_through((model, bound)));
     let stops =
         call.stops_to_enforce(&losses, !is_own).map_err(|why| OutboundError::Unsupported(why.into()))?;
-    let translation = (!is_own || !stops.is_empty())
-        .then(|| ResponseTranslator::of(target, arrival, call, encoding).with_stops(stops));
+    let is_verbatim = is_own && stops.is_empty();
+    let translation = (!is_verbatim || !names.is_empty()).then(|| {
+        ResponseTranslator::of(target, arrival, call, encoding)
+            .with_stops(stops)
+            .restoring(names, is_verbatim)
+    });
     let principal = caller.principal();
     let head = CallHead {
         request: arrival.request,

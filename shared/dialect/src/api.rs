@@ -6,6 +6,7 @@ use base::Code;
 use bytes::Bytes;
 
 use crate::canon::{ChatCall, ChatEvent, ChatResponse, ConversionError, LossReport};
+use crate::fit::ReplacedNames;
 use crate::framing::sse::{EventAction, SseData, SseSplitter, read_event};
 use crate::gemini::ResponseFraming;
 use crate::openai::responses;
@@ -224,6 +225,9 @@ pub struct StreamTranslator {
     writer: ClientStreamWriter,
     tagger: Option<history::ResponseTagger>,
     stops: Option<StopFilter>,
+    names: ReplacedNames,
+    /// Whether the events are already in the client's format, so that only names are restored.
+    is_verbatim: bool,
     events: Vec<ChatEvent>,
     broken: bool,
 }
@@ -257,7 +261,24 @@ impl StreamTranslator {
             }
         };
         let (splitter, reader) = (SseSplitter::new(max_event), UpstreamStreamReader::new(target));
-        Self { splitter, reader, writer, tagger: None, stops: None, events: Vec::new(), broken: false }
+        Self {
+            splitter,
+            reader,
+            writer,
+            tagger: None,
+            stops: None,
+            names: ReplacedNames::default(),
+            is_verbatim: false,
+            events: Vec::new(),
+            broken: false,
+        }
+    }
+
+    /// Restores the tool names and ids that were replaced in the request. If `is_verbatim`, each push holds complete
+    /// events in the client's format, and their other bytes are kept.
+    #[must_use]
+    pub fn restoring(self, names: ReplacedNames, is_verbatim: bool) -> Self {
+        Self { names, is_verbatim, ..self }
     }
 
     /// Passes the events through `tagger`.
@@ -278,10 +299,13 @@ impl StreamTranslator {
     /// [`TranslationError`] if the bytes are not a valid stream, or exceed what the client's API can repeat in its last
     /// event. Do not push more after an error.
     pub fn push(&mut self, bytes: &Bytes) -> Result<Bytes, TranslationError> {
+        if self.is_verbatim {
+            return Ok(self.names.restore_json(bytes));
+        }
         if let (UpstreamStreamReader::Gemini(_), ClientStreamWriter::Gemini(writer)) =
             (&self.reader, &mut self.writer)
         {
-            return reframe(&mut self.splitter, writer, bytes);
+            return reframe(&mut self.splitter, writer, &self.names.restore_json(bytes));
         }
         let Self { splitter, reader, events, broken, .. } = self;
         let read = |event: &[u8]| {
@@ -304,6 +328,9 @@ impl StreamTranslator {
     /// # Errors
     /// [`TranslationError`] if the stream is incomplete.
     pub fn finish(&mut self) -> Result<Bytes, TranslationError> {
+        if self.is_verbatim {
+            return Ok(Bytes::new());
+        }
         if let (UpstreamStreamReader::Gemini(_), ClientStreamWriter::Gemini(writer)) =
             (&self.reader, &mut self.writer)
         {
@@ -342,7 +369,8 @@ impl StreamTranslator {
                 self.broken |= writer.is_full();
             }
         };
-        for event in self.events.drain(..) {
+        for mut event in self.events.drain(..) {
+            self.names.restore_event(&mut event);
             match &mut self.tagger {
                 Some(tagger) => tagger.tag_event(event, &mut write),
                 None => write(&event),

@@ -647,3 +647,28 @@ fn assert_reported(got: &[String], expected: &[(usize, &str)]) {
     assert!(mismatches.is_empty(), "{mismatches:#?}");
     assert_eq!(got.len(), expected.len(), "{got:#?}");
 }
+
+#[test]
+fn traits_are_merged_exported_and_checked() {
+    let text = |traits: &str| {
+        format!(
+            "providers: [{{name: vendor, keys: [{{name: team-a}}], preset: mistral, traits: {{vision: false, tools: true}}}}]\n\
+             models: [{{name: m, provider: vendor, traits: {{{traits}}}}}]"
+        )
+    };
+    let own = "family: qwen, tools: false, max_top_p: 0.99, sampling: [], reasoning: [off, effort], schema: openapi";
+    let catalog = applied(&Catalog::default(), &text(own));
+    assert_eq!(applied(&Catalog::default(), &yaml::export(&catalog).to_string()), catalog);
+    let traits = catalog.models["m"].resolved_traits(catalog.providers.get("vendor"));
+    assert_eq!((traits.vision, traits.tools, traits.max_tool_id_length), (Some(false), Some(false), Some(9)));
+    for (wrong, expected) in [
+        ("family: claud", "traits.family: no such family"),
+        ("efforts: [huge]", "expected one of minimal"),
+        ("max_tool_name_length: 2", "must be at least 8"),
+        ("max_temperature: -1", "must be a number from 0"),
+        ("visoin: true", "vision"),
+    ] {
+        let faults = faults(&Catalog::default(), &text(wrong));
+        assert!(faults.iter().any(|fault| fault.contains(expected)), "{wrong}: {faults:?}");
+    }
+}

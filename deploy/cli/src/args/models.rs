@@ -8,6 +8,12 @@ use clap::Subcommand;
 pub(crate) enum ModelsCommand {
     /// Print the definition of each built-in `preset`
     Presets,
+    /// Print what each model accepts: its declared traits, completed by its service, family and dialect
+    Traits {
+        /// YAML file with models, as for `apply` or from `export`; can be repeated
+        #[arg(short, long = "file", value_name = "FILE", required = true)]
+        files: Vec<PathBuf>,
+    },
     /// Test mappings against recorded requests and responses; exits with 6 if a fixture fails
     Test {
         /// YAML file with models, as for `apply`; can be repeated

@@ -1,6 +1,6 @@
 //! Calls in an API other than OpenAI's. Each is parsed once into the canonical call, and serialized once into an OpenAI
-//! form. Token counting, cost bounds and routing use that form, and OpenAI targets receive it, patched. Targets of the
-//! client's own API receive the client's bytes, patched, even if no other API can express them.
+//! form, which token counting, cost bounds and routing use. Targets of the client's own API receive the client's bytes,
+//! patched, even if no other API can express them. For any other target the canonical call is fitted and serialized.
 
 use std::collections::BTreeSet;
 
@@ -180,32 +180,33 @@ impl ForeignCall {
         self.openai_losses.clone()
     }
 
-    /// Converts the call for a target whose API is not OpenAI's.
+    /// Converts the call, which arrived in `api`, for one target.
     ///
     /// # Errors
     /// [`ConversionError`] names, in the client's terms, the field that the target cannot express.
     pub(super) fn serialize(
         &self,
+        api: ClientApi,
         (model, bound): (&Model, &CostBound),
         off: &BTreeSet<CallFeature>,
     ) -> Result<SerializedCall, ConversionError> {
         let mut losses = self.parse_losses.clone();
         let name = model.upstream_name().to_owned();
-        let body = match self.canonical.as_ref().map_err(ConversionError::clone)? {
+        match self.canonical.as_ref().map_err(ConversionError::clone)? {
             CanonicalRequest::Chat(call) => {
                 let mut call = canon::ChatCall { model: name, ..(**call).clone() };
-                remove_features(&mut call, off);
+                remove_features(&mut call, off, model.dialect);
                 if let Some(cap) = bound.wire_cap {
                     call.max_tokens = Some(call.max_tokens.map_or(cap.0, |most| most.min(cap.0)));
                 }
-                write_call(model, &call, &mut losses)?
+                write_call(api, model, call, losses)
             }
             CanonicalRequest::Embed(embed) => {
                 let embed = EmbeddingsCall { model: name, ..embed.clone() };
-                write_embed(model, &embed, &mut losses)?
+                let body = write_embed(model, &embed, &mut losses)?;
+                Ok(SerializedCall::new(Bytes::from(body), losses))
             }
-        };
-        Ok(SerializedCall::new(Bytes::from(body), losses))
+        }
     }
 }
 
@@ -260,7 +261,7 @@ fn is_invalid_for_anthropic(call: &canon::ChatCall, cap: Option<u64>) -> bool {
 }
 
 /// Removes disabled features.
-fn remove_features(call: &mut canon::ChatCall, off: &BTreeSet<CallFeature>) {
+fn remove_features(call: &mut canon::ChatCall, off: &BTreeSet<CallFeature>, dialect: Dialect) {
     for feature in off {
         match feature {
             CallFeature::Tools => {
@@ -268,6 +269,10 @@ fn remove_features(call: &mut canon::ChatCall, off: &BTreeSet<CallFeature>) {
                 (call.tool_choice, call.parallel_tools) = (None, None);
             }
             CallFeature::Choices => call.choice_count = 1,
+            // Without an effort, a model of this API reasons at its default, which may be high.
+            CallFeature::Reasoning if dialect == Dialect::Openai => {
+                call.thinking = call.thinking.map(|_any| ReasoningConfig::Effort(canon::Effort::Low));
+            }
             CallFeature::Reasoning => call.thinking = None,
             // These are always required where they are used.
             CallFeature::Images | CallFeature::Audio => {}

@@ -2,6 +2,7 @@
 //! already in the client's API bypass this module.
 
 use bytes::Bytes;
+use dialect::fit::ReplacedNames;
 use dialect::gemini::{self, EmbedMethod};
 use dialect::openai::responses::RESPONSE_ID_PREFIX;
 use dialect::openai::{BadResponseError, VectorEncoding, write_embeddings};
@@ -27,6 +28,9 @@ pub(crate) struct ResponseTranslator {
     batch: EmbedMethod,
     stamp: ResponseDefaults,
     stops: StopSequences,
+    names: ReplacedNames,
+    /// Whether the response is already in the client's format, so that only `names` are restored.
+    is_verbatim: bool,
     /// The number of dimensions that the client requested.
     width: Option<u64>,
 }
@@ -61,6 +65,8 @@ impl ResponseTranslator {
             batch: call.batch(),
             stamp,
             stops: StopSequences::default(),
+            names: ReplacedNames::default(),
+            is_verbatim: false,
             width: call.requested_width(),
         }
     }
@@ -70,15 +76,24 @@ impl ResponseTranslator {
         Self { stops, ..self }
     }
 
+    /// Restores the tool names and ids that were replaced in the request. If `is_verbatim`, nothing else changes.
+    pub(crate) fn restoring(self, names: ReplacedNames, is_verbatim: bool) -> Self {
+        Self { names, is_verbatim, ..self }
+    }
+
     /// Translates a non-streaming response.
     ///
     /// # Errors
     /// [`BadResponseError`] if the body is not a valid response.
     pub(crate) fn translate_body(&self, body: &[u8]) -> Result<Bytes, BadResponseError> {
         let translated = match self.operation {
+            Operation::Chat if self.is_verbatim => {
+                return Ok(self.names.restore_json(&Bytes::copy_from_slice(body)));
+            }
             Operation::Chat => {
                 let mut response = self.target.read_response(body)?;
                 self.stops.apply(&mut response);
+                self.names.restore_response(&mut response);
                 self.form.api.write_response(&response, &self.stamp)
             }
             _embeddings => {
@@ -113,6 +128,8 @@ impl ResponseTranslator {
 
     /// A translator for a stream in progress.
     pub(crate) fn stream(&self) -> StreamTranslator {
-        StreamTranslator::new(self.target, self.form, &self.stamp, MAX_EVENT).with_stops(&self.stops)
+        StreamTranslator::new(self.target, self.form, &self.stamp, MAX_EVENT)
+            .with_stops(&self.stops)
+            .restoring(self.names.clone(), self.is_verbatim)
     }
 }

@@ -1,7 +1,8 @@
-//! Serializes a call in the API of one model.
+//! Fits a call to one model and serializes it in that model's API.
 
 use bytes::Bytes;
 use dialect::canon::{self, ConversionError, EmbeddingsCall, LossReport};
+use dialect::fit::{FitTarget, NativeFit, ReplacedNames, fit_call, fit_native};
 use dialect::openai::{self, DisabledFeatures, RequestPatch, VectorEncoding};
 use dialect::{ApiAdapter, ClientApi, DestinationModel, UrlParams, wav};
 use edge_core::bound::CostBound;
@@ -16,6 +17,8 @@ pub(super) struct SerializedCall {
     pub(super) body: Payload,
     /// Client fields that the target does not receive.
     pub(super) losses: LossReport,
+    /// Tool names and ids to restore in the response.
+    pub(super) names: ReplacedNames,
     /// The vector encoding that the client requested.
     pub(super) encoding: VectorEncoding,
     /// Headers that describe a non-JSON body.
@@ -24,7 +27,13 @@ pub(super) struct SerializedCall {
 
 impl SerializedCall {
     pub(super) fn new(body: impl Into<Payload>, losses: LossReport) -> Self {
-        Self { body: body.into(), losses, encoding: VectorEncoding::default(), content_headers: Vec::new() }
+        Self {
+            body: body.into(),
+            losses,
+            names: ReplacedNames::default(),
+            encoding: VectorEncoding::default(),
+            content_headers: Vec::new(),
+        }
     }
 }
 
@@ -49,19 +58,19 @@ impl ParsedCall {
     fn serialize_json(&self, (model, bound): (&Model, &CostBound)) -> Result<SerializedCall, ParseError> {
         let passthrough = self.passes_through((model, bound));
         let (to, mut losses) =
-            (DestinationModel { model, price: bound.price(model), passthrough }, ClientApi::Openai.losses());
+            (DestinationModel { model, price: bound.price(model), passthrough }, self.form.api.losses());
         let body = self.foreign.as_ref().map_or(&self.body, ForeignCall::body);
         let filtered = self.priced().filter(body, to, &mut losses)?;
         let mut written = match &self.foreign {
             None => self.converted(self.patched(filtered.as_ref(), model, bound)?, model, losses)?,
-            Some(foreign) if passthrough => SerializedCall::new(
-                foreign.patched(self.form.api, filtered.as_ref(), (model, bound), &mut losses)?,
-                losses,
-            ),
-            Some(foreign) if model.dialect == Dialect::Openai => {
+            Some(foreign) if passthrough => {
+                let body = foreign.patched(self.form.api, filtered.as_ref(), (model, bound), &mut losses)?;
+                self.fitted_in_place(body, model, losses)?
+            }
+            Some(foreign) if model.dialect == Dialect::Openai && self.operation != Operation::Chat => {
                 SerializedCall::new(self.patched(None, model, bound)?, foreign.losses_for_openai()?)
             }
-            Some(foreign) => foreign.serialize((model, bound), &self.disabled_features)?,
+            Some(foreign) => foreign.serialize(self.form.api, (model, bound), &self.disabled_features)?,
         };
         if let Some(json) = written.body.as_bytes().filter(|_json| self.operation == Operation::Chat)
             && let Some(json) = self.priced().with_tier(json, to, &mut written.losses)
@@ -95,6 +104,22 @@ impl ParsedCall {
         })
     }
 
+    /// Fits a chat call that is already in the API of `model`.
+    fn fitted_in_place(
+        &self,
+        body: Bytes,
+        model: &Model,
+        mut losses: LossReport,
+    ) -> Result<SerializedCall, ConversionError> {
+        match fit_native(&body, fit_target(self.form.api, model), &mut losses)? {
+            NativeFit::Unchanged => Ok(SerializedCall::new(body, losses)),
+            NativeFit::Edited(body, names) => {
+                Ok(SerializedCall { names, ..SerializedCall::new(body, losses) })
+            }
+            NativeFit::NeedsConversion => convert_chat(&body, model, losses),
+        }
+    }
+
     /// Converts an OpenAI call to the API of `model`.
     fn converted(
         &self,
@@ -105,13 +130,11 @@ impl ParsedCall {
         let mut encoding = VectorEncoding::default();
         let body = match (self.operation, &model.mapping) {
             (Operation::Realtime, _) => Bytes::new(),
+            (Operation::Chat, _) if model.dialect == Dialect::Openai => {
+                return self.fitted_in_place(form, model, losses);
+            }
+            (Operation::Chat, _) => return convert_chat(&form, model, losses),
             _any if model.dialect == Dialect::Openai => form,
-            (Operation::Chat, _) => write_call(
-                model,
-                &ClientApi::Openai.read_call(UrlParams::default(), &form, &mut losses)?,
-                &mut losses,
-            )?
-            .into(),
             (Operation::Embeddings, _) => {
                 let embed;
                 (embed, encoding) = openai::read_embeddings_call(&form, &mut losses)?;
@@ -129,20 +152,34 @@ impl ParsedCall {
     }
 }
 
-/// Serializes a chat call in the API of `model`.
-pub(super) fn write_call(
+fn fit_target(client: ClientApi, model: &Model) -> FitTarget<'_> {
+    FitTarget { client, dialect: model.dialect, traits: &model.profile.traits }
+}
+
+/// Converts a chat completion request to the API of `model`.
+fn convert_chat(
+    body: &[u8],
     model: &Model,
-    call: &canon::ChatCall,
-    losses: &mut LossReport,
-) -> Result<Vec<u8>, ConversionError> {
-    match ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()) {
-        Some(adapter) => adapter.write_call(call, losses),
-        None => egress::target_of(model.dialect, true).write_call(
-            call,
-            model.output_cap.map(|most| most.0),
-            losses,
-        ),
-    }
+    mut losses: LossReport,
+) -> Result<SerializedCall, ConversionError> {
+    let call = ClientApi::Openai.read_call(UrlParams::default(), body, &mut losses)?;
+    write_call(ClientApi::Openai, model, call, losses)
+}
+
+/// Fits a chat call to `model` and serializes it in that model's API. Every converted chat call passes through here.
+pub(super) fn write_call(
+    client: ClientApi,
+    model: &Model,
+    mut call: canon::ChatCall,
+    mut losses: LossReport,
+) -> Result<SerializedCall, ConversionError> {
+    let names = fit_call(&mut call, fit_target(client, model), &mut losses)?;
+    let max_output = model.output_cap.map(|most| most.0);
+    let body = match ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()) {
+        Some(adapter) => adapter.write_call(&call, &mut losses),
+        None => egress::target_of(model.dialect, true).write_call(&call, max_output, &mut losses),
+    }?;
+    Ok(SerializedCall { names, ..SerializedCall::new(Bytes::from(body), losses) })
 }
 
 /// Serializes an embeddings call in the API of `model`.

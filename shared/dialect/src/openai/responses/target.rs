@@ -29,6 +29,7 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::ThoughtSignature
         | ApiFeature::Temperature
         | ApiFeature::TopP
+        | ApiFeature::ThinkingOff
         | ApiFeature::ThinkingEffort
         | ApiFeature::JsonObject
         | ApiFeature::JsonSchema
@@ -39,9 +40,7 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         ApiFeature::ToolChoiceSeveral => Changed("only these tools are offered, and one must be called"),
         ApiFeature::ToolFailed => Changed("the result's text begins with `error: `"),
         ApiFeature::ThinkingBudget => Changed("as the nearest effort level"),
-        ApiFeature::ThinkingOff | ApiFeature::ThinkingAdaptive => {
-            Dropped("the model's default reasoning is used")
-        }
+        ApiFeature::ThinkingAdaptive => Dropped("the model's default reasoning is used"),
         ApiFeature::ServiceTier => Dropped(crate::extras::tier::ONLY_IF_PRICED),
         ApiFeature::ThoughtText | ApiFeature::SealedThought => {
             Dropped("only the model's own encrypted reasoning is sent")

@@ -1,0 +1,83 @@
+//! Calls are fitted to the traits of their model, and replaced names come back whole.
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::stage::{EVENTS, JSON, PRICE, TwoEdgeSetup};
+
+const CHAT: &str = "/v1/chat/completions";
+const MESSAGES: &str = "/v1/messages";
+
+fn long_name() -> String {
+    format!("mcp__{}_look_up_a_word", "server_".repeat(8))
+}
+
+/// A chat completion that calls the tool `name`, whole or as a stream.
+fn tool_call(name: &Value, stream: bool) -> String {
+    let call =
+        json!({"index": 0, "id": "c1", "type": "function", "function": {"name": name, "arguments": "{}"}});
+    let part = if stream { "delta" } else { "message" };
+    let choice =
+        json!({"index": 0, part: {"role": "assistant", "tool_calls": [call]}, "finish_reason": "tool_calls"});
+    let usage = json!({"prompt_tokens": 7, "completion_tokens": 3});
+    let body = json!({"id": "c", "choices": [choice], "usage": usage, "x_unknown": 1});
+    if stream { format!("data: {body}\n\ndata: [DONE]\n\n") } else { body.to_string() }
+}
+
+fn parsed(body: &Bytes) -> Value {
+    serde_json::from_slice(body).unwrap()
+}
+
+#[tokio::test]
+async fn a_long_tool_name_is_shortened_and_comes_back_whole() {
+    let stage = TwoEdgeSetup::start(&format!("upstream_model: devstral-2512, {PRICE}")).await;
+    let schema = json!({"type": "object"});
+    let tools = [
+        (CHAT, json!({"type": "function", "function": {"name": long_name(), "parameters": schema}})),
+        (MESSAGES, json!({"name": long_name(), "input_schema": schema})),
+    ];
+    for ((path, tool), stream) in tools.iter().flat_map(|tool| [(tool, false), (tool, true)]) {
+        let messages = json!([{"role": "user", "content": "hi"}]);
+        let body =
+            json!({"model": "m", "max_tokens": 9, "stream": stream, "tools": [tool], "messages": messages});
+        let serving = async {
+            let (request, answer) = stage.asked().await.answer(if stream { EVENTS } else { JSON });
+            let name = parsed(request.body())["tools"][0]["function"]["name"].clone();
+            answer.say(tool_call(&name, stream));
+            name
+        };
+        let (response, short) = tokio::join!(stage.ask(stage.post(path, body.to_string())), serving);
+        let text = response.text();
+        assert_eq!(short.as_str().unwrap().len(), 64);
+        assert!(text.contains(&format!("\"{}\"", long_name())), "{path} {stream}: {text}");
+        assert_eq!(text.contains("x_unknown"), *path == CHAT, "{text}");
+        assert!(response.headers["x-portolan-lost"].to_str().unwrap().contains("tools"));
+    }
+}
+
+#[tokio::test]
+async fn a_named_family_fits_a_call_in_the_models_own_api() {
+    let model = format!(
+        "dialect: anthropic, output_cap: 99, traits: {{family: claude-5-5, max_user_id_length: 0}}, {PRICE}"
+    );
+    let stage = TwoEdgeSetup::start(&model).await;
+    let mut body = json!({
+        "model": "m", "max_tokens": 9, "temperature": 0.5, "x_unknown": 1, "metadata": {"user_id": "u"},
+        "messages": [{"role": "user", "content": "hi"}],
+    });
+    let answer = json!({"content": [{"type": "text", "text": "a"}], "stop_reason": "end_turn", "usage": {"input_tokens": 1, "output_tokens": 1}});
+    let (response, sent) =
+        stage.exchange(stage.post(MESSAGES, body.to_string()), JSON, answer.to_string()).await;
+    let sent = parsed(sent.body());
+    assert_eq!(
+        (sent.get("temperature"), &sent["metadata"], &sent["x_unknown"]),
+        (None, &json!({}), &json!(1))
+    );
+    assert!(response.headers["x-portolan-lost"].to_str().unwrap().starts_with("temperature"), "{response:?}");
+
+    (body["tools"], body["tool_choice"]) =
+        (json!([{"name": "f", "input_schema": {}}]), json!({"type": "any"}));
+    let response = stage.ask(stage.post(MESSAGES, body.to_string())).await;
+    assert!(response.status == 400 && response.text().contains("`tool_choice`"), "{response:?}");
+    assert!(stage.is_unasked().await);
+}
