@@ -172,7 +172,7 @@ impl<'a> NativeRequest<'a> {
             match (fitted.take(), given) {
                 (None, Some((found, _number))) => self.edits.remove(found),
                 (Some(fitted), Some((found, number))) if fitted != number => {
-                    self.edits.replace(found, fitted)
+                    self.edits.replace(found, fitted);
                 }
                 _unchanged => {}
             }

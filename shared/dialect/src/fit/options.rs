@@ -57,8 +57,8 @@ pub(super) fn fit_sampling(
     traits: &ModelTraits,
     losses: &mut LossReport,
 ) {
-    let is_reasoning =
-        thinking.map_or(traits.reasons_by_default == Some(true), |asked| asked != ReasoningConfig::Off);
+    let by_default = traits.reasons_by_default == Some(true);
+    let is_reasoning = thinking.map_or(by_default, |asked| asked != ReasoningConfig::Off);
     let rejection = |field| {
         if traits.sampling.is_some_and(|accepted| !accepted.contains(field)) {
             return Some(NOT_ACCEPTED);

@@ -54,7 +54,11 @@ fn try_convert(
         (None, Dialect::Gemini) => UpstreamApi::Gemini.write_call(&call, None, &mut losses),
         (None, _) => UpstreamApi::Openai.write_call(&call, None, &mut losses),
     }?;
-    Ok(Sent { body: serde_json::from_slice(&body).unwrap(), lost: paths(&losses), names })
+    Ok(Sent { body: parsed(&body), lost: paths(&losses), names })
+}
+
+fn parsed(body: &[u8]) -> Value {
+    serde_json::from_slice(body).unwrap()
 }
 
 fn convert(client: ClientApi, fields: &Value, dialect: Dialect, model: &str) -> Sent {
