@@ -98,8 +98,8 @@ impl<T: Copy> Cursor<'_, T> {
                 b'{' | b'[' => (depth, self.at) = (depth + 1, self.at + 1),
                 b'}' | b']' => (depth, self.at) = (depth.checked_sub(1)?, self.at + 1),
                 _scalar => {
-                    self.at +=;
-                        self.json.get(self.at..)?.iter().position(|byte| b",]} \t\r\n".contains(byte))?
+                    self.at +=
+                        self.json.get(self.at..)?.iter().position(|byte| b",]} \t\r\n".contains(byte))?;
                 }
             }
             if depth == 0 {
