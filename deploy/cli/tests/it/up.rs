@@ -10,7 +10,7 @@
 #![expect(clippy::panic, reason = "test helpers panic on failure")]
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -141,6 +141,73 @@ fn named_regions_are_far_apart_and_one_can_be_taken_away_and_brought_back() {
     assert!(pids.iter().all(|pid| !runs(*pid)), "a process outlived the mesh");
 }
 
+#[test]
+fn nodes_inherit_the_proxy_and_the_cloud_identity_of_the_environment() {
+    let (dir, imitation) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    // Nothing answers here, so the provider is reached only through the proxy.
+    let silent = TcpListener::bind("127.0.0.2:0").unwrap();
+    let (data, address) = (dir.path().join("mesh"), imitation.local_addr().unwrap().to_string());
+    let provider = format!("http://{}", silent.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for stream in imitation.incoming().flatten() {
+            std::thread::spawn(move || imitate_cloud(&stream));
+        }
+    });
+    let process = Command::new(env!("CARGO_BIN_EXE_portolan"))
+        .args(["up", "--port", "0", "--data"])
+        .arg(&data)
+        .env_clear()
+        .envs([
+            ("HTTP_PROXY", &address),
+            ("GCE_METADATA_HOST", &address),
+            ("PORTOLAN_IDENTITY_ORIGINS", &provider),
+        ])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let up = RunningMesh::started(process, || data.join("mesh.json"));
+    let file = dir.path().join("cloud.yaml");
+    let config = format!(
+        "providers: [{{name: p, base_url: \"{provider}\", direct: [eu], auth: {{scheme: google_identity}}}}]\n\
+         models: [{{name: m, provider: p, context: 8192, output_cap: 64, price: {{input: 1, output: 2}}}}]\n"
+    );
+    std::fs::write(&file, config).unwrap();
+    let applied = portolan(&["apply", "-f", file.to_str().unwrap(), "--mesh"], &data);
+    assert!(applied.status.success(), "{applied:?}");
+    for (region, path) in [("eu", "served-by: direct"), ("us", "served-by: relay:")] {
+        let answer = until(|| Some(up.call(region, "m")).filter(|answer| answer.contains(path)));
+        assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("Bearer of-the-node"), "{answer}");
+    }
+}
+
+/// Acts as a metadata server, or as a proxy whose tunnel ends at a model that repeats the request's `authorization`.
+fn imitate_cloud(mut stream: &TcpStream) -> Option<()> {
+    let mut reader = BufReader::new(stream);
+    loop {
+        let head: Vec<_> =
+            (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+        let header = |name| head.iter().find_map(|line| line.strip_prefix(name));
+        let length = header("content-length: ").map_or(0, |length| length.parse().unwrap());
+        reader.read_exact(&mut vec![0; length]).ok()?;
+        let body = match head.first()?.split(' ').next()? {
+            "CONNECT" => String::new(),
+            "GET" => r#"{"access_token": "of-the-node", "expires_in": 3600}"#.to_owned(),
+            _post => {
+                let message = serde_json::json!({"role": "assistant", "content": header("authorization: ")});
+                serde_json::json!({"choices": [{"index": 0, "message": message, "finish_reason": "stop"}]})
+                    .to_string()
+            }
+        };
+        let length = body.len();
+        write!(
+            stream,
+            "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
+        )
+        .ok()?;
+    }
+}
+
 /// A running `portolan up`. Dropping it kills it and therefore its children.
 struct RunningMesh {
     process: Child,
@@ -190,18 +257,25 @@ impl RunningMesh {
 
     /// Whether a call to a region's edge is served by that region's model server.
     fn serves_itself(&self, region: &str) -> bool {
+        let answer = self.call(region, "demo-small");
+        answer.starts_with("HTTP/1.1 200") && answer.contains(&format!("demo-{region}"))
+    }
+
+    /// Sends a chat request to a region's edge, and returns the raw response.
+    fn call(&self, region: &str, model: &str) -> String {
         let nodes = self.facts["nodes"].as_array().unwrap();
         let edge = nodes.iter().find(|node| node["name"] == format!("edge-{region}")).unwrap();
         let mut stream = TcpStream::connect(edge["plain"].as_str().unwrap().replace("http://", "")).unwrap();
-        let body = r#"{"model": "demo-small", "messages": [{"role": "user", "content": "Where are you?"}]}"#;
+        let body = format!(
+            r#"{{"model": "{model}", "messages": [{{"role": "user", "content": "Where are you?"}}]}}"#
+        );
         let (key, len) = (self.facts["key"].as_str().unwrap(), body.len());
         let call = format!(
             "POST /v1/chat/completions HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {key}\r\n\
              connection: close\r\ncontent-type: application/json\r\ncontent-length: {len}\r\n\r\n{body}"
         );
         stream.write_all(call.as_bytes()).unwrap();
-        let answer = std::io::read_to_string(stream).unwrap();
-        answer.starts_with("HTTP/1.1 200") && answer.contains(&format!("demo-{region}"))
+        std::io::read_to_string(stream).unwrap()
     }
 
     fn next_remark(&mut self) -> String {
