@@ -175,7 +175,7 @@ fn nodes_inherit_the_proxy_and_the_cloud_identity_of_the_environment() {
     std::fs::write(&file, config).unwrap();
     let applied = portolan(&["apply", "-f", file.to_str().unwrap(), "--mesh"], &data);
     assert!(applied.status.success(), "{applied:?}");
-    for (region, path) in [("eu", "served-by: direct"), ("us", "served-by: relay:")] {
+    for (region, path) in [("eu", r#""served_by":"direct"#), ("us", r#""served_by":"relay:"#)] {
         let answer = until(|| Some(up.call(region, "m")).filter(|answer| answer.contains(path)));
         assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("Bearer of-the-node"), "{answer}");
     }
@@ -272,7 +272,8 @@ impl RunningMesh {
         let (key, len) = (self.facts["key"].as_str().unwrap(), body.len());
         let call = format!(
             "POST /v1/chat/completions HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {key}\r\n\
-             connection: close\r\ncontent-type: application/json\r\ncontent-length: {len}\r\n\r\n{body}"
+             connection: close\r\nx-portolan-debug: true\r\n\
+             content-type: application/json\r\ncontent-length: {len}\r\n\r\n{body}"
         );
         stream.write_all(call.as_bytes()).unwrap();
         std::io::read_to_string(stream).unwrap()

@@ -6,15 +6,18 @@ use base::Mono;
 use runtime::{ByteStream, Host};
 use wire::catalog::Transport;
 
-use crate::UpstreamTls;
 use crate::pool::instance::UpstreamInstance;
 use crate::pool::multiplexed::{DialPlan, MultiplexedPool};
 use crate::transport::connection::{Http1Connection, UpstreamConnection};
 use crate::transport::dial::{self, DialError};
 use crate::transport::http2::Http2Options;
+use crate::{ProxyError, UpstreamTls};
 
 /// Delay after a failed attempt to pre-warm a connection.
 const PREWARM_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// The same delay after a proxy's refusal, because frequent attempts with a wrong password can lock the account.
+const PREWARM_REFUSED_DELAY: Duration = Duration::from_secs(300);
 
 /// Connect timeout for pre-warming.
 const PREWARM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -128,6 +131,9 @@ impl UpstreamInstance {
                 pool.idle.insert(0, connection);
             }
             Ok(Ok(UpstreamConnection::Http2(mut already_pooled))) => already_pooled.mark_complete(),
+            Ok(Err(DialError::Proxy(ProxyError::Unauthenticated(_) | ProxyError::Refused(..)))) => {
+                pool.not_before = now + PREWARM_REFUSED_DELAY;
+            }
             Ok(Err(_)) | Err(_) => {
                 tracing::debug!(upstream = %self.spec.name, model = %self.spec.model, "failed to pre-warm a connection");
                 pool.not_before = now + PREWARM_RETRY_DELAY;

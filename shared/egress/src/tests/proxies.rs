@@ -181,3 +181,18 @@ async fn an_unusable_proxy_variable_fails_the_call_instead_of_being_bypassed() {
     assert!(format!("{failed:?}").contains("ALL_PROXY is not a proxy URL"), "{failed:?}");
     assert_eq!(fake.connections(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn pre_warming_does_not_keep_sending_a_refused_password() {
+    let net = MemoryNetwork::new();
+    let (fake, proxy) =
+        (model(&net).await, FakeProxy::start(&net.host(), "HTTP/1.1 407 No\r\n\r\n", None).await);
+    let egress = Egress::new(&net.host(), EgressOptions { min_idle: 1, ..options() });
+    egress.install(vec![provider(
+        &fake,
+        &remote(&fake),
+        ProxyChoice::Url(format!("http://{}", proxy.address)),
+    )]);
+    net.host().sleep(Duration::from_secs(60)).await;
+    assert_eq!(proxy.requests().len(), 1);
+}
