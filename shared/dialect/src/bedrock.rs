@@ -30,7 +30,7 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::Temperature
         | ApiFeature::TopP
         | ApiFeature::JsonSchema => Kept,
-        ApiFeature::SystemMidway => Changed("moved to the system prompt"),
+        ApiFeature::SystemMidway => Changed("in its place, as text of the user"),
         ApiFeature::FileText | ApiFeature::Refusal => Changed("as text"),
         ApiFeature::ToolChoiceNone => {
             Changed("no tools are offered, and earlier calls and results become text")

@@ -127,6 +127,8 @@ impl PricedFields {
         let mut extras = base::ChargeableExtras {
             service_tier: tier::set_by_operator(model).or_else(|| tier.filter(|_| !is_removed)),
             implicit_tier: (model.dialect == Dialect::Anthropic).then_some(ServiceTier::Priority),
+            // Of the converted requests, only those whose usage reports the lifetime may ask for an hour.
+            long_cache: self.long_cache && model.dialect == Dialect::Anthropic,
             ..base::ChargeableExtras::default()
         };
         if passthrough {

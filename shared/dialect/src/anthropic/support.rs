@@ -3,7 +3,6 @@
 use crate::canon::ApiFeature;
 use crate::canon::FeatureSupport::{self, Changed, Dropped, Kept, Refused};
 
-const SYSTEM_MOVED: &str = "instructions stand before the conversation: only some models take them within it";
 const NO_PARAMETER: &str = "this API has no such parameter";
 const UNSUPPORTED: &str = "is not supported by this model's API; remove it or use a model that supports it";
 const STORED_MEDIA: &str = "refers to a file stored at another provider; send the bytes inline";
@@ -49,7 +48,7 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         }
         ApiFeature::JsonSchema => Changed("without its name; its description moves into the schema"),
         ApiFeature::ServiceTier => Changed("`auto` and the standard tier; others are reported as a loss"),
-        ApiFeature::SystemMidway => Dropped(SYSTEM_MOVED),
+        ApiFeature::SystemMidway => Changed("in its place, as text of the user"),
         ApiFeature::ThoughtText => Dropped(UNSIGNED),
         ApiFeature::SpeakerName
         | ApiFeature::ImageDetail

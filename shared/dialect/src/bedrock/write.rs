@@ -39,14 +39,15 @@ fn conversation(
     call: &ChatCall,
     blocks: &mut BedrockBlockWriter<'_>,
 ) -> Result<(Value, Value), ConversionError> {
-    let (mut system, mut turns) = (blocks.write_parts(&call.system)?, Vec::<(ChatRole, Vec<Value>)>::new());
+    let (system, mut turns) = (blocks.write_parts(&call.system)?, Vec::<(ChatRole, Vec<Value>)>::new());
     for turn in &call.turns {
         let content = blocks.write_parts(&turn.parts)?;
+        // A later system message stays in its place, so that the start of the prompt does not change.
+        let role = if turn.role == ChatRole::System { ChatRole::User } else { turn.role };
         match turns.last_mut() {
-            _any if turn.role == ChatRole::System => system.extend(content),
             _any if content.is_empty() => {}
-            Some((role, before)) if *role == turn.role => before.extend(content),
-            Some(_) | None => turns.push((turn.role, content)),
+            Some((last, before)) if *last == role => before.extend(content),
+            Some(_) | None => turns.push((role, content)),
         }
     }
     let message = |(role, content): (ChatRole, Vec<Value>)| {

@@ -39,7 +39,7 @@ pub const fn feature_support(feature: ApiFeature) -> FeatureSupport {
         | ApiFeature::JsonSchema
         | ApiFeature::Answers
         | ApiFeature::Logprobs => Kept,
-        ApiFeature::SystemMidway => Changed("moved to the system prompt"),
+        ApiFeature::SystemMidway => Changed("in its place, as text of the user"),
         ApiFeature::ToolStrict => Changed("applies to all tools at once, as the mode `VALIDATED`"),
         ApiFeature::ToolResultMedia => Changed("next to the tool result"),
         ApiFeature::Refusal => Changed("as text"),

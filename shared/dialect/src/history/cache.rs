@@ -63,7 +63,7 @@ pub(super) fn fit(
     call.turns.iter_mut().for_each(|turn| move_marks_to_written_parts(&mut turn.parts));
     let given = marks(call).count();
     if given == 0 && target.adds_cache_marks() {
-        add_marks(call);
+        add_marks(call, target.cache_mark_field());
     }
     if limit_marks(call, limit) && given > 0 {
         let note =
@@ -110,8 +110,8 @@ fn marks(call: &mut ChatCall) -> impl Iterator<Item = &mut bool> {
 }
 
 /// Marks the end of the tools, of the system prompt and of the conversation.
-fn add_marks(call: &mut ChatCall) {
-    if let Some(tool) = call.tools.last_mut() {
+fn add_marks(call: &mut ChatCall, field: CacheMarkField) {
+    if let Some(tool) = call.tools.last_mut().filter(|_tool| field == CacheMarkField::CacheControl) {
         tool.cache = true;
     }
     for parts in std::iter::once(&mut call.system).chain(call.turns.last_mut().map(|turn| &mut turn.parts)) {

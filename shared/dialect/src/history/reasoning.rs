@@ -85,6 +85,7 @@ pub(super) fn untag_if_own(value: &mut String, untagged: &str, target: HistoryTa
         // Responses in the client's own API pass through untagged, whatever the family.
         (None, Dialect::Anthropic) if target.client == ClientApi::Anthropic => untagged == ANTHROPIC,
         (None, Dialect::Gemini) if target.client == ClientApi::Gemini => untagged == GEMINI,
+        (None, Dialect::Openai) if target.client == ClientApi::Openai && untagged != GEMINI => true,
         // The name of an inference profile does not show that its model is Claude.
         (None, Dialect::Bedrock) if is_unnamed => untagged == ANTHROPIC,
         (None, _) => untagged == target.issuer(),

@@ -325,7 +325,6 @@ fn with_all_that_is_dropped() -> ChatCall {
 #[test]
 fn whatever_is_dropped_is_told() {
     let all = [
-        ApiFeature::SystemMidway,
         ApiFeature::ThoughtText,
         ApiFeature::SpeakerName,
         ApiFeature::ImageDetail,

@@ -161,12 +161,10 @@ fn b052_instructions_within_the_conversation_join_those_before_it_and_are_told()
         ])
     };
     let (body, told) = sent(&call).unwrap();
-    assert_eq!(
-        body["system"],
-        json!([{"type": "text", "text": "Be brief"}, {"type": "text", "text": "You are Q"}])
-    );
-    assert_eq!(body["messages"].as_array().unwrap().len(), 1);
-    assert!(told[0].starts_with("messages[].role ("), "{told:?}");
+    assert_eq!(body["system"], "Be brief");
+    let texts = ["hi", "You are Q", "go on"].map(|text| json!({"type": "text", "text": text}));
+    assert_eq!(body["messages"], json!([{"role": "user", "content": texts}]));
+    assert!(told.is_empty(), "{told:?}");
     let alone = ChatCall { system: vec![ContentPart::text("Be brief")], ..call_of(vec![]) };
     assert!(sent(&alone).is_err(), "no filler turn is invented");
 }

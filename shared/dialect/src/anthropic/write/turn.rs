@@ -20,7 +20,7 @@ impl AnthropicBodyBuilder<'_> {
         system: &[ContentPart],
         turns: &[ChatTurn],
     ) -> Result<(), ConversionError> {
-        let mut instructions = blocks(system, self.losses)?;
+        let instructions = blocks(system, self.losses)?;
         let mut messages: Vec<AnthropicMessage> = Vec::new();
         for turn in turns {
             let ChatTurn { role, name, parts } = turn;
@@ -31,17 +31,11 @@ impl AnthropicBodyBuilder<'_> {
             if turn_blocks.is_empty() && *role != ChatRole::User {
                 continue;
             }
-            match (role, messages.last_mut()) {
-                (ChatRole::System, _any) => {
-                    self.check_feature(ApiFeature::SystemMidway)?;
-                    instructions.extend(turn_blocks);
-                }
-                (ChatRole::User | ChatRole::Assistant, Some(last)) if last.role == *role => {
-                    last.blocks.extend(turn_blocks);
-                }
-                (ChatRole::User | ChatRole::Assistant, _other) => {
-                    messages.push(AnthropicMessage { role: *role, blocks: turn_blocks });
-                }
+            // A later system message stays in its place, so that the start of the prompt does not change.
+            let role = if *role == ChatRole::System { ChatRole::User } else { *role };
+            match messages.last_mut() {
+                Some(last) if last.role == role => last.blocks.extend(turn_blocks),
+                Some(_) | None => messages.push(AnthropicMessage { role, blocks: turn_blocks }),
             }
         }
         if let Some(AnthropicMessage { role: ChatRole::Assistant, .. }) = messages.last() {

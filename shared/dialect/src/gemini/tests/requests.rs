@@ -58,9 +58,12 @@ fn b052_instructions_are_no_contents() {
     let mut call = asked(vec![user("hi"), turn(ChatRole::System, vec![ContentPart::text("Now in French.")])]);
     call.system = vec![ContentPart::text("Be brief"), ContentPart::text("You are Q")];
     let body = written(&call);
-    let texts = json!({"parts": [{"text": "Be brief"}, {"text": "You are Q"}, {"text": "Now in French."}]});
+    let texts = json!({"parts": [{"text": "Be brief"}, {"text": "You are Q"}]});
     assert_eq!(body["systemInstruction"], texts);
-    assert_eq!(body["contents"], json!([{"role": "user", "parts": [{"text": "hi"}]}]));
+    assert_eq!(
+        body["contents"],
+        json!([{"role": "user", "parts": [{"text": "hi"}, {"text": "Now in French."}]}])
+    );
     let alone = ChatCall { turns: Vec::new(), ..call };
     let error = write_call(&alone, GeminiModelProfile::default(), &mut LossReport::new(|_facet| "messages"))
         .unwrap_err();
@@ -309,8 +312,6 @@ fn what_another_provider_cannot_do_is_refused_by_its_name() {
         with("generationConfig", json!({"responseModalities": ["TEXT", "IMAGE"]})),
         "generationConfig.responseModalities"
     );
-    let run = json!([{"role": "model", "parts": [{"executableCode": {"code": "1"}}]}]);
-    assert_eq!(with("contents", run), "contents[0].parts[0].executableCode");
     assert_eq!(with("contents", json!([{"role": "system", "parts": []}])), "contents[0].role");
     assert_eq!(with("contents", json!([])), "contents");
 }

@@ -10,9 +10,7 @@ use crate::canon::{
 };
 use crate::gemini::support::feature_support;
 use crate::gemini::{GeminiModelProfile, ModelFamily, media, parts};
-
-/// Signature for a tool call made by another model, as given in Google's documentation of thought signatures.
-const PLACEHOLDER_SIGNATURE: &str = "skip_thought_signature_validator";
+use crate::history::PLACEHOLDER_SIGNATURE;
 
 /// Returns the parts of the system instruction, and the contents.
 pub(super) fn contents(
@@ -23,18 +21,15 @@ pub(super) fn contents(
 ) -> Result<(Vec<Value>, Value), ConversionError> {
     let mut writer =
         ContentsWriter { target, losses, calls: BTreeMap::new(), call_count: 0, contents: Vec::new() };
-    let mut instructions = writer.instructions(system)?;
+    let instructions = writer.instructions(system)?;
     let last = turns.len().saturating_sub(1);
     for (index, turn) in turns.iter().enumerate() {
         if turn.name.is_some() {
             writer.check_feature(ApiFeature::SpeakerName)?;
         }
         match turn.role {
-            ChatRole::System => {
-                writer.check_feature(ApiFeature::SystemMidway)?;
-                instructions.extend(writer.instructions(&turn.parts)?);
-            }
-            ChatRole::User => writer.user(&turn.parts)?,
+            // A later system message stays in its place, so that the start of the prompt does not change.
+            ChatRole::System | ChatRole::User => writer.user(&turn.parts)?,
             ChatRole::Assistant => {
                 if index == last {
                     writer.check_feature(ApiFeature::Prefill)?;

@@ -3,8 +3,8 @@
 use crate::canon::ApiFeature;
 use crate::canon::FeatureSupport::{self, Changed, Dropped, Kept, Refused};
 
-const AUTOMATIC_CACHING: &str = "the provider caches automatically";
-const NO_EARLIER_REASONING: &str = "this API does not accept earlier reasoning";
+const AUTOMATIC_CACHING: &str = "unless the model takes cache marks";
+const NO_EARLIER_REASONING: &str = "unless the model takes earlier reasoning";
 const STORED_MEDIA: &str = "refers to a file stored at another provider; send the bytes inline";
 const NO_PARAMETER: &str = "this API has no such parameter";
 

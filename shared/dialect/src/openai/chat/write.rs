@@ -9,8 +9,9 @@ use wire::catalog::traits::Keyword as _;
 
 use super::support::feature_support;
 use crate::canon::{
-    ApiFeature, ChatCall, ConversionError, Effort, LossReport, ReasoningConfig, ResponseFormat,
-    SamplingParams, Schema, ToolChoice, ToolDefinition, put_conversation_last, reasoning_feature,
+    ApiFeature, CacheMarkField, ChatCall, ConversionError, Effort, LossReport, ReasoningConfig,
+    ResponseFormat, SamplingParams, Schema, ToolChoice, ToolDefinition, put_conversation_last,
+    reasoning_feature,
 };
 
 /// Reasoning budgets from which medium and high effort are the nearest level: a fifth and a half of 32,768, a common
@@ -60,7 +61,8 @@ pub fn write_call(
         client_tools: _,
     } = call;
     let messages = message::messages(system, turns, conversation.chat, losses)?;
-    let mut body = OpenaiBodyBuilder { fields: Map::new(), losses };
+    let marks_tools = conversation.chat.cache_marks == Some(CacheMarkField::CacheControl);
+    let mut body = OpenaiBodyBuilder { fields: Map::new(), marks_tools, losses };
     body.put("model", model.as_str());
     body.put("messages", messages);
     if *stream {
@@ -94,6 +96,8 @@ pub fn write_call(
 /// A request body under construction.
 struct OpenaiBodyBuilder<'a> {
     fields: Map<String, Value>,
+    /// Whether the server takes cache marks on tools.
+    marks_tools: bool,
     losses: &'a mut LossReport,
 }
 
@@ -184,10 +188,16 @@ impl OpenaiBodyBuilder<'_> {
         {
             function.insert("strict".to_owned(), (*strict).into());
         }
-        if *cache {
+        let mut tool = Map::from_iter([
+            ("type".to_owned(), "function".into()),
+            ("function".to_owned(), function.into()),
+        ]);
+        if *cache && self.marks_tools {
+            tool.extend([CacheMarkField::CacheControl.member()]);
+        } else if *cache {
             self.losses.check_feature(ApiFeature::CacheMark, feature_support(ApiFeature::CacheMark))?;
         }
-        Ok(json!({"type": "function", "function": function}))
+        Ok(tool.into())
     }
 
     fn sampling(&mut self, sampling: &SamplingParams) -> Result<(), ConversionError> {
