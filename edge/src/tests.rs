@@ -5,6 +5,7 @@ mod answers;
 mod bad_input;
 mod body_memory;
 mod caller;
+mod conversations;
 mod debugging;
 mod detours;
 mod disconnects;

@@ -9,6 +9,7 @@ mod apis;
 mod checks;
 pub(crate) mod continuation;
 mod foreign;
+mod history;
 pub(crate) mod losses;
 mod media;
 pub(crate) mod probe;
@@ -392,6 +393,9 @@ impl ParsedCall {
             Dialect::Anthropic | Dialect::Gemini | Dialect::Bedrock | Dialect::Responses => {
                 self.foreign.as_ref().map(|foreign| foreign.extra_bytes(self.is_native(model), facts))
             }
+            Dialect::Openai if history::target(self.form.api, model).takes_reasoning() => {
+                self.foreign.as_ref().map(|foreign| foreign.extra_bytes(false, facts))
+            }
             Dialect::Mapped => model
                 .mapping
                 .as_ref()
@@ -408,6 +412,8 @@ impl ParsedCall {
         let (priced, is_passthrough) = (self.priced(), self.can_pass_through(model));
         let stored = if self.form.api == ClientApi::Responses { "stored input" } else { "thread" };
         let input = if is_passthrough && priced.has_stored_input() { Err(stored) } else { input };
+        let is_opaque = is_passthrough && self.foreign.as_ref().is_some_and(ForeignCall::has_opaque_content);
+        let input = if is_opaque { input.and(Err("content part")) } else { input };
         CallSize {
             input: input.ok().map(|input| input.saturating_add(self.stored_tokens(model))),
             unbounded: input.err(),
@@ -507,6 +513,7 @@ pub(crate) fn outbound(
     headers.extend(content_headers.into_iter().map(|(name, value)| (name.to_owned(), value.into_bytes())));
     // A converted Responses request offers its tools as functions, so their calls must be converted back.
     let is_own = call.is_native(model)
+        && !call.has_adapted_signatures(model)
         && call.form.framing == ResponseFraming::Sse
         && (call.form.api != ClientApi::Responses || call.passes_through((model, bound)));
     let stops =
@@ -515,6 +522,7 @@ pub(crate) fn outbound(
     let translation = (!is_verbatim || !names.is_empty()).then(|| {
         ResponseTranslator::of(target, arrival, call, encoding)
             .with_stops(stops)
+            .with_tagger((!is_own).then(|| call.tagger(model)))
             .restoring(names, is_verbatim)
     });
     let principal = caller.principal();
@@ -602,10 +610,37 @@ mod tests {
         };
         // A model of the same API also receives the surrounding JSON.
         for (dialect, more) in
-            [(Dialect::Anthropic, 9_546), (Dialect::Gemini, 9_500), (Dialect::Bedrock, 9_500)]
+            [(Dialect::Anthropic, 9_548), (Dialect::Gemini, 9_500), (Dialect::Bedrock, 9_500)]
         {
             assert_eq!(held(dialect), held(Dialect::Openai) + more);
         }
+    }
+
+    fn messages_call(turns: &serde_json::Value) -> ParsedCall {
+        let form = ClientFormat { api: ClientApi::Anthropic, ..ClientFormat::default() };
+        let body = serde_json::json!({"model": "m", "max_tokens": 1, "messages": turns});
+        read(&CallTarget { form, ..CallTarget::default() }, body.to_string().into()).unwrap()
+    }
+
+    #[test]
+    fn reasoning_that_a_chat_server_gets_back_is_held() {
+        let thought = serde_json::json!({"type": "thinking", "thinking": "t".repeat(9_000), "signature": ""});
+        let call = messages_call(&serde_json::json!([{"role": "assistant", "content": [thought]}]));
+        let mut model = fixtures::model("m", "http://127.0.0.1:1");
+        let without = call.size(&model).input.unwrap().0;
+        let mut profile = wire::catalog::UpstreamProfile::default();
+        profile.traits.set("earlier_reasoning", "required").unwrap();
+        model.profile = std::sync::Arc::new(profile).into();
+        assert_eq!(call.size(&model).input, Some(Tokens(without + 9_000)));
+    }
+
+    #[test]
+    fn provider_specific_history_is_bounded_only_where_it_becomes_text() {
+        let found = serde_json::json!({"type": "tool_reference", "tool_name": "lookup"});
+        let call = messages_call(&serde_json::json!([{"role": "user", "content": [found]}]));
+        let unbounded =
+            |dialect| call.size(&Model { dialect, ..fixtures::model("m", "http://127.0.0.1:1") }).unbounded;
+        assert_eq!((unbounded(Dialect::Anthropic), unbounded(Dialect::Gemini)), (Some("content part"), None));
     }
 
     #[tokio::test]

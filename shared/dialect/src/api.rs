@@ -281,10 +281,10 @@ impl StreamTranslator {
         Self { names, is_verbatim, ..self }
     }
 
-    /// Passes the events through `tagger`.
+    /// Passes the events through `tagger`, if there is one.
     #[must_use]
-    pub fn with_tagger(self, tagger: history::ResponseTagger) -> Self {
-        Self { tagger: Some(tagger), ..self }
+    pub fn with_tagger(self, tagger: Option<history::ResponseTagger>) -> Self {
+        Self { tagger, ..self }
     }
 
     /// Ends the text of each choice at the first of `sequences`.

@@ -89,6 +89,11 @@ impl ForeignCall {
         self.openai_losses.as_ref().err()
     }
 
+    /// Whether the request has provider-specific content, whose tokens at that provider its length does not bound.
+    pub(super) const fn has_opaque_content(&self) -> bool {
+        self.parse_losses.has_opaque_content()
+    }
+
     /// The fields that affect the request's price.
     pub(super) const fn priced(&self) -> &PricedFields {
         &self.priced
@@ -108,7 +113,7 @@ impl ForeignCall {
         let cap = bound.wire_cap.map(|cap| cap.0);
         !off.is_empty()
             || (model.dialect == Dialect::Anthropic
-                && self.chat().is_some_and(|call| is_invalid_for_anthropic(call, cap)))
+                && self.chat().is_some_and(|call| budget_reaches_cap(call, cap)))
     }
 
     /// The client's bytes.
@@ -199,7 +204,7 @@ impl ForeignCall {
                 if let Some(cap) = bound.wire_cap {
                     call.max_tokens = Some(call.max_tokens.map_or(cap.0, |most| most.min(cap.0)));
                 }
-                write_call(api, model, call, losses)
+                write_call(api, model, call, &self.priced, losses)
             }
             CanonicalRequest::Embed(embed) => {
                 let embed = EmbeddingsCall { model: name, ..embed.clone() };
@@ -246,18 +251,9 @@ const fn unread(canonical: &Result<CanonicalRequest, ConversionError>, lost: &Lo
     }
 }
 
-/// Whether Anthropic's API would reject the call because of the mesh's own actions: earlier turns came from another
-/// model family, or `cap` does not exceed the reasoning budget.
-fn is_invalid_for_anthropic(call: &canon::ChatCall, cap: Option<u64>) -> bool {
-    let is_foreign = |part: &ContentPart| match part {
-        ContentPart::Reasoning { signature, .. } => signature.is_none(),
-        ContentPart::ToolCall(call) => {
-            !call.id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
-        }
-        _any_family => false,
-    };
+/// Whether `cap` does not exceed the reasoning budget, which Anthropic's API rejects.
+const fn budget_reaches_cap(call: &canon::ChatCall, cap: Option<u64>) -> bool {
     matches!((call.thinking, cap), (Some(ReasoningConfig::Budget(budget)), Some(cap)) if budget >= cap)
-        || call.turns.iter().flat_map(|turn| &turn.parts).any(is_foreign)
 }
 
 /// Removes disabled features.

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use dialect::fit::ReplacedNames;
 use dialect::gemini::{self, EmbedMethod};
+use dialect::history::ResponseTagger;
 use dialect::openai::responses::RESPONSE_ID_PREFIX;
 use dialect::openai::{BadResponseError, VectorEncoding, write_embeddings};
 use dialect::stops::StopSequences;
@@ -28,6 +29,7 @@ pub(crate) struct ResponseTranslator {
     batch: EmbedMethod,
     stamp: ResponseDefaults,
     stops: StopSequences,
+    tagger: Option<ResponseTagger>,
     names: ReplacedNames,
     /// Whether the response is already in the client's format, so that only `names` are restored.
     is_verbatim: bool,
@@ -65,6 +67,7 @@ impl ResponseTranslator {
             batch: call.batch(),
             stamp,
             stops: StopSequences::default(),
+            tagger: None,
             names: ReplacedNames::default(),
             is_verbatim: false,
             width: call.requested_width(),
@@ -74,6 +77,11 @@ impl ResponseTranslator {
     /// Ends the response's text at the first of `stops`.
     pub(crate) fn with_stops(self, stops: StopSequences) -> Self {
         Self { stops, ..self }
+    }
+
+    /// Tags the response's reasoning with its issuer.
+    pub(crate) fn with_tagger(self, tagger: Option<ResponseTagger>) -> Self {
+        Self { tagger, ..self }
     }
 
     /// Restores the tool names and ids that were replaced in the request. If `is_verbatim`, nothing else changes.
@@ -94,6 +102,9 @@ impl ResponseTranslator {
                 let mut response = self.target.read_response(body)?;
                 self.stops.apply(&mut response);
                 self.names.restore_response(&mut response);
+                if let Some(tagger) = &self.tagger {
+                    tagger.tag_response(&mut response);
+                }
                 self.form.api.write_response(&response, &self.stamp)
             }
             _embeddings => {
@@ -130,6 +141,7 @@ impl ResponseTranslator {
     pub(crate) fn stream(&self) -> StreamTranslator {
         StreamTranslator::new(self.target, self.form, &self.stamp, MAX_EVENT)
             .with_stops(&self.stops)
+            .with_tagger(self.tagger.clone())
             .restoring(self.names.clone(), self.is_verbatim)
     }
 }

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use dialect::canon::{self, ConversionError, EmbeddingsCall, LossReport};
 use dialect::fit::{FitTarget, NativeFit, ReplacedNames, fit_call, fit_native};
 use dialect::openai::{self, DisabledFeatures, RequestPatch, VectorEncoding};
-use dialect::{ApiAdapter, ClientApi, DestinationModel, UrlParams, wav};
+use dialect::{ApiAdapter, ClientApi, DestinationModel, PricedFields, UrlParams, wav};
 use edge_core::bound::CostBound;
 use egress::Payload;
 use wire::catalog::{CallFeature, Dialect, Model, Operation};
 
 use super::foreign::ForeignCall;
-use super::{Attachment, ParseError, ParsedCall};
+use super::{Attachment, ParseError, ParsedCall, history};
 
 /// A request body in the target's API.
 pub(super) struct SerializedCall {
@@ -111,13 +111,28 @@ impl ParsedCall {
         model: &Model,
         mut losses: LossReport,
     ) -> Result<SerializedCall, ConversionError> {
-        match fit_native(&body, fit_target(self.form.api, model), &mut losses)? {
-            NativeFit::Unchanged => Ok(SerializedCall::new(body, losses)),
-            NativeFit::Edited(body, names) => {
-                Ok(SerializedCall { names, ..SerializedCall::new(body, losses) })
-            }
-            NativeFit::NeedsConversion => convert_chat(&body, model, losses),
-        }
+        // In a chat completion, an id may carry reasoning until its history is patched. In other APIs, the history
+        // depends on the fitted reasoning settings.
+        let (is_chat, target) = (self.form.api == ClientApi::Openai, history::target(self.form.api, model));
+        let body = if is_chat { dialect::history::patch(&body, target, &mut losses) } else { body };
+        let (body, names) = match fit_native(&body, fit_target(self.form.api, model), &mut losses)? {
+            NativeFit::Unchanged => (body, ReplacedNames::default()),
+            NativeFit::Edited(body, names) => (body, names),
+            NativeFit::NeedsConversion => return self.convert_chat(&body, model, losses),
+        };
+        let body = if is_chat { body } else { dialect::history::patch(&body, target, &mut losses) };
+        Ok(SerializedCall { names, ..SerializedCall::new(body, losses) })
+    }
+
+    /// Converts a chat completion request to the API of `model`.
+    fn convert_chat(
+        &self,
+        body: &[u8],
+        model: &Model,
+        mut losses: LossReport,
+    ) -> Result<SerializedCall, ConversionError> {
+        let call = ClientApi::Openai.read_call(UrlParams::default(), body, &mut losses)?;
+        write_call(ClientApi::Openai, model, call, self.priced(), losses)
     }
 
     /// Converts an OpenAI call to the API of `model`.
@@ -133,7 +148,7 @@ impl ParsedCall {
             (Operation::Chat, _) if model.dialect == Dialect::Openai => {
                 return self.fitted_in_place(form, model, losses);
             }
-            (Operation::Chat, _) => return convert_chat(&form, model, losses),
+            (Operation::Chat, _) => return self.convert_chat(&form, model, losses),
             _any if model.dialect == Dialect::Openai => form,
             (Operation::Embeddings, _) => {
                 let embed;
@@ -156,23 +171,16 @@ fn fit_target(client: ClientApi, model: &Model) -> FitTarget<'_> {
     FitTarget { client, dialect: model.dialect, traits: &model.profile.traits }
 }
 
-/// Converts a chat completion request to the API of `model`.
-fn convert_chat(
-    body: &[u8],
-    model: &Model,
-    mut losses: LossReport,
-) -> Result<SerializedCall, ConversionError> {
-    let call = ClientApi::Openai.read_call(UrlParams::default(), body, &mut losses)?;
-    write_call(ClientApi::Openai, model, call, losses)
-}
-
 /// Fits a chat call to `model` and serializes it in that model's API. Every converted chat call passes through here.
 pub(super) fn write_call(
     client: ClientApi,
     model: &Model,
     mut call: canon::ChatCall,
+    priced: &PricedFields,
     mut losses: LossReport,
 ) -> Result<SerializedCall, ConversionError> {
+    let one_hour_held = priced.extras(model, false).long_cache;
+    dialect::history::fit(&mut call, history::target(client, model), one_hour_held, &mut losses);
     let names = fit_call(&mut call, fit_target(client, model), &mut losses)?;
     let max_output = model.output_cap.map(|most| most.0);
     let body = match ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()) {

@@ -17,6 +17,13 @@ pub(super) fn read(reason: &str, called: bool, choice: &mut ObjectReader) -> Sto
         "stop" => matched_sequence(choice).unwrap_or(StopReason::End),
         "eos" | "eos_token" => StopReason::End,
         STOP_SEQUENCE => matched_sequence(choice).unwrap_or(StopReason::Sequence(None)),
+        "length"
+            if choice
+                .take("native_finish_reason")
+                .is_some_and(|native| native == "model_context_window_exceeded") =>
+        {
+            StopReason::ContextWindow
+        }
         "length" | "max_tokens" => StopReason::Length,
         "tool_calls" | "function_call" => StopReason::ToolCalls,
         "content_filter" => StopReason::ContentFilter,

@@ -213,7 +213,7 @@ fn translate(api: UpstreamApi, target: &Target, client: ClientApi, events: &[Val
         &stamp(),
         1 << 20,
     )
-    .with_tagger(ResponseTagger::new(target.history(client)));
+    .with_tagger(Some(ResponseTagger::new(target.history(client))));
     let mut out: Vec<u8> =
         events.iter().flat_map(|event| stream.push(&format!("data: {event}\n\n").into()).unwrap()).collect();
     out.extend(stream.finish().unwrap());

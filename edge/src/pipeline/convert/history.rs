@@ -1,0 +1,29 @@
+//! Decides, for one model, how a call's earlier reasoning is held and how the response's reasoning is tagged.
+
+use dialect::ClientApi;
+use dialect::history::{HistoryTarget, ResponseTagger};
+use wire::catalog::{Dialect, Model, Operation};
+
+use super::ParsedCall;
+
+/// The two ends of a call from `client` to `model`.
+pub(super) fn target(client: ClientApi, model: &Model) -> HistoryTarget<'_> {
+    HistoryTarget { client, dialect: model.dialect, traits: &model.profile.traits }
+}
+
+impl ParsedCall {
+    /// Whether the response is already a chat completion, but can hold signatures of the model's own API, which must be
+    /// tagged.
+    pub(super) fn has_adapted_signatures(&self, model: &Model) -> bool {
+        let uses = &self.scanned.uses;
+        let may_reason =
+            uses.tools || uses.reasoning || model.profile.traits.reasons_by_default == Some(true);
+        (self.form.api, self.operation) == (ClientApi::Openai, Operation::Chat)
+            && (model.dialect == Dialect::Responses || (model.dialect == Dialect::Bedrock && may_reason))
+    }
+
+    /// A tagger for the translated response of `model`.
+    pub(super) fn tagger(&self, model: &Model) -> ResponseTagger {
+        ResponseTagger::new(target(self.form.api, model))
+    }
+}
