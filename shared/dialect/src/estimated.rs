@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn usage_is_added_or_replaced_and_other_bytes_stay() {
-        let told = r#"{"estimated":true,"input_tokens":8,"output_tokens":2}"#;
+        let told = r#"{"input_tokens":8,"output_tokens":2,"estimated":true}"#;
         for (body, expected) in [
             (r#"{"z": 1.50 }"#, format!(r#"{{"z": 1.50 ,"usage":{told}}}"#)),
             (r#"{"usage": null, "a":1}"#, format!(r#"{{"usage": {told}, "a":1}}"#)),
@@ -236,10 +236,10 @@ mod tests {
     fn a_usage_chunk_with_the_streams_id_precedes_done() {
         let earlier = b"data: {\"id\":\"c1\",\"choices\":[{\"delta\":{\"content\":\"{\"}}]}\n\n";
         let events = events_with_usage(ClientApi::Openai, earlier, b"data: [DONE]\n\n", &usage()).unwrap();
-        let usage = r#"{"completion_tokens":2,"estimated":true,"prompt_tokens":8,"total_tokens":10}"#;
+        let usage = r#"{"prompt_tokens":8,"completion_tokens":2,"total_tokens":10,"estimated":true}"#;
         assert_eq!(
             events,
-            format!("data: {{\"choices\":[],\"id\":\"c1\",\"usage\":{usage}}}\n\ndata: [DONE]\n\n")
+            format!("data: {{\"id\":\"c1\",\"choices\":[],\"usage\":{usage}}}\n\ndata: [DONE]\n\n")
         );
     }
 

@@ -57,7 +57,7 @@ fn an_agents_turns_are_written_in_each() {
     let cohere = json!({
         "model": "anthropic.m", "stream": false, "tools": tools, "max_tokens": 4000, "thinking": {"type": "enabled", "token_budget": 2000},
         "messages": [
-            {"role": "system", "content": [{"type": "text", "text": "s"}]},
+            {"role": "system", "content": "s"},
             {"role": "user", "content": [{"type": "image_url", "image_url": {"url": "data:image/png;base64,AAEC"}}]},
             {"role": "assistant", "tool_calls": [{"id": "k1", "type": "function", "function": {"name": "ls", "arguments": "{\"dir\":null}"}}]},
             {"role": "tool", "tool_call_id": "k1", "content": "error: no"},

@@ -191,7 +191,7 @@ fn b054_adjacent_turns_of_one_speaker_are_one_message_with_all_parts() {
         (vec!["text".to_owned(), "text".into(), "image".into()], vec!["text".to_owned(); 2])
     );
     assert_eq!(messages[0]["content"][0]["cache_control"], json!({"type": "ephemeral"}));
-    assert_eq!(messages[2], json!({"role": "user", "content": "e"}));
+    assert_eq!(messages[2], json!({"role": "user", "content": [{"type": "text", "text": "e"}]}));
 }
 
 /// Case B055.
@@ -325,7 +325,7 @@ fn a_count_is_asked_without_what_it_does_not_depend_on() {
         serde_json::from_slice(&write_count(&call, AnthropicModelProfile::default(), &mut losses).unwrap())
             .unwrap();
     let names: Vec<_> = body.as_object().unwrap().keys().map(String::as_str).collect();
-    assert_eq!(names, ["messages", "model", "output_config", "thinking", "tools"]);
+    assert_eq!(names, ["model", "tools", "thinking", "output_config", "messages"]);
     assert!(losses.is_empty());
     let read = read_count(body.to_string().as_bytes(), &mut losses).unwrap();
     assert_eq!((read.turns, read.max_tokens), (call.turns, None));

@@ -185,7 +185,8 @@ fn callers_results_find_their_call_by_id_or_name() {
     assert_eq!(found(given.clone(), [result(Some("b"), "B"), result(Some("a"), "A")]), ["b", "a"]);
     assert_eq!(found(given, [result(None, "A"), result(Some("made up"), "B")]), ["a", "b"]);
     let orphan = json!({"contents": [{"role": "user", "parts": [result(None, "?")]}]});
-    assert_eq!(read(&orphan).unwrap_err().param, "contents[0].parts[0].functionResponse");
+    let parts = read(&orphan).unwrap().turns.remove(0).parts;
+    assert!(matches!(&parts[..], [ContentPart::ToolResult(result)] if result.id == "unmatched"), "{parts:?}");
 }
 
 /// Case B046: an image in a tool result is sent next to it, and a failure is preserved.
@@ -329,8 +330,8 @@ fn what_nobody_else_heeds_is_a_loss() {
     let lost: Vec<_> = losses.listed().iter().map(ToString::to_string).collect();
     let expected = [
         "contents[0].parts[0].videoMetadata",
-        "generationConfig.mediaResolution",
         "generationConfig.speechConfig",
+        "generationConfig.mediaResolution",
         "safetySettings (the model's own settings hold)",
         "newField",
     ];

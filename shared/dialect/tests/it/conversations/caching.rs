@@ -40,7 +40,7 @@ fn over_twenty_turns_the_previous_request_is_the_prefix_of_the_next() {
                     &previous[shared..]
                 );
                 // Every fifth turn comes from another family, and some clients append a note of their own.
-                agent.run(if step % 5 == 4 { &plain_other(&target) } else { &target }, step);
+                agent.run(&if step % 5 == 4 { other_family(&target) } else { target.clone() }, step);
                 if client != ClientApi::Gemini {
                     agent
                         .history()
@@ -52,7 +52,7 @@ fn over_twenty_turns_the_previous_request_is_the_prefix_of_the_next() {
     }
 }
 
-fn plain_other(target: &Target) -> Target {
+fn other_family(target: &Target) -> Target {
     if target.dialect == Dialect::Gemini { Target::claude() } else { Target::gemini() }
 }
 

@@ -66,7 +66,7 @@ fn b037_results_of_one_turns_calls_become_one_turn() {
 
 /// Case B036.
 #[test]
-fn b036_no_arguments_are_an_empty_object_and_broken_ones_the_callers_fault() {
+fn b036_no_arguments_are_an_empty_object_and_broken_ones_are_kept_for_repair() {
     let with = |arguments: &str| {
         let call = json!({"id": "c", "type": "function", "function": {"name": "f", "arguments": arguments}});
         asked(json!([{"role": "assistant", "tool_calls": [call]}]))
@@ -75,9 +75,10 @@ fn b036_no_arguments_are_an_empty_object_and_broken_ones_the_callers_fault() {
         let ContentPart::ToolCall(call) = with(blank).unwrap().turns[0].parts[0].clone() else { panic!() };
         assert_eq!(call.arguments, "{}");
     }
-    let error = with("{\"a\":").unwrap_err();
-    assert_eq!(error.param, "messages[0].tool_calls[0].function.arguments");
-    assert!(with("[1]").is_err());
+    for broken in ["{\"a\":", "[1]"] {
+        let ContentPart::ToolCall(call) = with(broken).unwrap().turns[0].parts[0].clone() else { panic!() };
+        assert_eq!(call.arguments, broken);
+    }
 }
 
 /// Case B055.
