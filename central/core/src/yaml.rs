@@ -23,6 +23,7 @@ mod response;
 mod schemas;
 mod serving;
 mod storage;
+mod timeouts;
 mod traits;
 mod values;
 mod zones;

@@ -180,12 +180,7 @@ fn model_json(model: &Model) -> Value {
         "serving": serving::to_json(&model.serving),
         "replicas": model.replicas.iter().filter(|replica| !replica.is_placed()).map(replica_json).collect::<Vec<_>>(),
         "provider": model.provider,
-        "timeouts": {
-            "connect_ms": model.timeouts.connect_ms,
-            "first_byte_ms": model.timeouts.first_byte_ms,
-            "idle_ms": model.timeouts.idle_ms,
-            "total_ms": model.timeouts.total_ms,
-        },
+        "timeouts": super::timeouts::to_json(model.timeouts),
         "limits": limits_json(&model.limits),
     })
 }

@@ -8,7 +8,7 @@ use base::{ModelName, Name, Tokens};
 use settings::{FieldReader, SettingValue, ValueKind, flag, positive, text, whole, word};
 use wire::catalog::{
     AudioBounds, Auth, CatalogObject, DEFAULT_KEY, Dialect, Model, Operation, Provider, ProviderKey, Replica,
-    Route, RouteStrategy, RouteTarget, Timeouts, Transport,
+    Route, RouteStrategy, RouteTarget, Transport,
 };
 
 use super::principals::limits;
@@ -113,7 +113,7 @@ pub(super) fn model(
     let file_tokens = fields.optional("file_tokens", whole);
     let replicas = replicas(fields, name.as_ref(), read_context);
     let provider = fields.optional("provider", word);
-    let timeouts = fields.mapping("timeouts", timeouts);
+    let timeouts = fields.mapping("timeouts", super::timeouts::read);
     let limits = limits(fields);
     let mapped = operations.iter().flatten().next().copied().unwrap_or(default);
     let (request, mapping) =
@@ -219,21 +219,6 @@ fn replica(fields: &mut FieldReader<'_, '_>, current: &[Replica]) -> Option<(Rep
         authenticated: authenticated.into(),
     };
     Some((replica, secret))
-}
-
-fn timeouts(fields: &mut FieldReader<'_, '_>) -> Option<Timeouts> {
-    let default = Timeouts::default();
-    let total_ms = fields.or("total_ms", whole, default.total_ms);
-    let within = |default| total_ms.map_or(default, |total| total.max(1).min(default));
-    let connect_ms = fields.or("connect_ms", whole, within(default.connect_ms));
-    let first_byte_ms = fields.or("first_byte_ms", whole, within(default.first_byte_ms));
-    let idle_ms = fields.or("idle_ms", whole, within(default.idle_ms));
-    Some(Timeouts {
-        connect_ms: connect_ms?,
-        first_byte_ms: first_byte_ms?,
-        idle_ms: idle_ms?,
-        total_ms: total_ms?,
-    })
 }
 
 pub(super) fn route(

@@ -7,3 +7,4 @@ mod files;
 mod golden;
 mod state;
 mod storage;
+mod timeouts;
