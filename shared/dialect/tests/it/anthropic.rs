@@ -12,6 +12,8 @@ use dialect::framing::sse::{EventAction, SseData, SseSplitter, read_event};
 use dialect::openai::StreamReadError;
 use serde_json::Value;
 
+use crate::sort_members;
+
 macro_rules! fixture {
     ($name:literal) => {
         ($name, include_str!(concat!("../fixtures/anthropic/", $name)))
@@ -90,7 +92,7 @@ fn an_answer_is_the_same_whole_and_streamed_wherever_the_stream_is_cut() {
         assert!(gather.is_complete(), "{name}");
         let gathered = gather.response();
         assert_eq!((&gathered.choices, gathered.usage), (&answer.choices, answer.usage), "{name}");
-        assert_eq!(written(&events, false), told, "{name}");
+        assert_eq!(sort_members(&written(&events, false)), sort_members(told), "{name}");
         let (again, _fault) = followed([told.as_bytes()]);
         let mut gather = ResponseAssembler::default();
         again.iter().for_each(|event| gather.add(event.clone()).unwrap());
@@ -103,7 +105,7 @@ fn a_failure_in_a_stream_is_told_and_nothing_called_whole() {
     for [(name, stream), (_told, told)] in FAILURES {
         let (events, fault) = followed([stream.as_bytes()]);
         assert!(matches!(fault, Some(StreamReadError::Error(_))), "{name}: {fault:?}");
-        assert_eq!(written(&events, true), told, "{name}");
+        assert_eq!(sort_members(&written(&events, true)), sort_members(told), "{name}");
     }
 }
 

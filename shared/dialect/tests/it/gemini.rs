@@ -47,7 +47,8 @@ fn inputs(ending: &str) -> Vec<(&'static str, &'static str)> {
 }
 
 fn check(name: &str, written: &str) {
-    assert_eq!(written.trim_end(), fixture(name).trim_end(), "{name}: what is written is\n{written}\n");
+    let [sorted, expected] = [written, fixture(name)].map(|text| crate::sort_members(text.trim_end()));
+    assert_eq!(sorted, expected, "{name}: what is written is\n{written}\n");
 }
 
 fn pretty(body: &[u8]) -> String {

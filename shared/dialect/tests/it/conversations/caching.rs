@@ -189,7 +189,7 @@ fn schemas_and_arguments_keep_their_key_order() {
         Target::claude(),
         Target::bedrock(),
         Target::gemini(),
-        Target::gemini().with("schema=subset"),
+        Target::gemini().with("schema=openapi"),
         Target::gpt(),
         Target::chat(),
     ] {
