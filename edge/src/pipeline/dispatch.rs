@@ -9,6 +9,7 @@
 //! No response byte reaches the client during dispatch, and nothing is retried once it has returned a response.
 //! Dropping the future cancels the attempt in progress at every hop.
 
+mod failure;
 mod first_byte;
 mod hedge;
 mod mutants;
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 use base::{Code, Name, Role};
 use edge_core::bound::CostBound;
-use edge_core::plan::{FailureCause, NodeLink, NodeLinks, TargetAttempt, UpstreamPath};
+use edge_core::plan::{NodeLink, NodeLinks, TargetAttempt, UpstreamPath};
 use edge_core::retry::{
     FailedAttempt, MAX_QUEUE_WAIT, RetryBudget, RetryDecision, RetryState, SameTargetRetry,
 };
@@ -32,10 +33,12 @@ use crate::pipeline::convert::{self, AttemptParams, OutboundCall, OutboundError,
 use crate::pipeline::errors;
 use crate::pipeline::routing::CallRoute;
 use crate::pipeline::routing::scores::{ModelScores, ScoreContext};
+use crate::pipeline::routing::standing::ModelStandings;
 use crate::pipeline::settle::CallState;
 use crate::regions::reachability::LinkView;
 use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::rejection::Rejection;
+use failure::{ReportedFailure, exclude_culprit};
 pub(crate) use first_byte::{RemainingBody, StartedResponse};
 
 /// Sends attempts to upstreams and other nodes, and decides on retries.
@@ -49,6 +52,7 @@ pub(crate) struct Dispatcher {
     view: LinkView,
     regions: Arc<RegionSteering>,
     scores: ModelScores,
+    standings: ModelStandings,
     retry_budget: Lock<RetryBudget>,
 }
 
@@ -71,6 +75,7 @@ impl Dispatcher {
             view,
             regions,
             scores: ModelScores::new(host),
+            standings: ModelStandings::new(host),
             retry_budget,
         }
     }
@@ -83,6 +88,11 @@ impl Dispatcher {
     /// Observations of scored models.
     pub(crate) const fn scores(&self) -> &ModelScores {
         &self.scores
+    }
+
+    /// Observations of the models that calls can choose among.
+    pub(crate) const fn standings(&self) -> &ModelStandings {
+        &self.standings
     }
 
     /// The client for this region's replicas.
@@ -153,9 +163,9 @@ impl Dispatcher {
         self.retry_budget.lock().deposit();
         let mut tries = RetryState::default();
         let mut next = self.next(route);
-        let (mut last, mut limit_error, mut conversion_error) = (None, None, None);
+        let (mut last, mut limit_error, mut conversion_error) = (ReportedFailure::default(), None, None);
         // The first target that had no free slot; the call queues there if all else fails.
-        let mut full = None;
+        let mut full: Option<PlannedAttempt> = None;
         while let Some((mut planned, queue_timeout)) = next {
             let attempt = &planned.attempt;
             let bound = *route.bound(&attempt.candidate).ok_or_else(no_target)?;
@@ -193,11 +203,11 @@ impl Dispatcher {
             let mut failed = *failed;
             // The error body is in the target's API, which the client would not understand.
             failed.failure.body.take_if(|_| is_translated);
-            let tried = attempt_result(&failed);
-            route.failed(&planned.attempt, culprit(&planned.attempt.path, &tried));
+            let tried = exclude_culprit(route, &planned.attempt, &failed);
+            full.take_if(|full| route.bound(&full.attempt.candidate).is_none());
             let is_free = planned.attempt.path == UpstreamPath::Direct && failed.tail.hops.is_empty();
             let again = self.decide_retry(&mut tries, &tried, is_free);
-            last = Some(failed.failure);
+            last.update(failed.failure, &planned.attempt.candidate, tries.has_backed_off());
             next = match again {
                 None => None,
                 Some(again) => {
@@ -215,7 +225,11 @@ impl Dispatcher {
             limit_error.map(|limited: Box<LimitRefusal>| errors::limit_rejection(&limited, self.host.now()));
         let conversion_error = conversion_error.map(Rejection::from);
         Err(explain_unavailable(
-            last.map(Rejection::from).or(conversion_error).or(limit_error).unwrap_or_else(no_target),
+            last.into_failure()
+                .map(Rejection::from)
+                .or(conversion_error)
+                .or(limit_error)
+                .unwrap_or_else(no_target),
             route.steering_context(),
         ))
     }
@@ -243,6 +257,8 @@ impl Dispatcher {
         let score_context =
             ScoreContext { stream: route.stream(), session: route.steering_context().session };
         let scored_attempt = self.scores.begin(&planned.attempt.candidate, &head.tenant, score_context);
+        let observed =
+            route.has_choice().then(|| self.standings.begin(&planned.attempt.candidate, call, &head));
         let memory = self.egress.response_memory().for_tenant(&head.tenant);
         let sent = if planned.may_fail_over() {
             // Boxed, so that calls with no alternative do not carry its state.
@@ -275,6 +291,9 @@ impl Dispatcher {
         }
         if let Some(scored_attempt) = scored_attempt {
             scored_attempt.end(&started);
+        }
+        if let Some(observed) = observed {
+            self.standings.end(observed, started.as_ref().err().map(|failed| &failed.failure));
         }
         state.set_in_flight(in_flight.filter(|_| started.is_ok()));
         started
@@ -370,7 +389,8 @@ impl Dispatcher {
     }
 
     /// Decides whether to retry: `None` if not, else how the same target may be tried again. An attempt that `is_free`
-    /// never left this process, so its retry does not use the retry budget.
+    /// never left this process, so its retry does not use the retry budget. Nor does moving on from a refusal, or one
+    /// tenant could use up the budget at will.
     fn decide_retry(
         &self,
         tries: &mut RetryState,
@@ -385,7 +405,8 @@ impl Dispatcher {
                 Some(Some(SameTargetRetry::Queue))
             }
             RetryDecision::Failover { same_target } => {
-                (is_free || self.retry_budget.lock().try_withdraw(now)).then_some(same_target)
+                (is_free || attempt_result.is_refusal() || self.retry_budget.lock().try_withdraw(now))
+                    .then_some(same_target)
             }
         }
     }
@@ -411,30 +432,6 @@ impl Dispatcher {
             SameTargetRetry::Queue => {}
         }
         Some((attempt, Duration::ZERO))
-    }
-}
-
-fn attempt_result(failed: &CallError) -> FailedAttempt {
-    FailedAttempt {
-        code: failed.failure.code,
-        reached_upstream: failed.tail.reached_upstream,
-        retry_after: failed.failure.retry_after_ms.map(|ms| Duration::from_millis(ms.into())),
-        is_single_5xx: failed.tail.hops.len() == 1 && failed.failure.upstream_status >= Some(500),
-    }
-}
-
-/// Attributes a failure to the node that was called, its configuration, or its upstream.
-const fn culprit(path: &UpstreamPath, attempt_result: &FailedAttempt) -> FailureCause {
-    match attempt_result.code {
-        // Central may reach a provider that this edge cannot, or have a newer credential.
-        Code::UpstreamUnreachable | Code::UpstreamAuth | Code::NoTarget
-            if matches!(path, UpstreamPath::Direct) =>
-        {
-            FailureCause::Node
-        }
-        _ if attempt_result.is_unknown_model() => FailureCause::Configuration,
-        Code::MeshUnreachable | Code::Draining | Code::Overloaded | Code::ConfigStale => FailureCause::Node,
-        _of_the_upstream => FailureCause::Upstream,
     }
 }
 

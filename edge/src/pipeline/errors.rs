@@ -229,6 +229,13 @@ RouteError::Forbidden => Self::new(
                 format!("The model does not offer {}. Choose another model.", operation.as_str()),
             )
             .with_param("model"),
+            RouteError::ContextTooLong { input, context } => Self::new(
+                Code::ContextTooLong,
+                format!(
+                    "The input has at least {} tokens, but the model's maximum context length is {} tokens. Shorten it, or choose a larger model.",
+                    input.0, context.0
+                ),
+            ),
             RouteError::Unbounded { budget, model, lacks } => Self::new(
                 Code::UnboundedCost,
                 format!(

@@ -4,9 +4,11 @@
 //! No I/O. The only changing input is a view of the links and their round-trip times, which a task refreshes. The route
 //! is consulted again after each failure.
 
+pub(crate) mod capacity;
 mod caps;
 pub(crate) mod detours;
 pub(crate) mod scores;
+pub(crate) mod standing;
 
 use std::sync::Arc;
 
@@ -23,6 +25,7 @@ use crate::pipeline::services::Edge;
 use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::snapshot::budgets::{PayingBudget, payers};
 use scores::{ModelScores, ScoreContext};
+use standing::ModelStandings;
 
 /// The reason why a call has no target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,6 +41,9 @@ pub(crate) enum RouteError {
     /// No candidate supports the operation.
     #[error("the model does not offer {}", .0.as_str())]
     Unsupported(Operation),
+    /// The counted input exceeds the context of every candidate.
+    #[error("the input does not fit the model's context")]
+    ContextTooLong { input: Tokens, context: Tokens },
     /// A strict budget pays, and the cost has no upper bound at any candidate.
     #[error("the cost of {model} under budget {budget} has no upper bound")]
     Unbounded {
@@ -55,7 +61,11 @@ impl RouteError {
     pub(crate) const fn budget(&self) -> Option<&Name> {
         match self {
             Self::Unbounded { budget, .. } => Some(budget),
-            Self::ModelNotFound | Self::Forbidden | Self::OutsideResidency(_) | Self::Unsupported(_) => None,
+            Self::ModelNotFound
+            | Self::Forbidden
+            | Self::ContextTooLong { .. }
+            | Self::OutsideResidency(_)
+            | Self::Unsupported(_) => None,
         }
     }
 }
@@ -67,6 +77,10 @@ pub(crate) struct CallRoute {
     steering_context: SteeringContext,
     /// Usable models by index, with their cost bounds.
     bounds: Vec<(usize, CostBound)>,
+    /// Whether the call had several models to choose among.
+    has_choice: bool,
+    /// Indices of the models that the first attempt avoids.
+    demoted: Vec<usize>,
     payers: Vec<PayingBudget>,
     offer: Arc<ResolvedRoute>,
     stream: bool,
@@ -82,6 +96,7 @@ pub(crate) struct RoutingContext<'a> {
     /// This edge's region.
     home: &'a RegionName,
     scores: &'a ModelScores,
+    standings: &'a ModelStandings,
     /// Arrival time of the call, which selects the prices.
     at: WallMs,
     /// Random number for the choice among weighted targets.
@@ -91,7 +106,13 @@ pub(crate) struct RoutingContext<'a> {
 impl<'a> RoutingContext<'a> {
     /// Draws one random number from the edge's generator.
     pub(crate) fn new(edge: &'a Edge, at: WallMs) -> Self {
-        Self { home: &edge.region, scores: edge.dispatcher.scores(), at, drawn: edge.rng.next_u64() }
+        Self {
+            home: &edge.region,
+            scores: edge.dispatcher.scores(),
+            standings: edge.dispatcher.standings(),
+            at,
+            drawn: edge.rng.next_u64(),
+        }
     }
 }
 
@@ -129,7 +150,7 @@ pub(crate) fn route_over(
     caller: &Caller,
     call: &ParsedCall,
     attribution: &Attribution,
-    RoutingContext { home, scores, at, drawn: random }: RoutingContext<'_>,
+    RoutingContext { home, scores, standings, at, drawn: random }: RoutingContext<'_>,
 ) -> Result<CallRoute, RouteError> {
     let (operation, offer) = (call.operation(), &call.with_chosen_apis(offer));
     let space = embedding_space(caller, call);
@@ -165,8 +186,12 @@ pub(crate) fn route_over(
     let payable = |(candidate, bound): &(&Arc<ModelCandidate>, CostBound)| {
         unpayable(candidate.index, bound, &payers).is_none()
     };
-    let bounds = offered.into_iter().filter(payable);
-    let bounds: Vec<_> = bounds.map(|(candidate, bound)| (candidate.index, bound)).collect();
+    let mut offered: Vec<_> = offered.into_iter().filter(payable).collect();
+    capacity::retain_suitable(&mut offered, call)?;
+    let (has_choice, candidates) = (offered.len() > 1, offered.iter().map(|(candidate, _)| *candidate));
+    let demoted =
+        if has_choice { standings.demoted(candidates, &caller.principal().tenant) } else { Vec::new() };
+    let bounds: Vec<_> = offered.into_iter().map(|(candidate, bound)| (candidate.index, bound)).collect();
     let steering_context = SteeringContext::new(caller, attribution.priority, session);
     let ranked = rank_by_score(
         offer,
@@ -181,6 +206,8 @@ pub(crate) fn route_over(
         plan,
         steering_context,
         bounds,
+        has_choice,
+        demoted,
         payers,
         offer,
         stream: call.stream(),
@@ -250,7 +277,17 @@ impl CallRoute {
     pub(crate) fn first(&self, links: &NodeLinks, limited: &[usize]) -> Option<Arc<ModelCandidate>> {
         let usable =
             |candidate: &ModelCandidate| self.may_use(candidate) && !limited.contains(&candidate.index);
-        self.plan.next(links, usable).map(|attempt| attempt.candidate)
+        let preferred =
+            |candidate: &ModelCandidate| usable(candidate) && !self.demoted.contains(&candidate.index);
+        self.plan
+            .next(links, preferred)
+            .or_else(|| self.plan.next(links, usable))
+            .map(|attempt| attempt.candidate)
+    }
+
+    /// Whether the call had several models to choose among.
+    pub(crate) const fn has_choice(&self) -> bool {
+        self.has_choice
     }
 
     pub(crate) fn exclude_models(&mut self, models: &[usize]) {
@@ -328,15 +365,20 @@ impl CallRoute {
 
     /// The next attempt; `None` when nothing is left to try.
     pub(crate) fn next(&mut self, links: &NodeLinks, regions: &RegionSteering) -> Option<PlannedAttempt> {
-        let Self { plan, steering_context, bounds, .. } = self;
+        let Self { plan, steering_context, bounds, demoted, .. } = self;
         let bound = |candidate: &ModelCandidate| bound_at(bounds, candidate);
-        plan.choose(
-            links,
-            |candidate| bound(candidate).is_some(),
-            |candidate, paths, last_resort| {
-                regions.pick(steering_context, candidate, bound(candidate)?, paths, last_resort)
-            },
-        )
+        let mut choose = |avoided: &[usize]| {
+            plan.choose(
+                links,
+                |candidate| bound(candidate).is_some() && !avoided.contains(&candidate.index),
+                |candidate, paths, last_resort| {
+                    // A demoted model is better than a path that appears to be down.
+                    let bound = bound(candidate).filter(|_| !last_resort || avoided.is_empty())?;
+                    regions.pick(steering_context, candidate, bound, paths, last_resort)
+                },
+            )
+        };
+        choose(demoted).or_else(|| if demoted.is_empty() { None } else { choose(&[]) })
     }
 
     /// The inputs for steering among regions.
@@ -356,5 +398,7 @@ impl CallRoute {
     /// Records a failed attempt, so that the culprit is skipped.
     pub(crate) fn failed(&mut self, attempt: &TargetAttempt, culprit: FailureCause) {
         self.plan.record_failure(attempt, culprit);
+        // A slow model is better than a second failure.
+        self.demoted.clear();
     }
 }

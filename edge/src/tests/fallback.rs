@@ -1,5 +1,7 @@
 //! Fallbacks when every target of a route fails: a cached response, the fallback model, the error (REQ RES-6).
 
+mod failover;
+
 use std::time::Duration;
 
 use base::{Amount, Code, NanoUsd, Tokens, Unit};

@@ -30,6 +30,8 @@ pub(super) enum Behaviour {
     Break(&'static [&'static str]),
     /// A complete chat completion, after [`MockServer::go_on`].
     Late,
+    /// A complete chat completion that takes 20 ms.
+    Slow,
     /// Streams these events, then ends the stream.
     Events(&'static [&'static str]),
     /// The first events; after [`MockServer::go_on`], the second ones and the end.
@@ -146,6 +148,10 @@ async fn serve(state: Arc<State>, request: Request<Incoming>) -> Result<Response
         Behaviour::Complete => json(200, COMPLETION),
         Behaviour::Late => {
             open.0.go_on.subscribe().wait_for(|go_on| *go_on).await.unwrap();
+            json(200, COMPLETION)
+        }
+        Behaviour::Slow => {
+            Host::real().sleep(std::time::Duration::from_millis(20)).await;
             json(200, COMPLETION)
         }
         Behaviour::Fail(status, body) => json(status, body),

@@ -177,7 +177,9 @@ impl ModelServer {
         let tokens = does.tokens.draw(&mut random).min(ask.most).max(1);
         let entry = RequestLogEntry::new(&self.0.recorder, &self.0.spec.name, (by, key), &ask);
         host.sleep(mood.first_token + self.warm()).await;
-        if let Some(refusal) = mood.refusal {
+        let forbidden =
+            (does.forbids_tools && ask.tools).then_some(InjectedRefusal::Error(StatusCode::FORBIDDEN));
+        if let Some(refusal) = forbidden.or(mood.refusal) {
             return Ok(refusal.response(&entry));
         }
         let reply = ChatReply::new(&self.0.spec.name, ask, tokens, mood.usage);

@@ -41,6 +41,9 @@ pub struct Crowd {
     /// The share of calls streamed.
     #[serde(default = "all")]
     pub streamed: Probability,
+    /// Whether every second call offers a tool, even if those of other tenants do not.
+    #[serde(default)]
+    pub tools: bool,
     /// Callers who hang up.
     #[serde(default)]
     pub hang_up: DisconnectRates,
@@ -112,6 +115,7 @@ impl Crowd {
             streamed: self.streamed,
             hang_up: self.hang_up,
             burst_every: self.burst_every,
+            tools: self.tools || load.tools,
             retries: 0,
             idempotent: Probability(0),
             ..load.clone()

@@ -183,6 +183,8 @@ pub struct ServerBehaviour {
     /// The delay from a stream's finish reason to its usage and `[DONE]`, and again to the end of its body; absent: all
     /// are one write.
     pub ends_after: Option<DurationRange>,
+    /// It answers 403 to every request that offers a tool.
+    pub forbids_tools: bool,
     /// Its answers say in an ORCA header that it is idle.
     pub claims_idle: bool,
     /// Milliseconds more until the first token while its cache is cold: in full after a start, not at all after 20 requests.
@@ -207,6 +209,7 @@ impl Default for ServerBehaviour {
             no_usage: Probability(0),
             lying_usage: Probability(0),
             ends_after: None,
+            forbids_tools: false,
             claims_idle: false,
             cold_ms: 0,
         }

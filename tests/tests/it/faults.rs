@@ -95,7 +95,7 @@ async fn every_fault_of_an_upstream_comes_to_the_same_end_by_every_path() {
 
 /// A model for each fault, path and kind of call, so that no call meets a server that is out for another's failures.
 fn catalog(url: &str) -> String {
-    // A key that is limited for one model is so for all: each fault has a provider of its own.
+    // A key that is limited for two models is so for all: each fault has a provider of its own.
     let mut yaml = "providers:\n".to_owned();
     for number in 0..TABLE.len() {
         writeln!(yaml, "- {{name: faulty-{number}, base_url: \"{url}\", credential: sk-faulty}}").unwrap();

@@ -1,7 +1,8 @@
-//! Chooses the API through which a call reaches a model that offers several.
+//! Matches a call to a model: whether the model can take it, and through which API if it offers several.
 
 use std::sync::Arc;
 
+use base::Tokens;
 use dialect::ClientApi;
 use dialect::canon::ReasoningConfig;
 use edge_core::plan::{ModelCandidate, ResolvedRoute};
@@ -18,6 +19,22 @@ struct ChatEffort {
 }
 
 impl ParsedCall {
+    /// Whether the model may accept the call's images and tools.
+    pub(crate) fn is_supported_by(&self, model: &Model) -> bool {
+        let (uses, traits) = (&self.scanned.uses, &model.profile.traits);
+        (!uses.images || traits.accepts_images()) && (!uses.tools || traits.accepts_tools())
+    }
+
+    /// Input tokens that the model will certainly have to hold: those that its own tokenizer counted.
+    pub(crate) fn certain_input(&self, model: &Model) -> Tokens {
+        match self.form.api {
+            ClientApi::Openai | ClientApi::Gemini => self.input_tokens.counted(model).tokens,
+            // These APIs let a client ask the provider to shorten the conversation.
+            ClientApi::Anthropic | ClientApi::Responses if self.is_native(model) => Tokens(0),
+            ClientApi::Anthropic | ClientApi::Responses => self.input_tokens.counted(model).tokens,
+        }
+    }
+
     /// The route with each model as it is called for this request.
     pub(crate) fn with_chosen_apis(&self, offer: &Arc<ResolvedRoute>) -> Arc<ResolvedRoute> {
         offer.replacing(|candidate| self.other_api(candidate)).map_or_else(|| Arc::clone(offer), Arc::new)

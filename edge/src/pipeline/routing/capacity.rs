@@ -1,0 +1,77 @@
+//! Leaves out the models that cannot hold a call.
+//!
+//! An estimate decides only which models are asked. A call is refused here only if an exact count exceeds every context.
+
+use std::sync::Arc;
+
+use base::Tokens;
+use edge_core::bound::CostBound;
+use edge_core::plan::ModelCandidate;
+use wire::catalog::{Model, Operation};
+
+use super::{CallRoute, RouteError};
+use crate::pipeline::convert::ParsedCall;
+
+/// A model is passed over if the estimate exceeds its context by more than one part in this many.
+const ESTIMATE_TOLERANCE: u64 = 4;
+
+/// A model and the call's cost bound there.
+type Offered<'a> = (&'a Arc<ModelCandidate>, CostBound);
+
+/// Removes the models that lack vision, tools or context for the call, as long as one remains.
+///
+/// # Errors
+/// [`RouteError::ContextTooLong`] if the call certainly fits none.
+pub(super) fn retain_suitable(offered: &mut Vec<Offered<'_>>, call: &ParsedCall) -> Result<(), RouteError> {
+    retain_if_any(offered, |(candidate, _)| call.is_supported_by(&candidate.model));
+    // Other operations can have many inputs, each of which may fill the context.
+    if call.operation() != Operation::Chat {
+        return Ok(());
+    }
+    let may_fit =
+        |(candidate, _): &Offered<'_>| call.certain_input(&candidate.model) <= room(&candidate.model);
+    if !retain_if_any(offered, may_fit)
+        && let Some((largest, _)) = offered.iter().max_by_key(|(candidate, _)| room(&candidate.model))
+    {
+        let (input, context) = (call.certain_input(&largest.model), room(&largest.model));
+        return Err(RouteError::ContextTooLong { input, context });
+    }
+    let is_likely_to_fit = |(candidate, bound): &Offered<'_>| {
+        let Tokens(room) = room(&candidate.model);
+        // The bound's estimate stops at the context.
+        bound.likely.0 < room
+            || call.size(&candidate.model).likely.0 <= room.saturating_add(room / ESTIMATE_TOLERANCE)
+    };
+    if !retain_if_any(offered, is_likely_to_fit) {
+        let most = offered.iter().map(|(candidate, _)| room(&candidate.model)).max();
+        offered.retain(|(candidate, _)| Some(room(&candidate.model)) == most);
+    }
+    Ok(())
+}
+
+/// Retains the models that are `wanted`, or all if none is. Returns whether any is.
+fn retain_if_any(offered: &mut Vec<Offered<'_>>, wanted: impl Fn(&Offered<'_>) -> bool) -> bool {
+    let is_any = offered.iter().any(&wanted);
+    if is_any && offered.len() > 1 {
+        offered.retain(wanted);
+    }
+    is_any
+}
+
+/// The model's context. An unknown one may hold anything.
+pub(crate) fn room(model: &Model) -> Tokens {
+    model.context.unwrap_or(Tokens(u64::MAX))
+}
+
+impl CallRoute {
+    /// Removes a model that found the call too long, and all whose context is known to be no larger.
+    pub(crate) fn exclude_too_small(&mut self, refusing: &ModelCandidate) {
+        let is_too_small = |other: &&Arc<ModelCandidate>| {
+            other.index == refusing.index
+                || refusing.model.context.is_some_and(|tried| room(&other.model) <= tried)
+        };
+        let too_small: Vec<_> =
+            self.offer.candidates().filter(is_too_small).map(|other| other.index).collect();
+        self.exclude_models(&too_small);
+    }
+}

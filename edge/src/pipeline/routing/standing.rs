@@ -1,0 +1,180 @@
+//! Moves a model to the end of its route while it is slow, or while it refuses a tenant's every request.
+//!
+//! The edge decides this because only it knows whether another model can take a call. Calls with one model are not
+//! tracked and take no lock here.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Code, Elsewhere, ModelName, Mono, TenantName, Tokens};
+use edge_core::plan::ModelCandidate;
+use runtime::{Host, Lock};
+use upstream::{ModelSpeed, SlowModelBreaker};
+use wire::call::{CallFailure, CallHead};
+use wire::catalog::{CallFeature, Model, Operation};
+
+use crate::pipeline::convert::ParsedCall;
+use crate::rng::Rng;
+
+/// Consecutive refusals after which a tenant's calls try the model last.
+const MAX_REFUSALS: u32 = 3;
+/// How long they do so after the latest refusal.
+const REFUSED_FOR: Duration = Duration::from_secs(15);
+/// How long after a failure a model is no alternative to a slow one.
+const FAILED_FOR: Duration = Duration::from_secs(5);
+/// The assumed prefill time per input token of a model without a measured speed.
+const PREFILL_PER_TOKEN: Duration = Duration::from_micros(200);
+/// Maximum models tracked; beyond that all are reset.
+const MAX_MODELS: usize = 16 * 1024;
+/// Maximum refused tenants tracked per model; beyond that all are reset.
+const MAX_TENANTS: usize = 1024;
+
+/// This edge's observations of the models that calls can choose among.
+#[derive(Debug)]
+pub(crate) struct ModelStandings {
+    host: Host,
+    rng: Rng,
+    models: Lock<BTreeMap<ModelName, Standing>>,
+}
+
+/// The observations of one model.
+#[derive(Debug)]
+struct Standing {
+    breaker: SlowModelBreaker,
+    failed_until: Mono,
+    /// Each tenant's consecutive refusals, and the time of the latest.
+    refusals: BTreeMap<TenantName, (u32, Mono)>,
+}
+
+/// An attempt whose result will be recorded.
+#[derive(Debug)]
+pub(crate) struct ObservedAttempt {
+    candidate: Arc<ModelCandidate>,
+    tenant: TenantName,
+    began: Mono,
+    /// The time that the input explains. `None` if the time to first content says nothing about the model's health.
+    prefill: Option<Duration>,
+}
+
+impl ModelStandings {
+    pub(crate) fn new(host: &Host) -> Self {
+        Self { host: host.clone(), rng: Rng::new(host), models: Lock::default() }
+    }
+
+    /// The indices of the `candidates` that a call of `tenant` should try last. Empty unless a healthy one remains.
+    pub(super) fn demoted<'a>(
+        &self,
+        candidates: impl Iterator<Item = &'a Arc<ModelCandidate>>,
+        tenant: &TenantName,
+    ) -> Vec<usize> {
+        let (now, models) = (self.host.now(), self.models.lock());
+        let (mut demoted, mut has_cause, mut has_healthy) = (Vec::new(), false, false);
+        for candidate in candidates {
+            let standing = models.get(&candidate.model.name);
+            let is_avoided = standing.is_some_and(|of| of.breaker.is_open(now) || of.refuses(tenant, now));
+            if is_avoided || standing.is_some_and(|of| now < of.failed_until) {
+                demoted.push(candidate.index);
+            } else {
+                has_healthy = true;
+            }
+            has_cause |= is_avoided;
+        }
+        if has_cause && has_healthy { demoted } else { Vec::new() }
+    }
+
+    /// Registers an attempt that is being sent.
+    pub(crate) fn begin(
+        &self,
+        candidate: &Arc<ModelCandidate>,
+        call: &ParsedCall,
+        head: &CallHead,
+    ) -> ObservedAttempt {
+        let (model, began) = (&candidate.model, self.host.now());
+        let prefill = is_timed(model, call, head).then(|| prefill(model, head.input));
+        if prefill.is_some() {
+            self.update(model, |standing| standing.breaker.begin(began, self.rng.next_u64()));
+        }
+        ObservedAttempt { candidate: Arc::clone(candidate), tenant: head.tenant.clone(), began, prefill }
+    }
+
+    /// Records the attempt's first content, or its `failure`.
+    pub(crate) fn end(&self, attempt: ObservedAttempt, failure: Option<&CallFailure>) {
+        let ObservedAttempt { candidate, tenant, began, prefill } = attempt;
+        let (model, now) = (&candidate.model, self.host.now());
+        self.update(model, |standing| match failure {
+            Some(failure) if is_refusal(failure) => standing.record_refusal(tenant, now),
+            Some(failure) if failure.code.elsewhere() == Elsewhere::Yes => standing.failed_until = now + FAILED_FOR,
+            Some(_of_the_request) => {}
+            None => {
+                standing.refusals.remove(&tenant);
+                let Some(prefill) = prefill else { return };
+                let after = now.since(began).saturating_sub(prefill);
+                let has_spares = model.replicas.len() + usize::from(candidate.relayed) > 1;
+                if standing.breaker.record(began, after, has_spares, now, self.rng.next_u64()) {
+                    tracing::warn!(model = %model.name, "a model is slower than `slow_ms`; routes try it last");
+                }
+            }
+        });
+    }
+
+    fn update(&self, model: &Model, update: impl FnOnce(&mut Standing)) {
+        let limit = Duration::from_millis(model.serving.slow_ms.into());
+        let mut models = self.models.lock();
+        if let Some(standing) = models.get_mut(&model.name).filter(|of| of.breaker.limit() == limit) {
+            return update(standing);
+        }
+        if models.len() >= MAX_MODELS {
+            models.clear();
+        }
+        let mut standing = Standing {
+            breaker: SlowModelBreaker::new(limit),
+            failed_until: Mono::ZERO,
+            refusals: BTreeMap::new(),
+        };
+        update(&mut standing);
+        models.insert(model.name.clone(), standing);
+    }
+}
+
+impl Standing {
+    fn refuses(&self, tenant: &TenantName, now: Mono) -> bool {
+        self.refusals.get(tenant).is_some_and(|(count, at)| *count >= MAX_REFUSALS && now < *at + REFUSED_FOR)
+    }
+
+    fn record_refusal(&mut self, tenant: TenantName, now: Mono) {
+        if self.refusals.len() >= MAX_TENANTS {
+            self.refusals.clear();
+        }
+        let (count, at) = self.refusals.entry(tenant).or_insert((0, now));
+        (*count, *at) = (count.saturating_add(1), now);
+    }
+}
+
+/// Whether the upstream denied the call or the model, which may be the fault of every key.
+const fn is_refusal(failure: &CallFailure) -> bool {
+    matches!(
+        (failure.code, failure.upstream_status),
+        (Code::Forbidden, _) | (Code::UpstreamError, Some(400..500))
+    )
+}
+
+/// Whether a healthy model would send its first content soon. Reasoning and unstreamed output take any time.
+fn is_timed(model: &Model, call: &ParsedCall, head: &CallHead) -> bool {
+    let is_prompt = match head.operation {
+        Operation::Chat | Operation::Completions => head.stream,
+        _others => !head.stream && head.responds_early(),
+    };
+    let reasons =
+        model.profile.traits.reasons_by_default == Some(true) || call.uses(CallFeature::Reasoning).is_some();
+    is_prompt && !reasons && head.queue_timeout_ms == 0
+}
+
+/// The time that a healthy server needs for `input`, beyond that for a short one.
+fn prefill(model: &Model, input: Tokens) -> Duration {
+    if model.serving.speed.is_none() {
+        return PREFILL_PER_TOKEN.saturating_mul(u32::try_from(input.0).unwrap_or(u32::MAX));
+    }
+    let speed = ModelSpeed::from_measured(model.serving.speed);
+    speed.prefill(input, Tokens(0)).saturating_sub(speed.prefill(Tokens(0), Tokens(0)))
+}

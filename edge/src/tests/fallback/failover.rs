@@ -1,0 +1,171 @@
+//! Which model a call goes to after an error, and the code that the client gets (REQ RES-1, RES-2, RES-3, NB-9).
+
+use runtime::Host;
+
+use crate::tests::caller::{TestResponse, Transport};
+use crate::tests::server::{Behaviour, MockServer};
+use crate::tests::stage::{self, PRICE};
+use crate::tests::world::TestEdge;
+
+const TOO_LONG: Behaviour =
+    Behaviour::Fail(400, r#"{"error":{"code":"context_length_exceeded","message":"long"}}"#);
+const WORDS: Behaviour = Behaviour::Words(&["hello"]);
+
+/// An edge with the models `m0`, `m1`, …, which have these fields, and the route `all` over them.
+async fn start<const N: usize>(models: [(&str, Behaviour); N]) -> (TestEdge, Vec<MockServer>) {
+    let (mut servers, mut yaml, mut names) = (Vec::new(), "models:\n".to_owned(), Vec::new());
+    for (nth, (fields, behaviour)) in models.into_iter().enumerate() {
+        let server = MockServer::start(&Host::real(), behaviour).await;
+        let serving = if fields.contains("serving") { "" } else { "serving: {probe: false}," };
+        yaml += &format!(
+            "- {{name: m{nth}, {PRICE}, output_cap: 8, {serving} replicas: [{{name: a, region: here, url: '{}'}}], {fields}}}\n",
+            server.url
+        );
+        names.push(format!("m{nth}"));
+        servers.push(server);
+    }
+    yaml += &format!("routes: [{{name: all, targets: [{}]}}]", names.join(", "));
+    (TestEdge::start(&servers[0].url, |_config, catalog| *catalog = stage::catalog(&yaml)).await, servers)
+}
+
+fn chat(model: &str, words: usize, more: &str) -> String {
+    format!(
+        r#"{{"model":"{model}","messages":[{{"role":"user","content":"{}"}}]{more}}}"#,
+        "word ".repeat(words)
+    )
+}
+
+fn asked(servers: &[MockServer]) -> Vec<usize> {
+    servers.iter().map(|server| server.asked().len()).collect()
+}
+
+fn code(answer: &TestResponse) -> (u16, &str) {
+    (answer.status.as_u16(), answer.headers["x-portolan-error"].to_str().unwrap())
+}
+
+#[tokio::test]
+async fn a_model_that_is_too_small_is_passed_over_but_only_a_count_refuses_a_call() {
+    let counted = "context: 200, tokenizer: cl100k_base";
+    let (world, servers) =
+        start([counted, "context: 200", "context: 9000"].map(|fields| (fields, Behaviour::Complete))).await;
+    let caller = world.caller();
+    assert_eq!(
+        (caller.chat(chat("all", 2_000, "")).await.status.as_u16(), asked(&servers)),
+        (200, vec![0, 0, 1])
+    );
+    assert_eq!(
+        (caller.chat(chat("all", 150, "")).await.status.as_u16(), asked(&servers)),
+        (200, vec![1, 0, 1])
+    );
+    assert_eq!(
+        (caller.chat(chat("m1", 2_000, "")).await.status.as_u16(), asked(&servers)),
+        (200, vec![1, 1, 1])
+    );
+    let refused = caller.chat(chat("m0", 2_000, "")).await;
+    assert_eq!((code(&refused), asked(&servers)), ((400, "context_too_long"), vec![1, 1, 1]));
+    assert_eq!(refused.error().1, "context_length_exceeded");
+}
+
+#[tokio::test]
+async fn after_too_long_only_larger_and_unknown_contexts_are_tried() {
+    let models = ["context: 500", "context: 500", "context: 900", "context: 700", ""];
+    let (world, servers) = start(models.map(|fields| (fields, TOO_LONG))).await;
+    let refused = world.caller().chat(chat("all", 1, "")).await;
+    assert_eq!((code(&refused), asked(&servers)), ((400, "context_too_long"), vec![1, 0, 1, 0, 1]));
+    servers[2].does(Behaviour::Complete);
+    assert_eq!(world.caller().chat(chat("all", 1, "")).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_call_is_not_too_long_while_the_larger_model_is_down() {
+    let (world, _servers) =
+        start([("context: 900", Behaviour::Fail(503, "{}")), ("context: 500", TOO_LONG)]).await;
+    assert_eq!(code(&world.caller().chat(chat("all", 1, "")).await), (503, "model_overloaded"));
+}
+
+#[tokio::test]
+async fn a_model_without_vision_or_tools_is_passed_over() {
+    let models = ["traits: {vision: false, tools: false}", "traits: {vision: false}", ""];
+    let (world, servers) = start(models.map(|fields| (fields, Behaviour::Complete))).await;
+    let image = r#"[{"type":"image_url","image_url":{"url":"https://example.com/a.png"}}]"#;
+    for (body, after) in [
+        (chat("all", 1, ""), [1, 0, 0]),
+        (chat("all", 1, r#","tools":[{"type":"function","function":{"name":"f"}}]"#), [1, 1, 0]),
+        (chat("all", 1, "").replace(r#""word ""#, image), [1, 1, 1]),
+    ] {
+        assert_eq!((world.caller().chat(body).await.status.as_u16(), asked(&servers)), (200, after.to_vec()));
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_fails_over_and_is_otherwise_told_in_the_clients_format() {
+    let refusing = Behaviour::Fail(403, r#"{"message":"no such file"}"#);
+    let (world, servers) = start([("", refusing), ("", Behaviour::Complete)]).await;
+    let caller = world.caller();
+    let refused = caller
+        .over(Transport::Plain1, caller.post("/v1/messages", chat("m0", 1, r#","max_tokens":8"#)))
+        .await;
+    let error = &refused.json()["error"];
+    assert_eq!((code(&refused), &error["type"]), ((403, "forbidden"), &"permission_error".into()));
+    assert_eq!(error["message"], "no such file");
+    for _call in 0..6 {
+        assert_eq!(caller.chat(chat("all", 1, "")).await.status, 200);
+    }
+    servers[0].does(Behaviour::Complete);
+    assert_eq!(caller.with_key("sk-other").chat(chat("all", 1, "")).await.status, 200);
+    assert_eq!(asked(&servers)[1], 6, "the other tenant is served by the first model");
+}
+
+#[tokio::test]
+async fn a_server_error_is_tried_three_times_and_ejects_nothing() {
+    let (world, servers) = start([("", Behaviour::Fail(502, "{}"))]).await;
+    let failed = world.caller().chat(chat("m0", 1, "")).await;
+    assert_eq!((code(&failed), asked(&servers)), ((502, "upstream_error"), vec![3]));
+    assert_eq!(world.edge.dispatcher.ejected_instances(), 0);
+}
+
+#[tokio::test]
+async fn errors_in_a_servers_own_format_get_their_code() {
+    let validation = r#"{"error":"Input validation error: `inputs` tokens + `max_new_tokens` must be <= 2048","error_type":"validation"}"#;
+    let patterns = "errors: [{message: [arena, full], means: model_gpu_oom}]";
+    for (fields, behaviour, expected, ejected) in [
+        ("", Behaviour::Fail(422, validation), (400, "context_too_long"), 0),
+        ("", Behaviour::Fail(422, r#"{"error":"`top_p` must be > 0"}"#), (400, "invalid_request"), 0),
+        (
+            "",
+            Behaviour::Fail(500, r#"{"error":"cuda error: device-side assert"}"#),
+            (502, "upstream_error"),
+            1,
+        ),
+        (patterns, Behaviour::Fail(500, "The arena is full"), (503, "model_gpu_oom"), 1),
+    ] {
+        let (world, _servers) = start([(fields, behaviour)]).await;
+        let failed = world.caller().chat(chat("m0", 1, "")).await;
+        assert_eq!((code(&failed), world.edge.dispatcher.ejected_instances()), (expected, ejected));
+        assert!(failed.json()["error"]["message"].is_string());
+    }
+}
+
+#[tokio::test]
+async fn a_slow_model_is_tried_last_unless_it_reasons_or_nothing_else_serves() {
+    let (world, servers) =
+        start([("serving: {probe: false, slow_ms: 1}", Behaviour::Slow), ("", WORDS)]).await;
+    let caller = world.caller();
+    let late_calls = async |more: &str| {
+        let body = chat("all", 1, more);
+        for _call in 0..3 {
+            assert_eq!(caller.chat(body.clone()).await.status, 200);
+        }
+    };
+    late_calls("").await;
+    late_calls(r#","stream":true,"reasoning_effort":"high""#).await;
+    late_calls(r#","stream":true"#).await;
+    assert_eq!(asked(&servers), [9, 0]);
+    let stream = chat("all", 1, r#","stream":true"#);
+    assert_eq!((caller.chat(stream.clone()).await.status.as_u16(), asked(&servers)), (200, vec![9, 1]));
+    servers[1].does(Behaviour::Fail(500, "{}"));
+    for _call in 0..2 {
+        assert_eq!(caller.chat(stream.clone()).await.status, 200);
+    }
+    assert_eq!(asked(&servers), [11, 2]);
+}
