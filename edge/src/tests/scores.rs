@@ -61,9 +61,9 @@ async fn one_tenants_errors_do_not_turn_others_from_a_model() {
     let (world, [cheap, good]) = start("quality: 1, health: 1").await;
     world.caller().chat(CHAT).await;
     let of_others = world.caller().with_key("sk-other");
-    // Never three in a row, which would trip the circuit breaker.
+    // Never three in a row, which would trip the circuit breaker. An error in a 200 response is not retried.
     for _ in 0..12 {
-        good.does(Behaviour::Fail(500, "{}"));
+        good.does(Behaviour::Fail(200, r#"{"error":{"message":"oops"}}"#));
         of_others.chat(CHAT.replace("any", "good")).await;
         good.does(Behaviour::Complete);
         world.caller().chat(CHAT).await;

@@ -308,7 +308,9 @@ impl InstancePermit {
                 let counts = failures.record_failure(index, &self.tenant, now) && !is_retry;
                 let breaker = replicas.breaker(index)?;
                 if !counts && !self.is_probe && (has_probe || breaker.tripped().is_none()) {
-                    breaker.mark_suspect(now);
+                    if !is_retry {
+                        breaker.mark_suspect(now);
+                    }
                     return None;
                 }
             }
