@@ -38,7 +38,7 @@ def run_direct(cell: Cell, directory: Path) -> list[str]:
         result = client.run(directory, url, service.credential, model)
     save_requests(directory, [service])
     faults = list(checks.completion(result, script, [service]))
-    return faults or [*checks.reasoning(client, service, must_reason=True), *checks.caching(client, service)]
+    return faults or [*checks.reasoning(service, must_reason=True), *checks.caching(client, service)]
 
 
 def run_through(mesh: Mesh, cell: Cell, number: int, directory: Path) -> list[str]:
@@ -65,8 +65,7 @@ def run_through(mesh: Mesh, cell: Cell, number: int, directory: Path) -> list[st
     if len(services[0].turns) < TURNS_BEFORE_FAILOVER:
         faults.append("the route left its first target too early")
     for target, service in zip(targets, services, strict=True):
-        has_whole_turn = client.returns_reasoning and service is services[0]
-        faults += checks.reasoning(client, service, must_reason=has_whole_turn or not target.has_thinking_budget)
+        faults += checks.reasoning(service, must_reason=service is services[0] or not target.has_thinking_budget)
         faults += [*checks.caching(client, service), *checks.paths(target, service)]
     for issuer, other in permutations(services, 2):
         faults += checks.isolation(issuer, other)

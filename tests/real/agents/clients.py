@@ -37,7 +37,6 @@ class Client:
     # These turn off telemetry, update checks and questions. `settings` are added to the page's JSON file.
     environment: dict[str, str] = field(default_factory=dict)
     settings: Json = field(default_factory=dict)
-    returns_reasoning: bool = True
     marks_cache: bool = False
 
     def run(self, directory: Path, url: str, key: str, model: str) -> subprocess.CompletedProcess[str]:
@@ -98,9 +97,9 @@ def claude_code(model_prefix: str, native_model: str) -> Client:
     return Client("claude-code.md", command, tasks.file_tool("Read"), native, model_prefix, quiet, marks_cache=True)
 
 
-def sdk(page: str, *command: str | Path, returns_reasoning: bool = True) -> Client:
+def sdk(page: str, *command: str | Path) -> Client:
     arguments, reader = [*map(str, command), pages.MODEL], tasks.file_tool("read_file")
-    return Client(page, arguments, reader, (OpenAi, "gpt-5-mini"), returns_reasoning=returns_reasoning)
+    return Client(page, arguments, reader, (OpenAi, "gpt-5-mini"))
 
 
 GEMINI_SETTINGS = {
@@ -126,6 +125,6 @@ CLIENTS = {
     "vercel-ai": sdk("vercel-ai.md", "node", NODE / "vercel-ai.mjs"),
     "langchain": sdk("langchain.md", sys.executable, PROGRAMS / "langchain_agent.py", "responses"),
     "langchain-chat": sdk(
-        "langchain.md", sys.executable, PROGRAMS / "langchain_agent.py", "chat", returns_reasoning=False
+        "langchain.md", sys.executable, PROGRAMS / "langchain_agent.py", "chat"
     ),
 }
