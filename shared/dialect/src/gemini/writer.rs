@@ -190,7 +190,8 @@ impl GeminiStreamWriter {
 
     fn ping(&mut self, out: &mut Vec<u8>) {
         match self.framing {
-            ResponseFraming::Sse => out.extend_from_slice(b": ping\n\n"),
+            // Not a comment: Gemini CLI reads nothing after a line that is neither blank nor `data:`.
+            ResponseFraming::Sse => out.extend_from_slice(b"\n\n"),
             // Whitespace between elements is not part of any value.
             ResponseFraming::Array => out.push(b'\n'),
         }

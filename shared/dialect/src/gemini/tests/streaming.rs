@@ -187,6 +187,13 @@ fn b021_a_failure_is_an_error_object_and_no_end() {
 }
 
 #[test]
+fn a_ping_is_written_as_blank_lines() {
+    let mut out = Vec::new();
+    GeminiStreamWriter::new(&STAMP, ResponseFraming::Sse).write(&ChatEvent::Ping, &mut out);
+    assert_eq!(out, b"\n\n");
+}
+
+#[test]
 fn arguments_are_told_when_they_are_whole() {
     let opening =
         PartStart::ToolCall { id: "c".to_owned(), name: "f".to_owned(), signature: Some("s".to_owned()) };
