@@ -16,5 +16,6 @@ fn sort_members(mut text: &str) -> String {
         sorted.extend([before, &object.to_string()]);
         text = rest.get(values.byte_offset()..).unwrap_or_default();
     }
-    sorted + text
+    sorted.push_str(text);
+    sorted
 }

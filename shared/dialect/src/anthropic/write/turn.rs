@@ -48,7 +48,7 @@ impl AnthropicBodyBuilder<'_> {
                 "contains only system messages; add a user message",
             ));
         }
-        // A message must keep its form when the mark moves on to a later one.
+        // A user message must keep its form when the mark moves on to a later one.
         let has_marks = turns.iter().flat_map(|turn| &turn.parts).any(ContentPart::is_cached);
         let messages =
             messages.into_iter().map(|one| message(one, has_marks)).collect::<Result<Vec<_>, _>>()?;
@@ -77,11 +77,11 @@ fn message(message: AnthropicMessage, always_array: bool) -> Result<Value, Conve
         let hint = "contains a blank user message, which this model's API rejects; remove it";
         return Err(ConversionError::new("messages", hint));
     }
-    let content = |blocks: Vec<Value>| if always_array { blocks.into() } else { content(blocks) };
     Ok(match role {
         ChatRole::Assistant => json!({"role": "assistant", "content": content(blocks)}),
         ChatRole::User | ChatRole::System => {
-            json!({"role": "user", "content": content(results_first(blocks))})
+            let blocks = results_first(blocks);
+            json!({"role": "user", "content": if always_array { blocks.into() } else { content(blocks) }})
         }
     })
 }
