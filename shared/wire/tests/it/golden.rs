@@ -39,6 +39,13 @@ fn missing_tokenizers() {
 }
 
 #[test]
+fn key_pauses() {
+    let (provider, key) = ("p".parse().unwrap(), "k".parse().unwrap());
+    let pause = wire::control::KeyPause { provider, key, model: "m".parse().ok(), wait_ms: 50_000 };
+    golden("key-pauses", &(StreamPurpose::KeyPauses(base::Only(())), pause));
+}
+
+#[test]
 fn detours_and_credentials() {
     use base::Only;
     use wire::credentials::{CredentialSet, KeySecret, UpstreamCredentials, UpstreamId};
