@@ -129,6 +129,13 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         self.errors.push(node.error_at(at, message));
     }
 
+    /// Records an error if the field is written without a value. Use it where the default would be unsafe.
+    pub fn reject_empty(&mut self, name: &str) {
+        if self.fields.iter().any(|(key, value, _taken)| key.name == name && value.is_null()) {
+            self.invalid(name, "has no value; give it one, or remove the field");
+        }
+    }
+
     /// Reads an optional field. The outer `None` means an error.
     pub fn optional<T>(&mut self, name: &'static str, read: ValueParser<T>) -> Option<Option<T>> {
         match self.take(name) {

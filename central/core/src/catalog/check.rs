@@ -103,6 +103,28 @@ impl Checker<'_> {
         if !(1..=MAX_TENANT_WEIGHT).contains(&tenant.weight) {
             self.add(&id, "weight", format!("must lie between 1 and {MAX_TENANT_WEIGHT}"));
         }
+        self.grants(tenant);
+    }
+
+    fn grants(&mut self, tenant: &Tenant) {
+        let catalog = self.catalog;
+        for (at, grant) in tenant.storage.grants.iter().enumerate() {
+            let model = grant.model.as_ref().map(|name| (name.as_str(), catalog.models.get(name)));
+            let (field, message) = match (&grant.provider, model) {
+                (Some(name), _) if !catalog.providers.contains_key(name) => {
+                    ("provider", format!("no provider {:?}; add it under `providers`", name.as_str()))
+                }
+                (_, Some((name, None))) => {
+                    ("model", format!("no model {name:?}; name one under `models`, not a group or route"))
+                }
+                (Some(provider), Some((name, Some(model)))) if model.provider != grant.provider => (
+                    "model",
+                    format!("provider {provider} does not serve {name:?}; remove `provider` or `model`"),
+                ),
+                _valid => continue,
+            };
+            self.add(&ObjectId::Tenant(tenant.name.clone()), format!("provider_ids[{at}].{field}"), message);
+        }
     }
 
     fn app(&mut self, app: &App) {

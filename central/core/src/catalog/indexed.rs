@@ -24,7 +24,7 @@ pub struct IndexedCatalog {
     secrets: Multiset<KeyHash>,
     /// Number of revoked keys with each secret.
     revoked: Multiset<KeyHash>,
-    /// Number of references to each object from apps, keys and budgets.
+    /// Number of references to each object from tenants, apps, keys and budgets.
     references: Multiset<ObjectId>,
     size: usize,
 }
@@ -38,6 +38,7 @@ impl IndexedCatalog {
         let new = Arc::clone(&indexed.catalog);
         let old = &*self.catalog;
         indexed.size = resized(self.size, old, &new);
+        indexed.references.update(&old.tenants, &new.tenants, references::of_tenant);
         indexed.references.update(&old.apps, &new.apps, references::of_app);
         indexed.references.update(&old.keys, &new.keys, references::of_key);
         indexed.references.update(&old.budgets, &new.budgets, references::of_budget);

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Key, ObjectId};
+use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Key, ObjectId, Tenant};
 
 /// The form in which references name the object `id`.
 pub(crate) fn target(id: &ObjectId) -> ObjectId {
@@ -40,7 +40,8 @@ pub(crate) fn referrers(
 
 fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
     match object {
-        CatalogObject::Tenant(_) | CatalogObject::Provider(_) => Vec::new(),
+        CatalogObject::Provider(_) => Vec::new(),
+        CatalogObject::Tenant(tenant) => of_tenant(tenant),
         CatalogObject::App(app) => of_app(app),
         CatalogObject::Key(key) => of_key(key),
         CatalogObject::Model(model) => model.provider.iter().cloned().map(ObjectId::Provider).collect(),
@@ -51,6 +52,12 @@ fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
         }
         CatalogObject::Budget(budget) => of_budget(budget),
     }
+}
+
+pub(super) fn of_tenant(tenant: &Tenant) -> Vec<ObjectId> {
+    let grants = tenant.storage.grants.iter();
+    let providers = grants.clone().filter_map(|grant| grant.provider.clone()).map(ObjectId::Provider);
+    providers.chain(grants.filter_map(|grant| grant.model.clone()).map(ObjectId::Model)).collect()
 }
 
 pub(super) fn of_app(app: &App) -> Vec<ObjectId> {

@@ -9,6 +9,7 @@ const MAX_IDS: usize = 1_024;
 const MAX_ID_BYTES: usize = 512;
 
 pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<TenantStorage> {
+    fields.reject_empty("store_responses");
     let stores = fields.or("store_responses", flag, true);
     let grants = fields.mappings("provider_ids", grant)?;
     if grants.iter().map(|grant| grant.ids.len()).sum::<usize>() > MAX_IDS {
@@ -18,6 +19,9 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<TenantStorage> {
 }
 
 fn grant(fields: &mut FieldReader<'_, '_>) -> Option<IdGrant> {
+    // Without these, a grant covers every model.
+    fields.reject_empty("provider");
+    fields.reject_empty("model");
     let (provider, model) = (fields.optional("provider", word), fields.optional("model", word));
     let Some(ids) = fields.list("ids", pattern)?.filter(|ids| !ids.is_empty()) else {
         fields.missing("ids", "is required; list ids such as `vs_123`, or prefixes such as `file-*`");
@@ -28,6 +32,9 @@ fn grant(fields: &mut FieldReader<'_, '_>) -> Option<IdGrant> {
 
 fn pattern(value: &SettingValue) -> Result<String, String> {
     let pattern = text(value)?;
+    if pattern.is_empty() {
+        return Err("is empty; give an id, or a prefix followed by `*`".to_owned());
+    }
     if pattern.len() > MAX_ID_BYTES {
         return Err(format!("may have at most {MAX_ID_BYTES} bytes"));
     }

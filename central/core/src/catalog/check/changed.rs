@@ -7,7 +7,7 @@ use super::Checker;
 
 /// Whether all objects that are new or changed in `new` are valid. Providers, models, groups and routes depend on one
 /// another, so all of them are checked when one changes. The caller checks for duplicate secrets, and for references to
-/// removed objects from unchanged apps, keys and budgets.
+/// removed objects from unchanged tenants, apps, keys and budgets.
 pub(in crate::catalog) fn are_valid(old: &Catalog, new: &Catalog) -> bool {
     let mut checker = Checker { catalog: new, problems: Vec::new() };
     changed(&old.tenants, &new.tenants).for_each(|tenant| checker.tenant(tenant));
@@ -15,6 +15,8 @@ pub(in crate::catalog) fn are_valid(old: &Catalog, new: &Catalog) -> bool {
     changed(&old.keys, &new.keys).for_each(|key| checker.key(key));
     if !old.has_same_serving(new) {
         checker.serving();
+        // A model that a grant names may have moved to another provider.
+        new.tenants.values().for_each(|tenant| checker.grants(tenant));
     }
     changed(&old.budgets, &new.budgets).for_each(|budget| checker.budget(budget));
     checker.problems.is_empty()
