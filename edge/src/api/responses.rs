@@ -45,7 +45,7 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
             .into());
         }
         ("GET", []) => {
-            lookup.find(vec![id.to_string()]).await;
+            lookup.find(vec![id.to_string()]).await?;
             lookup.response(&id)?.turn.as_ref().ok_or(LookupError::NotFound)?.response.clone()
         }
         ("DELETE", []) => {

@@ -5,6 +5,7 @@
 
 mod disk;
 pub(crate) mod lookup;
+mod quota;
 pub(crate) mod remote;
 mod table;
 
@@ -20,6 +21,7 @@ use wire::responses::StoreRecord;
 use crate::config::{Config, ResponsesConfig};
 use crate::snapshot::SnapshotStore;
 use disk::RecordFiles;
+use quota::LookupQuota;
 use table::{RecordTable, TableLimits};
 
 /// Bytes of the records of provider ids, in total and per tenant. They have their own limits, so that prompts do not
@@ -44,6 +46,7 @@ pub(crate) struct ResponseStore {
     changed: Notify,
     is_loaded: watch::Sender<bool>,
     unowned: Lock<lookup::UnownedIds>,
+    quota: Lock<LookupQuota>,
 }
 
 impl ResponseStore {
@@ -71,6 +74,7 @@ impl ResponseStore {
             changed: Notify::new(),
             is_loaded: watch::Sender::new(false),
             unowned: Lock::default(),
+            quota: Lock::default(),
         });
         let (store, snapshots) = (Arc::clone(&started), snapshots.clone());
         drop(host.spawn("response-store", async move {
@@ -114,10 +118,12 @@ impl ResponseStore {
         }
     }
 
-    /// Deletes a response from memory and disk. Returns whether this edge had it.
+    /// Deletes a response, or the record of its ids, from memory and disk. Returns whether this edge had it.
     async fn delete(&self, tenant: &TenantName, id: &str) -> bool {
         self.loaded().await;
-        let existed = self.turns.lock().delete(tenant, id, self.host.wall());
+        let now = self.host.wall();
+        let existed =
+            [&self.turns, &self.ids].map(|table| table.lock().delete(tenant, id, now)).contains(&true);
         if existed {
             self.changed.notify_one();
         }
@@ -169,6 +175,7 @@ impl ResponseStore {
     /// Removes expired records, and those of tenants that are gone, have opted out, or may no longer use this region.
     pub(crate) fn sweep(&self, snapshots: &SnapshotStore) {
         let (snapshot, now) = (snapshots.load(), self.host.wall());
+        self.quota.lock().sweep(self.host.now());
         let is_configured = snapshots.age(self.host.now()) != Duration::MAX;
         for (table, has_prompts) in [(&self.turns, true), (&self.ids, false)] {
             table.lock().sweep(now, |name| {

@@ -192,6 +192,27 @@ async fn a_conversation_moves_between_edges_and_is_deleted_at_all() {
 }
 
 #[tokio::test]
+async fn a_tenant_that_sends_many_unknown_ids_is_limited_and_others_are_not() {
+    let mesh = Mesh::start().await;
+    let [here, there] = mesh.pair("").await;
+    let remote = respond(&there.caller().with_key(OTHER), json!({"input": "one"})).await.json();
+    let local = respond(&here.caller(), json!({"input": "one"})).await.json();
+    let unknown = (0..4_000).map(|nth: u32| json!({"id": nth.to_string()}));
+    let input: Vec<_> = unknown.chain([json!({"role": "user", "content": "hi"})]).collect();
+    let caller = here.caller();
+    let ask = || respond(&caller, json!({"input": input}));
+    let refused = until(async || {
+        let answers = futures_util::future::join_all([ask(), ask(), ask()]).await;
+        answers.into_iter().find(|answer| answer.status != 200)
+    })
+    .await;
+    assert_eq!(refused.headers["x-portolan-error"], "rate_limited");
+    assert!(refused.headers.contains_key("retry-after"));
+    assert_eq!(follow(&caller, &local, "two").await.status, 200);
+    assert_eq!(follow(&here.caller().with_key(OTHER), &remote, "two").await.status, 200);
+}
+
+#[tokio::test]
 async fn a_response_stays_within_the_residency_of_its_call() {
     let mesh = Mesh::start().await;
     let [here, there] = mesh.pair("").await;
@@ -330,10 +351,15 @@ async fn a_tenant_that_has_opted_out_still_uses_what_the_upstream_stores() {
     let input = json!([{"type": "item_reference", "id": "rs_1"}, {"role": "user", "content": "two"}]);
     let next = json!({"model": "native", "input": input, "previous_response_id": "resp_1"});
     assert_eq!(respond(&edge.caller().with_key(OTHER), next.clone()).await.status, 400);
-    assert_eq!(respond(&edge.caller(), next).await.status, 200);
+    assert_eq!(respond(&edge.caller(), next.clone()).await.status, 200);
     let sent = mesh.server.asked().pop().unwrap();
     assert_eq!((&sent["previous_response_id"], &sent["input"]), (&json!("resp_1"), &input));
     assert_eq!(send(&edge.caller(), Method::GET, "/v1/responses/resp_1").await.status, 404);
+    for (key, status) in [(OTHER, 404), ("sk-test", 200), ("sk-test", 404)] {
+        let deleted = send(&edge.caller().with_key(key), Method::DELETE, "/v1/responses/resp_1").await;
+        assert_eq!(deleted.status, status);
+    }
+    assert_eq!(respond(&edge.caller(), next).await.error().1, "previous_response_not_found");
 }
 
 #[tokio::test]

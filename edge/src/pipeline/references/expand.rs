@@ -176,7 +176,7 @@ impl Expansion {
         lookup: &mut Lookup<'_>,
         mut items: Vec<InputItem>,
         is_shared: bool,
-    ) -> Result<bool, ConversionError> {
+    ) -> Result<bool, Rejection> {
         for item in items.iter_mut().filter(|item| !item.is_bare) {
             item.id.take_if(|id| !is_shared || id.contains(GATEWAY_MARK));
         }
@@ -186,10 +186,11 @@ impl Expansion {
             return Err(ConversionError::new(
                 "input",
                 format!("may refer to at most {MAX_REFERENCES} stored items"),
-            ));
+            )
+            .into());
         }
         if !ids.is_empty() {
-            lookup.find(ids).await;
+            lookup.find(ids).await?;
         }
         let (mut is_changed, mut outputs) = (false, BTreeMap::new());
         for (index, InputItem { json, id, is_bare }) in items.into_iter().enumerate() {
@@ -312,7 +313,9 @@ fn no_previous(error: LookupError) -> Rejection {
             let failure = Rejection::new(Code::InvalidRequest, message).into_failure();
             CallFailure { upstream_status: Some(400), body: Some(body.to_string().into()), ..failure }.into()
         }
-        LookupError::Unreachable | LookupError::TooLong(_) => Rejection::from(error).with_param(PREVIOUS),
+        LookupError::Unreachable | LookupError::TooLong(_) | LookupError::RateLimited(_) => {
+            Rejection::from(error).with_param(PREVIOUS)
+        }
     }
 }
 
@@ -327,6 +330,11 @@ impl From<LookupError> for Rejection {
                 Code::MeshUnreachable,
                 "A node that may store this object is unreachable. Retry shortly.",
             ),
+            LookupError::RateLimited(wait) => Self::new(
+                Code::RateLimited,
+                "Your tenant has sent too many ids that this node does not store. Retry shortly, and leave out ids that have expired.",
+            )
+            .retry_after(wait),
             LookupError::TooLong(limit) => Self::new(
                 Code::InvalidRequest,
                 format!(

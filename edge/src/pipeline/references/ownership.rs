@@ -100,7 +100,7 @@ impl RequestIds {
         let (granted, mut others): (Vec<_>, Vec<_>) =
             self.named.keys().filter(|id| !is_local(id)).cloned().partition(is_granted);
         let mut lookup = Lookup::new(edge, caller);
-        lookup.find(others.clone()).await;
+        lookup.find(others.clone()).await?;
         others.retain(|id| lookup.get(id).is_none());
         // Grants cannot be configured below this level, so the APIs that have always passed ids on still do.
         let is_lenient =
@@ -110,7 +110,7 @@ impl RequestIds {
             return Err(if is_partial { LookupError::Unreachable.into() } else { refuse(unknown) });
         }
         others.extend(granted.iter().cloned());
-        if let Some(foreign) = lookup.foreign(&others, |id| storage.names(id)).await {
+        if let Some(foreign) = lookup.foreign(&others, |id| storage.names(id)).await? {
             return Err(refuse(&foreign));
         }
         // The ids may be granted at different models.

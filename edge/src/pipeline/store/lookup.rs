@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::TenantName;
 use futures_util::StreamExt as _;
 use wire::responses::{StoreQuery, StoreRecord};
 
+use super::quota::LookupCharge;
 use super::remote;
 use crate::identity::Caller;
 use crate::pipeline::services::Edge;
@@ -26,6 +28,9 @@ pub(crate) enum LookupError {
     Unreachable,
     #[error("the chain has more than {0} responses")]
     TooLong(u32),
+    /// Holds the time until the lookup is allowed.
+    #[error("the tenant has made too many lookups at other edges")]
+    RateLimited(Duration),
 }
 
 /// The records that one request has found.
@@ -55,17 +60,18 @@ impl<'a> Lookup<'a> {
     }
 
     /// Finds the records with these ids, as far as they exist.
-    pub(crate) async fn find(&mut self, mut ids: Vec<String>) {
+    pub(crate) async fn find(&mut self, mut ids: Vec<String>) -> Result<(), LookupError> {
         self.edge.responses.loaded().await;
         ids.retain(|id| self.local(id).is_none());
         while !ids.is_empty() {
             let wanted = ids.len();
-            self.fetch(StoreQuery::Find(ids.clone()), &ids).await;
+            self.fetch(StoreQuery::Find(ids.clone()), &ids).await?;
             ids.retain(|id| !self.found.contains_key(id));
             if ids.len() == wanted {
                 break;
             }
         }
+        Ok(())
     }
 
     /// A response and those that it continues, the oldest first. Only the oldest can lack a turn: the provider alone
@@ -83,7 +89,7 @@ impl<'a> Lookup<'a> {
                 let ids = vec![id.clone()];
                 let query =
                     if has_fetched { StoreQuery::Chain(id.clone()) } else { StoreQuery::Find(ids.clone()) };
-                self.fetch(query, &ids).await;
+                self.fetch(query, &ids).await?;
                 has_fetched = true;
             }
             let record = self.response(&id)?;
@@ -101,25 +107,30 @@ impl<'a> Lookup<'a> {
     }
 
     /// One of `ids` that belongs to another tenant. Other edges are asked only about those that are not `certain`.
-    pub(crate) async fn foreign(&self, ids: &[String], certain: impl Fn(&str) -> bool) -> Option<String> {
+    pub(crate) async fn foreign(
+        &self,
+        ids: &[String],
+        certain: impl Fn(&str) -> bool,
+    ) -> Result<Option<String>, LookupError> {
         let (store, tenant) = (&self.edge.responses, &self.caller.principal().tenant);
         store.loaded().await;
         if let Some(id) = store.foreign(tenant, ids) {
-            return Some(id.clone());
+            return Ok(Some(id.clone()));
         }
         let is_open =
             |id: &&String| !certain(id) && !store.unowned.lock().contains(&(tenant.clone(), (*id).clone()));
         let open: Vec<_> = ids.iter().filter(is_open).cloned().collect();
         if open.is_empty() {
-            return None;
+            return Ok(None);
         }
         let query = StoreQuery::Foreign(open.clone());
         let (mut replies, mut is_complete) =
             (remote::ask_all(self.edge, (tenant, self.caller.residency()), query), true);
+        self.charge(replies.len(), open.len())?;
         while let Some(reply) = replies.next().await {
             is_complete &= reply.is_some();
             if let Some(id) = reply.and_then(|reply| reply.matched) {
-                return Some(id);
+                return Ok(Some(id));
             }
         }
         let mut unowned = store.unowned.lock();
@@ -127,20 +138,35 @@ impl<'a> Lookup<'a> {
             unowned.clear();
         }
         unowned.extend(open.into_iter().filter(|_id| is_complete).map(|id| (tenant.clone(), id)));
-        None
+        Ok(None)
     }
 
     /// Deletes a response at every edge that may have a copy.
     pub(crate) async fn delete(&self, id: &str) -> Result<(), LookupError> {
         let principal = self.caller.principal();
-        let mut existed = self.edge.responses.delete(&principal.tenant, id).await;
         let scope = (&principal.tenant, &principal.steering.residency);
-        let replies: Vec<_> =
-            remote::ask_all(self.edge, scope, StoreQuery::Delete(id.to_owned())).collect().await;
-        for reply in replies {
+        let replies = remote::ask_all(self.edge, scope, StoreQuery::Delete(id.to_owned()));
+        let charge = self.charge(replies.len(), 1)?;
+        let mut existed = self.edge.responses.delete(&principal.tenant, id).await;
+        for reply in replies.collect::<Vec<_>>().await {
             existed |= reply.ok_or(LookupError::Unreachable)?.matched.is_some();
         }
+        self.record_hit(charge.filter(|_charge| existed));
         if existed { Ok(()) } else { Err(LookupError::NotFound) }
+    }
+
+    /// Counts a query about `ids` ids against the tenant's quota, before it is sent. It is free if there are no `edges`
+    /// to ask.
+    fn charge(&self, edges: usize, ids: usize) -> Result<Option<LookupCharge>, LookupError> {
+        let (tenant, now) = (&self.caller.principal().tenant, self.edge.host.now());
+        let charge = (edges > 0).then(|| self.edge.responses.quota.lock().take(tenant, ids, now));
+        charge.transpose().map_err(LookupError::RateLimited)
+    }
+
+    fn record_hit(&self, charge: Option<LookupCharge>) {
+        if let Some(charge) = charge {
+            self.edge.responses.quota.lock().record_hit(&self.caller.principal().tenant, charge);
+        }
     }
 
     fn local(&mut self, id: &str) -> Option<&Arc<StoreRecord>> {
@@ -152,9 +178,10 @@ impl<'a> Lookup<'a> {
     }
 
     /// Asks the other edges until all `wanted` ids are found or every edge has replied.
-    async fn fetch(&mut self, query: StoreQuery, wanted: &[String]) {
+    async fn fetch(&mut self, query: StoreQuery, wanted: &[String]) -> Result<(), LookupError> {
         let (store, tenant) = (&self.edge.responses, &self.caller.principal().tenant);
         let mut replies = remote::ask_all(self.edge, (tenant, self.caller.residency()), query);
+        let charge = self.charge(replies.len(), wanted.len())?;
         while let Some(reply) = replies.next().await {
             self.is_partial |= reply.is_none();
             for record in reply.into_iter().flat_map(|reply| reply.records) {
@@ -167,8 +194,10 @@ impl<'a> Lookup<'a> {
                 }
             }
             if wanted.iter().all(|id| self.found.contains_key(id)) {
-                return;
+                self.record_hit(charge);
+                break;
             }
         }
+        Ok(())
     }
 }
