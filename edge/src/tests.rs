@@ -23,6 +23,7 @@ mod peering;
 mod pressure;
 mod prices;
 mod refusals;
+mod rejected_history;
 mod scores;
 mod server;
 mod serving;

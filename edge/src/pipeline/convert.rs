@@ -13,6 +13,7 @@ mod history;
 pub(crate) mod losses;
 mod media;
 pub(crate) mod probe;
+pub(crate) mod repair;
 pub(crate) mod response;
 mod tensors;
 mod timeouts;
@@ -50,6 +51,7 @@ use continuation::Continuation;
 use foreign::ForeignCall;
 use media::UploadedFiles;
 pub(crate) use probe::probe;
+use repair::HistoryRepair;
 use response::ResponseTranslator;
 use tensors::TensorRequest;
 use write::SerializedCall;
@@ -484,6 +486,8 @@ pub(crate) struct AttemptParams {
     pub(crate) queue_timeout: Duration,
     /// A hash of the call's tenant and conversation.
     pub(crate) session: Option<u64>,
+    /// Changes to the history, after the target has rejected it.
+    pub(crate) repair: HistoryRepair,
 }
 
 /// Converts a call for one target.
@@ -498,13 +502,13 @@ pub(crate) fn outbound(
     params: AttemptParams,
 ) -> Result<OutboundCall, OutboundError> {
     let (attempt, bound) = target;
-    let AttemptParams { number, trace, elapsed, queue_timeout, session } = params;
+    let AttemptParams { number, trace, elapsed, queue_timeout, session, repair } = params;
     let model = &attempt.candidate.model;
     let timeouts = timeouts::for_attempt(model.timeouts, call.operation, call.stream(), elapsed)
         .ok_or(OutboundError::DeadlineExceeded)?;
     let target = egress::target_of(model.dialect, call.native_responses);
     let SerializedCall { body, losses, names, encoding, content_headers } =
-        call.sent_to((model, bound)).serialize((model, bound)).map_err(OutboundError::Unsupported)?;
+        call.serialize_repaired((model, bound), repair).map_err(OutboundError::Unsupported)?;
     let mut headers = egress::call::headers::for_upstream(&arrival.headers);
     headers.retain(|(name, _value)| {
         name != dialect::kserve::rest::JSON_LENGTH_HEADER

@@ -6,6 +6,8 @@
 //! first target that was full, or retries the same target after a backoff. Within one attempt, `hedge` may race a
 //! second copy in another region.
 //!
+//! An attempt whose history the upstream rejects is repaired and repeated at once, outside that policy and budget.
+//!
 //! No response byte reaches the client during dispatch, and nothing is retried once it has returned a response.
 //! Dropping the future cancels the attempt in progress at every hop.
 
@@ -29,6 +31,7 @@ use telemetry::metrics::SteeringMetrics;
 use wire::call::CallHead;
 
 use crate::limits::LimitRefusal;
+use crate::pipeline::convert::repair::{HistoryRepair, HistoryRepairs};
 use crate::pipeline::convert::{self, AttemptParams, OutboundCall, OutboundError, ParsedCall};
 use crate::pipeline::errors;
 use crate::pipeline::routing::CallRoute;
@@ -161,7 +164,7 @@ impl Dispatcher {
         state: &mut CallState,
     ) -> Result<StartedResponse, Rejection> {
         self.retry_budget.lock().deposit();
-        let mut tries = RetryState::default();
+        let (mut tries, mut repairs) = (RetryState::default(), HistoryRepairs::default());
         let mut next = self.next(route);
         let (mut last, mut limit_error, mut conversion_error) = (ReportedFailure::default(), None, None);
         // The first target that had no free slot; the call queues there if all else fails.
@@ -176,7 +179,8 @@ impl Dispatcher {
                 next = self.next(route);
                 continue;
             }
-            let outbound = match self.outbound(state, call, route, (attempt, &bound), queue_timeout) {
+            let repair = repairs.at(&attempt.candidate);
+            let outbound = match self.outbound(state, call, route, (attempt, &bound), queue_timeout, repair) {
                 Ok(outbound) => outbound,
                 Err(OutboundError::DeadlineExceeded) => return Err(deadline_exceeded()),
                 Err(OutboundError::Unsupported(why)) => {
@@ -189,9 +193,9 @@ impl Dispatcher {
             let is_translated = outbound.translation.is_some();
             let failed = match self.attempt(&mut planned, (outbound, bound), call, route, state).await {
                 Ok(started) => {
+                    let target = (&planned.attempt, &bound);
                     if base::mutant!(AskedBehindAnswer)
-                        && let Ok(again) =
-                            self.outbound(state, call, route, (&planned.attempt, &bound), queue_timeout)
+                        && let Ok(again) = self.outbound(state, call, route, target, queue_timeout, repair)
                     {
                         self.send_duplicate(again);
                     }
@@ -200,6 +204,10 @@ impl Dispatcher {
                 Err(failed) => failed,
             };
             state.on_attempt_failed(&failed);
+            if repairs.add(call, (&planned.attempt.candidate, &bound), &failed.failure) {
+                next = Some((planned, queue_timeout));
+                continue;
+            }
             let mut failed = *failed;
             // The error body is in the target's API, which the client would not understand.
             failed.failure.body.take_if(|_| is_translated);
@@ -224,14 +232,8 @@ impl Dispatcher {
         let limit_error =
             limit_error.map(|limited: Box<LimitRefusal>| errors::limit_rejection(&limited, self.host.now()));
         let conversion_error = conversion_error.map(Rejection::from);
-        Err(explain_unavailable(
-            last.into_failure()
-                .map(Rejection::from)
-                .or(conversion_error)
-                .or(limit_error)
-                .unwrap_or_else(no_target),
-            route.steering_context(),
-        ))
+        let rejection = last.into_failure().map(Rejection::from).or(conversion_error).or(limit_error);
+        Err(explain_unavailable(rejection.unwrap_or_else(no_target), route.steering_context()))
     }
 
     fn next(&self, route: &mut CallRoute) -> Option<(PlannedAttempt, Duration)> {
@@ -322,6 +324,7 @@ impl Dispatcher {
         route: &CallRoute,
         target: (&TargetAttempt, &CostBound),
         queue_timeout: Duration,
+        repair: HistoryRepair,
     ) -> Result<OutboundCall, OutboundError> {
         let open = state.view().ok_or(OutboundError::DeadlineExceeded)?;
         let number = open.attempts + 1;
@@ -332,6 +335,7 @@ impl Dispatcher {
             elapsed,
             queue_timeout,
             session: route.steering_context().session,
+            repair,
         };
         convert::outbound(&open.arrival, &open.caller, call, target, attempt)
     }

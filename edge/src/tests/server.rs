@@ -53,7 +53,8 @@ pub(super) struct MockServer {
 
 #[derive(Debug)]
 struct State {
-    act: Lock<Behaviour>,
+    /// The behaviours of the next calls. The last one repeats.
+    acts: Lock<Vec<Behaviour>>,
     asked: Lock<Vec<Bytes>>,
     headers: Lock<Vec<http::HeaderMap>>,
     open: watch::Sender<u32>,
@@ -66,7 +67,7 @@ impl MockServer {
         let listener = host.listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let state = Arc::new(State {
-            act: Lock::new(act),
+            acts: Lock::new(vec![act]),
             asked: Lock::default(),
             headers: Lock::default(),
             open: watch::channel(0).0,
@@ -86,7 +87,12 @@ impl MockServer {
     }
 
     pub(super) fn does(&self, act: Behaviour) {
-        *self.state.act.lock() = act;
+        self.does_in_turn(&[act]);
+    }
+
+    /// Sets the behaviour of each of the next calls. The last one repeats.
+    pub(super) fn does_in_turn(&self, acts: &[Behaviour]) {
+        *self.state.acts.lock() = acts.to_vec();
     }
 
     /// Releases the paused responses.
@@ -142,7 +148,10 @@ async fn serve(state: Arc<State>, request: Request<Incoming>) -> Result<Response
     state.headers.lock().push(head.headers);
     let body = body.collect().await.unwrap().to_bytes();
     state.asked.lock().push(body);
-    let act = state.act.lock().clone();
+    let act = {
+        let mut acts = state.acts.lock();
+        if acts.len() > 1 { acts.remove(0) } else { acts[0].clone() }
+    };
     Ok(match act {
         Behaviour::Complete if head.uri.path().ends_with("embeddings") => json(200, EMBEDDING),
         Behaviour::Complete => json(200, COMPLETION),

@@ -9,6 +9,7 @@ pub(crate) mod flatten;
 mod patch;
 mod pictures;
 mod reasoning;
+mod rejection;
 mod repair;
 mod tagger;
 
@@ -17,8 +18,9 @@ use wire::catalog::traits::{EarlierReasoning, ModelTraits};
 
 use crate::ClientApi;
 use crate::canon::{ChatCall, LossReport};
-pub use patch::patch;
+pub use patch::{patch, without_reasoning};
 pub use reasoning::continues_without_thinking;
+pub use rejection::RefusalText;
 pub use tagger::ResponseTagger;
 
 /// The signature that Gemini accepts on a tool call of another model (Gemini API, "Thought signatures").

@@ -23,10 +23,10 @@ impl ParsedCall {
         self.continuation = Some(Box::new(continuation));
     }
 
-    /// The form of the call to send to `model`.
-    pub(super) fn sent_to(&self, (model, bound): (&Model, &CostBound)) -> &Self {
+    /// The form of the call with `previous_response_id`, if `model` can be sent that.
+    pub(super) fn unexpanded(&self, (model, bound): (&Model, &CostBound)) -> Option<&Self> {
         let continuation = self.continuation_at(model).filter(|_one| self.passes_through((model, bound)));
-        continuation.map_or(self, |continuation| &continuation.call)
+        continuation.map(|continuation| &continuation.call)
     }
 
     /// The tokens that `model` may be given beyond the expanded call.

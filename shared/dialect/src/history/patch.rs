@@ -6,6 +6,7 @@ mod editor;
 mod gemini;
 mod marks;
 mod messages;
+mod rejected;
 
 use bytes::Bytes;
 use memchr::memmem;
@@ -14,6 +15,7 @@ use super::HistoryTarget;
 use crate::ClientApi;
 use crate::canon::LossReport;
 use editor::JsonEditor;
+pub use rejected::without_reasoning;
 
 /// Returns `body` without the reasoning of other families, with what the target requires in its place, and with automatic
 /// cache marks. The target's API must be the client's.

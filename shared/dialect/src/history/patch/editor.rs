@@ -29,6 +29,11 @@ impl<'a> RawObject<'a> {
         self.0.iter().find(|(key, _value)| is_string(key, name)).map(|(_key, value)| *value)
     }
 
+    /// Whether every member has one of `names`.
+    pub(super) fn has_only(&self, names: &[&str]) -> bool {
+        self.0.iter().all(|(key, _value)| names.iter().any(|name| is_string(key, name)))
+    }
+
     /// Whether a member is the string `word`.
     pub(super) fn is(&self, name: &str, word: &str) -> bool {
         self.get(name).is_some_and(|value| is_string(value, word))

@@ -16,41 +16,55 @@ pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, loss
     if !(editor.mentions(&[MARKER]) || (signs_calls == Some(true) && editor.mentions(&CALL_FIELDS))) {
         return;
     }
+    if replace_signatures(editor, target, |value| value.starts_with(MARKER)) {
+        losses.drop(losses.field_path(ApiFeature::ThoughtSignature), OTHER_FAMILY);
+    }
+}
+
+/// Removes the signatures that are `unusable` and the thoughts of their turns, and signs calls with the placeholder.
+/// Returns whether there was such a signature.
+pub(super) fn replace_signatures(
+    editor: &mut JsonEditor<'_>,
+    target: HistoryTarget<'_>,
+    unusable: fn(&str) -> bool,
+) -> bool {
+    let (signs_calls, mut has_foreign) = (target.traits.signed_tool_calls, false);
     let contents = editor.root().items("contents");
     let parsed: Vec<_> = contents.iter().map(|content| RawObject::of(content)).collect();
     let mut is_emptied = Vec::with_capacity(contents.len());
     // Some clients keep each chunk of a streamed turn as a content of its own.
     for turn in parsed.chunk_by(|one, next| one.is("role", "model") && next.is("role", "model")) {
-        let is_foreign = turn.iter().filter(|content| content.is("role", "model")).any(has_bundle);
-        if is_foreign {
-            losses.drop(losses.field_path(ApiFeature::ThoughtSignature), OTHER_FAMILY);
-        }
+        let is_foreign =
+            turn.iter().any(|content| content.is("role", "model") && has_signature(content, unusable));
+        has_foreign |= is_foreign;
         let mut needs_signature = signs_calls.unwrap_or(is_foreign);
         for content in turn {
             let parts = if content.is("role", "model") { content.items("parts") } else { Vec::new() };
             let left = editor.remove_items(&parts, |editor, part| {
-                edit_part(editor, part, is_foreign, &mut needs_signature)
+                edit_part(editor, part, unusable, is_foreign, &mut needs_signature)
             });
             is_emptied.push(left == 0 && !parts.is_empty());
         }
     }
     let mut is_emptied = is_emptied.into_iter();
     editor.remove_items(&contents, |_editor, _content| is_emptied.next() == Some(true));
+    has_foreign
 }
 
-fn has_bundle(content: &RawObject<'_>) -> bool {
-    let is_bundle = |part: &RawValue| {
+fn has_signature(content: &RawObject<'_>, unusable: fn(&str) -> bool) -> bool {
+    let is_unusable = |part: &RawValue| {
         let part = RawObject::of(part);
-        SIGNATURE_FIELDS.iter().filter_map(|name| part.string(name)).any(|value| value.starts_with(MARKER))
+        SIGNATURE_FIELDS.iter().filter_map(|name| part.string(name)).any(|value| unusable(&value))
     };
-    content.get("parts").is_some_and(|parts| mentions(parts.get().as_bytes(), &[MARKER]))
-        && content.items("parts").into_iter().any(is_bundle)
+    content.get("parts").is_some_and(|parts| mentions(parts.get().as_bytes(), &SIGNATURE_FIELDS))
+        && content.items("parts").into_iter().any(is_unusable)
 }
 
 /// Returns whether the part is to be removed. Only the first call of a turn needs a signature.
 fn edit_part(
     editor: &mut JsonEditor<'_>,
     part: &RawValue,
+    unusable: fn(&str) -> bool,
     is_foreign: bool,
     needs_signature: &mut bool,
 ) -> bool {
@@ -60,13 +74,15 @@ fn edit_part(
         SIGNATURE_FIELDS.into_iter().find(|name| part.get(name).is_some()).unwrap_or("thoughtSignature");
     let signature = part.string(name).unwrap_or_default();
     if is_call && std::mem::take(needs_signature) {
-        if signature.is_empty() || signature.starts_with(MARKER) {
+        if signature.is_empty() || unusable(&signature) {
             editor.set(&part, name, PLACEHOLDER_SIGNATURE);
         }
-    } else if signature.starts_with(MARKER) {
+    } else if unusable(&signature) {
         editor.remove_members(&part, &SIGNATURE_FIELDS);
     }
     is_foreign
         && !is_call
-        && (part.is("text", "") || part.get("thought").is_some_and(|flag| flag.get() == "true"))
+        && (part.is("text", "")
+            || part.has_only(&SIGNATURE_FIELDS)
+            || part.get("thought").is_some_and(|flag| flag.get() == "true"))
 }

@@ -99,6 +99,8 @@ pub(super) const KNOWN: &[KnownError] = &[
     KnownError { messages: &[&["model"]], ..code(ModelMissing, &["not_found_error"]) },
     words(NotFound, 404..=404, &[&["with id", "not found"], &["no such file object"], &["file not found"]]),
     code(NotFound, &["not_found_error"]),
+    // In a stream these have no status, and would count as failures of the upstream.
+    code(InvalidRequest, &["invalid_encrypted_content", "previous_response_not_found"]),
     code(Timeout, &["timeout_error", "DEADLINE_EXCEEDED"]),
     code(Overloaded, &["overloaded_error", "server_overloaded", "unavailable_error", "UNAVAILABLE"]),
     words(

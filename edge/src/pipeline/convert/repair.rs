@@ -1,0 +1,94 @@
+//! Repairs a call whose history an upstream has rejected, so that it can be sent there again.
+//!
+//! A signature does not show which account issued it, and a provider can lose a response that it has stored. Only the
+//! upstream's error tells. A repair stays within the call's hold: that covers the expanded history with all reasoning.
+
+use base::Code;
+use dialect::history::{RefusalText, without_reasoning};
+use edge_core::bound::CostBound;
+use edge_core::plan::ModelCandidate;
+use wire::call::CallFailure;
+use wire::catalog::{Model, Operation};
+
+use super::write::SerializedCall;
+use super::{ParseError, ParsedCall, history};
+
+/// Most attempts that repairs add to a call: both repairs at one model, and one more after a failover.
+const MAX_REPAIRS: usize = 3;
+
+/// The changes to a call's history for one model.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct HistoryRepair {
+    /// The stored history is sent instead of `previous_response_id`.
+    expands: bool,
+    removes_reasoning: bool,
+}
+
+/// The repairs of one call in order, each with the index of its model.
+#[derive(Debug, Default)]
+pub(crate) struct HistoryRepairs(Vec<(usize, HistoryRepair)>);
+
+impl HistoryRepairs {
+    /// The changes so far for `candidate`.
+    pub(crate) fn at(&self, candidate: &ModelCandidate) -> HistoryRepair {
+        let latest = self.0.iter().rfind(|(index, _repair)| *index == candidate.index);
+        latest.map(|(_index, repair)| *repair).unwrap_or_default()
+    }
+
+    /// Adds the repair that `failure` calls for. Returns false if there is none, or if it would not change the request.
+    pub(crate) fn add(
+        &mut self,
+        call: &ParsedCall,
+        (candidate, bound): (&ModelCandidate, &CostBound),
+        failure: &CallFailure,
+    ) -> bool {
+        let is_refusal = matches!(failure.code, Code::InvalidRequest | Code::NotFound);
+        if !is_refusal || call.operation != Operation::Chat || self.0.len() >= MAX_REPAIRS {
+            return false;
+        }
+        let text = RefusalText::new(&failure.message, failure.body.as_deref().unwrap_or_default());
+        let model: &Model = &candidate.model;
+        let (done, target) = (self.at(candidate), (model, bound));
+        let has_reasoning = || {
+            call.serialize_repaired(target, done)
+                .is_ok_and(|mut sent| call.remove_reasoning(&mut sent, model))
+        };
+        let repair = if !done.expands && text.lacks_previous_response() && call.unexpanded(target).is_some() {
+            HistoryRepair { expands: true, ..done }
+        } else if !done.removes_reasoning && text.rejects_reasoning() && has_reasoning() {
+            HistoryRepair { removes_reasoning: true, ..done }
+        } else {
+            return false;
+        };
+        self.0.push((candidate.index, repair));
+        true
+    }
+}
+
+impl ParsedCall {
+    /// The request for a model, with the changes of `repair`.
+    pub(super) fn serialize_repaired(
+        &self,
+        target: (&Model, &CostBound),
+        repair: HistoryRepair,
+    ) -> Result<SerializedCall, ParseError> {
+        let unexpanded = self.unexpanded(target).filter(|_call| !repair.expands);
+        let mut written = unexpanded.unwrap_or(self).serialize(target)?;
+        if repair.expands {
+            written.losses.drop("previous_response_id", "the upstream lacks it, so the history was sent");
+        }
+        if repair.removes_reasoning {
+            self.remove_reasoning(&mut written, target.0);
+        }
+        Ok(written)
+    }
+
+    /// Returns whether `written` had any reasoning.
+    fn remove_reasoning(&self, written: &mut SerializedCall, model: &Model) -> bool {
+        let (target, losses) = (history::target(self.form.api, model), &mut written.losses);
+        let edited = written.body.as_bytes().and_then(|body| without_reasoning(body, target, losses));
+        let Some(edited) = edited else { return false };
+        written.body = edited.into();
+        true
+    }
+}

@@ -1,0 +1,66 @@
+//! Recognises the errors with which an upstream refuses state that it did not issue, or no longer has.
+//!
+//! An error may quote the request, so a client can provoke a match. That only repeats its own call.
+
+/// Only the start of an error is matched.
+const MAX_MATCHED_BYTES: usize = 4_096;
+
+/// An error matches if it contains all phrases of one entry.
+type Wordings = &'static [&'static [&'static str]];
+
+/// Azure's wording for any id of another resource.
+const OTHER_RESOURCE: &[&str] = &["created under a different", "resource"];
+
+const REASONING: Wordings = &[
+    // OpenAI and Azure
+    &["invalid_encrypted_content"],
+    &["encrypted content", "could not be"],
+    &["item with id", "not found"],
+    &["reasoning", "provided without its required"],
+    OTHER_RESOURCE,
+    // Claude, at Anthropic, Bedrock and Vertex
+    &["invalid", "signature", "thinking"],
+    &["invalid", "redacted_thinking"],
+    &["thinking", "cannot be modified"],
+    // Gemini and Vertex
+    &["thought signature"],
+    &["thought_signature"],
+];
+
+const PREVIOUS_RESPONSE: Wordings = &[
+    &["previous_response_not_found"],
+    &["response with id", "not found"],
+    &["previous response", "zero data retention"],
+    OTHER_RESOURCE,
+];
+
+/// What an upstream said when it refused a request.
+#[derive(Debug)]
+pub struct RefusalText(String);
+
+impl RefusalText {
+    /// Takes the error's message and its body, which has the code and may wrap another provider's error.
+    #[must_use]
+    pub fn new(message: &str, body: &[u8]) -> Self {
+        let start = |text: &[u8]| {
+            String::from_utf8_lossy(text.get(..MAX_MATCHED_BYTES).unwrap_or(text)).to_lowercase()
+        };
+        Self(format!("{}\n{}", start(message.as_bytes()), start(body)))
+    }
+
+    /// Whether the upstream cannot verify or find earlier reasoning.
+    #[must_use]
+    pub fn rejects_reasoning(&self) -> bool {
+        self.matches(REASONING)
+    }
+
+    /// Whether the upstream does not have the response that `previous_response_id` names.
+    #[must_use]
+    pub fn lacks_previous_response(&self) -> bool {
+        self.matches(PREVIOUS_RESPONSE)
+    }
+
+    fn matches(&self, wordings: Wordings) -> bool {
+        wordings.iter().any(|phrases| phrases.iter().all(|phrase| self.0.contains(phrase)))
+    }
+}
