@@ -7,6 +7,7 @@ mod ending;
 mod fast_path;
 mod meter;
 mod reader;
+mod repeats;
 mod reshape;
 mod write;
 

@@ -4,6 +4,7 @@ use base::Usage;
 use bytes::Bytes;
 
 use super::fast_path::TextFastPath;
+use super::repeats::SeenCalls;
 use super::{UpstreamApi, UpstreamStreamReader};
 use crate::canon::{ChatEvent, UsageTracker};
 use crate::framing::sse::{EventAction, SseData, read_event};
@@ -38,6 +39,7 @@ struct ParsingMeter {
     events: Vec<ChatEvent>,
     tracker: UsageTracker,
     fast_path: TextFastPath,
+    calls: SeenCalls,
     started: bool,
     done: bool,
     fault: Option<StreamReadError>,
@@ -153,6 +155,7 @@ impl ParsingMeter {
             events,
             tracker: UsageTracker::default(),
             fast_path: TextFastPath::default(),
+            calls: SeenCalls::default(),
             started: false,
             done: false,
             fault: None,
@@ -201,13 +204,22 @@ impl ParsingMeter {
                 | ChatEvent::Stop { .. } => self.started = true,
             }
         }
+        if matches!(self.reader, UpstreamStreamReader::Gemini(_))
+            && let Some(event) = self.calls.without_repeats(payload)
+        {
+            return EventAction::Replace(event);
+        }
         EventAction::Keep
     }
 
     fn close(&mut self, rest: &[u8]) -> Option<Bytes> {
         let mut last = Vec::new();
-        if !rest.trim_ascii().is_empty() && self.inspect(rest) == EventAction::Keep {
-            last.extend_from_slice(&[rest, b"\n\n"].concat());
+        if !rest.trim_ascii().is_empty() {
+            match self.inspect(rest) {
+                EventAction::Keep => last.extend_from_slice(&[rest, b"\n\n"].concat()),
+                EventAction::Replace(event) => last.extend_from_slice(&event),
+                EventAction::Drop | EventAction::Stop => {}
+            }
         }
         let unended = matches!(self.reader, UpstreamStreamReader::Anthropic(_))
             && !self.done

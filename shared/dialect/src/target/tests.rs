@@ -169,3 +169,19 @@ fn the_last_events_alone_tell_whether_the_answer_is_whole() {
     assert!(ends(UpstreamApi::Openai, &[finish]) && !ends(UpstreamApi::Openai, &[]));
     assert!(ends(UpstreamApi::Openai, &["data: {\"choices\":[],\"usage\":{}}\n\n", "data:[DONE]\n\n"]));
 }
+
+#[test]
+fn a_function_call_that_gemini_repeats_is_forwarded_once() {
+    let call = |id: &str| json!({"functionCall": {"id": id, "name": "pay", "args": {}}});
+    let first = format!("data: {}\n\n", json!({"candidates": [{"content": {"parts": [call("a")]}}]}));
+    let last = |part: Value| {
+        let candidate = json!({"content": {"parts": [part, call("b")]}, "finishReason": "STOP"});
+        format!("data: {}\n\n", json!({"candidates": [candidate]}))
+    };
+    let (repeating, expected) = (last(call("a")), format!("{first}{}", last(json!({"text": ""}))));
+    for ending in [repeating.as_str(), repeating.trim_end()] {
+        let (meter, forwarded) = follow(UpstreamApi::Gemini, &[first.as_str(), ending]);
+        assert_eq!(forwarded, expected);
+        assert!(meter.is_complete());
+    }
+}
