@@ -61,9 +61,13 @@ pub(super) fn repair(call: &mut ChatCall, target: HistoryTarget<'_>, losses: &mu
     let last = call.turns.len().saturating_sub(1);
     let turns = Vec::with_capacity(call.turns.len());
     let mut repair = Repair { turns, ids: ToolCallIds::default(), step: None, target, losses };
+    // The writer drops all reasoning for such a target, which may leave nothing of a turn.
+    let drops_reasoning = target.dialect == Dialect::Openai && !target.takes_reasoning();
     for (index, turn) in std::mem::take(&mut call.turns).into_iter().enumerate() {
-        let is_blank =
-            |part: &ContentPart| matches!(part, ContentPart::Text { text, .. } if text.trim().is_empty());
+        let is_blank = |part: &ContentPart| {
+            (drops_reasoning && part.is_reasoning())
+                || matches!(part, ContentPart::Text { text, .. } if text.trim().is_empty())
+        };
         match turn.role {
             _any if turn.parts.is_empty() => {}
             _any if index < last && turn.parts.iter().all(is_blank) => {

@@ -138,3 +138,12 @@ fn parts_of_other_apis_in_an_earlier_chat_answer_are_left_out() {
     );
     assert_eq!(sent.json["contents"][1]["parts"], json!([{"text": "so"}]));
 }
+
+#[test]
+fn a_turn_of_reasoning_alone_is_left_out_for_a_model_that_takes_none() {
+    let content = json!([{"type": "thinking", "thinking": "hm", "signature": "S"}]);
+    let history = [json!({"role": "assistant", "content": content}), user("well?")];
+    let sent = send(&Target::chat(), ClientApi::Anthropic, history);
+    assert!(!sent.text.contains("\"assistant\"") && sent.text.contains("well?"), "{}", sent.text);
+    assert!(sent.reports("empty message"));
+}
