@@ -14,6 +14,25 @@ use crate::canon::{ChatCall, ChatRole, ChatTurn, ContentPart, LossReport, ToolCa
 /// the call's hold covers it.
 const NO_RESULT: &str = "No result.";
 
+pub(super) const EMPTY_MESSAGE: &str = "an empty message is left out";
+
+/// Returns a JSON object to send in place of `arguments`, unless they are one.
+pub(super) fn repaired_arguments(
+    arguments: &str,
+    target: HistoryTarget<'_>,
+    losses: &mut LossReport,
+) -> Option<String> {
+    if arguments.trim_start().starts_with('{') && serde_json::from_str::<IgnoredAny>(arguments).is_ok() {
+        return None;
+    }
+    if arguments.trim().is_empty() {
+        return Some("{}".to_owned());
+    }
+    let note = "tool arguments that are not a JSON object are sent as `malformed_arguments`";
+    losses.drop(conversation_path(target.client), note);
+    Some(json!({"malformed_arguments": arguments}).to_string())
+}
+
 /// Makes tool call ids unique, and finds the call that each result belongs to.
 #[derive(Debug, Default)]
 pub(super) struct ToolCallIds {
@@ -71,7 +90,7 @@ pub(super) fn repair(call: &mut ChatCall, target: HistoryTarget<'_>, losses: &mu
         match turn.role {
             _any if turn.parts.is_empty() => {}
             _any if index < last && turn.parts.iter().all(is_blank) => {
-                repair.report("an empty message is left out");
+                repair.report(EMPTY_MESSAGE);
             }
             ChatRole::Assistant => repair.add_answer(turn),
             ChatRole::User | ChatRole::System => repair.add_input(turn),
@@ -122,13 +141,8 @@ impl Repair<'_> {
             call.id = id;
             self.report(DUPLICATE_ID);
         }
-        let is_object = call.arguments.trim_start().starts_with('{')
-            && serde_json::from_str::<IgnoredAny>(&call.arguments).is_ok();
-        if call.arguments.trim().is_empty() {
-            "{}".clone_into(&mut call.arguments);
-        } else if !is_object {
-            call.arguments = json!({"malformed_arguments": call.arguments}).to_string();
-            self.report("tool arguments that are not a JSON object are sent as `malformed_arguments`");
+        if let Some(arguments) = repaired_arguments(&call.arguments, self.target, self.losses) {
+            call.arguments = arguments;
         }
     }
 

@@ -8,7 +8,10 @@ use crate::canon::signature::{self, GEMINI};
 use crate::canon::{ApiFeature, ContentPart, LossReport, ObjectReader};
 use crate::history::bundle::{self, MARKER, ReasoningBundle};
 use crate::history::reasoning::{keep_own_parts, untag_if_own};
-use crate::history::{HistoryTarget, OTHER_FAMILY, PLACEHOLDER_REASONING, PLACEHOLDER_SIGNATURE};
+use crate::history::repair::{EMPTY_MESSAGE, repaired_arguments};
+use crate::history::{
+    HistoryTarget, OTHER_FAMILY, PLACEHOLDER_REASONING, PLACEHOLDER_SIGNATURE, conversation_path,
+};
 use crate::openai::chat::reasoning;
 
 const REASONING_FIELDS: [&str; 3] = ["reasoning_content", "reasoning", "reasoning_details"];
@@ -18,6 +21,10 @@ const TAGGED: &str = "\"by:";
 
 pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, losses: &mut LossReport) {
     let traits = target.traits;
+    // A server of which nothing is known gets the client's history as it is.
+    if (traits.family.is_some() || traits.service.is_some()) && editor.mentions(&["\"assistant\""]) {
+        repair_answers(editor, target, losses);
+    }
     let strips_marks = traits.cache_marks == Some(0) && editor.mentions(&["\"cache_control\""]);
     let may_need_edits = || {
         target.requires_reasoning()
@@ -53,6 +60,39 @@ pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, loss
         }
         losses.drop("cache_control", "the model takes no cache marks");
     }
+}
+
+/// Removes earlier assistant messages that are empty, and replaces tool arguments that are not a JSON object.
+fn repair_answers(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, losses: &mut LossReport) {
+    let messages = editor.root().items("messages");
+    let mut later = messages.len();
+    editor.remove_items(&messages, |editor, message| {
+        later -= 1;
+        let message = RawObject::of(message);
+        if !message.is("role", "assistant") {
+            return false;
+        }
+        for call in message.items("tool_calls") {
+            let function = RawObject::of(call).object("function");
+            let Some(given) = function.string("arguments") else { continue };
+            if let Some(arguments) = repaired_arguments(&given, target, losses) {
+                editor.set(&function, "arguments", arguments);
+            }
+        }
+        let is_removed = later > 0 && is_empty_answer(&message, target);
+        if is_removed {
+            losses.drop(conversation_path(target.client), EMPTY_MESSAGE);
+        }
+        is_removed
+    });
+}
+
+/// Whether an assistant message has nothing that the target would read.
+fn is_empty_answer(message: &RawObject<'_>, target: HistoryTarget<'_>) -> bool {
+    let lacks =
+        |name: &str| message.get(name).is_none_or(|value| matches!(value.get(), "null" | "\"\"" | "[]"));
+    ["content", "tool_calls", "function_call", "audio", "refusal"].into_iter().all(lacks)
+        && (rejects_reasoning(target) || REASONING_FIELDS.into_iter().all(lacks))
 }
 
 fn rejects_reasoning(target: HistoryTarget<'_>) -> bool {

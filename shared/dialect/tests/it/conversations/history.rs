@@ -147,3 +147,30 @@ fn a_turn_of_reasoning_alone_is_left_out_for_a_model_that_takes_none() {
     assert!(!sent.text.contains("\"assistant\"") && sent.text.contains("well?"), "{}", sent.text);
     assert!(sent.reports("empty message"));
 }
+
+#[test]
+fn a_passthrough_chat_completion_loses_empty_answers_and_malformed_arguments() {
+    let empty = |content: Value| json!({"role": "assistant", "content": content});
+    let history = [
+        empty(Value::Null),
+        calls(&[("a", r#"{"path": "#), ("b", r#"{"path": "x"}"#)]),
+        result("a", "one"),
+        result("b", "two"),
+        empty(json!("")),
+        user("well?"),
+        empty(json!("")),
+    ];
+    let wrapped = json!({"malformed_arguments": r#"{"path": "#}).to_string();
+    let expected = [
+        calls(&[("a", wrapped.as_str()), ("b", r#"{"path": "x"}"#)]),
+        result("a", "one"),
+        result("b", "two"),
+        user("well?"),
+        empty(json!("")),
+    ];
+    let sent = send(&Target::chat(), ClientApi::Openai, history.clone());
+    assert_eq!(sent.json["messages"].as_array().unwrap()[2..], expected);
+    assert!(sent.reports("empty message") && sent.reports("malformed_arguments"));
+    let unknown = send(&Target::new(Dialect::Openai, ""), ClientApi::Openai, history.clone());
+    assert_eq!(unknown.json["messages"].as_array().unwrap()[2..], history);
+}
