@@ -3,6 +3,8 @@
 //! Any origin is allowed by default: a key is sent in a header and never as a cookie, so a page can do nothing without
 //! a key of its own.
 
+use base::Code;
+use dialect::ClientApi;
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
@@ -13,6 +15,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 
 use crate::config::CorsOrigins;
 use crate::ingress::ResponseBody;
+use crate::rejection::Rejection;
 
 const ANY: HeaderValue = HeaderValue::from_static("*");
 
@@ -33,9 +36,13 @@ pub(super) fn allowed_origin(origins: &CorsOrigins, head: &Parts) -> Option<Head
 }
 
 /// The response to a preflight request, which carries no key; `None` for any other request.
-pub(super) fn preflight(head: &Parts) -> Option<Response<ResponseBody>> {
+pub(super) fn preflight(head: &Parts, is_allowed: bool) -> Option<Response<ResponseBody>> {
     if head.method != Method::OPTIONS || !head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
         return None;
+    }
+    if !is_allowed {
+        let message = "Pages of this origin may not call this path. Ask your operator to add the origin to `cors.origins`.";
+        return Some(Rejection::new(Code::Forbidden, message).response(ClientApi::Openai));
     }
     let mut response = Response::new(ResponseBody::buffered(bytes::Bytes::new()));
     *response.status_mut() = StatusCode::NO_CONTENT;

@@ -31,7 +31,7 @@ pub(crate) async fn handle(
     let (mut head, body) = request.into_parts();
     let deployment = ingress::resolve_alias(&mut head.uri);
     let origin = cors::allowed_origin(&edge.cors, &head);
-    if let Some(mut response) = origin.as_ref().and_then(|_allowed| cors::preflight(&head)) {
+    if let Some(mut response) = cors::preflight(&head, origin.is_some()) {
         add_common_headers(response.headers_mut(), (id, ClientApi::Openai), origin, &connection);
         return response;
     }

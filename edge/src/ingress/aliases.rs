@@ -5,7 +5,7 @@ use percent_encoding::percent_decode_str;
 use wire::catalog::Operation;
 
 /// What clients put in the place of `/v1`, longest first.
-const ROOTS: [&str; 5] = ["/v1beta/openai", "/openai/v1", "/openai", "/v1/v1", ""];
+const ROOTS: [&str; 6] = ["/v1beta/v1beta", "/v1beta/openai", "/openai/v1", "/openai", "/v1/v1", ""];
 
 /// The first path segments below `/v1`.
 const RESOURCES: [&str; 14] = [
@@ -70,6 +70,7 @@ mod tests {
             ("/v1/v1/messages?beta=true", "/v1/messages?beta=true", None),
             ("/openai/responses/r1?api-version=1", "/v1/responses/r1?api-version=1", None),
             ("https://edge/openai/v1/files", "https://edge/v1/files", None),
+            ("/v1beta/v1beta/models/m:countTokens", "/v1/models/m:countTokens", None),
             ("/v1beta/openai/embeddings", "/v1/embeddings", None),
             ("/openai/deployments/m/chat/completions?a=1", "/v1/chat/completions?a=1", Some("m")),
             ("/openai/deployments/m/completions", "/v1/completions", Some("m")),

@@ -160,8 +160,8 @@ async fn pages_of_allowed_origins_can_read_responses_and_errors_but_not_metrics(
         let mut preflight = with(stranger.get(PATH), "access-control-request-method", "POST");
         *preflight.method_mut() = Method::OPTIONS;
         let preflight = send(with(preflight, "access-control-request-headers", "authorization,x-a")).await;
+        assert_eq!(preflight.status, if allowed.is_some() { 204 } else { 403 });
         if allowed.is_some() {
-            assert_eq!(preflight.status, 204);
             assert_eq!(preflight.headers["access-control-allow-headers"], "authorization,x-a");
         }
         assert_eq!(send(caller.post(PATH, chat("hi"))).await.status, 200);

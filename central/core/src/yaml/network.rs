@@ -21,9 +21,11 @@ pub(super) fn to_json(network: &ProviderNetwork) -> Value {
     }
 }
 
+const EXPECTED: &str = "must be `environment`, `none`, or a URL such as http://proxy.example:3128";
+
 /// No error quotes the value, which may hold a password.
 fn proxy(value: &SettingValue) -> Result<ProxyChoice, String> {
-    let given = text(value)?;
+    let given = text(value).map_err(|_no_text| EXPECTED)?;
     let has_path = given.trim_end_matches('/').matches('/').count() > 2 || given.contains('?');
     match (given.as_str(), url::check_endpoint(&given)) {
         ("environment", _) => Ok(ProxyChoice::Environment),
@@ -34,7 +36,7 @@ fn proxy(value: &SettingValue) -> Result<ProxyChoice, String> {
                 .to_owned(),
         ),
         (_, Err(UrlError::Scheme)) => {
-            Err("must be `environment`, `none`, or a URL such as http://proxy.example:3128".to_owned())
+            Err(EXPECTED.to_owned())
         }
         (_, Err(fault)) => Err(fault.to_string()),
         (_, Ok(())) if has_path => Err("may not have a path or a query; write http://host:port".to_owned()),

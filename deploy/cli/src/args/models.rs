@@ -10,7 +10,7 @@ pub(crate) enum ModelsCommand {
     Presets,
     /// Print what each model accepts: its declared traits, completed by its service, family and dialect
     Traits {
-        /// YAML file with models, as for `apply` or from `export`; can be repeated
+        /// YAML file with models, as for `apply` or from `get`; can be repeated
         #[arg(short, long = "file", value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
     },

@@ -129,7 +129,9 @@ impl<'a> NativeRequest<'a> {
                 let is_later = previous.is_some_and(|previous| !is_system(previous));
                 if is_restricted
                     && is_system(role)
-                    && (is_later || self.target.client == ClientApi::Anthropic)
+                    && (is_later
+                        || self.target.client == ClientApi::Anthropic
+                        || traits.system_messages == Some(SystemMessages::Never))
                 {
                     role = "user";
                     self.edits.replace(found, role);
