@@ -132,7 +132,7 @@ async fn a_priced_tier_survives_conversion_in_both_directions() {
         ("gemini", "/serviceTier", gemini.clone(), Some(gemini)),
     ] {
         let mut rig = Rig::start(&format!("{TIERED}, dialect: {dialect}")).await;
-        let fields = json!({"service_tier": "priority"});
+        let fields = json!({"service_tier": "priority", "max_tokens": 20});
         let mut all = vec![rig.call(CHAT, &fields, answer).await];
         if let Some(event) = event {
             all.push(rig.stream(CHAT, &fields, &[event]).await);
