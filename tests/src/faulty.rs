@@ -270,7 +270,7 @@ async fn answer(
             events(&[&opening(), &words(0), &words(1), &words(2), &closing(), "[DONE]"])
         }
         UpstreamFault::ErrorIn200 if streamed => events(&[ERROR]),
-        UpstreamFault::HalfJson if streamed => events(&[&opening(), &words(0)[..60], "[DONE]"]),
+        UpstreamFault::HalfJson if streamed => events(&[&opening(), &words(0), &words(1)[..60], "[DONE]"]),
         UpstreamFault::Empty if streamed => events(&[&opening(), &closing(), "[DONE]"]),
         UpstreamFault::Drop if streamed => cut(events(&[&opening(), &words(0), &words(1)]), 5),
         UpstreamFault::SilentBody if streamed => cut(events(&[]), 5),

@@ -70,10 +70,10 @@ async fn charged(mesh: &Mesh) -> u64 {
     let crashed = costs("crash");
     assert!(crashed.len() == 3 && crashed.iter().all(|cost| (1..2_000_000).contains(cost)), "{crashed:?}");
     let cost: u64 = crashed.iter().sum();
-    until("the incarnation is closed", async || {
-        let budgets = asked(mesh, &["budgets", "--json"]);
-        let mut ours = budgets["budgets"].as_array()?.iter().filter(|row| is_ours(row));
-        ours.all(|row| row["held"] == 0).then_some(())
+    // The restarted edge renews its standing credit, so `held` is 0 only for a moment.
+    until("the crash is booked", async || {
+        let is_listed = asked(mesh, &["ledger", "crashes", "--json"])["crashes"][0]["cost"] == cost;
+        (is_listed && spent(mesh).iter().all(|spent| *spent >= 2 * ANSWER + cost)).then_some(())
     })
     .await;
     assert_eq!(spent(mesh), [2 * ANSWER + cost; 2]);

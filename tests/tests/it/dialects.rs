@@ -228,8 +228,9 @@ async fn responds(mesh: &Mesh, asking: &DialectClient, (model, cost): (&str, u64
     let tools = json!([{"type": "function", "name": "weather"}]);
     let answer = asking.respond(json!({"model": model, "input": "hi", "tools": tools, "store": true})).await;
     assert_eq!(recorded(mesh, &answer).await["cost"], cost);
-    assert_eq!(answer.headers["x-portolan-lost"], "store (nothing is stored)");
+    assert_eq!(answer.headers.get("x-portolan-lost"), None);
     let body = answer.json();
+    assert_eq!(body["store"], true);
     let call = body["output"].as_array().unwrap().last().unwrap();
     assert_eq!([&call["arguments"], &body["tools"][0]["name"]], ["{\"city\":\"Köln\"}", "weather"], "{body}");
 
