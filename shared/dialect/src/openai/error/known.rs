@@ -50,6 +50,8 @@ pub(super) const KNOWN: &[KnownError] = &[
             "billing_not_active",
             "account_deactivated",
             "access_terminated",
+            "organization_restricted",
+            "Arrearage",
             "unsupported_country_region_territory",
             "UNAUTHENTICATED",
             "API_KEY_INVALID",
@@ -78,6 +80,8 @@ pub(super) const KNOWN: &[KnownError] = &[
             // Google
             &["user location is not supported"],
             &["api key was reported as leaked"],
+            &["api key not valid"],
+            &["api key expired"],
             // AWS
             &["security token included in the request is"],
             &["request signature we calculated does not match"],
@@ -95,7 +99,12 @@ pub(super) const KNOWN: &[KnownError] = &[
     KnownError { messages: &[&["file", "active state"]], ..code(InvalidRequest, &["FAILED_PRECONDITION"]) },
     code(Forbidden, &["FAILED_PRECONDITION", "PERMISSION_DENIED", "permission_error"]),
     code(RateLimited, &["rate_limit_exceeded", "rate_limit_error", "RESOURCE_EXHAUSTED"]),
-    code(ModelMissing, &["model_not_found"]),
+    // Bedrock, for an account that may not use the model or has reached a quota.
+    words(Forbidden, 400..=400, &[&["operation not allowed"], &["not allowed from unsupported countries"]]),
+    words(RateLimited, 400..=400, &[&["exceeds the service quota"]]),
+    code(ModelMissing, &["model_not_found", "model_decommissioned", "invalid_model"]),
+    // Bedrock and DeepSeek
+    words(ModelMissing, 400..=400, &[&["model identifier is invalid"], &["model not exist"]]),
     KnownError { messages: &[&["model"]], ..code(ModelMissing, &["not_found_error"]) },
     words(NotFound, 404..=404, &[&["with id", "not found"], &["no such file object"], &["file not found"]]),
     code(NotFound, &["not_found_error"]),
@@ -133,6 +142,7 @@ pub(super) const KNOWN: &[KnownError] = &[
             &["exceed", "context limit"],
             &["exceed", "context length"],
             &["longer than", "context length"],
+            &["exceeded model token limit"],
             &["prompt is too long"],
             &["input is too long"],
             &["input token count", "exceeds the maximum"],

@@ -140,6 +140,26 @@ mod tests {
     }
 
     #[test]
+    fn a_400_about_the_key_the_account_or_the_model_is_no_invalid_request() {
+        for (code, message, means) in [
+            ("", "API key not valid. Please pass a valid API key.", KeyRejected),
+            ("", "API key expired. Please renew the API key.", KeyRejected),
+            ("organization_restricted", "", KeyRejected),
+            ("Arrearage", "", KeyRejected),
+            ("", "Operation not allowed", Forbidden),
+            ("", "Access to Anthropic models is not allowed from unsupported countries", Forbidden),
+            ("", "Your request exceeds the service quota for your account.", RateLimited),
+            ("model_decommissioned", "", ModelMissing),
+            ("invalid_model", "Invalid model: m", ModelMissing),
+            ("", "The provided model identifier is invalid.", ModelMissing),
+            ("", "Model Not Exist", ModelMissing),
+            ("", "Your request exceeded model token limit: 262144", ContextTooLong),
+        ] {
+            assert_eq!(built_in(400, code, message, "{}"), Some(means), "{code} {message}");
+        }
+    }
+
+    #[test]
     fn words_that_the_request_contains_blame_nobody_else() {
         let quoting = "unknown role: credit balance is too low";
         assert_eq!(built_in(400, "", quoting, "{}"), Some(KeyRejected));
