@@ -15,6 +15,8 @@ from mesh import Mesh
 from targets import TARGETS
 
 TURNS_BEFORE_FAILOVER = 2
+# This client discards `reasoning_content`, and the gateway adds no copy to a response that passes through.
+LOSES_REASONING = {("langchain-chat", "deepseek")}
 
 
 @dataclass(frozen=True)
@@ -64,8 +66,10 @@ def run_through(mesh: Mesh, cell: Cell, number: int, directory: Path) -> list[st
         return faults
     if len(services[0].turns) < TURNS_BEFORE_FAILOVER:
         faults.append("the route left its first target too early")
-    for target, service in zip(targets, services, strict=True):
-        faults += checks.reasoning(service, must_reason=service is services[0] or not target.has_thinking_budget)
+    for name, target, service in zip(cell.targets, targets, services, strict=True):
+        must_reason = service is services[0] or not target.has_thinking_budget
+        must_return = (cell.client, name) not in LOSES_REASONING
+        faults += checks.reasoning(service, must_reason=must_reason, must_return=must_return)
         faults += [*checks.caching(client, service), *checks.paths(target, service)]
     for issuer, other in permutations(services, 2):
         faults += checks.isolation(issuer, other)

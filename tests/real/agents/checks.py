@@ -23,13 +23,13 @@ def completion(result: subprocess.CompletedProcess[str], script: Script, service
         yield f"the model took {turns} turns for {len(script.steps)} tool calls and an answer"
 
 
-def reasoning(service: Service, *, must_reason: bool) -> Iterator[str]:
+def reasoning(service: Service, *, must_reason: bool, must_return: bool = True) -> Iterator[str]:
     """The model reasoned in every turn, and each request returned all of its earlier reasoning."""
     issued: set[str] = set()
     for number, turn in enumerate(service.turns, 1):
         if must_reason and not turn.usage.reasoning:
             yield f"request {number} to {type(service).__name__} had reasoning off"
-        if missing := issued - turn.returned_signatures:
+        if must_return and (missing := issued - turn.returned_signatures):
             yield f"request {number} to {type(service).__name__} lacked the reasoning of {len(missing)} earlier turns"
         issued |= {turn.thought.signature} if turn.thought else set()
 

@@ -124,7 +124,5 @@ CLIENTS = {
     "openai-agents": sdk("openai-agents.md", sys.executable, PROGRAMS / "openai_agents.py"),
     "vercel-ai": sdk("vercel-ai.md", "node", NODE / "vercel-ai.mjs"),
     "langchain": sdk("langchain.md", sys.executable, PROGRAMS / "langchain_agent.py", "responses"),
-    "langchain-chat": sdk(
-        "langchain.md", sys.executable, PROGRAMS / "langchain_agent.py", "chat"
-    ),
+    "langchain-chat": sdk("langchain.md", sys.executable, PROGRAMS / "langchain_agent.py", "chat"),
 }
