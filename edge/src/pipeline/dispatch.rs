@@ -180,7 +180,8 @@ impl Dispatcher {
                 continue;
             }
             let repair = repairs.at(&attempt.candidate);
-            let outbound = match self.outbound(state, call, route, (attempt, &bound), queue_timeout, repair) {
+            let outbound = match self.outbound(state, (call, route), (attempt, &bound), queue_timeout, repair)
+            {
                 Ok(outbound) => outbound,
                 Err(OutboundError::DeadlineExceeded) => return Err(deadline_exceeded()),
                 Err(OutboundError::Unsupported(why)) => {
@@ -195,7 +196,7 @@ impl Dispatcher {
                 Ok(started) => {
                     let target = (&planned.attempt, &bound);
                     if base::mutant!(AskedBehindAnswer)
-                        && let Ok(again) = self.outbound(state, call, route, target, queue_timeout, repair)
+                        && let Ok(again) = self.outbound(state, (call, route), target, queue_timeout, repair)
                     {
                         self.send_duplicate(again);
                     }
@@ -320,8 +321,7 @@ impl Dispatcher {
     fn outbound(
         &self,
         state: &CallState,
-        call: &ParsedCall,
-        route: &CallRoute,
+        (call, route): (&ParsedCall, &CallRoute),
         target: (&TargetAttempt, &CostBound),
         queue_timeout: Duration,
         repair: HistoryRepair,
