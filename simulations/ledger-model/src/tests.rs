@@ -13,11 +13,13 @@ const LONG_EXCHANGES: ProtocolModel =
     ProtocolModel { crashes: 0, disk_losses: 0, messages: 3, reports: 3, ..SHARED };
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn credit_that_is_shared_is_not_overspent_and_comes_back() {
     holds(SHARED, 675_402);
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn crashes_overspend_nothing_and_strand_nothing() {
     holds(CRASHING, 800_306);
 }
@@ -63,6 +65,7 @@ fn a_grant_sent_before_its_entry_commits_is_granted_to_another_too() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn a_last_word_sent_before_the_end_is_durable_is_not_the_last() {
     fails(ProtocolModel { broken: Some(BrokenRule::FinalReportTooEarly), ..CRASHING }, NO_OVERSPENDING);
 }

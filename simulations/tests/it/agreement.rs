@@ -54,6 +54,7 @@ fn acknowledged_commands_survive_the_leader_and_the_power_of_all() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn a_newcomer_gets_a_snapshot_and_takes_a_voters_place() {
     let run = run(&EngineOptions::seed(2), |world| async move {
         let mut group = RaftGroup::new(&world, 3).await;
@@ -201,6 +202,7 @@ fn a_leader_whose_clock_is_wrong_dates_nothing_wrongly() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn a_full_disk_refuses_hands_over_and_recovers_with_nothing_lost() {
     let run = run(&EngineOptions::seed(4), |world| async move {
         let mut group = RaftGroup::new(&world, 3).await;
@@ -322,6 +324,7 @@ fn a_leader_whose_majority_answers_too_late_hands_over() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn nothing_acknowledged_is_lost_whatever_fails_in_whatever_order() {
     for seed in 0..6 {
         run(&EngineOptions::seed(seed), move |world| nemesis(world, seed)).unwrap();

@@ -27,6 +27,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const PACE: Duration = Duration::from_millis(40);
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn writes_outlive_a_power_loss_of_all_nodes_at_once() {
     for seed in 0..4 {
         check(seed, move |cluster| async move {
@@ -62,6 +63,7 @@ fn lying_disks_are_caught() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn a_killed_leader_is_replaced_within_two_seconds_and_comes_back() {
     let report = check(1, |cluster| async move {
         let mut gaps = Vec::new();
@@ -84,6 +86,7 @@ fn a_killed_leader_is_replaced_within_two_seconds_and_comes_back() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn a_leader_cut_off_acknowledges_nothing_and_its_side_catches_up() {
     for (seed, cut) in [(1, CutMode::Drop), (2, CutMode::Hold)] {
         check(seed, move |cluster| async move {
@@ -103,6 +106,7 @@ fn a_leader_cut_off_acknowledges_nothing_and_its_side_catches_up() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn full_disks_stop_acknowledging_say_so_and_lose_nothing() {
     check(3, |cluster| async move {
         cluster.world.sleep(2 * SECOND).await;
@@ -134,6 +138,7 @@ fn full_disks_stop_acknowledging_say_so_and_lose_nothing() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn a_run_with_every_fault_repeats_byte_for_byte() {
     let scenario = |world: World| async move {
         let cluster = Cluster::new(world).await;

@@ -31,6 +31,7 @@ fn a_caller_that_leaves_lets_the_upstream_go_within_a_second_by_every_path_and_i
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn a_caller_that_takes_nothing_holds_the_upstream_back_and_is_cut_by_every_path() {
     run(&EngineOptions::seed(22), stalling).unwrap();
 }

@@ -26,6 +26,7 @@ const RECALLED: Duration = Duration::from_millis(600);
 const IDLE: Duration = Duration::from_secs(2);
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn no_call_is_refused_while_credit_lies_idle_elsewhere() {
     for seed in 0..3 {
         run(&EngineOptions::seed(seed), elsewhere).unwrap();

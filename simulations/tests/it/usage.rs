@@ -18,6 +18,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const ENTRIES: u64 = 2_500;
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn a_store_that_was_lost_is_complete_again_and_tells_what_the_ledger_says() {
     run_twice(&EngineOptions::seed(31), lost).unwrap();
 }

@@ -12,11 +12,11 @@ const LONGEST: Duration = Duration::from_secs(300);
 const GRACE: Duration = Duration::from_secs(30);
 
 /// One token per mesh that may run. A mesh is a dozen processes on the real clock, so it gets two cores where there are
-/// enough.
+/// enough. It mostly waits, so three fit on a small machine.
 static SLOTS: LazyLock<(mpsc::Sender<()>, Lock<mpsc::Receiver<()>>)> = LazyLock::new(|| {
     let (release, acquire) = mpsc::channel();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    (0..(cores / 2).max(2)).for_each(|_slot| release.send(()).unwrap());
+    (0..(cores / 2).max(3)).for_each(|_slot| release.send(()).unwrap());
     (release, Lock::new(acquire))
 });
 
