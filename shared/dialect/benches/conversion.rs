@@ -1,4 +1,4 @@
-//! Measures conversion overhead for each pair of APIs: a 2 KB request with its response, and one stream event. Also
+//! Measures conversion overhead for each pair of APIs: a 2 KB request, its response, and one stream event. Also
 //! measures an event that is only metered, as when client and upstream use the same API.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark panics if its setup fails")]
@@ -62,9 +62,11 @@ fn calls(criterion: &mut Criterion) {
                         api.read_call(UrlParams { model: "m", stream: false }, &asked, &mut losses).unwrap();
                     fit_call(&mut call, FitTarget { client: api, dialect, traits: &traits }, &mut losses)
                         .unwrap();
-                    let sent = target.write_call(&call, None, &mut losses).unwrap();
-                    (sent, api.write_response(&target.read_response(&answered).unwrap(), &stamp))
+                    target.write_call(&call, None, &mut losses).unwrap()
                 });
+            });
+            criterion.bench_function(&format!("response/{target:?} to {api:?}"), |bencher| {
+                bencher.iter(|| api.write_response(&target.read_response(&answered).unwrap(), &stamp));
             });
         }
     }

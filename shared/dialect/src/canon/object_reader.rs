@@ -8,7 +8,8 @@ use super::{ConversionError, LossReport};
 #[derive(Clone, Debug)]
 pub struct ObjectReader {
     path: String,
-    remaining: Map<String, Value>,
+    /// A list, because objects are small and most fields that are looked up are absent: comparing is faster than hashing.
+    remaining: Vec<(String, Value)>,
 }
 
 /// The elements of an array, each with its path.
@@ -22,7 +23,7 @@ impl ObjectReader {
     pub fn new(path: impl Into<String>, value: Value) -> Result<Self, ConversionError> {
         let path = path.into();
         match value {
-            Value::Object(remaining) => Ok(Self { path, remaining }),
+            Value::Object(fields) => Ok(Self { path, remaining: fields.into_iter().collect() }),
             other => Err(ConversionError::new(path, format!("must be an object, not {}", type_name(&other)))),
         }
     }
@@ -42,12 +43,13 @@ impl ObjectReader {
     /// Whether a field is present and not null.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
-        self.remaining.get(name).is_some_and(|value| !value.is_null())
+        self.remaining.iter().any(|(key, value)| key == name && !value.is_null())
     }
 
     /// Takes a field of any type.
     pub fn take(&mut self, name: &str) -> Option<Value> {
-        self.remaining.shift_remove(name).filter(|value| !value.is_null())
+        let at = self.remaining.iter().position(|(key, _value)| key == name)?;
+        Some(self.remaining.remove(at).1).filter(|value| !value.is_null())
     }
 
     /// Takes a required field.
@@ -152,7 +154,7 @@ impl ObjectReader {
     /// Returns the unread fields unchanged.
     #[must_use]
     pub fn into_remaining(self) -> Map<String, Value> {
-        self.remaining
+        self.remaining.into_iter().collect()
     }
 
     /// Records every unread, non-null field as a loss.

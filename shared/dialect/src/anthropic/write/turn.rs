@@ -1,6 +1,6 @@
 //! Writes the system prompt and the turns as `system` and `messages`.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::AnthropicBodyBuilder;
 use super::block::blocks;
@@ -78,10 +78,14 @@ fn message(message: AnthropicMessage, always_array: bool) -> Result<Value, Conve
         return Err(ConversionError::new("messages", hint));
     }
     Ok(match role {
-        ChatRole::Assistant => json!({"role": "assistant", "content": content(blocks)}),
+        ChatRole::Assistant => crate::json::message("assistant", "content", content(blocks)),
         ChatRole::User | ChatRole::System => {
             let blocks = results_first(blocks);
-            json!({"role": "user", "content": if always_array { blocks.into() } else { content(blocks) }})
+            crate::json::message(
+                "user",
+                "content",
+                if always_array { blocks.into() } else { content(blocks) },
+            )
         }
     })
 }

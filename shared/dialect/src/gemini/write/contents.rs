@@ -43,7 +43,7 @@ pub(super) fn contents(
         return Err(ConversionError::new(field, "has only system messages; add a user message"));
     }
     let contents = writer.contents.into_iter();
-    let contents = contents.map(|content| json!({"role": content.role, "parts": content.parts()}));
+    let contents = contents.map(|content| crate::json::message(content.role, "parts", content.parts()));
     Ok((instructions, contents.collect()))
 }
 
