@@ -4,7 +4,7 @@ use http::Uri;
 use percent_encoding::percent_decode_str;
 use wire::catalog::Operation;
 
-/// What clients put in the place of `/v1`, longest first.
+/// Path prefixes that stand for `/v1`, in the order in which they are tried.
 const ROOTS: [&str; 6] = ["/v1beta/v1beta", "/v1beta/openai", "/openai/v1", "/openai", "/v1/v1", ""];
 
 /// The first path segments below `/v1`.

@@ -1,4 +1,4 @@
-//! What the gateway checks and completes in a response: its preamble, keep-alives, headers, stop sequences and vectors.
+//! Tests of response handling: preambles, keep-alives, headers, stop sequences and vectors.
 
 use std::time::Duration;
 

@@ -14,7 +14,7 @@ const MAX_PREAMBLE_BYTES: usize = 1 << 20;
 /// Pings and empty chunks of a preamble that reach the client. Azure sends one, with its prompt filter results.
 const MAX_FILLERS: usize = 4;
 
-/// What an event adds to a response.
+/// The kind of progress that a stream event makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventProgress {
     /// A comment or a ping.

@@ -12,7 +12,7 @@ const LONGEST: Duration = Duration::from_secs(300);
 const GRACE: Duration = Duration::from_secs(30);
 
 /// One token per mesh that may run. A mesh is a dozen processes on the real clock, so it gets two cores where there are
-/// enough. It mostly waits, so three fit on a small machine.
+/// enough. A smaller machine runs three.
 static SLOTS: LazyLock<(mpsc::Sender<()>, Lock<mpsc::Receiver<()>>)> = LazyLock::new(|| {
     let (release, acquire) = mpsc::channel();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);

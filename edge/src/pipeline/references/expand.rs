@@ -57,20 +57,20 @@ pub(super) struct Request<'a> {
 #[derive(Debug)]
 struct InputItem {
     json: Bytes,
-    /// Its id, if something may be loaded by it.
+    /// The item's id, if content may be loaded by it.
     id: Option<String>,
     /// Whether it has nothing but its id and type.
     is_bare: bool,
 }
 
-/// What expansion has learnt about a request.
+/// The result of expanding a request's references.
 #[derive(Debug)]
 pub(super) struct Expansion {
     /// The request's `store`.
     pub(super) store: bool,
     /// The responses that it continues, the oldest first.
     pub(super) chain: Vec<Arc<StoreRecord>>,
-    /// Its own input items, with references resolved.
+    /// The request's own input items, with references resolved.
     pub(super) input: Vec<Bytes>,
     /// The regions that all stored items must stay in.
     pub(super) residency: Residency,

@@ -1,4 +1,4 @@
-//! Which model a call goes to after an error, and the code that the client gets (REQ RES-1, RES-2, RES-3, NB-9).
+//! Tests of failover after an upstream error, and of the error code that the client gets (REQ RES-1, RES-2, RES-3, NB-9).
 
 use runtime::Host;
 

@@ -46,11 +46,11 @@ pub struct ChatCall {
     pub metadata: Map<String, Value>,
     /// The requested service tier.
     pub service_tier: Option<String>,
-    /// What the functions in `tools` stand for in the Responses API.
+    /// The Responses API tools that the functions in `tools` represent.
     pub client_tools: crate::openai::responses::ClientTools,
     /// Prompt caching and the return of earlier reasoning.
     pub conversation: ConversationOptions,
-    /// What the target accepts. Empty until the call is fitted.
+    /// The target model's traits. Empty until the call is fitted.
     pub traits: ModelTraits,
 }
 

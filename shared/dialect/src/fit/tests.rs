@@ -27,7 +27,7 @@ fn request(client: ClientApi, fields: &Value) -> Value {
     body
 }
 
-/// What a target gets, the paths of the reported losses, and the names to restore.
+/// The request sent to a target, the paths of the reported losses, and the names to restore.
 #[derive(Debug)]
 struct Sent {
     body: Value,

@@ -34,7 +34,7 @@ const PREVIOUS_RESPONSE: Wordings = &[
     OTHER_RESOURCE,
 ];
 
-/// What an upstream said when it refused a request.
+/// An upstream's error for a refused request.
 #[derive(Debug)]
 pub struct RefusalText(String);
 

@@ -28,7 +28,7 @@ struct ItemHead<'a> {
     tools: Option<&'a RawValue>,
 }
 
-/// What the items of an `input` need before they pass.
+/// The handling that `input` items need before passthrough.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct InputFacts {
     /// Whether [`clean`] changes anything.
