@@ -17,7 +17,6 @@ pub mod fit;
 pub mod framing;
 pub mod gemini;
 pub mod history;
-mod json;
 pub mod kserve;
 mod listed_model;
 mod mapped;

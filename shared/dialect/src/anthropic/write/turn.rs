@@ -78,10 +78,10 @@ fn message(message: AnthropicMessage, always_array: bool) -> Result<Value, Conve
         return Err(ConversionError::new("messages", hint));
     }
     Ok(match role {
-        ChatRole::Assistant => crate::json::message("assistant", "content", content(blocks)),
+        ChatRole::Assistant => crate::adapter::json::message("assistant", "content", content(blocks)),
         ChatRole::User | ChatRole::System => {
             let blocks = results_first(blocks);
-            crate::json::message(
+            crate::adapter::json::message(
                 "user",
                 "content",
                 if always_array { blocks.into() } else { content(blocks) },

@@ -43,7 +43,8 @@ pub(super) fn contents(
         return Err(ConversionError::new(field, "has only system messages; add a user message"));
     }
     let contents = writer.contents.into_iter();
-    let contents = contents.map(|content| crate::json::message(content.role, "parts", content.parts()));
+    let contents =
+        contents.map(|content| crate::adapter::json::message(content.role, "parts", content.parts()));
     Ok((instructions, contents.collect()))
 }
 

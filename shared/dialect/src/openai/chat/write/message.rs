@@ -20,7 +20,7 @@ pub(super) fn messages(
 ) -> Result<Vec<Value>, ConversionError> {
     let (mut messages, marks) = (Vec::new(), extensions.cache_marks);
     if !system.is_empty() {
-        messages.push(crate::json::message("system", "content", content(system, marks, losses)?));
+        messages.push(crate::adapter::json::message("system", "content", content(system, marks, losses)?));
     }
     let last = turns.len().saturating_sub(1);
     for (index, turn) in turns.iter().enumerate() {
@@ -29,7 +29,7 @@ pub(super) fn messages(
                 check_feature(ApiFeature::SystemMidway, losses)?;
                 messages.push(with_name(
                     turn,
-                    crate::json::message("system", "content", content(&turn.parts, marks, losses)?),
+                    crate::adapter::json::message("system", "content", content(&turn.parts, marks, losses)?),
                     losses,
                 )?);
             }
@@ -81,7 +81,7 @@ fn user(
     if !rest.is_empty() {
         messages.push(with_name(
             turn,
-            crate::json::message("user", "content", content(&rest, marks, losses)?),
+            crate::adapter::json::message("user", "content", content(&rest, marks, losses)?),
             losses,
         )?);
     }
