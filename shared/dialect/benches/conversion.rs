@@ -6,7 +6,8 @@
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use dialect::canon::{
-    ChatCall, ChatChoice, ChatResponse, ChatRole, ChatTurn, ContentPart, ReportedUsage, StopReason,
+    ChatCall, ChatChoice, ChatResponse, ChatRole, ChatTurn, ContentPart, ReportedUsage, StopReason, ToolCall,
+    ToolDefinition, ToolResult,
 };
 use dialect::fit::{FitTarget, fit_call, fit_native};
 use dialect::framing::sse::SseSplitter;
@@ -52,24 +53,53 @@ fn calls(criterion: &mut Criterion) {
                 fit_native(&asked, FitTarget { client: api, dialect, traits: &traits }, &mut api.losses())
             });
         });
+        let with_tools = own.write_call(&tool_loop(), None, &mut api.losses()).unwrap();
         for (theirs, target) in PAIRS.into_iter().filter(|(theirs, _target)| *theirs != api) {
             let (answered, (dialect, traits)) = (theirs.write_response(&answer, &stamp), model_of(target));
-            criterion.bench_function(&format!("call/{api:?} at {target:?}"), |bencher| {
-                bencher.iter(|| {
-                    shape::check(&asked, shape::ShapeCheck::UniqueKeys).unwrap();
-                    let mut losses = api.losses();
-                    let mut call =
-                        api.read_call(UrlParams { model: "m", stream: false }, &asked, &mut losses).unwrap();
-                    fit_call(&mut call, FitTarget { client: api, dialect, traits: &traits }, &mut losses)
-                        .unwrap();
-                    target.write_call(&call, None, &mut losses).unwrap()
+            for (kind, asked) in [("", &asked), (" with tools", &with_tools)] {
+                criterion.bench_function(&format!("call/{api:?} at {target:?}{kind}"), |bencher| {
+                    bencher.iter(|| {
+                        shape::check(asked, shape::ShapeCheck::UniqueKeys).unwrap();
+                        let mut losses = api.losses();
+                        let mut call = api
+                            .read_call(UrlParams { model: "m", stream: false }, asked, &mut losses)
+                            .unwrap();
+                        fit_call(&mut call, FitTarget { client: api, dialect, traits: &traits }, &mut losses)
+                            .unwrap();
+                        target.write_call(&call, None, &mut losses).unwrap()
+                    });
                 });
-            });
+            }
             criterion.bench_function(&format!("response/{target:?} to {api:?}"), |bencher| {
                 bencher.iter(|| api.write_response(&target.read_response(&answered).unwrap(), &stamp));
             });
         }
     }
+}
+
+/// A request of about 2 KB with a tool, and two calls of it with their results.
+fn tool_loop() -> ChatCall {
+    let words = "The pilot walked down to the pier and counted the boats.\n".repeat(6);
+    let schema = r#"{"type":"object","properties":{"path":{"type":"string"}},"required":["path"]}"#;
+    let (name, description) = (String::from("read_file"), Some("Returns the text of a file.".into()));
+    let tool = ToolDefinition {
+        name: name.clone(),
+        description,
+        schema: schema.parse().ok(),
+        strict: None,
+        cache: false,
+    };
+    let turn = |role, part| ChatTurn { role, name: None, parts: vec![part] };
+    let mut turns = vec![turn(ChatRole::User, ContentPart::text(&words))];
+    for id in ["call_1", "call_2"] {
+        let arguments = r#"{"path":"logs/pier.txt"}"#.into();
+        let call = ToolCall { id: id.into(), name: name.clone(), arguments, signature: None, cache: false };
+        let parts = vec![ContentPart::text(&words)];
+        let result = ToolResult { id: id.into(), name: name.clone(), parts, failed: None, cache: false };
+        turns.push(turn(ChatRole::Assistant, ContentPart::ToolCall(call)));
+        turns.push(turn(ChatRole::User, ContentPart::ToolResult(result)));
+    }
+    ChatCall { model: "m".into(), turns, tools: vec![tool], max_tokens: Some(256), ..ChatCall::default() }
 }
 
 /// The dialect and the traits of a hosted model that speaks `api`.
@@ -102,9 +132,7 @@ fn events(criterion: &mut Criterion) {
         // Within one API, events pass through unchanged; only Gemini's may need reframing.
         for api in ClientApi::ALL.into_iter().filter(|api| *api != theirs || theirs == ClientApi::Gemini) {
             group.bench_function(format!("{target:?} to {api:?}"), |bencher| {
-                let told = |mut translator: StreamTranslator| {
-                    stream.iter().map(|read| translator.push(read).unwrap().len()).sum::<usize>()
-                };
+                let told = |translator| translate(translator, &stream);
                 bencher.iter_batched(|| translator(target, api), told, BatchSize::SmallInput);
             });
         }
@@ -121,6 +149,40 @@ fn events(criterion: &mut Criterion) {
     group.finish();
 }
 
+/// Measures the deltas of tool arguments and of reasoning. Gemini's streams have no argument deltas.
+fn other_deltas(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("event");
+    group.throughput(Throughput::Elements(EVENTS));
+    let chunk = |delta: &str| Bytes::from(CHUNK.replace(r#""content":" harbour""#, delta));
+    let start = r#""tool_calls":[{"index":0,"id":"call_1","function":{"name":"read_file"}}]"#;
+    let arguments = r#""tool_calls":[{"index":0,"function":{"arguments":"\"pier\","}}]"#;
+    let reasoning = r#""reasoning_content":" harbour""#;
+    for (kind, first, next) in [("arguments", start, arguments), ("reasoning", reasoning, reasoning)] {
+        for (theirs, target) in
+            PAIRS.into_iter().filter(|pair| kind != "arguments" || pair.0 != ClientApi::Gemini)
+        {
+            let mut source = translator(UpstreamApi::Openai, theirs);
+            let deltas = (0..EVENTS).map(|nth| chunk(if nth == 0 { first } else { next }));
+            let stream: Vec<_> = deltas.map(|read| source.push(&read).unwrap()).collect();
+            for api in ClientApi::ALL.into_iter().filter(|api| *api != theirs) {
+                group.bench_function(format!("{target:?} to {api:?}, {kind}"), |bencher| {
+                    bencher.iter_batched(
+                        || translator(target, api),
+                        |translator| translate(translator, &stream),
+                        BatchSize::SmallInput,
+                    );
+                });
+            }
+        }
+    }
+    group.finish();
+}
+
+/// Returns the number of bytes written.
+fn translate(mut translator: StreamTranslator, stream: &[Bytes]) -> usize {
+    stream.iter().map(|read| translator.push(read).unwrap().len()).sum()
+}
+
 fn translator(target: UpstreamApi, api: ClientApi) -> StreamTranslator {
     StreamTranslator::new(target, ClientFormat { api, ..ClientFormat::default() }, &stamp(), LIMIT)
 }
@@ -134,5 +196,5 @@ fn stamp() -> ResponseDefaults {
     }
 }
 
-criterion_group!(benches, calls, events);
+criterion_group!(benches, calls, events, other_deltas);
 criterion_main!(benches);

@@ -70,15 +70,15 @@ impl ApiAdapter {
     pub fn write_call(&self, call: &ChatCall, losses: &mut LossReport) -> Result<Vec<u8>, ConversionError> {
         let mut body = match self {
             Self::Responses => responses::write_call(call, losses)?,
-            Self::Bedrock => bedrock::write_call(call, losses)?,
-            Self::Cohere => cohere::write_call(call, losses)?,
-            Self::Ollama => ollama::write_call(call, losses)?,
-            Self::Mapped(mapping) => mapped::write_call(mapping, call, losses)?,
+            Self::Bedrock => bedrock::write_call(call, losses)?.into(),
+            Self::Cohere => cohere::write_call(call, losses)?.into(),
+            Self::Ollama => ollama::write_call(call, losses)?.into(),
+            Self::Mapped(mapping) => mapped::write_call(mapping, call, losses)?.into(),
         };
         if let (Some(fields), None) = (body.as_object_mut(), self.mapping()) {
             crate::canon::put_conversation_last(fields);
         }
-        Ok(body.to_string().into_bytes())
+        Ok(body.to_bytes())
     }
 
     /// Converts a non-streaming response to a chat completion.

@@ -13,6 +13,9 @@ use crate::openai::responses;
 use crate::stops::{StopFilter, StopSequences};
 use crate::{UpstreamApi, UpstreamStreamReader, anthropic, gemini, history, openai};
 
+/// Room for a delta event in any API, so that the output rarely has to grow.
+const TYPICAL_EVENT_BYTES: usize = 384;
+
 /// An API that clients use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ClientApi {
@@ -356,7 +359,7 @@ impl StreamTranslator {
     }
 
     fn drain_output(&mut self) -> Result<Bytes, TranslationError> {
-        let mut out = Vec::new();
+        let mut out = output_buffer(&self.events);
         if let Some(stops) = &mut self.stops {
             stops.apply(&mut self.events);
         }
@@ -378,6 +381,11 @@ impl StreamTranslator {
         }
         if self.broken { Err(TranslationError { partial_output: out.into() }) } else { Ok(out.into()) }
     }
+}
+
+/// Returns an empty buffer for the written form of `events`.
+pub(crate) fn output_buffer(events: &[ChatEvent]) -> Vec<u8> {
+    Vec::with_capacity(if events.is_empty() { 0 } else { TYPICAL_EVENT_BYTES })
 }
 
 /// Copies Gemini's responses unchanged into the client's framing. Completeness is checked by the stream's meter.

@@ -22,6 +22,7 @@ mod to_events;
 mod usage;
 mod usage_tracker;
 
+pub use crate::tree::{Json, Object};
 pub use assemble::{EventOrderError, ResponseAssembler};
 pub use call::{
     ChatCall, ChatRole, ChatTurn, Effort, ReasoningConfig, ResponseFormat, SamplingParams, Schema,
@@ -34,8 +35,8 @@ pub use event::{ChatEvent, PartDelta, PartStart};
 pub(crate) use event_builder::EventBuilder;
 pub(crate) use features::{media_feature, reasoning_feature};
 pub use loss::{ApiFeature, ConversionError, FeatureSupport, FieldLoss, FieldPaths, LossReport};
-pub(crate) use object_reader::with_paths;
 pub use object_reader::{ArrayItems, ObjectReader};
+pub(crate) use object_reader::{element_path, with_paths};
 pub use part::{ContentPart, Media, MediaKind, MediaSource, ToolCall, ToolResult};
 pub use response::{ChatChoice, ChatResponse, StopReason};
 pub(crate) use results::{MAX_TOOL_NAME_BYTES, fill_tool_result_names};

@@ -30,6 +30,7 @@ pub mod shape;
 pub mod stops;
 mod table;
 mod target;
+mod tree;
 pub mod vectors;
 pub mod wav;
 

@@ -3,9 +3,8 @@
 //! Text, reasoning, tool calls, media and a stop reason are content. So is the start of a reasoning item, because its
 //! text may be hidden, and so is any event of an unknown type.
 
-use serde_json::Value;
-
 use crate::framing::sse::{SseData, read_event};
+use crate::tree::{self, Json};
 
 /// Limits on a preamble that is held back. A Responses stream repeats the request's instructions and tools twice.
 const MAX_PREAMBLE_EVENTS: usize = 256;
@@ -37,13 +36,13 @@ impl EventProgress {
             return Self::Ping;
         }
         let payload = event.data.lines().join(&b'\n');
-        let Ok(payload) = serde_json::from_slice::<Value>(&payload) else {
+        let Ok(payload) = tree::parse(&payload) else {
             return if payload.trim_ascii() == b"[DONE]" { Self::Opening } else { Self::Content };
         };
         if let Some(choices) = payload.get("choices") {
-            return of_choices(list(choices));
+            return of_choices(choices.items());
         }
-        match payload.get("type").and_then(Value::as_str).or_else(|| kind.filter(|kind| *kind != "message")) {
+        match payload.get("type").and_then(Json::as_str).or_else(|| kind.filter(|kind| *kind != "message")) {
             Some(kind) if is_ping(kind) => Self::Ping,
             Some(kind) if typed_has_content(kind, &payload) => Self::Content,
             Some(_opening) => Self::Opening,
@@ -90,8 +89,8 @@ fn is_ping(kind: &str) -> bool {
 }
 
 /// Classifies a chunk of chat or text completions.
-fn of_choices(choices: &[Value]) -> EventProgress {
-    let has_content = |choice: &Value| {
+fn of_choices(choices: &[Json<'_>]) -> EventProgress {
+    let has_content = |choice: &Json<'_>| {
         has(choice, "/finish_reason")
             || has(choice, "/text")
             || ["delta", "message"].iter().any(|name| has_more_than(choice.get(name), "role"))
@@ -106,8 +105,8 @@ fn of_choices(choices: &[Value]) -> EventProgress {
 }
 
 /// Whether an event of the Messages or Responses API has content.
-pub(crate) fn typed_has_content(kind: &str, event: &Value) -> bool {
-    let is = |at: &str, wanted: &str| event.pointer(at).is_some_and(|found| found == wanted);
+pub(crate) fn typed_has_content(kind: &str, event: &Json<'_>) -> bool {
+    let is = |at: &str, wanted: &str| event.pointer(at).and_then(Json::as_str) == Some(wanted);
     match kind {
         "message_start" => has(event, "/message/content"),
         "content_block_start" => !is("/content_block/type", "text") || has(event, "/content_block/text"),
@@ -115,7 +114,7 @@ pub(crate) fn typed_has_content(kind: &str, event: &Value) -> bool {
         "message_delta" => has(event, "/delta/stop_reason"),
         "content_block_stop" | "response.created" | "response.queued" | "response.in_progress" => false,
         "response.output_item.added" => {
-            let mut parts = event.pointer("/item/content").into_iter().flat_map(list);
+            let mut parts = event.pointer("/item/content").into_iter().flat_map(Json::items);
             !is("/item/type", "message") || parts.any(|part| has_more_than(Some(part), "type"))
         }
         "response.content_part.added" => has_more_than(event.get("part"), "type"),
@@ -124,10 +123,10 @@ pub(crate) fn typed_has_content(kind: &str, event: &Value) -> bool {
     }
 }
 
-fn gemini_has_content(event: &Value) -> bool {
+fn gemini_has_content(event: &Json<'_>) -> bool {
     let members = ["/content/parts", "/finishReason", "/finish_reason"];
-    let mut candidates = event.get("candidates").into_iter().flat_map(list);
-    let is_known = |name: &String| {
+    let mut candidates = event.get("candidates").into_iter().flat_map(Json::items);
+    let is_known = |name: &str| {
         ["candidates", "usage", "prompt", "model", "response", "create"]
             .iter()
             .any(|known| name.starts_with(known))
@@ -135,31 +134,27 @@ fn gemini_has_content(event: &Value) -> bool {
     candidates.any(|candidate| members.iter().any(|at| has(candidate, at)))
         || has(event, "/promptFeedback/blockReason")
         || has(event, "/prompt_feedback/block_reason")
-        || event.as_object().is_some_and(|members| !members.is_empty() && !members.keys().any(is_known))
+        || (!event.members().is_empty() && !event.members().iter().any(|(name, _value)| is_known(name)))
 }
 
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-fn has(value: &Value, pointer: &str) -> bool {
+fn has(value: &Json<'_>, pointer: &str) -> bool {
     value.pointer(pointer).is_some_and(is_filled)
 }
 
 /// Whether an object has a non-empty member besides `label`.
-fn has_more_than(object: Option<&Value>, label: &str) -> bool {
-    let mut members = object.and_then(Value::as_object).into_iter().flatten();
+fn has_more_than(object: Option<&Json<'_>>, label: &str) -> bool {
+    let mut members = object.into_iter().flat_map(Json::members);
     members.any(|(name, value)| name != label && is_filled(value))
 }
 
-fn is_filled(value: &Value) -> bool {
+fn is_filled(value: &Json<'_>) -> bool {
     match value {
-        Value::Null => false,
-        Value::Bool(flag) => *flag,
-        Value::Number(_) => true,
-        Value::String(text) => !text.is_empty(),
-        Value::Array(items) => items.iter().any(is_filled),
-        Value::Object(members) => members.values().any(is_filled),
+        Json::Null => false,
+        Json::Bool(flag) => *flag,
+        Json::Number(_) => true,
+        Json::String(text) => !text.is_empty(),
+        Json::Array(items) => items.iter().any(is_filled),
+        Json::Object(members) => members.0.iter().any(|(_name, value)| is_filled(value)),
     }
 }
 

@@ -16,6 +16,15 @@ pub const MAX_DEPTH: usize = 128;
 /// Unchecked, a body of tiny objects grows to 95 times its size.
 const MAX_TREE_BYTES: usize = 64 << 20;
 
+/// Memory of an object in the parsed tree, which is more than any other byte of a body adds.
+const OBJECT_BYTES: usize = 640;
+
+/// Length up to which no body can exceed the limit on the tree's memory.
+pub(crate) const ALWAYS_SMALL_BYTES: usize = MAX_TREE_BYTES / OBJECT_BYTES;
+
+/// Keys per object that are compared one by one. Further keys go into a set.
+const MAX_LISTED_KEYS: usize = 16;
+
 /// The checks to apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShapeCheck {
@@ -35,18 +44,20 @@ pub enum ShapeCheck {
 pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ConversionError> {
     let refused = |what: &str| Err(ConversionError::new("", format!("the body {what}")));
     let (mut rest, mut text, mut depth, mut tree) = (body, &[][..], 0_usize, 0);
-    let (mut objects, mut in_inputs, mut in_data) = (Vec::new(), false, false);
+    let (mut objects, mut in_inputs, mut in_data) = (OpenObjects::default(), false, false);
     while let Some((byte, mut tail)) = rest.split_first() {
         match byte {
             b'"' => (text, tail) = rest.split_at(rest.len() - after_string(tail).len()),
             b'{' => {
-                (depth, tree) = (depth + 1, tree + 640);
-                objects.extend((mode != ShapeCheck::Size).then(BTreeSet::new));
+                (depth, tree) = (depth + 1, tree + OBJECT_BYTES);
+                if mode != ShapeCheck::Size {
+                    objects.open();
+                }
             }
             b'[' => (depth, tree) = (depth + 1, tree + if in_data { 0 } else { 128 }),
             b'}' => {
                 (depth, in_data) = (depth.saturating_sub(1), false);
-                objects.pop();
+                objects.close();
             }
             b']' => depth = depth.saturating_sub(1),
             b',' if !in_data => tree += 32,
@@ -55,7 +66,7 @@ pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ConversionError> {
                 in_inputs =
                     mode == ShapeCheck::Tensors && if depth == 1 { text == b"\"inputs\"" } else { in_inputs };
                 in_data = in_inputs && depth == 3 && text == b"\"data\"";
-                if objects.last_mut().is_some_and(|names| !names.insert(name(std::mem::take(&mut text)))) {
+                if objects.is_repeated(std::mem::take(&mut text)) {
                     return refused(&format!(
                         "has a duplicate key in an object (byte {}); send it once",
                         body.len() - rest.len()
@@ -73,6 +84,40 @@ pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ConversionError> {
         rest = tail;
     }
     Ok(())
+}
+
+/// The keys of the objects that are open. They share one list, so that a small object allocates nothing.
+#[derive(Default)]
+struct OpenObjects<'a> {
+    listed: Vec<Cow<'a, [u8]>>,
+    /// The start of each object's keys in the list, and its further keys.
+    objects: Vec<(usize, BTreeSet<Cow<'a, [u8]>>)>,
+}
+
+impl<'a> OpenObjects<'a> {
+    fn open(&mut self) {
+        self.objects.push((self.listed.len(), BTreeSet::new()));
+    }
+
+    fn close(&mut self) {
+        if let Some((start, _further)) = self.objects.pop() {
+            self.listed.truncate(start);
+        }
+    }
+
+    /// Adds a key to the innermost object, and returns whether that had it already.
+    fn is_repeated(&mut self, quoted: &'a [u8]) -> bool {
+        let Some((start, further)) = self.objects.last_mut() else { return false };
+        let (key, listed) = (name(quoted), self.listed.get(*start..).unwrap_or_default());
+        if listed.contains(&key) {
+            return true;
+        }
+        if listed.len() >= MAX_LISTED_KEYS {
+            return !further.insert(key);
+        }
+        self.listed.push(key);
+        false
+    }
 }
 
 /// Returns the bytes after the string whose opening quote precedes `text`. Strings make up most of a real body and are

@@ -52,8 +52,3 @@ pub(crate) fn is_truthy(value: &Value) -> bool {
         Value::Object(members) => !members.is_empty(),
     }
 }
-
-/// A message of a conversation, with its `content` under the name `field`. Unlike `json!`, does not copy the content.
-pub(crate) fn message(role: &str, field: &str, content: impl Into<Value>) -> Value {
-    object([("role", role.into()), (field, content.into())])
-}

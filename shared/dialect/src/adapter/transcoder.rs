@@ -6,6 +6,7 @@ use wire::catalog::mapping::MappedFraming;
 
 use super::audio::Base64Decoder;
 use super::{ApiAdapter, json, responses};
+use crate::api::output_buffer;
 use crate::canon::{ChatEvent, EventBuilder, PartDelta, UsageTracker};
 use crate::framing::characters::CharacterJoiner;
 use crate::framing::eventstream::EventStreamMessage;
@@ -13,7 +14,7 @@ use crate::framing::sse::{EventAction, read_event};
 use crate::framing::{array, eventstream, lines, sse};
 use crate::openai::chat::{OpenaiResponseDefaults, OpenaiStreamWriter};
 use crate::openai::{BadResponseError, StreamReadError};
-use crate::{bedrock, cohere, mapped, ollama, progress};
+use crate::{bedrock, cohere, mapped, ollama, progress, tree};
 
 /// Converts one stream of an adapted API to chat completion chunks.
 #[derive(Debug)]
@@ -203,7 +204,7 @@ impl StreamTranscoder {
     }
 
     fn drain_output(&mut self) -> Bytes {
-        let mut out = Vec::new();
+        let mut out = output_buffer(&self.builder.events);
         for event in self.builder.events.drain(..) {
             self.tally.add(&event);
             let decoded = match (&mut self.audio, &event) {
@@ -264,8 +265,8 @@ impl AdapterReader {
         match self {
             _any if message.payload.is_empty() && !message.failed => Ok(()),
             Self::Responses(reader) => {
-                let event = json::parse(message.payload)?;
-                *has_progress |= progress::typed_has_content(json::text(&event, "/type"), &event);
+                let event = tree::parse(message.payload).map_err(|_not_json| StreamReadError::Malformed)?;
+                *has_progress |= progress::typed_has_content(event.text("type"), &event);
                 reader.read(&event, builder)
             }
             Self::Bedrock => bedrock::read_event(message, builder),

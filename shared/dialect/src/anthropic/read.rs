@@ -4,8 +4,6 @@ mod block;
 mod options;
 mod turn;
 
-use serde_json::Value;
-
 use crate::canon::{ChatCall, ContentPart, ConversionError, LossReport, ObjectReader, take_cache_mark};
 use crate::openai::scan;
 
@@ -43,16 +41,12 @@ pub fn read_count(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, Conv
     read(parse_body(body)?, ChatCall::default(), losses)
 }
 
-fn parse_body(body: &[u8]) -> Result<ObjectReader, ConversionError> {
-    let _model = scan::object(body, &["model"])
-        .map_err(|bad| ConversionError::new(bad.param.unwrap_or_default(), bad.message))?;
-    let body: Value = serde_json::from_slice(body)
-        .map_err(|error| ConversionError::new("", format!("the body is not valid JSON: {error}")))?;
-    ObjectReader::new("", body)
+fn parse_body(body: &[u8]) -> Result<ObjectReader<'_>, ConversionError> {
+    ObjectReader::new("", scan::parse_body(body, &["model"])?)
 }
 
 fn read(
-    mut body: ObjectReader,
+    mut body: ObjectReader<'_>,
     mut call: ChatCall,
     losses: &mut LossReport,
 ) -> Result<ChatCall, ConversionError> {
@@ -62,7 +56,7 @@ fn read(
         }
     }
     call.model = body.require_string("model")?;
-    if let Some(system) = body.take("system") {
+    if let Some(system) = body.take_json("system") {
         call.system = block::texts(&body.path("system"), system, losses)?;
         remove_billing_line(&mut call.system, losses);
     }

@@ -7,14 +7,13 @@ mod block;
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
 use self::block::IncomingBlock;
 use super::error::upstream_error;
 use super::stop;
 use super::usage::UsageReports;
 use crate::canon::{ChatEvent, ConversionError, ObjectReader};
 use crate::openai::StreamReadError;
+use crate::tree::{self};
 
 /// Maximum number of blocks open at once. The API itself opens them one at a time.
 const MAX_OPEN_BLOCKS: usize = 128;
@@ -48,7 +47,7 @@ impl AnthropicStreamReader {
             return Ok(());
         }
         let upstream_failure = || StreamReadError::Error(upstream_error(data).unwrap_or_default());
-        let payload: Value = match serde_json::from_slice(data) {
+        let payload = match tree::parse(data) {
             Ok(payload) => payload,
             Err(_not_json) if kind == Some(b"error") => return Err(upstream_failure()),
             Err(_not_json) => return Err(StreamReadError::Malformed),
@@ -92,7 +91,7 @@ impl AnthropicStreamReader {
     fn event(
         &mut self,
         event_type: &str,
-        payload: &mut ObjectReader,
+        payload: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         match event_type {
@@ -116,7 +115,7 @@ impl AnthropicStreamReader {
 
     fn start(
         &mut self,
-        payload: &mut ObjectReader,
+        payload: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         if std::mem::replace(&mut self.started, true) {
@@ -134,7 +133,7 @@ impl AnthropicStreamReader {
         Ok(())
     }
 
-    fn read_usage(&mut self, of: &mut ObjectReader, events: &mut Vec<ChatEvent>) {
+    fn read_usage(&mut self, of: &mut ObjectReader<'_>, events: &mut Vec<ChatEvent>) {
         if let Some(usage) = of.take("usage") {
             self.usage.add(&usage);
             events.extend(self.usage.usage().map(ChatEvent::Usage));
@@ -143,7 +142,7 @@ impl AnthropicStreamReader {
 
     fn open(
         &mut self,
-        payload: &mut ObjectReader,
+        payload: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         let index = index(payload)?;
@@ -166,7 +165,7 @@ impl AnthropicStreamReader {
 
     fn delta(
         &mut self,
-        payload: &mut ObjectReader,
+        payload: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         let index = index(payload)?;
@@ -179,7 +178,7 @@ impl AnthropicStreamReader {
 
     fn close_block(
         &mut self,
-        payload: &mut ObjectReader,
+        payload: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         let index = index(payload)?;
@@ -197,7 +196,7 @@ impl AnthropicStreamReader {
     /// Handles `message_delta`: usage and, finally, the stop reason.
     fn message(
         &mut self,
-        payload: &mut ObjectReader,
+        payload: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         if !self.started {
@@ -228,7 +227,7 @@ impl AnthropicStreamReader {
     }
 }
 
-fn index(payload: &mut ObjectReader) -> Result<u64, ConversionError> {
+fn index(payload: &mut ObjectReader<'_>) -> Result<u64, ConversionError> {
     payload.count("index")?.ok_or_else(|| ConversionError::new("index", "is missing"))
 }
 

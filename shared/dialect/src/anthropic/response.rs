@@ -40,7 +40,7 @@ fn malformed(_error: ConversionError) -> BadResponseError {
     BadResponseError::Malformed
 }
 
-fn read(root: &mut ObjectReader) -> Result<ChatResponse, ConversionError> {
+fn read(root: &mut ObjectReader<'_>) -> Result<ChatResponse, ConversionError> {
     let usage = root.take("usage");
     let tier = usage.as_ref().and_then(|usage| usage.get("service_tier")?.as_str().map(str::to_owned));
     let mut parts = Vec::new();
@@ -59,7 +59,7 @@ fn read(root: &mut ObjectReader) -> Result<ChatResponse, ConversionError> {
     })
 }
 
-fn part(block: &mut ObjectReader) -> Result<Option<ContentPart>, ConversionError> {
+fn part(block: &mut ObjectReader<'_>) -> Result<Option<ContentPart>, ConversionError> {
     Ok(Some(match block.require_string("type")?.as_str() {
         "text" => ContentPart::text(block.require_string("text")?),
         "thinking" => ContentPart::Reasoning {
@@ -72,7 +72,7 @@ fn part(block: &mut ObjectReader) -> Result<Option<ContentPart>, ConversionError
     }))
 }
 
-fn tool_call(block: &mut ObjectReader) -> Result<ToolCall, ConversionError> {
+fn tool_call(block: &mut ObjectReader<'_>) -> Result<ToolCall, ConversionError> {
     let id = block.require_string("id")?;
     if id.is_empty() {
         return Err(ConversionError::new(block.path("id"), "is empty"));

@@ -12,6 +12,7 @@ use super::support::feature_support;
 use crate::canon::{
     ApiFeature, ChatCall, ConversionError, LossReport, ReasoningConfig, ResponseFormat, put_conversation_last,
 };
+use crate::tree::{Json, Object};
 pub(crate) use thinking::{NO_BUDGET, thinking_budget};
 
 /// Properties that differ between the models of this API.
@@ -145,15 +146,15 @@ pub(crate) fn write_claude_options(
     losses: &mut LossReport,
 ) -> Result<Map<String, Value>, ConversionError> {
     let mut body =
-        AnthropicBodyBuilder { fields: Map::new(), config: Map::new(), is_thinking: false, losses };
+        AnthropicBodyBuilder { fields: Object::new(), config: Map::new(), is_thinking: false, losses };
     body.thinking(call, ThinkingMode::of(call), call.max_tokens)?;
     body.sampling(&call.sampling)?;
-    Ok(body.into_fields())
+    Ok(body.into_fields().into())
 }
 
 /// A request body under construction.
 struct AnthropicBodyBuilder<'a> {
-    fields: Map<String, Value>,
+    fields: Object<'a>,
     /// `output_config`, which is shared by several features.
     config: Map<String, Value>,
     /// Whether thinking is enabled. The API then rejects some other options.
@@ -162,17 +163,17 @@ struct AnthropicBodyBuilder<'a> {
 }
 
 impl<'a> AnthropicBodyBuilder<'a> {
-    fn new(model: &str, losses: &'a mut LossReport) -> Self {
-        let mut out = Self { fields: Map::new(), config: Map::new(), is_thinking: false, losses };
+    fn new(model: &'a str, losses: &'a mut LossReport) -> Self {
+        let mut out = Self { fields: Object::new(), config: Map::new(), is_thinking: false, losses };
         out.put("model", model);
         out
     }
 
-    fn put(&mut self, name: &str, value: impl Into<Value>) {
-        self.fields.insert(name.to_owned(), value.into());
+    fn put(&mut self, name: &'a str, value: impl Into<Json<'a>>) {
+        self.fields.insert(name, value.into());
     }
 
-    fn put_some(&mut self, name: &str, value: Option<impl Into<Value>>) {
+    fn put_some(&mut self, name: &'a str, value: Option<impl Into<Json<'a>>>) {
         if let Some(value) = value {
             self.put(name, value);
         }
@@ -188,10 +189,10 @@ impl<'a> AnthropicBodyBuilder<'a> {
     }
 
     fn into_bytes(self) -> Vec<u8> {
-        Value::Object(self.into_fields()).to_string().into_bytes()
+        Json::from(self.into_fields()).to_bytes()
     }
 
-    fn into_fields(mut self) -> Map<String, Value> {
+    fn into_fields(mut self) -> Object<'a> {
         if !self.config.is_empty() {
             let config = std::mem::take(&mut self.config);
             self.put("output_config", config);

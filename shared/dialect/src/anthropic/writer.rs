@@ -7,12 +7,11 @@ mod block;
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, json};
-
 use self::block::OutgoingBlock;
 use super::response::{AnthropicResponseDefaults, envelope, stop_fields};
 use super::{error, usage};
 use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
+use crate::tree::{Json, Object, members};
 
 const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
@@ -94,13 +93,13 @@ impl AnthropicStreamWriter {
         if !std::mem::replace(&mut self.started, true) {
             let mut message = envelope(&self.id, &self.model);
             message.insert("usage".to_owned(), usage::write(self.usage.as_ref()).into());
-            event("message_start", fields([("message", message.into())]), out);
+            event("message_start", members! {"message": message}, out);
         }
     }
 
     fn ping(&mut self, out: &mut Vec<u8>) {
         self.begin(out);
-        event("ping", Map::new(), out);
+        event("ping", Object::new(), out);
     }
 
     fn open(&mut self, part: u32, opening: &PartStart, out: &mut Vec<u8>) {
@@ -167,23 +166,18 @@ impl AnthropicStreamWriter {
         }
         let usage = usage::write(self.usage.as_ref());
         let delta = stop_fields(self.stop.as_ref());
-        event("message_delta", fields([("delta", delta.into()), ("usage", usage.into())]), out);
-        event("message_stop", Map::new(), out);
+        event("message_delta", members! {"delta": delta, "usage": usage}, out);
+        event("message_stop", Object::new(), out);
         self.ended = true;
     }
 }
 
-fn fields<const N: usize>(fields: [(&str, Value); N]) -> Map<String, Value> {
-    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
-}
-
 /// Writes one SSE event, repeating its type in the payload.
-fn event(kind: &str, mut payload: Map<String, Value>, out: &mut Vec<u8>) {
-    payload.insert("type".to_owned(), json!(kind));
+fn event<'a>(kind: &'a str, mut payload: Object<'a>, out: &mut Vec<u8>) {
+    payload.insert("type", Json::from(kind));
     out.extend_from_slice(b"event: ");
     out.extend_from_slice(kind.as_bytes());
     out.extend_from_slice(b"\ndata: ");
-    // Serializing strings and numbers cannot fail.
-    serde_json::to_writer(&mut *out, &payload).ok();
+    Json::from(payload).write(out);
     out.extend_from_slice(b"\n\n");
 }

@@ -1,8 +1,9 @@
 //! Settings that link a call to the other calls of its conversation, and the order of a request's fields.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::{ConversionError, LossReport, ObjectReader};
+use crate::tree::Object;
 
 /// How a call uses the prompt cache and earlier reasoning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,9 +61,9 @@ const CHANGING_FIELDS: [&str; 9] = [
 ];
 
 /// Moves the fields that change from turn to turn to the end, so that consecutive requests share a prefix.
-pub(crate) fn put_conversation_last(body: &mut Map<String, Value>) {
+pub(crate) fn put_conversation_last(body: &mut Object<'_>) {
     for name in CHANGING_FIELDS {
-        if let Some((name, value)) = body.shift_remove_entry(name) {
+        if let Some(value) = body.remove(name) {
             body.insert(name, value);
         }
     }
@@ -73,7 +74,7 @@ pub(crate) const ONE_HOUR_NOT_SENT: &str = "the provider decides how long it kee
 
 /// Takes an object's `cache_control` or `prompt_cache_breakpoint`, and returns whether it has one.
 pub(crate) fn take_cache_mark(
-    item: &mut ObjectReader,
+    item: &mut ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<bool, ConversionError> {
     let mut mark = if let Some(mut mark) = item.object("cache_control")? {

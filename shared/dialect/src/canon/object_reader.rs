@@ -3,27 +3,27 @@
 use serde_json::{Map, Number, Value};
 
 use super::{ConversionError, LossReport};
+use crate::tree::{Json, Object};
 
 /// The unread fields of a JSON object. A null field counts as absent.
 #[derive(Clone, Debug)]
-pub struct ObjectReader {
+pub struct ObjectReader<'a> {
     path: String,
-    /// A list, because objects are small and most fields that are looked up are absent: comparing is faster than hashing.
-    remaining: Vec<(String, Value)>,
+    remaining: Object<'a>,
 }
 
 /// The elements of an array, each with its path.
-pub type ArrayItems = Vec<(String, Value)>;
+pub type ArrayItems<'a> = Vec<(String, Json<'a>)>;
 
-impl ObjectReader {
+impl<'a> ObjectReader<'a> {
     /// Wraps the object `value` located at `path`, which is empty for the body itself.
     ///
     /// # Errors
     /// [`ConversionError`] if `value` is not an object.
-    pub fn new(path: impl Into<String>, value: Value) -> Result<Self, ConversionError> {
+    pub fn new(path: impl Into<String>, value: impl Into<Json<'a>>) -> Result<Self, ConversionError> {
         let path = path.into();
-        match value {
-            Value::Object(fields) => Ok(Self { path, remaining: fields.into_iter().collect() }),
+        match value.into() {
+            Json::Object(remaining) => Ok(Self { path, remaining }),
             other => Err(ConversionError::new(path, format!("must be an object, not {}", type_name(&other)))),
         }
     }
@@ -31,7 +31,7 @@ impl ObjectReader {
     /// Returns the path of a field.
     #[must_use]
     pub fn path(&self, name: &str) -> String {
-        if self.path.is_empty() { name.to_owned() } else { format!("{}.{name}", self.path) }
+        if self.path.is_empty() { name.to_owned() } else { [&self.path, ".", name].concat() }
     }
 
     /// Returns the path of the object itself.
@@ -43,13 +43,17 @@ impl ObjectReader {
     /// Whether a field is present and not null.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
-        self.remaining.iter().any(|(key, value)| key == name && !value.is_null())
+        self.remaining.get(name).is_some_and(|value| !value.is_null())
     }
 
     /// Takes a field of any type.
     pub fn take(&mut self, name: &str) -> Option<Value> {
-        let at = self.remaining.iter().position(|(key, _value)| key == name)?;
-        Some(self.remaining.remove(at).1).filter(|value| !value.is_null())
+        self.take_json(name).map(Value::from)
+    }
+
+    /// Like [`Self::take`], without converting the field.
+    pub(crate) fn take_json(&mut self, name: &str) -> Option<Json<'a>> {
+        self.remaining.remove(name).filter(|value| !value.is_null())
     }
 
     /// Takes a required field.
@@ -57,7 +61,12 @@ impl ObjectReader {
     /// # Errors
     /// [`ConversionError`] if it is missing.
     pub fn require(&mut self, name: &str) -> Result<Value, ConversionError> {
-        self.take(name).ok_or_else(|| ConversionError::new(self.path(name), "is missing"))
+        self.require_json(name).map(Value::from)
+    }
+
+    /// Like [`Self::require`], without converting the field.
+    pub(crate) fn require_json(&mut self, name: &str) -> Result<Json<'a>, ConversionError> {
+        self.take_json(name).ok_or_else(|| ConversionError::new(self.path(name), "is missing"))
     }
 
     /// Takes a string field.
@@ -65,9 +74,9 @@ impl ObjectReader {
     /// # Errors
     /// [`ConversionError`] if the field has another type.
     pub fn string(&mut self, name: &str) -> Result<Option<String>, ConversionError> {
-        match self.take(name) {
+        match self.take_json(name) {
             None => Ok(None),
-            Some(Value::String(text)) => Ok(Some(text)),
+            Some(Json::String(text)) => Ok(Some(text.into_owned())),
             Some(other) => Err(self.type_error(name, "a string", &other)),
         }
     }
@@ -85,9 +94,9 @@ impl ObjectReader {
     /// # Errors
     /// [`ConversionError`] if the field has another type.
     pub fn number(&mut self, name: &str) -> Result<Option<Number>, ConversionError> {
-        match self.take(name) {
+        match self.take_json(name) {
             None => Ok(None),
-            Some(Value::Number(number)) => Ok(Some(number)),
+            Some(Json::Number(number)) => Ok(Some(number)),
             Some(other) => Err(self.type_error(name, "a number", &other)),
         }
     }
@@ -97,7 +106,7 @@ impl ObjectReader {
     /// # Errors
     /// [`ConversionError`] if the field has another type.
     pub fn count(&mut self, name: &str) -> Result<Option<u64>, ConversionError> {
-        match self.take(name) {
+        match self.take_json(name) {
             None => Ok(None),
             Some(value) => match value.as_u64() {
                 Some(count) => Ok(Some(count)),
@@ -111,9 +120,9 @@ impl ObjectReader {
     /// # Errors
     /// [`ConversionError`] if the field has another type.
     pub fn flag(&mut self, name: &str) -> Result<Option<bool>, ConversionError> {
-        match self.take(name) {
+        match self.take_json(name) {
             None => Ok(None),
-            Some(Value::Bool(flag)) => Ok(Some(flag)),
+            Some(Json::Bool(flag)) => Ok(Some(flag)),
             Some(other) => Err(self.type_error(name, "true or false", &other)),
         }
     }
@@ -123,18 +132,17 @@ impl ObjectReader {
     /// # Errors
     /// [`ConversionError`] if the field has another type.
     pub fn object(&mut self, name: &str) -> Result<Option<Self>, ConversionError> {
-        let path = self.path(name);
-        self.take(name).map(|value| Self::new(path, value)).transpose()
+        self.take_json(name).map(|value| Self::new(self.path(name), value)).transpose()
     }
 
     /// Takes the elements of an array field; empty if it is absent.
     ///
     /// # Errors
     /// [`ConversionError`] if the field has another type.
-    pub fn items(&mut self, name: &str) -> Result<ArrayItems, ConversionError> {
-        match self.take(name) {
+    pub fn items(&mut self, name: &str) -> Result<ArrayItems<'a>, ConversionError> {
+        match self.take_json(name) {
             None => Ok(Vec::new()),
-            Some(Value::Array(items)) => Ok(with_paths(&self.path(name), items)),
+            Some(Json::Array(items)) => Ok(with_paths(&self.path(name), items)),
             Some(other) => Err(self.type_error(name, "an array", &other)),
         }
     }
@@ -145,7 +153,7 @@ impl ObjectReader {
     /// [`ConversionError`] if the field has another type.
     pub fn strings(&mut self, name: &str) -> Result<Vec<String>, ConversionError> {
         let text = |(path, value)| match value {
-            Value::String(text) => Ok(text),
+            Json::String(text) => Ok(text.into_owned()),
             other => Err(ConversionError::new(path, format!("must be a string, not {}", type_name(&other)))),
         };
         self.items(name)?.into_iter().map(text).collect()
@@ -154,36 +162,57 @@ impl ObjectReader {
     /// Returns the unread fields unchanged.
     #[must_use]
     pub fn into_remaining(self) -> Map<String, Value> {
-        self.remaining.into_iter().collect()
+        self.remaining.into()
+    }
+
+    /// Like [`Self::into_remaining`], without converting the fields.
+    pub(crate) fn into_object(self) -> Object<'a> {
+        self.remaining
     }
 
     /// Records every unread, non-null field as a loss.
     pub fn finish(self, losses: &mut LossReport) {
-        for (name, value) in &self.remaining {
+        for (name, value) in &self.remaining.0 {
             if !value.is_null() {
                 losses.drop(self.path(name), "");
             }
         }
     }
 
-    fn type_error(&self, name: &str, wanted: &str, got: &Value) -> ConversionError {
+    fn type_error(&self, name: &str, wanted: &str, got: &Json<'_>) -> ConversionError {
         ConversionError::new(self.path(name), format!("must be {wanted}, not {}", type_name(got)))
     }
 }
 
 /// Pairs each element of the array at `path` with its own path.
-pub(crate) fn with_paths(path: &str, items: Vec<Value>) -> ArrayItems {
-    items.into_iter().enumerate().map(|(index, item)| (format!("{path}[{index}]"), item)).collect()
+pub(crate) fn with_paths<'a>(path: &str, items: Vec<Json<'a>>) -> ArrayItems<'a> {
+    items.into_iter().enumerate().map(|(index, item)| (element_path(path, index), item)).collect()
 }
 
-pub(crate) const fn type_name(value: &Value) -> &'static str {
+/// Returns `path[index]`. Every element gets a path, and `format!` takes several times as long.
+pub(crate) fn element_path(path: &str, index: usize) -> String {
+    fn push_digits(number: usize, text: &mut String) {
+        if number >= 10 {
+            push_digits(number / 10, text);
+        }
+        text.extend(u32::try_from(number % 10).ok().and_then(|digit| char::from_digit(digit, 10)));
+    }
+    let mut text = String::with_capacity(path.len() + 8);
+    text.push_str(path);
+    text.push('[');
+    push_digits(index, &mut text);
+    text.push(']');
+    text
+}
+
+pub(crate) const fn type_name(value: &Json<'_>) -> &'static str {
     match value {
-        Value::Null => "null",
-        Value::Bool(_) => "true or false",
-        Value::Number(_) => "a number",
-        Value::String(_) => "a string",
-        Value::Array(_) => "an array",
-        Value::Object(_) => "an object",
+        Json::Null => "null",
+        Json::Bool(_) => "true or false",
+        Json::Number(_) => "a number",
+        Json::String(_) => "a string",
+        Json::Array(_) => "an array",
+        Json::Object(_) => "an object",
     }
 }
 

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::{finish, logprobs, media, names, usage};
 use crate::canon::{ConversionError, Media, ObjectReader, ReportedUsage, StopReason};
+use crate::tree::Json;
 
 /// Maximum number of choices tracked per response.
 const MAX_CHOICES: u32 = 128;
@@ -60,13 +61,12 @@ pub(super) struct FunctionCall {
 }
 
 /// Whether a payload is an error instead of a response.
-pub(super) fn is_error(payload: &Value) -> bool {
-    let one = payload.as_array().and_then(|items| items.first()).unwrap_or(payload);
-    one.get("error").is_some_and(|error| !error.is_null())
+pub(super) fn is_error(payload: &Json<'_>) -> bool {
+    payload.items().first().unwrap_or(payload).has("error")
 }
 
 /// Reads a response.
-pub(super) fn read(payload: Value) -> Result<GeminiChunk, ConversionError> {
+pub(super) fn read(payload: Json<'_>) -> Result<GeminiChunk, ConversionError> {
     let mut body = names::open("", payload)?;
     let (mut candidates, mut searches) = (Vec::new(), 0);
     for (position, mut item) in (0_u64..).zip(names::objects(&mut body, "candidates")?) {
@@ -97,18 +97,17 @@ fn queries(grounding: &Value) -> u64 {
 }
 
 /// Whether the prompt was blocked, in which case there are no candidates.
-fn is_prompt_blocked(body: &mut ObjectReader) -> Result<bool, ConversionError> {
+fn is_prompt_blocked(body: &mut ObjectReader<'_>) -> Result<bool, ConversionError> {
     let Some(mut feedback) = names::object(body, "promptFeedback")? else { return Ok(false) };
     let reason = feedback.string("blockReason")?.unwrap_or_default();
     Ok(!matches!(reason.as_str(), "" | "BLOCK_REASON_UNSPECIFIED" | "BLOCKED_REASON_UNSPECIFIED"))
 }
 
 /// Protobuf JSON omits zeros, so the first candidate has no index.
-fn candidate(mut item: ObjectReader, position: u64) -> Result<GeminiCandidate, ConversionError> {
-    let place = item.path("index");
+fn candidate(mut item: ObjectReader<'_>, position: u64) -> Result<GeminiCandidate, ConversionError> {
     let index = u32::try_from(item.count("index")?.unwrap_or(position)).ok();
     let index = index.filter(|index| *index < MAX_CHOICES);
-    let index = index.ok_or_else(|| ConversionError::new(place, "is out of range"))?;
+    let index = index.ok_or_else(|| ConversionError::new(item.path("index"), "is out of range"))?;
     let mut steps = Vec::new();
     if let Some(mut content) = names::object(&mut item, "content")? {
         for mut part in names::objects(&mut content, "parts")? {
@@ -121,7 +120,7 @@ fn candidate(mut item: ObjectReader, position: u64) -> Result<GeminiCandidate, C
 }
 
 /// Parts of Google's server tools are skipped, since other APIs cannot request them.
-fn read_part(part: &mut ObjectReader, steps: &mut Vec<PartUpdate>) -> Result<(), ConversionError> {
+fn read_part(part: &mut ObjectReader<'_>, steps: &mut Vec<PartUpdate>) -> Result<(), ConversionError> {
     let thought = part.flag("thought")?.unwrap_or(false);
     let signature = part.string("thoughtSignature")?.filter(|signature| !signature.is_empty());
     if let Some(call) = names::object(part, "functionCall")? {
@@ -141,16 +140,16 @@ fn read_part(part: &mut ObjectReader, steps: &mut Vec<PartUpdate>) -> Result<(),
     Ok(())
 }
 
-fn read_call(mut call: ObjectReader, signature: Option<String>) -> Result<FunctionCall, ConversionError> {
+fn read_call(mut call: ObjectReader<'_>, signature: Option<String>) -> Result<FunctionCall, ConversionError> {
     let id = call.string("id")?.filter(|id| !id.is_empty());
     let name = call.require_string("name")?;
     Ok(FunctionCall { id, name, arguments: arguments(&mut call)?, signature })
 }
 
 /// Returns the `args` of a tool call as JSON text.
-pub(super) fn arguments(call: &mut ObjectReader) -> Result<String, ConversionError> {
+pub(super) fn arguments(call: &mut ObjectReader<'_>) -> Result<String, ConversionError> {
     Ok(match call.object("args")? {
-        Some(args) => Value::Object(args.into_remaining()).to_string(),
+        Some(args) => Json::from(args.into_object()).to_text(),
         None => "{}".to_owned(),
     })
 }

@@ -8,6 +8,7 @@ use super::write::write_body;
 use super::{GeminiModelProfile, chunk, names};
 use crate::canon::{ChatCall, ConversionError, LossReport};
 use crate::openai::BadResponseError;
+use crate::tree::{Json, object};
 
 /// Parses a request, which holds either bare contents or a full call in `generateContentRequest`.
 ///
@@ -37,13 +38,13 @@ pub fn write_count(
     let mut request = write_body(call, target, losses)?;
     if target.vertex {
         // The tool choice has no tokens, and Vertex has no field for it here.
-        drop(request.shift_remove("toolConfig"));
-        return Ok(Value::Object(request).to_string().into_bytes());
+        drop(request.remove("toolConfig"));
+        return Ok(Json::from(request).to_bytes());
     }
     let model = call.model.as_str();
     let model = if model.contains('/') { model.to_owned() } else { format!("models/{model}") };
-    request.insert("model".to_owned(), model.into());
-    Ok(json!({"generateContentRequest": request}).to_string().into_bytes())
+    request.insert("model", model.into());
+    Ok(object! {"generateContentRequest": request}.to_bytes())
 }
 
 /// Parses an upstream's prompt token count.
@@ -52,7 +53,7 @@ pub fn write_count(
 /// [`BadResponseError`] if the body is not a valid response.
 pub fn read_token_count(body: &[u8]) -> Result<u64, BadResponseError> {
     let payload: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
-    if chunk::is_error(&payload) {
+    if chunk::is_error(&Json::from(&payload)) {
         return Err(BadResponseError::Error(upstream_error(body).unwrap_or_default()));
     }
     match payload.get("totalTokens") {

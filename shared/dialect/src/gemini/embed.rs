@@ -9,6 +9,7 @@ use crate::canon::{
     ConversionError, EmbedInput, EmbeddingsCall, EmbeddingsResponse, LossReport, ObjectReader,
 };
 use crate::openai::BadResponseError;
+use crate::tree::Json;
 
 /// The embeddings method that a URL names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +60,7 @@ pub fn read_embeddings_call(
 }
 
 fn read_request(
-    mut request: ObjectReader,
+    mut request: ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<(EmbedInput, SharedSettings), ConversionError> {
     drop(request.take("model"));
@@ -143,7 +144,7 @@ struct ContentEmbedding {
 /// [`BadResponseError`] if the body is not a valid response.
 pub fn read_embeddings(body: &[u8]) -> Result<EmbeddingsResponse, BadResponseError> {
     let payload: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
-    if chunk::is_error(&payload) {
+    if chunk::is_error(&Json::from(&payload)) {
         return Err(BadResponseError::Error(upstream_error(body).unwrap_or_default()));
     }
     let reply: GeminiEmbeddingsBody =

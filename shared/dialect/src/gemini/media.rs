@@ -10,7 +10,7 @@ use crate::canon::{ApiFeature, ConversionError, LossReport, Media, MediaKind, Me
 const STORE_PREFIXES: [&str; 3] = ["gs://", "https://generativelanguage.googleapis.com/", "files/"];
 
 /// Reads an `inlineData`.
-pub(super) fn inline(data: &mut ObjectReader) -> Result<Media, ConversionError> {
+pub(super) fn inline(data: &mut ObjectReader<'_>) -> Result<Media, ConversionError> {
     let media_type = data.string("mimeType")?.filter(|kind| !kind.is_empty());
     let place = data.path("data");
     let bytes = blob::decode(&data.require_string("data")?).ok_or_else(|| {
@@ -25,7 +25,7 @@ pub(super) fn inline(data: &mut ObjectReader) -> Result<Media, ConversionError> 
 }
 
 /// Reads a `fileData`.
-pub(super) fn file(data: &mut ObjectReader) -> Result<Media, ConversionError> {
+pub(super) fn file(data: &mut ObjectReader<'_>) -> Result<Media, ConversionError> {
     let media_type = data.string("mimeType")?.filter(|kind| !kind.is_empty());
     let uri = data.require_string("fileUri")?;
     let stored = STORE_PREFIXES.iter().any(|store| uri.starts_with(store));
@@ -33,7 +33,7 @@ pub(super) fn file(data: &mut ObjectReader) -> Result<Media, ConversionError> {
 }
 
 fn build_media(
-    data: &mut ObjectReader,
+    data: &mut ObjectReader<'_>,
     source: MediaSource,
     media_type: Option<String>,
 ) -> Result<Media, ConversionError> {

@@ -1,53 +1,57 @@
 //! Reads objects of Google's JSON, where fields may be in `snake_case` and a one-element array may be given as the bare
 //! element.
 
-use serde_json::{Map, Value};
+use std::borrow::Cow;
 
-use crate::canon::{ConversionError, ObjectReader};
+use crate::canon::{ConversionError, ObjectReader, element_path};
 use crate::openai::scan;
+use crate::tree::{Json, Members};
 
 /// Parses a request body as an object.
-pub(super) fn body(bytes: &[u8]) -> Result<ObjectReader, ConversionError> {
-    let invalid = |bad: crate::openai::BadRequestError| {
-        ConversionError::new(bad.param.unwrap_or_default(), bad.message)
-    };
-    let [_contents] = scan::object(bytes, &["contents"]).map_err(invalid)?;
-    let body = serde_json::from_slice(bytes);
-    open("", body.map_err(|error| ConversionError::new("", format!("the body is not valid JSON: {error}")))?)
+pub(super) fn body(bytes: &[u8]) -> Result<ObjectReader<'_>, ConversionError> {
+    open("", scan::parse_body(bytes, &["contents"])?)
 }
 
 /// Wraps the object `value`, normalizing its field names to `camelCase`.
-pub(super) fn open(path: impl Into<String>, value: Value) -> Result<ObjectReader, ConversionError> {
-    let path = path.into();
-    let Value::Object(fields) = value else { return ObjectReader::new(path, value) };
-    let mut named = Map::new();
-    for (name, value) in fields {
-        let name = camel(name);
-        if named.contains_key(&name) {
-            return Err(ConversionError::new(join(&path, &name), "is given more than once; send it once"));
+pub(super) fn open<'a>(
+    path: impl Into<String>,
+    value: impl Into<Json<'a>>,
+) -> Result<ObjectReader<'a>, ConversionError> {
+    let (path, mut value) = (path.into(), value.into());
+    if let Json::Object(fields) = &mut value
+        && fields.0.iter().any(|(name, _value)| name.contains('_'))
+    {
+        let renamed = Members(fields.0.drain(..).map(|(name, value)| (camel(name), value)).collect());
+        if let Some(name) = renamed.first_repeated() {
+            return Err(ConversionError::new(join(&path, name), "is given more than once; send it once"));
         }
-        named.insert(name, value);
+        fields.0 = renamed.0;
     }
-    ObjectReader::new(path, Value::Object(named))
+    ObjectReader::new(path, value)
 }
 
 /// Takes an object field.
-pub(super) fn object(of: &mut ObjectReader, name: &str) -> Result<Option<ObjectReader>, ConversionError> {
-    let path = of.path(name);
-    of.take(name).map(|value| open(path, value)).transpose()
+pub(super) fn object<'a>(
+    of: &mut ObjectReader<'a>,
+    name: &str,
+) -> Result<Option<ObjectReader<'a>>, ConversionError> {
+    of.take_json(name).map(|value| open(of.path(name), value)).transpose()
 }
 
 /// Takes an array of objects; empty if it is absent.
-pub(super) fn objects(of: &mut ObjectReader, name: &str) -> Result<Vec<ObjectReader>, ConversionError> {
+pub(super) fn objects<'a>(
+    of: &mut ObjectReader<'a>,
+    name: &str,
+) -> Result<Vec<ObjectReader<'a>>, ConversionError> {
+    let Some(value) = of.take_json(name) else { return Ok(Vec::new()) };
     let path = of.path(name);
-    match of.take(name) {
-        None => Ok(Vec::new()),
-        Some(Value::Array(items)) => {
+    match value {
+        Json::Array(items) => {
             let numbered = items.into_iter().enumerate();
-            numbered.map(|(index, item)| open(format!("{path}[{index}]"), item)).collect()
+            numbered.map(|(index, item)| open(element_path(&path, index), item)).collect()
         }
-        Some(Value::Object(one)) => Ok(vec![open(path, Value::Object(one))?]),
-        Some(_other) => Err(ConversionError::new(path, "must be an array of objects")),
+        Json::Object(one) => Ok(vec![open(path, one)?]),
+        _other => Err(ConversionError::new(path, "must be an array of objects")),
     }
 }
 
@@ -55,7 +59,7 @@ fn join(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }
 
-fn camel(name: String) -> String {
+fn camel(name: Cow<'_, str>) -> Cow<'_, str> {
     if !name.contains('_') || name.starts_with('_') {
         return name;
     }
@@ -71,7 +75,7 @@ fn camel(name: String) -> String {
             _ => camel.push(letter),
         }
     }
-    camel
+    camel.into()
 }
 
 #[cfg(test)]

@@ -1,53 +1,53 @@
 //! Builds the JSON parts of a Gemini content.
 
-use serde_json::{Map, Value, json};
+use crate::tree::{Json, Object, object};
 
 /// Builds a text part.
-pub(super) fn text(content: &str) -> Value {
-    json!({"text": content})
+pub(super) fn text(content: &str) -> Json<'_> {
+    object! {"text": content}
 }
 
 /// Builds a reasoning part.
-pub(super) fn reasoning(content: &str) -> Value {
-    json!({"text": content, "thought": true})
+pub(super) fn reasoning(content: &str) -> Json<'_> {
+    object! {"text": content, "thought": true}
 }
 
 /// Builds a function call part; `None` if the arguments are not an object.
-pub(super) fn call(id: Option<&str>, name: &str, arguments: &str) -> Option<Value> {
-    let mut call = Map::new();
-    call.extend(id.map(|id| ("id".to_owned(), id.into())));
-    call.insert("name".to_owned(), name.into());
-    call.insert("args".to_owned(), object(arguments)?);
-    Some(json!({"functionCall": call}))
+pub(super) fn call<'a>(id: Option<&'a str>, name: &'a str, arguments: &'a str) -> Option<Json<'a>> {
+    let mut call = Object::new();
+    call.extend(id.map(|id| ("id", id)));
+    call.insert("name", name.into());
+    call.insert("args", parse_arguments(arguments)?);
+    Some(object! {"functionCall": call})
 }
 
 /// Parses tool arguments as an object. Blank arguments become an empty one.
-fn object(arguments: &str) -> Option<Value> {
+fn parse_arguments(arguments: &str) -> Option<Json<'_>> {
     if arguments.trim().is_empty() {
-        return Some(json!({}));
+        return Some(object! {});
     }
-    serde_json::from_str(arguments).ok().filter(Value::is_object)
+    serde_json::from_str(arguments).ok().filter(|parsed| matches!(parsed, Json::Object(_)))
 }
 
 /// Adds the signature, if any, to a part.
-pub(super) fn with_signature(mut part: Value, signature: Option<&str>) -> Value {
+pub(super) fn with_signature<'a>(mut part: Json<'a>, signature: Option<&'a str>) -> Json<'a> {
     if let (Some(fields), Some(signature)) = (part.as_object_mut(), signature) {
-        fields.insert("thoughtSignature".to_owned(), signature.into());
+        fields.insert("thoughtSignature", signature.into());
     }
     part
 }
 
 /// Appends reasoning with its signature. A signature without text goes on the preceding text part, or else in a part of
 /// its own.
-pub(super) fn add_reasoning(parts: &mut Vec<Value>, content: &str, signature: Option<&str>) {
+pub(super) fn add_reasoning<'a>(parts: &mut Vec<Json<'a>>, content: &'a str, signature: Option<&'a str>) {
     if !content.is_empty() {
         parts.push(with_signature(reasoning(content), signature));
         return;
     }
     let Some(signature) = signature else { return };
-    match parts.last_mut().and_then(Value::as_object_mut) {
-        Some(last) if last.len() == 1 && last.contains_key("text") => {
-            last.insert("thoughtSignature".to_owned(), signature.into());
+    match parts.last_mut().and_then(Json::as_object_mut) {
+        Some(last) if last.0.len() == 1 && last.get("text").is_some() => {
+            last.insert("thoughtSignature", signature.into());
         }
         Some(_) | None => parts.push(with_signature(text(""), Some(signature))),
     }

@@ -35,7 +35,7 @@ pub fn read_call(
 pub(super) fn read_body(
     model: &str,
     stream: bool,
-    mut body: ObjectReader,
+    mut body: ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<ChatCall, ConversionError> {
     for (name, hint) in REJECTED_FIELDS {

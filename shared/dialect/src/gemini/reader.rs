@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
 use super::chunk::{self, FunctionCall, GeminiCandidate, PartUpdate, ToolCallIdGenerator, is_error};
 use super::error::upstream_error;
 use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage};
 use crate::openai::StreamReadError;
+use crate::tree::{self};
 
 /// Reads the events of one upstream stream.
 #[derive(Debug, Default)]
@@ -56,7 +55,7 @@ impl GeminiStreamReader {
         if data.is_empty() || data == b"[DONE]" {
             return Ok(());
         }
-        let payload: Value = serde_json::from_slice(data).map_err(|_not_json| StreamReadError::Malformed)?;
+        let payload = tree::parse(data).map_err(|_not_json| StreamReadError::Malformed)?;
         if kind == Some(b"error") || is_error(&payload) {
             return Err(StreamReadError::Error(upstream_error(data).unwrap_or_default()));
         }

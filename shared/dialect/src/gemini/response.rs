@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, json};
-
 use super::chunk::{self, GeminiChunk, PartUpdate, ToolCallIdGenerator, is_error};
 use super::error::upstream_error;
 use super::{finish, logprobs, media, parts, usage};
 use crate::canon::{ChatChoice, ChatResponse, ContentPart, ReportedUsage, StopReason, ToolCall};
 use crate::openai::BadResponseError;
+use crate::tree::{self};
+use crate::tree::{Json, Object, members, object};
 
 /// Values to use in the client's response when the upstream omits them.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +24,7 @@ pub struct GeminiResponseDefaults<'a> {
 /// # Errors
 /// [`BadResponseError`] if the body is not a valid response.
 pub fn read_response(body: &[u8]) -> Result<ChatResponse, BadResponseError> {
-    let payload: Value = serde_json::from_slice(body).map_err(|_not_json| BadResponseError::Malformed)?;
+    let payload = tree::parse(body).map_err(|_not_json| BadResponseError::Malformed)?;
     if is_error(&payload) {
         return Err(BadResponseError::Error(upstream_error(body).unwrap_or_default()));
     }
@@ -95,62 +95,59 @@ pub fn write_response(answer: &ChatResponse, stamp: &GeminiResponseDefaults<'_>)
     let candidates = candidates.collect();
     let id = if id.is_empty() { stamp.id } else { id };
     let model = if model.is_empty() { stamp.model } else { model };
-    response_object(candidates, usage.as_ref(), id, model).to_string().into_bytes()
+    response_object(candidates, usage.as_ref(), id, model).to_bytes()
 }
 
 /// Builds a response object from candidates.
-pub(super) fn response_object(
-    candidates: Vec<Value>,
+pub(super) fn response_object<'a>(
+    candidates: Vec<Json<'a>>,
     used: Option<&ReportedUsage>,
-    id: &str,
-    model: &str,
-) -> Value {
-    let mut fields = Map::new();
-    fields.insert("candidates".to_owned(), candidates.into());
-    fields.extend(used.map(|used| ("usageMetadata".to_owned(), usage::write(used))));
-    fields.insert("modelVersion".to_owned(), model.into());
-    fields.insert("responseId".to_owned(), id.into());
-    Value::Object(fields)
+    id: &'a str,
+    model: &'a str,
+) -> Json<'a> {
+    let mut fields = Object::new();
+    fields.insert("candidates", candidates.into());
+    fields.extend(used.map(|used| ("usageMetadata", usage::write(used))));
+    fields.insert("modelVersion", model.into());
+    fields.insert("responseId", id.into());
+    Json::Object(fields)
 }
 
-fn candidate(index: u32, choice: &ChatChoice) -> Value {
+fn candidate(index: u32, choice: &ChatChoice) -> Json<'_> {
     let ChatChoice { parts, stop, logprobs } = choice;
     let (parts, malformed) = written_parts(parts);
     let mut fields = content(index, parts);
-    add_finish(&mut fields, stop.as_ref(), malformed.as_deref());
+    add_finish(&mut fields, stop.as_ref(), malformed);
     let logprobs = logprobs.as_ref().and_then(logprobs::write);
-    fields.extend(logprobs.map(|logprobs| ("logprobsResult".to_owned(), logprobs)));
-    Value::Object(fields)
+    fields.extend(logprobs.map(|logprobs| ("logprobsResult", logprobs)));
+    Json::Object(fields)
 }
 
 /// Builds a candidate. Clients read the first part unconditionally, so there is always at least one.
-pub(super) fn content(index: u32, mut parts: Vec<Value>) -> Map<String, Value> {
+pub(super) fn content(index: u32, mut parts: Vec<Json<'_>>) -> Object<'_> {
     if parts.is_empty() {
         parts.push(parts::text(""));
     }
-    let mut fields = Map::new();
-    fields.insert("content".to_owned(), json!({"parts": parts, "role": "model"}));
-    fields.insert("index".to_owned(), index.into());
-    fields
+    members! {"content": object!{"parts": Json::Array(parts), "role": "model"}, "index": index}
 }
 
 /// Adds the finish reason. `malformed` holds the arguments of a tool call that could not be written.
-pub(super) fn add_finish(
-    fields: &mut Map<String, Value>,
-    stop: Option<&StopReason>,
-    malformed: Option<&str>,
+pub(super) fn add_finish<'a>(
+    fields: &mut Object<'a>,
+    stop: Option<&'a StopReason>,
+    malformed: Option<&'a str>,
 ) {
     let (reason, detail) = match (stop, malformed) {
         (None, _) => return,
         (Some(_), Some(arguments)) => (finish::MALFORMED_CALL, Some(arguments)),
         (Some(stop), None) => finish::write(stop),
     };
-    fields.insert("finishReason".to_owned(), reason.into());
-    fields.extend(detail.map(|detail| ("finishMessage".to_owned(), detail.into())));
+    fields.insert("finishReason", reason.into());
+    fields.extend(detail.map(|detail| ("finishMessage", detail)));
 }
 
 /// Returns the written parts, and the arguments of any tool call that are not a JSON object.
-fn written_parts(parts: &[ContentPart]) -> (Vec<Value>, Option<String>) {
+fn written_parts(parts: &[ContentPart]) -> (Vec<Json<'_>>, Option<&str>) {
     let (mut written_parts, mut malformed) = (Vec::new(), None);
     for part in parts {
         match part {
@@ -163,10 +160,10 @@ fn written_parts(parts: &[ContentPart]) -> (Vec<Value>, Option<String>) {
             ContentPart::ToolCall(ToolCall { id, name, arguments, signature, cache: _ }) => {
                 match parts::call(Some(id), name, arguments) {
                     Some(call) => written_parts.push(parts::with_signature(call, signature.as_deref())),
-                    None => malformed = Some(arguments.clone()),
+                    None => malformed = Some(arguments.as_str()),
                 }
             }
-            ContentPart::Media(media) => written_parts.extend(media::write_output(media)),
+            ContentPart::Media(media) => written_parts.extend(media::write_output(media).map(Json::from)),
             // Encrypted reasoning is only readable by another provider, and models never produce tool results.
             ContentPart::EncryptedReasoning { .. } | ContentPart::ToolResult(_) => {}
         }

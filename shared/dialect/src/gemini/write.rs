@@ -4,11 +4,10 @@ mod config;
 mod contents;
 mod tools;
 
-use serde_json::{Map, Value, json};
-
 use super::GeminiModelProfile;
 use super::support::feature_support;
 use crate::canon::{ApiFeature, ChatCall, ConversionError, LossReport, put_conversation_last};
+use crate::tree::{Json, Object, object};
 pub(crate) use config::thinking_field;
 
 /// Writes a request body. The model and the streaming mode go in the URL.
@@ -20,15 +19,15 @@ pub fn write_call(
     target: GeminiModelProfile,
     losses: &mut LossReport,
 ) -> Result<Vec<u8>, ConversionError> {
-    Ok(Value::Object(write_body(call, target, losses)?).to_string().into_bytes())
+    Ok(Json::from(write_body(call, target, losses)?).to_bytes())
 }
 
 /// Writes the body of a request.
-pub(super) fn write_body(
-    call: &ChatCall,
+pub(super) fn write_body<'a>(
+    call: &'a ChatCall,
     target: GeminiModelProfile,
     losses: &mut LossReport,
-) -> Result<Map<String, Value>, ConversionError> {
+) -> Result<Object<'a>, ConversionError> {
     let ChatCall {
         model: _,
         stream: _,
@@ -51,12 +50,12 @@ pub(super) fn write_body(
         traits: _,
         client_tools: _,
     } = call;
-    let mut body = Map::new();
+    let mut body = Object::new();
     let (instructions, contents) = contents::contents(system, turns, target, losses)?;
     if !instructions.is_empty() {
-        body.insert("systemInstruction".to_owned(), json!({"parts": instructions}));
+        body.insert("systemInstruction", object! {"parts": instructions});
     }
-    body.insert("contents".to_owned(), contents);
+    body.insert("contents", contents);
     body.extend(tools::tools(tools, tool_choice.as_ref(), *parallel_tools, target, losses)?);
     let mut config = config::GenerationConfigBuilder::new(target, losses);
     config.limits(*max_tokens, stops, *choice_count)?;
@@ -66,7 +65,7 @@ pub(super) fn write_body(
     config.logprobs(*logprobs)?;
     let config = config.fields();
     if !config.is_empty() {
-        body.insert("generationConfig".to_owned(), config.into());
+        body.insert("generationConfig", config.into());
     }
     let notes = [user.is_some(), !metadata.is_empty(), service_tier.is_some()];
     for (feature, given) in

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::response::{GeminiResponseDefaults, add_finish, content, response_object};
 use super::{error_body, logprobs, media, parts};
 use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
+use crate::tree::{Json, Object};
 
 /// The framing of a streaming response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -122,8 +123,10 @@ impl GeminiStreamWriter {
                 })
             }
             PartStart::Media(media) => {
-                return self
-                    .candidate(content(choice, media::write_output(media).into_iter().collect()), out);
+                return self.candidate(
+                    content(choice, media::write_output(media).into_iter().map(Json::from).collect()),
+                    out,
+                );
             }
             // Only another provider could read encrypted reasoning.
             PartStart::EncryptedReasoning(_data) => return,
@@ -158,7 +161,8 @@ impl GeminiStreamWriter {
 
     fn close(&mut self, choice: u32, part: u32, out: &mut Vec<u8>) {
         let said = self.choice(choice);
-        let part = match said.open.remove(&part) {
+        let open = said.open.remove(&part);
+        let part = match &open {
             None | Some(GeminiOpenPart::Text) => return,
             Some(GeminiOpenPart::Reasoning { proof: thought_signature, .. })
                 if thought_signature.is_empty() =>
@@ -166,12 +170,12 @@ impl GeminiStreamWriter {
                 return;
             }
             Some(GeminiOpenPart::Reasoning { said, proof: thought_signature }) => {
-                let part = if said { parts::reasoning("") } else { parts::text("") };
-                parts::with_signature(part, Some(&thought_signature))
+                let part = if *said { parts::reasoning("") } else { parts::text("") };
+                parts::with_signature(part, Some(thought_signature))
             }
             Some(GeminiOpenPart::PendingToolCall(PendingToolCall { id, name, signature, arguments })) => {
-                let Some(part) = parts::call(Some(&id), &name, &arguments) else {
-                    said.malformed = Some(arguments);
+                let Some(part) = parts::call(Some(id), name, arguments) else {
+                    said.malformed = Some(arguments.clone());
                     return;
                 };
                 parts::with_signature(part, signature.as_deref())
@@ -183,7 +187,7 @@ impl GeminiStreamWriter {
     fn logprobs(&mut self, choice: u32, logprobs: &Value, out: &mut Vec<u8>) {
         if let Some(result) = logprobs::write(logprobs) {
             let mut fields = content(choice, Vec::new());
-            fields.insert("logprobsResult".to_owned(), result);
+            fields.insert("logprobsResult", result.into());
             self.candidate(fields, out);
         }
     }
@@ -203,16 +207,16 @@ impl GeminiStreamWriter {
         for (choice, state) in &self.choices {
             let mut fields = content(*choice, Vec::new());
             add_finish(&mut fields, state.stop.as_ref(), state.malformed.as_deref());
-            candidates.push(Value::Object(fields));
+            candidates.push(Json::Object(fields));
         }
         let last = response_object(candidates, self.usage.as_ref(), &self.id, &self.model);
-        self.frame(last.to_string().as_bytes(), out);
+        self.frame(&last.to_bytes(), out);
         self.finish(out);
     }
 
-    fn candidate(&mut self, fields: Map<String, Value>, out: &mut Vec<u8>) {
-        let chunk = response_object(vec![Value::Object(fields)], None, &self.id, &self.model);
-        self.frame(chunk.to_string().as_bytes(), out);
+    fn candidate(&mut self, fields: Object<'_>, out: &mut Vec<u8>) {
+        let chunk = response_object(vec![Json::Object(fields)], None, &self.id, &self.model);
+        self.frame(&chunk.to_bytes(), out);
     }
 
     pub(crate) fn frame(&mut self, payload: &[u8], out: &mut Vec<u8>) {

@@ -7,7 +7,9 @@ use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::BadRequestError;
+use crate::canon::ConversionError;
 use crate::shape::{self, ShapeCheck};
+use crate::tree::{Json, Members};
 
 /// The values of the requested fields, in request order. `None` means absent; null is a value.
 pub(crate) type ScannedFields<'a, const N: usize> = [Option<&'a RawValue>; N];
@@ -21,6 +23,31 @@ pub(crate) fn object<'a, const N: usize>(
     names: &'static [&'static str; N],
 ) -> Result<ScannedFields<'a, N>, BadRequestError> {
     object_and(body, names, &[]).map(|(fields, [])| fields)
+}
+
+/// Parses a request body. It rejects what [`object`] rejects, but scans only a body that needs an error message.
+pub(crate) fn parse_body<'a>(
+    body: &'a [u8],
+    names: &'static [&'static str; 1],
+) -> Result<Json<'a>, ConversionError> {
+    let scan = || {
+        object(body, names).map_err(|bad| ConversionError::new(bad.param.unwrap_or_default(), bad.message))
+    };
+    // The parser limits the depth itself, but not the size.
+    if body.len() > shape::ALWAYS_SMALL_BYTES && shape::check(body, ShapeCheck::Size).is_err() {
+        scan()?;
+    }
+    let members: Members<'_> = str::from_utf8(body)
+        .map_or_else(|_not_utf8| serde_json::from_slice(body), serde_json::from_str)
+        .or_else(|error| {
+            scan()?;
+            Err(ConversionError::new("", format!("the body is not valid JSON: {error}")))
+        })?;
+    let mut found = members.0.iter().filter_map(|(key, _value)| KeyMatcher { names, more: &[] }.find(key));
+    if !matches!((found.next(), found.next()), (None | Some((_, true)), None)) {
+        scan()?;
+    }
+    Ok(members.into_object().into())
 }
 
 /// Like [`object`], but also reads the `more` names in the same pass.
@@ -142,6 +169,12 @@ impl Visitor<'_> for KeyMatcher {
     }
 
     fn visit_str<E>(self, key: &str) -> Result<Self::Value, E> {
+        Ok(self.find(key))
+    }
+}
+
+impl KeyMatcher {
+    fn find(&self, key: &str) -> Option<(usize, bool)> {
         let folded = (!key.is_ascii()).then(|| key.replace('\u{17f}', "s").replace('\u{212a}', "k"));
         let found = self
             .names
@@ -149,6 +182,6 @@ impl Visitor<'_> for KeyMatcher {
             .chain(self.more)
             .enumerate()
             .find(|(_at, field)| field.eq_ignore_ascii_case(folded.as_deref().unwrap_or(key)));
-        Ok(found.map(|(at, field)| (at, *field == key)))
+        found.map(|(at, field)| (at, *field == key))
     }
 }

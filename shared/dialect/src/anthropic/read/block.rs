@@ -2,22 +2,23 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::canon::{
     ArrayItems, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader,
     ToolCall, ToolResult, take_cache_mark, with_paths,
 };
 use crate::history::flatten;
+use crate::tree::{Json, object};
 
 const PROVIDER_ONLY_BLOCK: &str = "is a provider-specific block; remove it or use that provider's model";
 
 /// Returns the blocks of a content value. A bare string is one text block.
-pub(super) fn items(path: &str, content: Value) -> Result<ArrayItems, ConversionError> {
+pub(super) fn items<'a>(path: &str, content: Json<'a>) -> Result<ArrayItems<'a>, ConversionError> {
     match content {
-        Value::String(text) => Ok(vec![(path.to_owned(), json!({"type": "text", "text": text}))]),
-        Value::Array(items) => Ok(with_paths(path, items)),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Object(_) => {
+        Json::String(text) => Ok(vec![(path.to_owned(), object! {"type": "text", "text": text})]),
+        Json::Array(items) => Ok(with_paths(path, items)),
+        Json::Null | Json::Bool(_) | Json::Number(_) | Json::Object(_) => {
             Err(ConversionError::new(path, "must be a string or an array of blocks"))
         }
     }
@@ -26,7 +27,7 @@ pub(super) fn items(path: &str, content: Value) -> Result<ArrayItems, Conversion
 /// Reads text-only content, such as a system prompt.
 pub(super) fn texts(
     path: &str,
-    content: Value,
+    content: Json<'_>,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
     let mut parts = Vec::new();
@@ -43,10 +44,10 @@ pub(super) fn texts(
 
 /// Reads a system block in the middle of a message.
 pub(super) fn instructions(
-    mut item: ObjectReader,
+    mut item: ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
-    let content = item.require("content")?;
+    let content = item.require_json("content")?;
     let mut parts = texts(&item.path("content"), content, losses)?;
     let marked = take_cache_mark(&mut item, losses)?;
     if let Some(ContentPart::Text { cache, .. }) = parts.last_mut() {
@@ -61,7 +62,7 @@ pub(super) fn instructions(
 pub(super) fn part(
     kind: &str,
     is_question: bool,
-    mut item: ObjectReader,
+    mut item: ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<Option<ContentPart>, ConversionError> {
     let part = match kind {
@@ -85,20 +86,23 @@ pub(super) fn part(
     Ok(part)
 }
 
-fn text(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Option<ContentPart>, ConversionError> {
+fn text(
+    item: &mut ObjectReader<'_>,
+    losses: &mut LossReport,
+) -> Result<Option<ContentPart>, ConversionError> {
     let text = item.require_string("text")?;
     let cache = take_cache_mark(item, losses)?;
     Ok((!text.is_empty()).then_some(ContentPart::Text { text, cache }))
 }
 
-fn read_reasoning(item: &mut ObjectReader) -> Result<ContentPart, ConversionError> {
+fn read_reasoning(item: &mut ObjectReader<'_>) -> Result<ContentPart, ConversionError> {
     let text = item.string("thinking")?.unwrap_or_default();
     let signature = item.string("signature")?.filter(|signature| !signature.is_empty());
     Ok(ContentPart::Reasoning { text, signature })
 }
 
-fn tool_call(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolCall, ConversionError> {
-    let input = item.take("input").unwrap_or_else(|| json!({}));
+fn tool_call(item: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<ToolCall, ConversionError> {
+    let input = item.take_json("input").unwrap_or_else(|| object! {});
     let id = item.require_string("id")?;
     if id.is_empty() {
         return Err(ConversionError::new(
@@ -113,15 +117,15 @@ fn tool_call(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolCal
     Ok(ToolCall {
         id,
         name: item.require_string("name")?,
-        arguments: input.to_string(),
+        arguments: input.to_text(),
         signature: None,
         cache: take_cache_mark(item, losses)?,
     })
 }
 
-fn tool_result(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolResult, ConversionError> {
+fn tool_result(item: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<ToolResult, ConversionError> {
     let mut parts = Vec::new();
-    if let Some(content) = item.take("content") {
+    if let Some(content) = item.take_json("content") {
         for (path, inner) in items(&item.path("content"), content)? {
             let mut inner = ObjectReader::new(path, inner)?;
             let kind = inner.require_string("type")?;
@@ -140,7 +144,7 @@ fn tool_result(item: &mut ObjectReader, losses: &mut LossReport) -> Result<ToolR
     })
 }
 
-fn image(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Media, ConversionError> {
+fn image(item: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<Media, ConversionError> {
     let (source, media_type) = source(item, losses)?;
     if matches!(source, MediaSource::Text(_)) {
         return Err(ConversionError::new(item.path("source"), "must hold an image"));
@@ -149,7 +153,7 @@ fn image(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Media, Conv
     Ok(Media { kind: MediaKind::Image, source, media_type, name: None, detail: None, cache })
 }
 
-fn document(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Media, ConversionError> {
+fn document(item: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<Media, ConversionError> {
     let (source, media_type) = source(item, losses)?;
     if let Some(mut citations) = item.object("citations")? {
         // Models of other APIs do not cite, so only enabled citations are a loss.
@@ -170,7 +174,7 @@ fn document(item: &mut ObjectReader, losses: &mut LossReport) -> Result<Media, C
 }
 
 fn source(
-    item: &mut ObjectReader,
+    item: &mut ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<(MediaSource, Option<String>), ConversionError> {
     let mut source =
@@ -188,7 +192,7 @@ fn source(
     Ok((found, media_type))
 }
 
-fn bytes(source: &mut ObjectReader) -> Result<Vec<u8>, ConversionError> {
+fn bytes(source: &mut ObjectReader<'_>) -> Result<Vec<u8>, ConversionError> {
     let data = source.require_string("data")?;
     STANDARD
         .decode(&data)
@@ -196,8 +200,11 @@ fn bytes(source: &mut ObjectReader) -> Result<Vec<u8>, ConversionError> {
 }
 
 /// Reads a document given as blocks. Only text blocks can be converted to plain text.
-fn read_plain_text(source: &mut ObjectReader, losses: &mut LossReport) -> Result<String, ConversionError> {
-    let content = source.require("content")?;
+fn read_plain_text(
+    source: &mut ObjectReader<'_>,
+    losses: &mut LossReport,
+) -> Result<String, ConversionError> {
+    let content = source.require_json("content")?;
     let parts = texts(&source.path("content"), content, losses)?;
     let strings = parts.iter().filter_map(|part| match part {
         ContentPart::Text { text, .. } => Some(text.as_str()),

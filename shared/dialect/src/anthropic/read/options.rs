@@ -7,7 +7,7 @@ use crate::canon::{
 
 /// Reads the tools and the tool choice.
 pub(super) fn tools(
-    body: &mut ObjectReader,
+    body: &mut ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -32,7 +32,7 @@ pub(super) fn tools(
     Ok(())
 }
 
-fn tool(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinition, ConversionError> {
+fn tool(mut item: ObjectReader<'_>, losses: &mut LossReport) -> Result<ToolDefinition, ConversionError> {
     match item.string("type")?.as_deref() {
         None | Some("custom") => {}
         Some(_built_in) => {
@@ -56,7 +56,7 @@ fn tool(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinitio
 }
 
 /// Reads sampling parameters and stop sequences.
-pub(super) fn sampling(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
+pub(super) fn sampling(body: &mut ObjectReader<'_>, call: &mut ChatCall) -> Result<(), ConversionError> {
     call.sampling = SamplingParams {
         temperature: body.number("temperature")?,
         top_p: body.number("top_p")?,
@@ -69,7 +69,7 @@ pub(super) fn sampling(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(
 
 /// Reads the thinking settings and the output format.
 pub(super) fn output(
-    body: &mut ObjectReader,
+    body: &mut ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -99,7 +99,10 @@ pub(super) fn output(
     Ok(())
 }
 
-fn thinking(mut thinking: ObjectReader, losses: &mut LossReport) -> Result<ReasoningConfig, ConversionError> {
+fn thinking(
+    mut thinking: ObjectReader<'_>,
+    losses: &mut LossReport,
+) -> Result<ReasoningConfig, ConversionError> {
     let read = match thinking.require_string("type")?.as_str() {
         "disabled" => ReasoningConfig::Off,
         "adaptive" => ReasoningConfig::Adaptive,
@@ -136,7 +139,7 @@ fn effort(path: &str, word: &str) -> Result<Effort, ConversionError> {
     }
 }
 
-fn format(mut format: ObjectReader, losses: &mut LossReport) -> Result<ResponseFormat, ConversionError> {
+fn format(mut format: ObjectReader<'_>, losses: &mut LossReport) -> Result<ResponseFormat, ConversionError> {
     if format.require_string("type")? != "json_schema" {
         return Err(ConversionError::new(format.path("type"), "must be \"json_schema\""));
     }
@@ -148,7 +151,7 @@ fn format(mut format: ObjectReader, losses: &mut LossReport) -> Result<ResponseF
 
 /// Reads the end user id and the service tier.
 pub(super) fn read_metadata(
-    body: &mut ObjectReader,
+    body: &mut ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {

@@ -2,24 +2,26 @@
 
 use std::mem;
 
-use serde_json::Value;
-
 use super::block;
 use crate::anthropic::escape;
 use crate::canon::{
     ArrayItems, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, ObjectReader,
     fill_tool_result_names,
 };
+use crate::tree::Json;
 
 /// Reads all turns in order. Empty text blocks are skipped, as are empty messages other than a final one of the user.
-pub(super) fn turns(messages: ArrayItems, losses: &mut LossReport) -> Result<Vec<ChatTurn>, ConversionError> {
+pub(super) fn turns(
+    messages: ArrayItems<'_>,
+    losses: &mut LossReport,
+) -> Result<Vec<ChatTurn>, ConversionError> {
     let last = messages.len().saturating_sub(1);
     let mut turns = Vec::new();
     for (index, (path, message)) in messages.into_iter().enumerate() {
         let before = turns.len();
         let mut message = ObjectReader::new(path, message)?;
         let role = role(&mut message)?;
-        let content = message.require("content")?;
+        let content = message.require_json("content")?;
         let is_question = index == last && role != ChatRole::Assistant;
         read_content(role, is_question, &message.path("content"), content, &mut turns, losses)?;
         if turns.len() == before && is_question {
@@ -36,7 +38,7 @@ pub(super) fn turns(messages: ArrayItems, losses: &mut LossReport) -> Result<Vec
     }
 }
 
-fn role(message: &mut ObjectReader) -> Result<ChatRole, ConversionError> {
+fn role(message: &mut ObjectReader<'_>) -> Result<ChatRole, ConversionError> {
     match message.require_string("role")?.as_str() {
         "user" => Ok(ChatRole::User),
         "assistant" => Ok(ChatRole::Assistant),
@@ -52,7 +54,7 @@ fn read_content(
     role: ChatRole,
     is_question: bool,
     path: &str,
-    content: Value,
+    content: Json<'_>,
     turns: &mut Vec<ChatTurn>,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {

@@ -31,7 +31,7 @@ impl IncomingBlock {
     /// Starts a block as part number `part`.
     pub(super) fn open(
         part: u32,
-        content: &mut ObjectReader,
+        content: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<Self, ConversionError> {
         let (kind, opening) = match content.require_string("type")?.as_str() {
@@ -64,7 +64,7 @@ impl IncomingBlock {
     /// Applies a delta. Unknown delta types, such as citations, have no canonical form and are skipped.
     pub(super) fn apply_delta(
         &mut self,
-        delta: &mut ObjectReader,
+        delta: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         let kind = delta.require_string("type")?;
@@ -119,7 +119,7 @@ impl IncomingBlock {
     }
 }
 
-fn call(content: &mut ObjectReader) -> Result<PartStart, ConversionError> {
+fn call(content: &mut ObjectReader<'_>) -> Result<PartStart, ConversionError> {
     let id = content.require_string("id")?;
     if id.is_empty() {
         return Err(ConversionError::new(content.path("id"), "is empty"));
@@ -127,7 +127,7 @@ fn call(content: &mut ObjectReader) -> Result<PartStart, ConversionError> {
     Ok(PartStart::ToolCall { id, name: content.require_string("name")?, signature: None })
 }
 
-fn input(content: &mut ObjectReader) -> Option<String> {
+fn input(content: &mut ObjectReader<'_>) -> Option<String> {
     match content.take("input") {
         Some(Value::Object(input)) if !input.is_empty() => Some(Value::Object(input).to_string()),
         Some(_) | None => None,

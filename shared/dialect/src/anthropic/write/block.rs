@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::turn::content;
 use crate::anthropic::escape;
@@ -10,6 +10,7 @@ use crate::anthropic::support::feature_support;
 use crate::canon::{
     ApiFeature, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ToolCall, ToolResult,
 };
+use crate::tree::{Json, object};
 
 const UNKNOWN_FILE: &str = "is neither PDF nor plain text; send one of these";
 const UNKNOWN_IMAGE: &str = "is an image of unknown type; specify its media type";
@@ -21,7 +22,10 @@ fn check_feature(feature: ApiFeature, losses: &mut LossReport) -> Result<bool, C
 }
 
 /// Writes the parts in order. Blank text is skipped because the API rejects it.
-pub(super) fn blocks(parts: &[ContentPart], losses: &mut LossReport) -> Result<Vec<Value>, ConversionError> {
+pub(super) fn blocks<'a>(
+    parts: &'a [ContentPart],
+    losses: &mut LossReport,
+) -> Result<Vec<Json<'a>>, ConversionError> {
     let mut blocks = Vec::with_capacity(parts.len());
     for part in parts {
         blocks.extend(block(part, losses)?);
@@ -29,11 +33,11 @@ pub(super) fn blocks(parts: &[ContentPart], losses: &mut LossReport) -> Result<V
     Ok(blocks)
 }
 
-fn block(part: &ContentPart, losses: &mut LossReport) -> Result<Option<Value>, ConversionError> {
+fn block<'a>(part: &'a ContentPart, losses: &mut LossReport) -> Result<Option<Json<'a>>, ConversionError> {
     match part {
         ContentPart::Text { text, cache: _ } if text.trim().is_empty() => Ok(None),
         ContentPart::Text { text, cache } => {
-            Ok(Some(with_cache_control(json!({"type": "text", "text": text}), *cache, losses)?))
+            Ok(Some(with_cache_control(object! {"type": "text", "text": text}, *cache, losses)?))
         }
         ContentPart::Media(media) => self::media(media, losses).map(Some),
         ContentPart::ToolCall(call) => tool_call(call, losses).map(Some),
@@ -41,39 +45,39 @@ fn block(part: &ContentPart, losses: &mut LossReport) -> Result<Option<Value>, C
         ContentPart::Reasoning { text, signature } => reasoning_block(text, signature.as_deref(), losses),
         ContentPart::EncryptedReasoning { data } => {
             let kept = check_feature(ApiFeature::SealedThought, losses)?;
-            Ok(kept.then(|| json!({"type": "redacted_thinking", "data": data})))
+            Ok(kept.then(|| object! {"type": "redacted_thinking", "data": data}))
         }
         ContentPart::Refusal { text } => {
             check_feature(ApiFeature::Refusal, losses)?;
-            Ok((!text.trim().is_empty()).then(|| json!({"type": "text", "text": text})))
+            Ok((!text.trim().is_empty()).then(|| object! {"type": "text", "text": text}))
         }
     }
 }
 
 /// Adds a cache breakpoint to the block if `cache` is set.
-pub(super) fn with_cache_control(
-    mut block: Value,
+pub(super) fn with_cache_control<'a>(
+    mut block: Json<'a>,
     cache: bool,
     losses: &mut LossReport,
-) -> Result<Value, ConversionError> {
+) -> Result<Json<'a>, ConversionError> {
     if cache
         && check_feature(ApiFeature::CacheMark, losses)?
         && let Some(fields) = block.as_object_mut()
     {
-        fields.insert("cache_control".to_owned(), json!({"type": "ephemeral"}));
+        fields.insert("cache_control", object! {"type": "ephemeral"});
     }
     Ok(block)
 }
 
-fn reasoning_block(
-    text: &str,
-    signature: Option<&str>,
+fn reasoning_block<'a>(
+    text: &'a str,
+    signature: Option<&'a str>,
     losses: &mut LossReport,
-) -> Result<Option<Value>, ConversionError> {
+) -> Result<Option<Json<'a>>, ConversionError> {
     match signature {
         Some(signature) => {
             let kept = check_feature(ApiFeature::ThoughtSignature, losses)?;
-            let block = json!({"type": "thinking", "thinking": text, "signature": signature});
+            let block = object! {"type": "thinking", "thinking": text, "signature": signature};
             Ok(kept.then_some(block))
         }
         None => {
@@ -83,23 +87,23 @@ fn reasoning_block(
     }
 }
 
-fn tool_call(call: &ToolCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
+fn tool_call<'a>(call: &'a ToolCall, losses: &mut LossReport) -> Result<Json<'a>, ConversionError> {
     let ToolCall { id, name, arguments, signature, cache } = call;
     if signature.is_some() {
         losses.drop(losses.field_path(ApiFeature::ThoughtSignature), CALL_SIGNATURE);
     }
     let block =
-        json!({"type": "tool_use", "id": escape::id(id), "name": name, "input": input(name, arguments)?});
+        object! {"type": "tool_use", "id": escape::id(id), "name": name, "input": input(name, arguments)?};
     with_cache_control(block, *cache, losses)
 }
 
 /// Parses tool arguments. Blank arguments become an empty object.
-fn input(name: &str, arguments: &str) -> Result<Value, ConversionError> {
+fn input<'a>(name: &str, arguments: &'a str) -> Result<Json<'a>, ConversionError> {
     if arguments.trim().is_empty() {
-        return Ok(json!({}));
+        return Ok(object! {});
     }
-    let object = serde_json::from_str::<Map<String, Value>>(arguments);
-    object.map(Value::Object).map_err(|_other| {
+    let object = serde_json::from_str(arguments).ok().filter(|parsed| matches!(parsed, Json::Object(_)));
+    object.ok_or_else(|| {
         ConversionError::new(
             "messages",
             format!("contains a call of `{name}` whose arguments are not a JSON object"),
@@ -107,22 +111,22 @@ fn input(name: &str, arguments: &str) -> Result<Value, ConversionError> {
     })
 }
 
-fn tool_result(result: &ToolResult, losses: &mut LossReport) -> Result<Value, ConversionError> {
+fn tool_result<'a>(result: &'a ToolResult, losses: &mut LossReport) -> Result<Json<'a>, ConversionError> {
     let ToolResult { id, name: _, parts, failed, cache } = result;
     if parts.iter().any(|part| matches!(part, ContentPart::Media(_))) {
         check_feature(ApiFeature::ToolResultMedia, losses)?;
     }
     let given = content(blocks(parts, losses)?);
-    let mut block = json!({"type": "tool_result", "tool_use_id": escape::id(id), "content": given});
+    let mut block = object! {"type": "tool_result", "tool_use_id": escape::id(id), "content": given};
     if let (Some(failed), Some(fields)) = (failed, block.as_object_mut())
         && check_feature(ApiFeature::ToolFailed, losses)?
     {
-        fields.insert("is_error".to_owned(), (*failed).into());
+        fields.insert("is_error", (*failed).into());
     }
     with_cache_control(block, *cache, losses)
 }
 
-fn media(media: &Media, losses: &mut LossReport) -> Result<Value, ConversionError> {
+fn media<'a>(media: &'a Media, losses: &mut LossReport) -> Result<Json<'a>, ConversionError> {
     let Media { kind, source, media_type, name, detail, cache } = media;
     if detail.is_some() {
         check_feature(ApiFeature::ImageDetail, losses)?;
@@ -135,9 +139,9 @@ fn media(media: &Media, losses: &mut LossReport) -> Result<Value, ConversionErro
             ("document", document(source, media_type.as_deref(), losses)?)
         }
     };
-    let mut block = json!({"type": block, "source": source});
+    let mut block = object! {"type": block, "source": source};
     if let (Some(name), MediaKind::File, Some(fields)) = (name, kind, block.as_object_mut()) {
-        fields.insert("title".to_owned(), name.as_str().into());
+        fields.insert("title", name.as_str().into());
     }
     with_cache_control(block, *cache, losses)
 }

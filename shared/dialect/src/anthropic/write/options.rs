@@ -9,6 +9,7 @@ use super::block::with_cache_control;
 use crate::canon::{
     ApiFeature, ConversionError, ResponseFormat, SamplingParams, Schema, ToolChoice, ToolDefinition,
 };
+use crate::tree::{Json, Object};
 
 const NO_TOOL: &str = "requires a tool call, but no tools are defined; add `tools`";
 const BLANK_STOPS: &str = "blank stop sequences are removed: this API rejects them";
@@ -16,11 +17,11 @@ const TEMPERATURE_CLAMPED: &str = "lowered to 1, this API's maximum";
 const CONFLICTS_WITH_THINKING: &str = "the model's default is used while reasoning is on";
 const UNKNOWN_TIER: &str = "the provider has no such tier";
 
-impl AnthropicBodyBuilder<'_> {
+impl<'a> AnthropicBodyBuilder<'a> {
     /// Writes the tools and the tool choice.
     pub(super) fn tools(
         &mut self,
-        tools: &[ToolDefinition],
+        tools: &'a [ToolDefinition],
         choice: Option<&ToolChoice>,
         parallel: Option<bool>,
     ) -> Result<(), ConversionError> {
@@ -51,20 +52,20 @@ impl AnthropicBodyBuilder<'_> {
         Err(ConversionError::new(self.losses.field_path(feature), NO_TOOL))
     }
 
-    fn tool(&mut self, tool: &ToolDefinition) -> Result<Value, ConversionError> {
+    fn tool(&mut self, tool: &'a ToolDefinition) -> Result<Json<'a>, ConversionError> {
         let ToolDefinition { name, description, schema, strict, cache } = tool;
-        let mut fields = Map::new();
-        fields.insert("name".to_owned(), name.as_str().into());
+        let mut fields = Object::new();
+        fields.insert("name", name.as_str().into());
         if let Some(description) = description {
-            fields.insert("description".to_owned(), description.as_str().into());
+            fields.insert("description", description.as_str().into());
         }
-        fields.insert("input_schema".to_owned(), input_schema(schema.as_ref()));
+        fields.insert("input_schema", input_schema(schema.as_ref()).into());
         if let Some(strict) = strict
             && self.check_feature(ApiFeature::ToolStrict)?
         {
-            fields.insert("strict".to_owned(), (*strict).into());
+            fields.insert("strict", (*strict).into());
         }
-        with_cache_control(Value::Object(fields), *cache, self.losses)
+        with_cache_control(fields.into(), *cache, self.losses)
     }
 
     fn choice(&mut self, choice: Option<&ToolChoice>, parallel: Option<bool>) -> Result<(), ConversionError> {
@@ -148,7 +149,7 @@ impl AnthropicBodyBuilder<'_> {
     fn put_sampling_param(
         &mut self,
         feature: ApiFeature,
-        name: &str,
+        name: &'static str,
         number: Option<Number>,
         allowed_with_thinking: fn(f64) -> bool,
     ) -> Result<(), ConversionError> {

@@ -1,27 +1,26 @@
 //! Writes the system prompt and the turns as `system` and `messages`.
 
-use serde_json::Value;
-
 use super::AnthropicBodyBuilder;
 use super::block::blocks;
 use crate::canon::{ApiFeature, ChatRole, ChatTurn, ContentPart, ConversionError};
+use crate::tree::{Json, object};
 
 /// A user or assistant message under construction.
-struct AnthropicMessage {
+struct AnthropicMessage<'a> {
     role: ChatRole,
-    blocks: Vec<Value>,
+    blocks: Vec<Json<'a>>,
 }
 
-impl AnthropicBodyBuilder<'_> {
+impl<'a> AnthropicBodyBuilder<'a> {
     /// Writes the conversation. Adjacent turns with the same role are merged, as the API would do. Assistant turns with
     /// no supported content are skipped.
     pub(super) fn conversation(
         &mut self,
-        system: &[ContentPart],
-        turns: &[ChatTurn],
+        system: &'a [ContentPart],
+        turns: &'a [ChatTurn],
     ) -> Result<(), ConversionError> {
         let instructions = blocks(system, self.losses)?;
-        let mut messages: Vec<AnthropicMessage> = Vec::new();
+        let mut messages: Vec<AnthropicMessage<'a>> = Vec::new();
         for turn in turns {
             let ChatTurn { role, name, parts } = turn;
             if name.is_some() {
@@ -58,55 +57,44 @@ impl AnthropicBodyBuilder<'_> {
 
     /// Gives every cache mark written so far a lifetime of one hour.
     pub(super) fn cache_for_one_hour(&mut self) {
-        self.fields.values_mut().for_each(extend_cache_lifetime);
+        self.fields.0.iter_mut().for_each(|(_name, value)| extend_cache_lifetime(value));
     }
 }
 
-fn extend_cache_lifetime(list: &mut Value) {
-    for item in list.as_array_mut().into_iter().flatten() {
-        if let Some(Value::Object(mark)) = item.get_mut("cache_control") {
-            mark.insert("ttl".to_owned(), "1h".into());
+fn extend_cache_lifetime(list: &mut Json<'_>) {
+    let Json::Array(items) = list else { return };
+    for item in items {
+        if let Some(Json::Object(mark)) = item.get_mut("cache_control") {
+            mark.insert("ttl", "1h".into());
         }
         item.get_mut("content").into_iter().for_each(extend_cache_lifetime);
     }
 }
 
-fn message(message: AnthropicMessage, always_array: bool) -> Result<Value, ConversionError> {
-    let AnthropicMessage { role, blocks } = message;
+fn message(message: AnthropicMessage<'_>, always_array: bool) -> Result<Json<'_>, ConversionError> {
+    let AnthropicMessage { role, mut blocks } = message;
     if blocks.is_empty() {
         let hint = "contains a blank user message, which this model's API rejects; remove it";
         return Err(ConversionError::new("messages", hint));
     }
     Ok(match role {
-        ChatRole::Assistant => crate::adapter::json::message("assistant", "content", content(blocks)),
+        ChatRole::Assistant => object! {"role": "assistant", "content": content(blocks)},
         ChatRole::User | ChatRole::System => {
-            let blocks = results_first(blocks);
-            crate::adapter::json::message(
-                "user",
-                "content",
-                if always_array { blocks.into() } else { content(blocks) },
-            )
+            // Tool results come first.
+            blocks.sort_by_key(|block| block.text("type") != "tool_result");
+            object! {"role": "user", "content": if always_array { blocks.into() } else { content(blocks) }}
         }
     })
 }
 
-/// Moves tool results to the start of their message.
-fn results_first(blocks: Vec<Value>) -> Vec<Value> {
-    let (mut first, then): (Vec<_>, Vec<_>) = blocks
-        .into_iter()
-        .partition(|block| block.get("type").and_then(Value::as_str) == Some("tool_result"));
-    first.extend(then);
-    first
-}
-
 /// Writes a single plain text block as a string, which every server accepts, and anything else as an array.
-pub(super) fn content(mut blocks: Vec<Value>) -> Value {
+pub(super) fn content(mut blocks: Vec<Json<'_>>) -> Json<'_> {
     if let [block] = blocks.as_mut_slice()
-        && block.get("type").and_then(Value::as_str) == Some("text")
+        && block.text("type") == "text"
         && block.get("cache_control").is_none()
         && let Some(text) = block.get_mut("text")
     {
-        return text.take();
+        return std::mem::take(text);
     }
     blocks.into()
 }

@@ -2,11 +2,10 @@
 
 use std::mem;
 
-use serde_json::{Value, json};
-
-use super::{event, fields};
+use super::event;
 use crate::anthropic::escape;
 use crate::canon::{PartDelta, PartStart};
+use crate::tree::{Json, members, object};
 
 /// A content block being written to the client.
 #[derive(Debug)]
@@ -61,15 +60,15 @@ impl OutgoingBlock {
             {
                 return;
             }
-            (OutgoingBlockKind::Text, PartDelta::Text(text)) => json!({"type": "text_delta", "text": text}),
+            (OutgoingBlockKind::Text, PartDelta::Text(text)) => object! {"type": "text_delta", "text": text},
             (OutgoingBlockKind::Reasoning, PartDelta::Text(text)) => {
-                json!({"type": "thinking_delta", "thinking": text})
+                object! {"type": "thinking_delta", "thinking": text}
             }
             (OutgoingBlockKind::Reasoning, PartDelta::Signature(text)) => {
-                json!({"type": "signature_delta", "signature": text})
+                object! {"type": "signature_delta", "signature": text}
             }
             (OutgoingBlockKind::Call { .. }, PartDelta::Arguments(text)) => {
-                json!({"type": "input_json_delta", "partial_json": text})
+                object! {"type": "input_json_delta", "partial_json": text}
             }
             (
                 OutgoingBlockKind::Text
@@ -110,7 +109,7 @@ impl OutgoingBlock {
     pub(super) fn close(mut self, next: &mut u32, out: &mut Vec<u8>) {
         self.begin(next, out);
         if let Some(index) = self.index {
-            event("content_block_stop", fields([("index", index.into())]), out);
+            event("content_block_stop", members! {"index": index}, out);
         }
     }
 
@@ -120,14 +119,14 @@ impl OutgoingBlock {
             return index;
         }
         let content = match &self.kind {
-            OutgoingBlockKind::Text => json!({"type": "text", "text": ""}),
+            OutgoingBlockKind::Text => object! {"type": "text", "text": ""},
             OutgoingBlockKind::Reasoning => empty_thinking_block(),
-            OutgoingBlockKind::Encrypted { data } => json!({"type": "redacted_thinking", "data": data}),
+            OutgoingBlockKind::Encrypted { data } => object! {"type": "redacted_thinking", "data": data},
             OutgoingBlockKind::Call { id, name, signature } => {
                 if let Some(signature) = signature {
                     write_tool_signature(signature, next, out);
                 }
-                json!({"type": "tool_use", "id": id, "name": name, "input": {}})
+                object! {"type": "tool_use", "id": id, "name": name, "input": object!{}}
             }
         };
         let index = block_start(content, next, out);
@@ -140,21 +139,21 @@ impl OutgoingBlock {
 fn write_tool_signature(signature: &str, next: &mut u32, out: &mut Vec<u8>) {
     let index = block_start(empty_thinking_block(), next, out);
     let signature = escape::wrap_tool_signature(signature);
-    block_delta(index, json!({"type": "signature_delta", "signature": signature}), out);
-    event("content_block_stop", fields([("index", index.into())]), out);
+    block_delta(index, object! {"type": "signature_delta", "signature": signature}, out);
+    event("content_block_stop", members! {"index": index}, out);
 }
 
-fn empty_thinking_block() -> Value {
-    json!({"type": "thinking", "thinking": "", "signature": ""})
+fn empty_thinking_block() -> Json<'static> {
+    object! {"type": "thinking", "thinking": "", "signature": ""}
 }
 
-fn block_start(content: Value, next: &mut u32, out: &mut Vec<u8>) -> u32 {
+fn block_start(content: Json<'_>, next: &mut u32, out: &mut Vec<u8>) -> u32 {
     let index = *next;
     *next = next.saturating_add(1);
-    event("content_block_start", fields([("index", index.into()), ("content_block", content)]), out);
+    event("content_block_start", members! {"index": index, "content_block": content}, out);
     index
 }
 
-fn block_delta(index: u32, delta: Value, out: &mut Vec<u8>) {
-    event("content_block_delta", fields([("index", index.into()), ("delta", delta)]), out);
+fn block_delta(index: u32, delta: Json<'_>, out: &mut Vec<u8>) {
+    event("content_block_delta", members! {"index": index, "delta": delta}, out);
 }

@@ -10,6 +10,7 @@ use crate::canon::{
 };
 use crate::gemini::{chunk, media, names};
 use crate::history::flatten;
+use crate::tree::{Json, Object};
 
 /// Part types of Google's server tools.
 const SERVER_TOOL_PARTS: [&str; 4] = ["executableCode", "codeExecutionResult", "toolCall", "toolResponse"];
@@ -28,7 +29,7 @@ struct ToolCallIndex {
 
 /// The texts of a system instruction.
 pub(super) fn instructions(
-    mut content: ObjectReader,
+    mut content: ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
     drop(content.take("role"));
@@ -44,7 +45,7 @@ pub(super) fn instructions(
 
 /// Reads all contents, in order.
 pub(super) fn turns(
-    contents: Vec<ObjectReader>,
+    contents: Vec<ObjectReader<'_>>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -72,7 +73,7 @@ pub(super) fn turns(
 fn turn(
     number: usize,
     follows_model: bool,
-    mut content: ObjectReader,
+    mut content: ObjectReader<'_>,
     calls: &mut ToolCallIndex,
     losses: &mut LossReport,
 ) -> Result<ChatTurn, ConversionError> {
@@ -95,7 +96,7 @@ fn turn(
         }
         match role {
             ChatRole::Assistant => {
-                model(&format!("call_{number}_{index}"), &mut part, calls, &mut parts, losses)?;
+                model((number, index), &mut part, calls, &mut parts, losses)?;
             }
             ChatRole::User | ChatRole::System => user(&mut part, calls, &mut parts, losses)?,
         }
@@ -106,8 +107,8 @@ fn turn(
 }
 
 fn model(
-    id: &str,
-    part: &mut ObjectReader,
+    (number, index): (usize, usize),
+    part: &mut ObjectReader<'_>,
     calls: &mut ToolCallIndex,
     parts: &mut Vec<ContentPart>,
     losses: &mut LossReport,
@@ -115,7 +116,12 @@ fn model(
     let thought = part.flag("thought")?.unwrap_or(false);
     let signature = part.string("thoughtSignature")?.filter(|signature| !signature.is_empty());
     if let Some(call) = names::object(part, "functionCall")? {
-        parts.push(ContentPart::ToolCall(calls.call(id, call, signature, losses)?));
+        parts.push(ContentPart::ToolCall(calls.call(
+            &format!("call_{number}_{index}"),
+            call,
+            signature,
+            losses,
+        )?));
         return Ok(());
     }
     let text = part.string("text")?.filter(|text| !text.is_empty());
@@ -136,7 +142,7 @@ fn model(
 }
 
 fn user(
-    part: &mut ObjectReader,
+    part: &mut ObjectReader<'_>,
     calls: &mut ToolCallIndex,
     parts: &mut Vec<ContentPart>,
     losses: &mut LossReport,
@@ -152,7 +158,7 @@ fn user(
 }
 
 fn data(
-    part: &mut ObjectReader,
+    part: &mut ObjectReader<'_>,
     parts: &mut Vec<ContentPart>,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -170,7 +176,7 @@ impl ToolCallIndex {
     fn call(
         &mut self,
         generated_id: &str,
-        mut call: ObjectReader,
+        mut call: ObjectReader<'_>,
         signature: Option<String>,
         losses: &mut LossReport,
     ) -> Result<ToolCall, ConversionError> {
@@ -188,13 +194,13 @@ impl ToolCallIndex {
 
     fn result(
         &mut self,
-        mut response: ObjectReader,
+        mut response: ObjectReader<'_>,
         losses: &mut LossReport,
     ) -> Result<ToolResult, ConversionError> {
         let (id, name) = (response.string("id")?, response.require_string("name")?);
         let id = self.match_result(id.as_deref(), &name).unwrap_or_else(|| "unmatched".to_owned());
         let (text, failed) = match response.object("response")? {
-            Some(object) => read_tool_output(object.into_remaining().into_iter().collect()),
+            Some(object) => read_tool_output(object.into_object()),
             None => (String::new(), None),
         };
         let mut parts = Vec::new();
@@ -235,21 +241,17 @@ impl ToolCallIndex {
 
 /// Returns a tool's output and whether it failed. Google documents two special keys, `output` and `error`; any other
 /// object is the output as a whole.
-fn read_tool_output(mut fields: Vec<(String, Value)>) -> (String, Option<bool>) {
-    let failed = match fields.as_slice() {
-        [(key, _value)] if key == "error" => Some(Some(true)),
-        [(key, _value)] if key == "output" => Some(None),
-        _other => None,
-    };
-    match (failed, fields.pop()) {
-        (Some(failed), Some((_key, value))) => (value_to_text(value), failed),
-        (_whole, last) => (Value::Object(fields.into_iter().chain(last).collect()).to_string(), None),
+fn read_tool_output(mut fields: Object<'_>) -> (String, Option<bool>) {
+    match fields.0.as_mut_slice() {
+        [(key, value)] if key == "error" => (value_to_text(std::mem::take(value)), Some(true)),
+        [(key, value)] if key == "output" => (value_to_text(std::mem::take(value)), None),
+        _whole => (Json::from(fields).to_text(), None),
     }
 }
 
-fn value_to_text(value: Value) -> String {
+fn value_to_text(value: Json<'_>) -> String {
     match value {
-        Value::String(text) => text,
-        other => other.to_string(),
+        Json::String(text) => text.into_owned(),
+        other => other.to_text(),
     }
 }

@@ -7,7 +7,7 @@ use crate::gemini::{names, schema};
 
 /// Reads the generation settings into `call`.
 pub(super) fn generation(
-    mut config: ObjectReader,
+    mut config: ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -25,7 +25,7 @@ pub(super) fn generation(
 }
 
 /// Only text output can be converted.
-fn require_text_output(config: &mut ObjectReader) -> Result<(), ConversionError> {
+fn require_text_output(config: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
     let modalities = config.strings("responseModalities")?;
     if modalities.iter().any(|modality| modality != "TEXT") {
         let hint = "requests non-text output, which this model cannot produce; send [\"TEXT\"]";
@@ -34,7 +34,7 @@ fn require_text_output(config: &mut ObjectReader) -> Result<(), ConversionError>
     Ok(())
 }
 
-fn limits(config: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
+fn limits(config: &mut ObjectReader<'_>, call: &mut ChatCall) -> Result<(), ConversionError> {
     call.max_tokens = config.count("maxOutputTokens")?;
     call.stops = config.strings("stopSequences")?;
     let place = config.path("candidateCount");
@@ -48,7 +48,7 @@ fn limits(config: &mut ObjectReader, call: &mut ChatCall) -> Result<(), Conversi
     Ok(())
 }
 
-fn sampling(config: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
+fn sampling(config: &mut ObjectReader<'_>, call: &mut ChatCall) -> Result<(), ConversionError> {
     let sampling = &mut call.sampling;
     sampling.temperature = config.number("temperature")?;
     sampling.top_p = config.number("topP")?;
@@ -59,7 +59,7 @@ fn sampling(config: &mut ObjectReader, call: &mut ChatCall) -> Result<(), Conver
     Ok(())
 }
 
-fn format(config: &mut ObjectReader, losses: &mut LossReport) -> Result<ResponseFormat, ConversionError> {
+fn format(config: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<ResponseFormat, ConversionError> {
     let place = config.path("responseSchema");
     let subset = config.take("responseSchema");
     let subset = subset.map(|subset| schema::from_subset(subset, &place, losses)).transpose()?;
@@ -84,7 +84,7 @@ fn format(config: &mut ObjectReader, losses: &mut LossReport) -> Result<Response
     }
 }
 
-fn logprobs(config: &mut ObjectReader) -> Result<Option<u8>, ConversionError> {
+fn logprobs(config: &mut ObjectReader<'_>) -> Result<Option<u8>, ConversionError> {
     let place = config.path("logprobs");
     let top = config.count("logprobs")?;
     let top = u8::try_from(top.unwrap_or(0)).ok().filter(|top| *top <= 20);
@@ -93,7 +93,7 @@ fn logprobs(config: &mut ObjectReader) -> Result<Option<u8>, ConversionError> {
 }
 
 /// `includeThoughts` has no canonical field. On its own it is taken as a request for adaptive reasoning.
-fn thinking(config: &mut ObjectReader) -> Result<Option<ReasoningConfig>, ConversionError> {
+fn thinking(config: &mut ObjectReader<'_>) -> Result<Option<ReasoningConfig>, ConversionError> {
     let shown = config.flag("includeThoughts")?.unwrap_or(false);
     let (level, budget) = (config.path("thinkingLevel"), config.path("thinkingBudget"));
     let effort = match config.string("thinkingLevel")?.map(|level| level.to_ascii_uppercase()).as_deref() {

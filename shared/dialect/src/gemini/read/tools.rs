@@ -7,7 +7,7 @@ use crate::gemini::{names, schema};
 
 /// Reads the tools and the choice among them.
 pub(super) fn tools(
-    body: &mut ObjectReader,
+    body: &mut ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -32,7 +32,10 @@ pub(super) fn tools(
     Ok(())
 }
 
-fn function(mut declared: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinition, ConversionError> {
+fn function(
+    mut declared: ObjectReader<'_>,
+    losses: &mut LossReport,
+) -> Result<ToolDefinition, ConversionError> {
     let place = declared.path("parameters");
     let subset = declared.take("parameters");
     let subset = subset.map(|subset| schema::from_subset(subset, &place, losses)).transpose()?;
@@ -52,7 +55,7 @@ fn function(mut declared: ObjectReader, losses: &mut LossReport) -> Result<ToolD
 }
 
 fn choice(
-    mut calling: ObjectReader,
+    mut calling: ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, json};
-
 use crate::canon::{
     ApiFeature, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, MAX_TOOL_NAME_BYTES, ToolCall,
     ToolResult,
@@ -11,14 +9,15 @@ use crate::canon::{
 use crate::gemini::support::feature_support;
 use crate::gemini::{GeminiModelProfile, ModelFamily, media, parts};
 use crate::history::PLACEHOLDER_SIGNATURE;
+use crate::tree::{Json, Object, object};
 
 /// Returns the parts of the system instruction, and the contents.
-pub(super) fn contents(
-    system: &[ContentPart],
-    turns: &[ChatTurn],
+pub(super) fn contents<'a>(
+    system: &'a [ContentPart],
+    turns: &'a [ChatTurn],
     target: GeminiModelProfile,
     losses: &mut LossReport,
-) -> Result<(Vec<Value>, Value), ConversionError> {
+) -> Result<(Vec<Json<'a>>, Json<'a>), ConversionError> {
     let mut writer =
         ContentsWriter { target, losses, calls: BTreeMap::new(), call_count: 0, contents: Vec::new() };
     let instructions = writer.instructions(system)?;
@@ -43,36 +42,38 @@ pub(super) fn contents(
         return Err(ConversionError::new(field, "has only system messages; add a user message"));
     }
     let contents = writer.contents.into_iter();
-    let contents =
-        contents.map(|content| crate::adapter::json::message(content.role, "parts", content.parts()));
+    let contents = contents.map(|content| object! {"role": content.role, "parts": content.parts()});
     Ok((instructions, contents.collect()))
 }
 
 /// Builds a Gemini request's `contents` from canonical turns.
-struct ContentsWriter<'a> {
+struct ContentsWriter<'a, 'l> {
     target: GeminiModelProfile,
-    losses: &'a mut LossReport,
+    losses: &'l mut LossReport,
     /// The position and name of each tool call so far, by id.
-    calls: BTreeMap<String, (usize, String)>,
+    calls: BTreeMap<&'a str, (usize, &'a str)>,
     call_count: usize,
-    contents: Vec<GeminiContent>,
+    contents: Vec<GeminiContent<'a>>,
 }
 
 /// One content. Tool results come first, in the order of their calls.
-struct GeminiContent {
+struct GeminiContent<'a> {
     role: &'static str,
-    results: Vec<(usize, Value)>,
-    rest: Vec<Value>,
+    results: Vec<(usize, Json<'a>)>,
+    rest: Vec<Json<'a>>,
 }
 
-impl GeminiContent {
-    fn parts(mut self) -> Vec<Value> {
+impl<'a> GeminiContent<'a> {
+    fn parts(mut self) -> Vec<Json<'a>> {
+        if self.results.is_empty() {
+            return self.rest;
+        }
         self.results.sort_by_key(|(place, _result)| *place);
         self.results.into_iter().map(|(_place, result)| result).chain(self.rest).collect()
     }
 }
 
-impl ContentsWriter<'_> {
+impl<'a> ContentsWriter<'a, '_> {
     fn check_feature(&mut self, feature: ApiFeature) -> Result<bool, ConversionError> {
         self.losses.check_feature(feature, feature_support(feature))
     }
@@ -85,7 +86,7 @@ impl ContentsWriter<'_> {
     }
 
     /// Returns the last content if it has this role, or else starts a new one.
-    fn content(&mut self, role: &'static str) -> &mut GeminiContent {
+    fn content(&mut self, role: &'static str) -> &mut GeminiContent<'a> {
         if self.contents.last().is_none_or(|content| content.role != role) {
             self.contents.push(GeminiContent { role, results: Vec::new(), rest: Vec::new() });
         }
@@ -95,7 +96,7 @@ impl ContentsWriter<'_> {
     }
 
     /// Writes system instructions, which must be text.
-    fn instructions(&mut self, parts: &[ContentPart]) -> Result<Vec<Value>, ConversionError> {
+    fn instructions(&mut self, parts: &'a [ContentPart]) -> Result<Vec<Json<'a>>, ConversionError> {
         let mut texts = Vec::new();
         for part in parts {
             let ContentPart::Text { text, cache } = part else {
@@ -113,7 +114,7 @@ impl ContentsWriter<'_> {
         Ok(texts)
     }
 
-    fn user(&mut self, parts: &[ContentPart]) -> Result<(), ConversionError> {
+    fn user(&mut self, parts: &'a [ContentPart]) -> Result<(), ConversionError> {
         for part in parts {
             match part {
                 ContentPart::Text { text, cache } => {
@@ -124,7 +125,7 @@ impl ContentsWriter<'_> {
                     }
                 }
                 ContentPart::Media(media) => {
-                    let part = media::write(media, self.losses)?;
+                    let part = media::write(media, self.losses)?.into();
                     self.content("user").rest.push(part);
                 }
                 ContentPart::ToolResult(result) => self.result(result)?,
@@ -144,15 +145,15 @@ impl ContentsWriter<'_> {
         )
     }
 
-    fn result(&mut self, result: &ToolResult) -> Result<(), ConversionError> {
+    fn result(&mut self, result: &'a ToolResult) -> Result<(), ConversionError> {
         let ToolResult { id, name, parts, failed, cache } = result;
         self.check_cache_mark(*cache)?;
         if *failed == Some(true) {
             self.check_feature(ApiFeature::ToolFailed)?;
         }
-        let known = self.calls.get(id);
+        let known = self.calls.get(id.as_str());
         let place = known.map_or(usize::MAX, |(place, _name)| *place);
-        let name = known.map_or(name, |(_place, name)| name);
+        let name = known.map_or(name.as_str(), |(_place, name)| *name);
         if name.is_empty() {
             let field = self.losses.field_path(ApiFeature::Tools);
             return Err(ConversionError::new(
@@ -166,21 +167,24 @@ impl ContentsWriter<'_> {
             return Err(ConversionError::new(self.losses.field_path(ApiFeature::Tools), hint));
         }
         let key = if *failed == Some(true) { "error" } else { "output" };
-        let mut response = Map::new();
+        let mut response = Object::new();
         if !self.target.no_ids {
-            response.insert("id".to_owned(), id.as_str().into());
+            response.insert("id", id.as_str().into());
         }
-        response.insert("name".to_owned(), name.as_str().into());
+        response.insert("name", name.into());
         let (text, media_parts) = self.split_tool_output(parts)?;
-        response.insert("response".to_owned(), json!({key: text}));
+        response.insert("response", object! {key: text});
         let content = self.content("user");
-        content.results.push((place, json!({"functionResponse": response})));
+        content.results.push((place, object! {"functionResponse": response}));
         content.rest.extend(media_parts);
         Ok(())
     }
 
     /// Splits a tool's output into its text and its media, which are sent next to the result.
-    fn split_tool_output(&mut self, parts: &[ContentPart]) -> Result<(String, Vec<Value>), ConversionError> {
+    fn split_tool_output(
+        &mut self,
+        parts: &[ContentPart],
+    ) -> Result<(String, Vec<Json<'a>>), ConversionError> {
         let (mut texts, mut media_parts) = (Vec::new(), Vec::new());
         for part in parts {
             match part {
@@ -190,7 +194,7 @@ impl ContentsWriter<'_> {
                 }
                 ContentPart::Media(media) => {
                     self.check_feature(ApiFeature::ToolResultMedia)?;
-                    media_parts.push(media::write(media, self.losses)?);
+                    media_parts.push(media::write(media, self.losses)?.into());
                 }
                 ContentPart::ToolCall(_)
                 | ContentPart::ToolResult(_)
@@ -202,7 +206,7 @@ impl ContentsWriter<'_> {
         Ok((texts.join("\n"), media_parts))
     }
 
-    fn model(&mut self, parts: &[ContentPart]) -> Result<(), ConversionError> {
+    fn model(&mut self, parts: &'a [ContentPart]) -> Result<(), ConversionError> {
         let mut model_parts = Vec::new();
         let mut called = false;
         for part in parts {
@@ -213,7 +217,7 @@ impl ContentsWriter<'_> {
                         model_parts.push(parts::text(text));
                     }
                 }
-                ContentPart::Media(media) => model_parts.push(media::write(media, self.losses)?),
+                ContentPart::Media(media) => model_parts.push(media::write(media, self.losses)?.into()),
                 ContentPart::ToolCall(call) => {
                     model_parts.push(self.call(call, !called)?);
                     called = true;
@@ -243,13 +247,13 @@ impl ContentsWriter<'_> {
     }
 
     /// Writes a tool call. Only the first call of a turn needs a signature.
-    fn call(&mut self, call: &ToolCall, first: bool) -> Result<Value, ConversionError> {
+    fn call(&mut self, call: &'a ToolCall, first: bool) -> Result<Json<'a>, ConversionError> {
         let ToolCall { id, name, arguments, signature, cache } = call;
         self.check_cache_mark(*cache)?;
         if signature.is_some() {
             self.check_feature(ApiFeature::ThoughtSignature)?;
         }
-        self.calls.insert(id.clone(), (self.call_count, name.clone()));
+        self.calls.insert(id, (self.call_count, name));
         self.call_count += 1;
         let given = Some(id.as_str()).filter(|_id| !self.target.no_ids);
         let Some(part) = parts::call(given, name, arguments) else {

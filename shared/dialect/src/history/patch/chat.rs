@@ -1,6 +1,6 @@
 //! Fits the history of a passthrough chat completion.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use wire::catalog::traits::EarlierReasoning;
 
 use super::editor::{JsonEditor, RawObject};
@@ -13,6 +13,7 @@ use crate::history::{
     HistoryTarget, OTHER_FAMILY, PLACEHOLDER_REASONING, PLACEHOLDER_SIGNATURE, conversation_path,
 };
 use crate::openai::chat::reasoning;
+use crate::tree::Object;
 
 const REASONING_FIELDS: [&str; 3] = ["reasoning_content", "reasoning", "reasoning_details"];
 
@@ -113,10 +114,11 @@ fn edit_answer(
         is_translated |= edit_call(editor, &RawObject::of(call), index == 0, &mut bundled, target, losses);
     }
     is_translated |= message.get("reasoning_details").is_some_and(|details| details.get().contains(TAGGED));
-    let mut fields = Map::new();
+    let mut parts;
+    let mut fields = Object::new();
     let is_replaced = is_translated || rejects_reasoning(target);
     if is_replaced {
-        let mut parts = if bundled.is_empty() { read_reasoning(message) } else { bundled };
+        parts = if bundled.is_empty() { read_reasoning(message) } else { bundled };
         // What another model wrote without a signature is not the target's either.
         let is_plain = |part: &ContentPart| matches!(part, ContentPart::Reasoning { signature: None, .. });
         if parts.iter().any(is_plain) {
@@ -126,14 +128,14 @@ fn edit_answer(
         keep_own_parts(&mut parts, target, losses);
         write_reasoning(&parts, &mut fields);
     }
-    let has_text = fields.contains_key("reasoning_content")
+    let has_text = fields.get("reasoning_content").is_some()
         || (!is_replaced && message.string("reasoning_content").is_some_and(|text| !text.is_empty()));
     if target.requires_reasoning() && (has_tools || !calls.is_empty()) && !has_text {
         reasoning::add_plain(&mut fields, PLACEHOLDER_REASONING);
     }
     let removed =
-        REASONING_FIELDS.into_iter().filter(|name| is_replaced && !fields.contains_key(*name)).collect();
-    fields.into_iter().for_each(|(name, value)| editor.set(message, &name, value));
+        REASONING_FIELDS.into_iter().filter(|name| is_replaced && fields.get(name).is_none()).collect();
+    fields.0.into_iter().for_each(|(name, value)| editor.set(message, &name, value));
     removed
 }
 
@@ -178,11 +180,11 @@ fn edit_call(
 fn read_reasoning(message: &RawObject<'_>) -> Vec<ContentPart> {
     let field =
         |name: &str| Some((name.to_owned(), serde_json::from_str::<Value>(message.get(name)?.get()).ok()?));
-    let fields = ObjectReader::new("", REASONING_FIELDS.into_iter().filter_map(field).collect());
+    let fields = ObjectReader::new("", REASONING_FIELDS.into_iter().filter_map(field).collect::<Value>());
     fields.and_then(|mut fields| reasoning::read_reasoning(&mut fields)).unwrap_or_default()
 }
 
-fn write_reasoning(parts: &[ContentPart], fields: &mut Map<String, Value>) {
+fn write_reasoning<'a>(parts: &'a [ContentPart], fields: &mut Object<'a>) {
     for (index, part) in parts.iter().enumerate() {
         match part {
             ContentPart::Reasoning { text, signature: None } => reasoning::add_plain(fields, text),

@@ -11,7 +11,7 @@ const STOP_SEQUENCE: &str = "stop_sequence";
 pub(super) const MATCHED_SEQUENCE: &str = "stop_reason";
 
 /// Parses a finish reason. `called` says whether a tool was called, since servers report `stop` for a forced tool call.
-pub(super) fn read(reason: &str, called: bool, choice: &mut ObjectReader) -> StopReason {
+pub(super) fn read(reason: &str, called: bool, choice: &mut ObjectReader<'_>) -> StopReason {
     match reason {
         "stop" | "eos" | "eos_token" if called => StopReason::ToolCalls,
         "stop" => matched_sequence(choice).unwrap_or(StopReason::End),
@@ -32,7 +32,7 @@ pub(super) fn read(reason: &str, called: bool, choice: &mut ObjectReader) -> Sto
 }
 
 /// The API has no finish reason for a stop sequence, so servers add fields of their own. A number in them is a token.
-fn matched_sequence(choice: &mut ObjectReader) -> Option<StopReason> {
+fn matched_sequence(choice: &mut ObjectReader<'_>) -> Option<StopReason> {
     let is_reported = choice.take("native_finish_reason").is_some_and(|native| native == STOP_SEQUENCE);
     let sequence = [MATCHED_SEQUENCE, "matched_stop"].into_iter().find_map(|name| match choice.take(name) {
         Some(Value::String(sequence)) if !sequence.is_empty() => Some(sequence),

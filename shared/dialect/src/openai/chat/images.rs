@@ -1,12 +1,13 @@
 //! Generated pictures in `images` of a message or delta, where compatible servers put them.
 
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::read::content::data_url;
 use crate::canon::{Media, MediaKind, MediaSource, ObjectReader};
+use crate::tree::{Object, object};
 
 /// Takes a message's pictures. Entries without a valid URL are skipped.
-pub(super) fn take(message: &mut ObjectReader) -> Vec<Media> {
+pub(super) fn take(message: &mut ObjectReader<'_>) -> Vec<Media> {
     let Some(Value::Array(images)) = message.take("images") else { return Vec::new() };
     let read = |image: &Value| {
         let url = image.pointer("/image_url/url")?.as_str()?;
@@ -20,8 +21,9 @@ pub(super) fn take(message: &mut ObjectReader) -> Vec<Media> {
 }
 
 /// Adds a picture to a message or delta.
-pub(super) fn add(into: &mut Map<String, Value>, media: &Media) {
-    if let Value::Array(images) = into.entry("images").or_insert_with(|| json!([])) {
-        images.push(json!({"type": "image_url", "image_url": {"url": media.to_url("image/png")}}));
-    }
+pub(super) fn add(into: &mut Object<'_>, media: &Media) {
+    into.push_to(
+        "images",
+        object! {"type": "image_url", "image_url": object!{"url": media.to_url("image/png")}},
+    );
 }

@@ -7,7 +7,8 @@ pub(crate) mod options;
 use serde_json::Value;
 
 use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader, take_cache_mark};
-use crate::openai::{BadRequestError, scan};
+use crate::openai::scan;
+use crate::tree::Json;
 
 /// Fields that affect how the response is produced but not its content, so other APIs can do without them.
 const DROPPED_FIELDS: [&str; 6] =
@@ -57,19 +58,12 @@ pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, Conve
     Ok(call)
 }
 
-pub(crate) fn parse_body(body: &[u8]) -> Result<Value, ConversionError> {
-    let checked = scan::object(body, &["model"]).map_err(to_conversion_error)?;
-    let _model = checked;
-    serde_json::from_slice(body)
-        .map_err(|error| ConversionError::new("", format!("the body is not valid JSON: {error}")))
-}
-
-fn to_conversion_error(bad: BadRequestError) -> ConversionError {
-    ConversionError::new(bad.param.unwrap_or_default(), bad.message)
+pub(crate) fn parse_body(body: &[u8]) -> Result<Json<'_>, ConversionError> {
+    scan::parse_body(body, &["model"])
 }
 
 /// Only text output can be converted.
-fn require_text_output(body: &mut ObjectReader) -> Result<(), ConversionError> {
+fn require_text_output(body: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
     let modalities = body.strings("modalities")?;
     match modalities.iter().any(|modality| modality != "text") {
         true => Err(ConversionError::new(

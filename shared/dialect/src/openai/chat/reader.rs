@@ -14,6 +14,8 @@ use self::choice::OpenaiChoiceState;
 use super::response::usage;
 use crate::canon::{ChatEvent, ConversionError, ObjectReader};
 use crate::openai::{StreamReadError, upstream_error};
+use crate::tree::Json;
+use crate::tree::{self};
 
 /// Maximum number of choices tracked per stream, which is OpenAI's limit for `n`.
 const MAX_CHOICES: u32 = 128;
@@ -51,7 +53,7 @@ impl OpenaiStreamReader {
         if kind == Some(b"error") {
             return Err(StreamReadError::Error(upstream_error(data).unwrap_or_default()));
         }
-        let chunk: Value = serde_json::from_slice(data).map_err(|_not_json| StreamReadError::Malformed)?;
+        let chunk = tree::parse(data).map_err(|_not_json| StreamReadError::Malformed)?;
         if is_error(&chunk) {
             return Err(StreamReadError::Error(upstream_error(data).unwrap_or_default()));
         }
@@ -90,7 +92,7 @@ impl OpenaiStreamReader {
 
     fn chunk(
         &mut self,
-        chunk: &mut ObjectReader,
+        chunk: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         if !self.started {
@@ -111,7 +113,7 @@ impl OpenaiStreamReader {
     }
 
     /// A chunk before the first choice may leave these fields out or, as Azure's does, empty.
-    fn read_identity(&mut self, chunk: &mut ObjectReader) -> Result<(), ConversionError> {
+    fn read_identity(&mut self, chunk: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
         for (name, known) in [("id", &mut self.id), ("model", &mut self.model)] {
             if known.is_empty() {
                 *known = chunk.string(name)?.unwrap_or_default();
@@ -134,7 +136,6 @@ fn malformed(_error: ConversionError) -> StreamReadError {
     StreamReadError::Malformed
 }
 
-fn is_error(chunk: &Value) -> bool {
-    let named = chunk.get("error").is_some_and(|error| !error.is_null());
-    named || chunk.get("object").and_then(Value::as_str) == Some("error")
+fn is_error(chunk: &Json<'_>) -> bool {
+    chunk.has("error") || chunk.text("object") == "error"
 }

@@ -1,13 +1,14 @@
 //! Reasoning in messages: `reasoning_content` or `reasoning` on compatible servers, and `reasoning_details`, in which
 //! clients keep data that must return to the provider unchanged.
 
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use crate::canon::{ContentPart, ConversionError, ObjectReader};
+use crate::tree::{Json, Object, object};
 
 /// Reads a message's reasoning from the details if there are any, or else from the plain text. Fragments that a client
 /// collected from a stream are joined.
-pub(crate) fn read_reasoning(message: &mut ObjectReader) -> Result<Vec<ContentPart>, ConversionError> {
+pub(crate) fn read_reasoning(message: &mut ObjectReader<'_>) -> Result<Vec<ContentPart>, ConversionError> {
     let (mut parts, mut open) = (Vec::new(), None);
     for (index, fragment) in read_fragments(message)? {
         let continues = std::mem::replace(&mut open, index) == index && index.is_some();
@@ -27,7 +28,7 @@ pub(crate) fn read_reasoning(message: &mut ObjectReader) -> Result<Vec<ContentPa
 
 /// Reads the reasoning of a message or delta, each fragment with the index of its part if it has one.
 pub(crate) fn read_fragments(
-    message: &mut ObjectReader,
+    message: &mut ObjectReader<'_>,
 ) -> Result<Vec<(Option<u64>, ContentPart)>, ConversionError> {
     let plain = [message.string("reasoning_content")?, message.string("reasoning")?].into_iter().flatten();
     let plain = plain.into_iter().find(|text| !text.is_empty());
@@ -45,7 +46,7 @@ pub(crate) fn read_fragments(
     }
 }
 
-fn detail(item: &mut ObjectReader) -> Result<Option<ContentPart>, ConversionError> {
+fn detail(item: &mut ObjectReader<'_>) -> Result<Option<ContentPart>, ConversionError> {
     let signature = item.string("signature")?.filter(|signature| !signature.is_empty());
     let text = match item.require_string("type")?.as_str() {
         "reasoning.text" => item.string("text")?,
@@ -60,56 +61,51 @@ fn detail(item: &mut ObjectReader) -> Result<Option<ContentPart>, ConversionErro
 }
 
 /// Adds reasoning to a message or delta. `index` is its position among the message's reasoning parts.
-pub(crate) fn add_reasoning(
-    into: &mut Map<String, Value>,
+pub(crate) fn add_reasoning<'a>(
+    into: &mut Object<'a>,
     index: usize,
-    text: &str,
-    signature: Option<&str>,
+    text: &'a str,
+    signature: Option<&'a str>,
 ) {
     add_plain(into, text);
-    let mut detail = json!({"type": "reasoning.text", "index": index});
+    let mut detail = object! {"type": "reasoning.text", "index": index};
     if let Some(detail) = detail.as_object_mut() {
         if !text.is_empty() {
-            detail.insert("text".to_owned(), text.into());
+            detail.insert("text", text.into());
         }
         if let Some(signature) = signature {
-            detail.insert("signature".to_owned(), signature.into());
+            detail.insert("signature", signature.into());
         }
     }
-    add_detail(into, detail);
+    into.push_to("reasoning_details", detail);
 }
 
 /// Appends to a message's `reasoning_content`.
-pub(crate) fn add_plain(into: &mut Map<String, Value>, text: &str) {
-    if !text.is_empty()
-        && let Value::String(combined) = into.entry("reasoning_content").or_insert_with(|| "".into())
-    {
-        combined.push_str(text);
+pub(crate) fn add_plain<'a>(into: &mut Object<'a>, text: &'a str) {
+    match into.get_mut("reasoning_content") {
+        _any if text.is_empty() => {}
+        Some(Json::String(combined)) => combined.to_mut().push_str(text),
+        Some(_other) => {}
+        None => into.insert("reasoning_content", text.into()),
     }
 }
 
 /// Adds reasoning that only its provider can read.
-pub(crate) fn add_encrypted(into: &mut Map<String, Value>, index: usize, data: &str) {
-    add_detail(into, json!({"type": "reasoning.encrypted", "index": index, "data": data}));
-}
-
-fn add_detail(into: &mut Map<String, Value>, detail: Value) {
-    if let Value::Array(details) = into.entry("reasoning_details").or_insert_with(|| json!([])) {
-        details.push(detail);
-    }
+pub(crate) fn add_encrypted<'a>(into: &mut Object<'a>, index: usize, data: &'a str) {
+    into.push_to("reasoning_details", object! {"type": "reasoning.encrypted", "index": index, "data": data});
 }
 
 /// Takes a tool call's signature from `extra_content.google.thought_signature`, where Google's OpenAI-compatible
 /// endpoint puts it (Gemini API, "Thought signatures", OpenAI compatibility).
-pub(crate) fn take_signature(call: &mut ObjectReader) -> Option<String> {
+pub(crate) fn take_signature(call: &mut ObjectReader<'_>) -> Option<String> {
     let extra = call.take("extra_content")?;
     Some(extra.get("google")?.get("thought_signature")?.as_str()?.to_owned())
 }
 
 /// Adds a tool call's signature.
-pub(crate) fn add_signature(call: &mut Value, signature: Option<&str>) {
+pub(crate) fn add_signature<'a>(call: &mut Json<'a>, signature: Option<&'a str>) {
     if let (Some(call), Some(signature)) = (call.as_object_mut(), signature) {
-        let extra = json!({"google": {"thought_signature": signature}});
-        call.insert("extra_content".to_owned(), extra);
+        let extra = object! {"google": object!{"thought_signature": signature}};
+        call.insert("extra_content", extra);
     }
 }

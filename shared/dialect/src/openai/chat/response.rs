@@ -8,6 +8,7 @@ use crate::canon::{
 };
 use crate::extras::tier;
 use crate::openai::{BadResponseError, check_chat};
+use crate::tree::{Json, Object, object};
 
 /// Values to use in the client's response when the upstream omits them.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +36,7 @@ fn malformed(_error: ConversionError) -> BadResponseError {
     BadResponseError::Malformed
 }
 
-fn read(body: &mut ObjectReader) -> Result<ChatResponse, ConversionError> {
+fn read(body: &mut ObjectReader<'_>) -> Result<ChatResponse, ConversionError> {
     let mut choices = Vec::new();
     for (path, item) in body.items("choices")? {
         let mut item = ObjectReader::new(path, item)?;
@@ -53,7 +54,7 @@ fn read(body: &mut ObjectReader) -> Result<ChatResponse, ConversionError> {
     })
 }
 
-fn choice(item: &mut ObjectReader) -> Result<ChatChoice, ConversionError> {
+fn choice(item: &mut ObjectReader<'_>) -> Result<ChatChoice, ConversionError> {
     let parts = match item.object("message")? {
         Some(mut message) => parts(&mut message)?,
         None => Vec::new(),
@@ -64,7 +65,7 @@ fn choice(item: &mut ObjectReader) -> Result<ChatChoice, ConversionError> {
     Ok(ChatChoice { parts, stop, logprobs: item.take("logprobs") })
 }
 
-fn parts(message: &mut ObjectReader) -> Result<Vec<ContentPart>, ConversionError> {
+fn parts(message: &mut ObjectReader<'_>) -> Result<Vec<ContentPart>, ConversionError> {
     let mut parts = reasoning::read_reasoning(message)?;
     let text = match message.take("content") {
         Some(Value::String(text)) => text,
@@ -84,7 +85,7 @@ fn parts(message: &mut ObjectReader) -> Result<Vec<ContentPart>, ConversionError
 }
 
 /// Some servers send arguments as an object, and some omit the id.
-fn tool_call(index: usize, item: &mut ObjectReader) -> Result<ToolCall, ConversionError> {
+fn tool_call(index: usize, item: &mut ObjectReader<'_>) -> Result<ToolCall, ConversionError> {
     let id = item.string("id")?.filter(|id| !id.is_empty()).unwrap_or_else(|| generated_id(index));
     let mut function =
         item.object("function")?.ok_or_else(|| ConversionError::new(item.own_path(), "has no function"))?;
@@ -203,9 +204,9 @@ pub(super) fn add_finish(choice: &mut Map<String, Value>, stop: Option<&StopReas
     }
 }
 
-fn message(parts: &[ContentPart]) -> Map<String, Value> {
-    let mut message = Map::new();
-    message.insert("role".to_owned(), "assistant".into());
+fn message(parts: &[ContentPart]) -> Object<'_> {
+    let mut message = Object::new();
+    message.insert("role", "assistant".into());
     let (mut text, mut refusal, mut calls, mut reasoning_index) =
         (String::new(), String::new(), Vec::new(), 0_usize);
     for part in parts {
@@ -213,8 +214,8 @@ fn message(parts: &[ContentPart]) -> Map<String, Value> {
             ContentPart::Text { text: content, cache: _ } => text.push_str(content),
             ContentPart::Refusal { text: content } => refusal.push_str(content),
             ContentPart::ToolCall(ToolCall { id, name, arguments, signature, cache: _ }) => {
-                let function = json!({"name": name, "arguments": arguments});
-                let mut call = json!({"id": id, "type": "function", "function": function});
+                let function = object! {"name": name, "arguments": arguments};
+                let mut call = object! {"id": id, "type": "function", "function": function};
                 reasoning::add_signature(&mut call, signature.as_deref());
                 calls.push(call);
             }
@@ -231,10 +232,10 @@ fn message(parts: &[ContentPart]) -> Map<String, Value> {
         }
     }
     let content = !text.is_empty() || (calls.is_empty() && refusal.is_empty());
-    message.insert("content".to_owned(), if content { text.into() } else { Value::Null });
-    message.insert("refusal".to_owned(), if refusal.is_empty() { Value::Null } else { refusal.into() });
+    message.insert("content", if content { text.into() } else { Json::Null });
+    message.insert("refusal", if refusal.is_empty() { Json::Null } else { refusal.into() });
     if !calls.is_empty() {
-        message.insert("tool_calls".to_owned(), calls.into());
+        message.insert("tool_calls", calls.into());
     }
     message
 }

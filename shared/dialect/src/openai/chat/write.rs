@@ -4,7 +4,7 @@ mod message;
 
 use std::collections::BTreeSet;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use wire::catalog::traits::Keyword as _;
 
 use super::support::feature_support;
@@ -13,6 +13,7 @@ use crate::canon::{
     ResponseFormat, SamplingParams, Schema, ToolChoice, ToolDefinition, put_conversation_last,
     reasoning_feature,
 };
+use crate::tree::{Json, Object, members};
 
 /// Reasoning budgets from which medium and high effort are the nearest level: a fifth and a half of 32,768, a common
 /// cap.
@@ -62,7 +63,7 @@ pub fn write_call(
     } = call;
     let messages = message::messages(system, turns, conversation.chat, losses)?;
     let marks_tools = conversation.chat.cache_marks == Some(CacheMarkField::CacheControl);
-    let mut body = OpenaiBodyBuilder { fields: Map::new(), marks_tools, losses };
+    let mut body = OpenaiBodyBuilder { fields: Object::new(), marks_tools, losses };
     body.put("model", model.as_str());
     body.put("messages", messages);
     if *stream {
@@ -90,23 +91,23 @@ pub fn write_call(
         conversation.cache_key.as_deref().filter(|_| conversation.chat.cache_key),
     );
     put_conversation_last(&mut body.fields);
-    Ok(Value::Object(body.fields).to_string().into_bytes())
+    Ok(Json::from(body.fields).to_bytes())
 }
 
 /// A request body under construction.
 struct OpenaiBodyBuilder<'a> {
-    fields: Map<String, Value>,
+    fields: Object<'a>,
     /// Whether the server takes cache marks on tools.
     marks_tools: bool,
     losses: &'a mut LossReport,
 }
 
-impl OpenaiBodyBuilder<'_> {
-    fn put(&mut self, name: &str, value: impl Into<Value>) {
-        self.fields.insert(name.to_owned(), value.into());
+impl<'a> OpenaiBodyBuilder<'a> {
+    fn put(&mut self, name: &'a str, value: impl Into<Json<'a>>) {
+        self.fields.insert(name, value.into());
     }
 
-    fn put_some(&mut self, name: &str, value: Option<impl Into<Value>>) {
+    fn put_some(&mut self, name: &'a str, value: Option<impl Into<Json<'a>>>) {
         if let Some(value) = value {
             self.put(name, value);
         }
@@ -116,8 +117,8 @@ impl OpenaiBodyBuilder<'_> {
     fn put_feature(
         &mut self,
         feature: ApiFeature,
-        name: &str,
-        value: Option<impl Into<Value>>,
+        name: &'a str,
+        value: Option<impl Into<Json<'a>>>,
     ) -> Result<(), ConversionError> {
         match value {
             Some(value) if self.losses.check_feature(feature, feature_support(feature))? => {
@@ -130,7 +131,7 @@ impl OpenaiBodyBuilder<'_> {
 
     fn tools(
         &mut self,
-        tools: &[ToolDefinition],
+        tools: &'a [ToolDefinition],
         choice: Option<&ToolChoice>,
         parallel: Option<bool>,
     ) -> Result<(), ConversionError> {
@@ -173,25 +174,22 @@ impl OpenaiBodyBuilder<'_> {
         self.put_feature(ApiFeature::ToolChoiceNamed, "tool_choice", Some(choice))
     }
 
-    fn tool(&mut self, tool: &ToolDefinition) -> Result<Value, ConversionError> {
+    fn tool(&mut self, tool: &'a ToolDefinition) -> Result<Json<'a>, ConversionError> {
         let ToolDefinition { name, description, schema, strict, cache } = tool;
-        let mut function = Map::new();
-        function.insert("name".to_owned(), name.as_str().into());
+        let mut function = Object::new();
+        function.insert("name", name.as_str().into());
         if let Some(description) = description {
-            function.insert("description".to_owned(), description.as_str().into());
+            function.insert("description", description.as_str().into());
         }
         if let Some(schema) = schema {
-            function.insert("parameters".to_owned(), schema.clone());
+            function.insert("parameters", schema.into());
         }
         if let Some(strict) = strict
             && self.losses.check_feature(ApiFeature::ToolStrict, feature_support(ApiFeature::ToolStrict))?
         {
-            function.insert("strict".to_owned(), (*strict).into());
+            function.insert("strict", (*strict).into());
         }
-        let mut tool = Map::from_iter([
-            ("type".to_owned(), "function".into()),
-            ("function".to_owned(), function.into()),
-        ]);
+        let mut tool = members! {"type": "function", "function": function};
         if *cache && self.marks_tools {
             tool.extend([CacheMarkField::CacheControl.member()]);
         } else if *cache {

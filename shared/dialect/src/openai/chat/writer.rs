@@ -8,6 +8,7 @@ use super::response::{OpenaiResponseDefaults, add_finish, usage_object};
 use super::{images, reasoning};
 use crate::canon::{ChatEvent, PartDelta, PartStart, ReportedUsage, StopReason};
 use crate::openai::error_event;
+use crate::tree::{Json, Object, object};
 
 /// Writes canonical events to one client stream.
 #[derive(Debug)]
@@ -85,7 +86,7 @@ impl OpenaiStreamWriter {
 
     fn open(&mut self, choice: u32, part: u32, opening: &PartStart, out: &mut Vec<u8>) {
         let state = self.choices.entry(choice).or_default();
-        let mut delta = Map::new();
+        let mut delta = Object::new();
         let open = match opening {
             PartStart::Text => OpenaiOpenPart::Text,
             PartStart::Refusal => OpenaiOpenPart::Refusal,
@@ -102,10 +103,10 @@ impl OpenaiStreamWriter {
             PartStart::ToolCall { id, name, signature } => {
                 let index = state.calls;
                 state.calls = state.calls.saturating_add(1);
-                let function = json!({"name": name, "arguments": ""});
-                let mut call = json!({"index": index, "id": id, "type": "function", "function": function});
+                let function = object! {"name": name, "arguments": ""};
+                let mut call = object! {"index": index, "id": id, "type": "function", "function": function};
                 reasoning::add_signature(&mut call, signature.as_deref());
-                delta.insert("tool_calls".to_owned(), json!([call]));
+                delta.insert("tool_calls", Json::Array(vec![call]));
                 OpenaiOpenPart::Call { index, empty: true }
             }
         };
@@ -117,13 +118,13 @@ impl OpenaiStreamWriter {
 
     fn write_part_delta(&mut self, choice: u32, part: u32, piece: &PartDelta, out: &mut Vec<u8>) {
         let Some(open) = self.choices.entry(choice).or_default().open.get_mut(&part) else { return };
-        let mut delta = Map::new();
+        let mut delta = Object::new();
         match (open, piece) {
             (OpenaiOpenPart::Text, PartDelta::Text(text)) => {
-                delta.insert("content".to_owned(), text.as_str().into());
+                delta.insert("content", text.as_str().into());
             }
             (OpenaiOpenPart::Refusal, PartDelta::Text(text)) => {
-                delta.insert("refusal".to_owned(), text.as_str().into());
+                delta.insert("refusal", text.as_str().into());
             }
             (OpenaiOpenPart::Reasoning { index }, PartDelta::Text(text)) => {
                 reasoning::add_reasoning(&mut delta, *index, text, None);
@@ -133,7 +134,7 @@ impl OpenaiStreamWriter {
             }
             (OpenaiOpenPart::Call { index, empty }, PartDelta::Arguments(text)) => {
                 *empty &= text.is_empty();
-                delta.insert("tool_calls".to_owned(), arguments_delta(*index, text));
+                delta.insert("tool_calls", arguments_delta(*index, text));
             }
             (
                 OpenaiOpenPart::Text
@@ -149,8 +150,8 @@ impl OpenaiStreamWriter {
     fn close(&mut self, choice: u32, part: u32, out: &mut Vec<u8>) {
         let open = self.choices.entry(choice).or_default().open.remove(&part);
         if let Some(OpenaiOpenPart::Call { index, empty: true }) = open {
-            let mut delta = Map::new();
-            delta.insert("tool_calls".to_owned(), arguments_delta(index, "{}"));
+            let mut delta = Object::new();
+            delta.insert("tool_calls", arguments_delta(index, "{}"));
             self.delta(choice, delta, out);
         }
     }
@@ -158,7 +159,7 @@ impl OpenaiStreamWriter {
     fn logprobs(&mut self, choice: u32, logprobs: &Value, out: &mut Vec<u8>) {
         self.begin(choice, out);
         self.chunk(
-            &json!([{"index": choice, "delta": {}, "logprobs": logprobs, "finish_reason": null}]),
+            Json::Array(vec![object!{"index": choice, "delta": object!{}, "logprobs": logprobs, "finish_reason": Json::Null}]),
             out,
         );
     }
@@ -169,7 +170,7 @@ impl OpenaiStreamWriter {
         object.insert("index".to_owned(), choice.into());
         object.insert("delta".to_owned(), json!({}));
         add_finish(&mut object, Some(stop));
-        self.chunk(&json!([object]), out);
+        self.chunk(vec![object].into(), out);
     }
 
     fn end(&mut self, out: &mut Vec<u8>) {
@@ -178,10 +179,10 @@ impl OpenaiStreamWriter {
         {
             let mut chunk = self.envelope();
             let tier = usage.service_tier.map(crate::extras::tier::openai_name);
-            chunk.extend(tier.map(|tier| ("service_tier".to_owned(), tier.into())));
-            chunk.insert("choices".to_owned(), json!([]));
-            chunk.insert("usage".to_owned(), usage_object(usage));
-            event(&chunk, out);
+            chunk.extend(tier.map(|tier| ("service_tier", tier)));
+            chunk.insert("choices", Json::Array(vec![]));
+            chunk.insert("usage", usage_object(usage).into());
+            event(chunk, out);
         }
         out.extend_from_slice(b"data: [DONE]\n\n");
     }
@@ -190,31 +191,40 @@ impl OpenaiStreamWriter {
     fn begin(&mut self, choice: u32, out: &mut Vec<u8>) {
         let state = self.choices.entry(choice).or_default();
         if !std::mem::replace(&mut state.started, true) {
-            let delta = json!({"role": "assistant", "content": ""});
-            self.chunk(&json!([{"index": choice, "delta": delta, "finish_reason": null}]), out);
+            let delta = object! {"role": "assistant", "content": ""};
+            self.chunk(
+                Json::Array(vec![object! {"index": choice, "delta": delta, "finish_reason": Json::Null}]),
+                out,
+            );
         }
     }
 
-    fn delta(&mut self, choice: u32, delta: Map<String, Value>, out: &mut Vec<u8>) {
+    fn delta(&mut self, choice: u32, delta: Object<'_>, out: &mut Vec<u8>) {
         self.begin(choice, out);
-        self.chunk(&json!([{"index": choice, "delta": delta, "finish_reason": null}]), out);
+        self.chunk(
+            Json::Array(vec![object! {"index": choice, "delta": delta, "finish_reason": Json::Null}]),
+            out,
+        );
     }
 
-    fn chunk(&self, choices: &Value, out: &mut Vec<u8>) {
+    fn chunk(&self, choices: Json<'_>, out: &mut Vec<u8>) {
         let mut chunk = self.envelope();
-        chunk.insert("choices".to_owned(), choices.clone());
+        chunk.insert("choices", choices);
         if self.include_usage {
-            chunk.insert("usage".to_owned(), Value::Null);
+            chunk.insert("usage", Json::Null);
         }
-        event(&chunk, out);
+        event(chunk, out);
     }
 
-    fn envelope(&self) -> Map<String, Value> {
-        let mut chunk = Map::new();
-        chunk.insert("id".to_owned(), self.id.as_str().into());
-        chunk.insert("object".to_owned(), "chat.completion.chunk".into());
-        chunk.insert("created".to_owned(), self.created.into());
-        chunk.insert("model".to_owned(), self.model.as_str().into());
+    fn envelope(&self) -> Object<'_> {
+        // Room for the members that follow.
+        let mut chunk = Object(Vec::with_capacity(7));
+        chunk.extend([
+            ("id", Json::from(&self.id)),
+            ("object", "chat.completion.chunk".into()),
+            ("created", self.created.into()),
+            ("model", (&self.model).into()),
+        ]);
         chunk
     }
 }
@@ -227,13 +237,12 @@ impl OpenaiChoiceOutput {
     }
 }
 
-fn arguments_delta(index: u32, text: &str) -> Value {
-    json!([{"index": index, "function": {"arguments": text}}])
+fn arguments_delta(index: u32, text: &str) -> Json<'_> {
+    Json::Array(vec![object! {"index": index, "function": object!{"arguments": text}}])
 }
 
-fn event(chunk: &Map<String, Value>, out: &mut Vec<u8>) {
+fn event(chunk: Object<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(b"data: ");
-    // Serializing strings and numbers cannot fail.
-    serde_json::to_writer(&mut *out, chunk).ok();
+    Json::from(chunk).write(out);
     out.extend_from_slice(b"\n\n");
 }

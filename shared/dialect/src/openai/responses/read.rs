@@ -35,7 +35,7 @@ pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, Conve
     call.system
         .extend(body.string("instructions")?.filter(|text| !text.trim().is_empty()).map(ContentPart::text));
     let mut tools = tools::ToolReader::new(body.items("tools")?, losses)?;
-    input::read(body.require("input")?, &mut call, &mut tools, losses)?;
+    input::read(body.require_json("input")?, &mut call, &mut tools, losses)?;
     tools.finish(&mut body, &mut call, losses)?;
     options::output(&mut body, &mut call, losses)?;
     read_metadata(&mut body, &mut call)?;
@@ -47,7 +47,7 @@ pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, Conve
     Ok(call)
 }
 
-fn reject_stored_state(body: &mut ObjectReader) -> Result<(), ConversionError> {
+fn reject_stored_state(body: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
     if let Some((name, hint)) = REJECTED_FIELDS.into_iter().find(|(name, _hint)| body.has(name)) {
         return Err(ConversionError::new(name, hint));
     }
@@ -59,7 +59,7 @@ fn reject_stored_state(body: &mut ObjectReader) -> Result<(), ConversionError> {
     Ok(())
 }
 
-fn extras(body: &mut ObjectReader, losses: &mut LossReport) -> Result<(), ConversionError> {
+fn extras(body: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<(), ConversionError> {
     if body.count("top_logprobs")?.is_some_and(|top| top > 0) {
         return Err(ConversionError::new("top_logprobs", NO_LOGPROBS));
     }

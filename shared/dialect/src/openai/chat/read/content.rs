@@ -2,16 +2,17 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 
 use crate::canon::{
     ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader, take_cache_mark,
+    with_paths,
 };
 use crate::history::flatten;
+use crate::tree::Json;
 
 /// Reads content that may include media.
 pub(super) fn read_parts(
-    message: &mut ObjectReader,
+    message: &mut ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
     content(message, false, losses, read_part)
@@ -20,7 +21,7 @@ pub(super) fn read_parts(
 /// Reads text-only content. Blank text is skipped because other APIs reject it. An earlier answer may also hold parts
 /// of other APIs, which some frameworks keep.
 pub(super) fn texts(
-    message: &mut ObjectReader,
+    message: &mut ObjectReader<'_>,
     is_answer: bool,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
@@ -32,22 +33,22 @@ pub(super) fn texts(
     Ok(parts.into_iter().filter(|part| !blank(part)).collect())
 }
 
-type PartReader = fn(&mut ObjectReader, &str) -> Result<ContentPart, ConversionError>;
+type PartReader = fn(&mut ObjectReader<'_>, &str) -> Result<ContentPart, ConversionError>;
 
 fn content(
-    message: &mut ObjectReader,
+    message: &mut ObjectReader<'_>,
     is_answer: bool,
     losses: &mut LossReport,
     read_part: PartReader,
 ) -> Result<Vec<ContentPart>, ConversionError> {
-    let place = message.path("content");
-    match message.take("content") {
+    match message.take_json("content") {
         None => Ok(Vec::new()),
-        Some(Value::String(text)) if text.is_empty() => Ok(Vec::new()),
-        Some(Value::String(text)) => Ok(vec![ContentPart::text(text)]),
-        Some(Value::Array(items)) => {
-            let read = |(index, item)| {
-                let mut part = ObjectReader::new(format!("{place}[{index}]"), item)?;
+        Some(Json::String(text)) if text.is_empty() => Ok(Vec::new()),
+        Some(Json::String(text)) => Ok(vec![ContentPart::text(text)]),
+        Some(Json::Array(items)) => {
+            let items = with_paths(&message.path("content"), items);
+            let read = |(path, item)| {
+                let mut part = ObjectReader::new(path, item)?;
                 let kind = part.require_string("type")?;
                 if is_answer && !matches!(kind.as_str(), "text" | "refusal") {
                     return Ok(foreign_part(&kind, part, losses));
@@ -59,21 +60,23 @@ fn content(
                 part.finish(losses);
                 Ok(Some(read))
             };
-            items.into_iter().enumerate().map(read).filter_map(Result::transpose).collect()
+            items.into_iter().map(read).filter_map(Result::transpose).collect()
         }
-        Some(_other) => Err(ConversionError::new(place, "must be a string or a list of parts")),
+        Some(_other) => {
+            Err(ConversionError::new(message.path("content"), "must be a string or a list of parts"))
+        }
     }
 }
 
 /// Reads a part of another API in an earlier answer as text. Reasoning is dropped, and so are copies of the tool calls.
-fn foreign_part(kind: &str, part: ObjectReader, losses: &mut LossReport) -> Option<ContentPart> {
+fn foreign_part(kind: &str, part: ObjectReader<'_>, losses: &mut LossReport) -> Option<ContentPart> {
     let is_dropped =
         matches!(kind, "thinking" | "redacted_thinking" | "reasoning" | "tool_use" | "function_call");
     let fields = if is_dropped { serde_json::Map::new() } else { part.into_remaining() };
     flatten::to_text(kind, &fields, "messages[].content[].type", losses)
 }
 
-fn read_part(part: &mut ObjectReader, kind: &str) -> Result<ContentPart, ConversionError> {
+fn read_part(part: &mut ObjectReader<'_>, kind: &str) -> Result<ContentPart, ConversionError> {
     match kind {
         "text" => part.require_string("text").map(ContentPart::text),
         "refusal" => part.require_string("refusal").map(|text| ContentPart::Refusal { text }),
@@ -84,16 +87,16 @@ fn read_part(part: &mut ObjectReader, kind: &str) -> Result<ContentPart, Convers
     }
 }
 
-fn unknown_type(part: &ObjectReader, kind: &str) -> ConversionError {
+fn unknown_type(part: &ObjectReader<'_>, kind: &str) -> ConversionError {
     let hint = "send text, image_url, input_audio or file where the role allows it";
     ConversionError::new(part.path("type"), format!("is \"{}\"; {hint}", kind.escape_debug()))
 }
 
-fn require_object(part: &mut ObjectReader, name: &str) -> Result<ObjectReader, ConversionError> {
+fn require_object<'a>(part: &mut ObjectReader<'a>, name: &str) -> Result<ObjectReader<'a>, ConversionError> {
     part.object(name)?.ok_or_else(|| ConversionError::new(part.path(name), "is missing"))
 }
 
-fn image(part: &mut ObjectReader) -> Result<Media, ConversionError> {
+fn image(part: &mut ObjectReader<'_>) -> Result<Media, ConversionError> {
     let mut image = require_object(part, "image_url")?;
     let place = image.path("url");
     let url = image.require_string("url")?;
@@ -105,7 +108,7 @@ fn image(part: &mut ObjectReader) -> Result<Media, ConversionError> {
     Ok(Media { kind: MediaKind::Image, source, media_type, name: None, detail, cache: false })
 }
 
-fn audio(part: &mut ObjectReader) -> Result<Media, ConversionError> {
+fn audio(part: &mut ObjectReader<'_>) -> Result<Media, ConversionError> {
     let mut audio = require_object(part, "input_audio")?;
     let place = audio.path("data");
     let bytes = decode_base64(&place, &audio.require_string("data")?)?;
@@ -124,7 +127,7 @@ fn audio(part: &mut ObjectReader) -> Result<Media, ConversionError> {
     })
 }
 
-fn file(part: &mut ObjectReader) -> Result<Media, ConversionError> {
+fn file(part: &mut ObjectReader<'_>) -> Result<Media, ConversionError> {
     let mut file = require_object(part, "file")?;
     let place = file.path("file_data");
     let name = file.string("filename")?;

@@ -11,7 +11,7 @@ use crate::openai::chat::reasoning;
 
 /// Reads all messages in order. Consecutive tool results become one turn.
 pub(super) fn messages(
-    items: ArrayItems,
+    items: ArrayItems<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -44,13 +44,13 @@ pub(super) fn mark_last_part(call: &mut ChatCall) {
     }
 }
 
-fn unknown_role(message: &ObjectReader, role: &str) -> ConversionError {
+fn unknown_role(message: &ObjectReader<'_>, role: &str) -> ConversionError {
     let hint = "send system, developer, user, assistant or tool";
     ConversionError::new(message.path("role"), format!("is \"{}\"; {hint}", role.escape_debug()))
 }
 
 fn system(
-    message: &mut ObjectReader,
+    message: &mut ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -65,7 +65,7 @@ fn system(
 }
 
 fn user(
-    message: &mut ObjectReader,
+    message: &mut ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -76,7 +76,7 @@ fn user(
 }
 
 fn assistant(
-    message: &mut ObjectReader,
+    message: &mut ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -101,7 +101,7 @@ fn assistant(
     Ok(())
 }
 
-fn tool_call(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolCall, ConversionError> {
+fn tool_call(mut item: ObjectReader<'_>, losses: &mut LossReport) -> Result<ToolCall, ConversionError> {
     let id = item.require_string("id")?;
     let (name, arguments) = if let Some(mut custom) = item.object("custom")? {
         item.take("type");
@@ -128,7 +128,7 @@ fn tool_call(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolCall
 }
 
 /// Rejects tool types other than `function`, which other APIs do not have.
-pub(crate) fn require_function_type(item: &mut ObjectReader) -> Result<(), ConversionError> {
+pub(crate) fn require_function_type(item: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
     match item.string("type")?.as_deref() {
         None | Some("function") => Ok(()),
         Some(other) => {
@@ -142,7 +142,7 @@ pub(crate) fn require_function_type(item: &mut ObjectReader) -> Result<(), Conve
 }
 
 fn tool(
-    message: &mut ObjectReader,
+    message: &mut ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {

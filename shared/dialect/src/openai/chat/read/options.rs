@@ -11,7 +11,7 @@ use crate::canon::{
 };
 
 pub(super) fn tools(
-    body: &mut ObjectReader,
+    body: &mut ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -26,7 +26,7 @@ pub(super) fn tools(
     Ok(())
 }
 
-fn tool(mut item: ObjectReader, losses: &mut LossReport) -> Result<ToolDefinition, ConversionError> {
+fn tool(mut item: ObjectReader<'_>, losses: &mut LossReport) -> Result<ToolDefinition, ConversionError> {
     require_function_type(&mut item)?;
     let mut function =
         item.object("function")?.ok_or_else(|| ConversionError::new(item.path("function"), "is missing"))?;
@@ -68,14 +68,14 @@ pub(crate) fn mode(place: &str, word: &str) -> Result<ToolChoice, ConversionErro
     }
 }
 
-fn function_name(item: &mut ObjectReader) -> Result<String, ConversionError> {
+fn function_name(item: &mut ObjectReader<'_>) -> Result<String, ConversionError> {
     require_function_type(item)?;
     let mut function =
         item.object("function")?.ok_or_else(|| ConversionError::new(item.path("function"), "is missing"))?;
     function.require_string("name")
 }
 
-fn names(allowed: &mut ObjectReader) -> Result<Vec<String>, ConversionError> {
+fn names(allowed: &mut ObjectReader<'_>) -> Result<Vec<String>, ConversionError> {
     let read = |(path, item)| function_name(&mut ObjectReader::new(path, item)?);
     let names: Vec<_> = allowed.items("tools")?.into_iter().map(read).collect::<Result<_, _>>()?;
     if names.is_empty() {
@@ -99,7 +99,7 @@ pub(crate) fn restrict_tools(names: Vec<String>, mode: ToolChoice, call: &mut Ch
     });
 }
 
-pub(super) fn limits(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
+pub(super) fn limits(body: &mut ObjectReader<'_>, call: &mut ChatCall) -> Result<(), ConversionError> {
     let (old, new) = (body.count("max_tokens")?, body.count("max_completion_tokens")?);
     if old.is_some() && new.is_some() && old != new {
         return Err(ConversionError::new(
@@ -133,7 +133,7 @@ fn stop(item: Value) -> Result<String, ConversionError> {
     }
 }
 
-pub(super) fn sampling(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
+pub(super) fn sampling(body: &mut ObjectReader<'_>, call: &mut ChatCall) -> Result<(), ConversionError> {
     let sampling = &mut call.sampling;
     sampling.temperature = body.number("temperature")?;
     sampling.top_p = body.number("top_p")?;
@@ -150,7 +150,7 @@ pub(super) fn sampling(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(
 }
 
 pub(super) fn output(
-    body: &mut ObjectReader,
+    body: &mut ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -191,7 +191,7 @@ pub(crate) fn thinking(place: &str, word: &str) -> Result<ReasoningConfig, Conve
     })
 }
 
-fn format(format: &mut ObjectReader, losses: &mut LossReport) -> Result<ResponseFormat, ConversionError> {
+fn format(format: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<ResponseFormat, ConversionError> {
     match format.require_string("type")?.as_str() {
         "text" => Ok(ResponseFormat::Text),
         "json_object" => Ok(ResponseFormat::Json),
@@ -212,7 +212,7 @@ fn format(format: &mut ObjectReader, losses: &mut LossReport) -> Result<Response
     }
 }
 
-pub(crate) fn read_metadata(body: &mut ObjectReader, call: &mut ChatCall) -> Result<(), ConversionError> {
+pub(crate) fn read_metadata(body: &mut ObjectReader<'_>, call: &mut ChatCall) -> Result<(), ConversionError> {
     call.user = body.string("user")?;
     if let Some(metadata) = body.object("metadata")? {
         call.metadata = metadata.into_remaining();

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde::de::IgnoredAny;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::canon::{ChatEvent, ContentPart, ConversionError, ObjectReader, PartDelta, PartStart};
 use crate::openai::chat::response::generated_id;
 use crate::openai::chat::{finish, images, reasoning};
+use crate::tree::Object;
 
 /// Maximum number of tool calls per choice.
 const MAX_TOOL_CALLS: usize = 512;
@@ -58,7 +59,7 @@ impl OpenaiChoiceState {
     pub(super) fn add(
         &mut self,
         choice: u32,
-        item: &mut ObjectReader,
+        item: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         let delta = match item.object("delta")? {
@@ -96,7 +97,7 @@ impl OpenaiChoiceState {
     fn delta(
         &mut self,
         choice: u32,
-        delta: &mut ObjectReader,
+        delta: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         self.read_reasoning(choice, delta, events)?;
@@ -122,7 +123,7 @@ impl OpenaiChoiceState {
     fn read_reasoning(
         &mut self,
         choice: u32,
-        delta: &mut ObjectReader,
+        delta: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         for (index, thought) in reasoning::read_fragments(delta)? {
@@ -219,7 +220,7 @@ impl OpenaiChoiceState {
         &mut self,
         choice: u32,
         position: u64,
-        item: &mut ObjectReader,
+        item: &mut ObjectReader<'_>,
         events: &mut Vec<ChatEvent>,
     ) -> Result<(), ConversionError> {
         if self.ended {
@@ -228,7 +229,7 @@ impl OpenaiChoiceState {
         let id = item.string("id")?.unwrap_or_default();
         let mut function = match item.object("function")? {
             Some(function) => function,
-            None => ObjectReader::new("", Value::Object(Map::new()))?,
+            None => ObjectReader::new("", Object::new())?,
         };
         let name = function.string("name")?.unwrap_or_default();
         let index = self.index_of(item.count("index")?, position, &id, &name);
@@ -240,12 +241,12 @@ impl OpenaiChoiceState {
         if !self.calls.contains_key(&index) {
             self.begin(choice, index, events)?;
         }
-        let fallback_id = generated_id(self.call_count.saturating_sub(1));
+        let number = self.call_count.saturating_sub(1);
         let next = self.parts;
         let Some(call) = self.calls.get_mut(&index) else { return Ok(()) };
         call.update_header(id, name, reasoning::take_signature(item));
         if call.part.is_none() && !call.name.is_empty() {
-            call.open(choice, next, fallback_id, events);
+            call.open(choice, next, generated_id(number), events);
             self.next_part();
         }
         self.calls.get_mut(&index).map_or(Ok(()), |call| call.append_arguments(choice, arguments, events))

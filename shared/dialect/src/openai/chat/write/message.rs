@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::canon::{
     ApiFeature, CacheMarkField, ChatExtensions, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport,
@@ -10,17 +10,18 @@ use crate::canon::{
 };
 use crate::openai::chat::reasoning;
 use crate::openai::chat::support::feature_support;
+use crate::tree::{Json, Object, object};
 
 /// All messages, in order.
-pub(super) fn messages(
-    system: &[ContentPart],
-    turns: &[ChatTurn],
+pub(super) fn messages<'a>(
+    system: &'a [ContentPart],
+    turns: &'a [ChatTurn],
     extensions: ChatExtensions,
     losses: &mut LossReport,
-) -> Result<Vec<Value>, ConversionError> {
+) -> Result<Vec<Json<'a>>, ConversionError> {
     let (mut messages, marks) = (Vec::new(), extensions.cache_marks);
     if !system.is_empty() {
-        messages.push(crate::adapter::json::message("system", "content", content(system, marks, losses)?));
+        messages.push(object! {"role": "system", "content": content(system, marks, losses)?});
     }
     let last = turns.len().saturating_sub(1);
     for (index, turn) in turns.iter().enumerate() {
@@ -29,7 +30,7 @@ pub(super) fn messages(
                 check_feature(ApiFeature::SystemMidway, losses)?;
                 messages.push(with_name(
                     turn,
-                    crate::adapter::json::message("system", "content", content(&turn.parts, marks, losses)?),
+                    object! {"role": "system", "content": content(&turn.parts, marks, losses)?},
                     losses,
                 )?);
             }
@@ -50,20 +51,24 @@ fn check_feature(feature: ApiFeature, losses: &mut LossReport) -> Result<bool, C
     losses.check_feature(feature, feature_support(feature))
 }
 
-fn with_name(turn: &ChatTurn, mut message: Value, losses: &mut LossReport) -> Result<Value, ConversionError> {
+fn with_name<'a>(
+    turn: &'a ChatTurn,
+    mut message: Json<'a>,
+    losses: &mut LossReport,
+) -> Result<Json<'a>, ConversionError> {
     if let (Some(name), Some(fields)) = (&turn.name, message.as_object_mut())
         && check_feature(ApiFeature::SpeakerName, losses)?
     {
-        fields.insert("name".to_owned(), name.as_str().into());
+        fields.insert("name", name.as_str().into());
     }
     Ok(message)
 }
 
 /// Writes each tool result as its own message, then a user message with the results' media and the user's content.
-fn user(
-    turn: &ChatTurn,
+fn user<'a>(
+    turn: &'a ChatTurn,
     marks: Option<CacheMarkField>,
-    messages: &mut Vec<Value>,
+    messages: &mut Vec<Json<'a>>,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
     let mut rest = Vec::new();
@@ -75,25 +80,25 @@ fn user(
             | ContentPart::ToolCall(_)
             | ContentPart::Reasoning { .. }
             | ContentPart::EncryptedReasoning { .. }
-            | ContentPart::Refusal { .. } => rest.push(part.clone()),
+            | ContentPart::Refusal { .. } => rest.push(part),
         }
     }
     if !rest.is_empty() {
         messages.push(with_name(
             turn,
-            crate::adapter::json::message("user", "content", content(&rest, marks, losses)?),
+            object! {"role": "user", "content": content(rest.iter().copied(), marks, losses)?},
             losses,
         )?);
     }
     Ok(())
 }
 
-fn tool(
-    result: &ToolResult,
+fn tool<'a>(
+    result: &'a ToolResult,
     marks: Option<CacheMarkField>,
-    rest: &mut Vec<ContentPart>,
+    rest: &mut Vec<&'a ContentPart>,
     losses: &mut LossReport,
-) -> Result<Value, ConversionError> {
+) -> Result<Json<'a>, ConversionError> {
     let ToolResult { id, name: _, parts, failed, cache } = result;
     let mut text = String::new();
     if *failed == Some(true) && check_feature(ApiFeature::ToolFailed, losses)? {
@@ -108,27 +113,27 @@ fn tool(
             text.push_str(part_text);
             texts += 1;
         } else if check_feature(ApiFeature::ToolResultMedia, losses)? {
-            rest.push(part.clone());
+            rest.push(part);
         }
     }
     if texts == 0 && texts < parts.len() {
         text.push_str("(in the next message)");
     }
-    let content = content(&[ContentPart::Text { text, cache: *cache }], marks, losses)?;
-    Ok(json!({"role": "tool", "tool_call_id": id, "content": content}))
+    let content = content(&[ContentPart::Text { text, cache: *cache }], marks, losses)?.to_value();
+    Ok(object! {"role": "tool", "tool_call_id": id, "content": content})
 }
 
-fn assistant(
-    turn: &ChatTurn,
+fn assistant<'a>(
+    turn: &'a ChatTurn,
     extensions: ChatExtensions,
     losses: &mut LossReport,
-) -> Result<Value, ConversionError> {
+) -> Result<Json<'a>, ConversionError> {
     let (mut content_parts, mut calls, mut refusals) = (Vec::new(), Vec::new(), String::new());
-    let mut message = Map::new();
-    message.insert("role".to_owned(), "assistant".into());
+    let mut message = Object::new();
+    message.insert("role", "assistant".into());
     for (index, part) in turn.parts.iter().enumerate() {
         match part {
-            ContentPart::Text { .. } | ContentPart::Media(_) => content_parts.push(part.clone()),
+            ContentPart::Text { .. } | ContentPart::Media(_) => content_parts.push(part),
             ContentPart::ToolCall(call) => calls.push(tool_call(call, extensions, losses)?),
             ContentPart::Refusal { text } => {
                 check_feature(ApiFeature::Refusal, losses)?;
@@ -163,26 +168,27 @@ fn assistant(
     let content = match content_parts.is_empty() {
         // Servers reject a message that has neither content nor calls.
         true if calls.is_empty() && refusals.is_empty() => "".into(),
-        true => Value::Null,
-        false => content(&content_parts, extensions.cache_marks, losses)?,
+        true => Json::Null,
+        false => content(content_parts.iter().copied(), extensions.cache_marks, losses)?,
     };
-    message.insert("content".to_owned(), content);
+    message.insert("content", content);
     if !calls.is_empty() {
-        message.insert("tool_calls".to_owned(), calls.into());
+        message.insert("tool_calls", calls.into());
     }
     if !refusals.is_empty() {
-        message.insert("refusal".to_owned(), refusals.into());
+        message.insert("refusal", refusals.into());
     }
-    Ok(Value::Object(message))
+    Ok(Json::Object(message))
 }
 
-fn tool_call(
-    call: &ToolCall,
+fn tool_call<'a>(
+    call: &'a ToolCall,
     extensions: ChatExtensions,
     losses: &mut LossReport,
-) -> Result<Value, ConversionError> {
+) -> Result<Json<'a>, ConversionError> {
     let ToolCall { id, name, arguments, signature, cache } = call;
-    let mut call = json!({"id": id, "type": "function", "function": {"name": name, "arguments": arguments}});
+    let mut call =
+        object! {"id": id, "type": "function", "function": object!{"name": name, "arguments": arguments}};
     if extensions.reasoning {
         reasoning::add_signature(&mut call, signature.as_deref());
     } else if signature.is_some() {
@@ -196,32 +202,33 @@ fn tool_call(
 
 /// Writes a single text part as a string, which every server accepts, and anything else as an array. A request with cache
 /// marks has only arrays, so that a message keeps its form when the mark moves on.
-fn content(
-    parts: &[ContentPart],
+fn content<'a>(
+    parts: impl IntoIterator<Item = &'a ContentPart> + Clone,
     marks: Option<CacheMarkField>,
     losses: &mut LossReport,
-) -> Result<Value, ConversionError> {
-    if marks.is_none() && parts.iter().any(ContentPart::is_cached) {
+) -> Result<Json<'a>, ConversionError> {
+    if marks.is_none() && parts.clone().into_iter().any(ContentPart::is_cached) {
         check_feature(ApiFeature::CacheMark, losses)?;
     }
-    if let ([ContentPart::Text { text, .. }], None) = (parts, marks) {
+    let mut first_two = parts.clone().into_iter();
+    if let (Some(ContentPart::Text { text, .. }), None, None) = (first_two.next(), first_two.next(), marks) {
         return Ok(text.as_str().into());
     }
-    let write = |part: &ContentPart| {
+    let write = |part: &'a ContentPart| {
         let mut written = write_part(part, losses)?;
         if let (Some(fields), Some(field), true) = (written.as_object_mut(), marks, part.is_cached()) {
             fields.extend([field.member()]);
         }
         Ok(written)
     };
-    parts.iter().map(write).collect()
+    parts.into_iter().map(write).collect()
 }
 
-fn write_part(part: &ContentPart, losses: &mut LossReport) -> Result<Value, ConversionError> {
+fn write_part<'a>(part: &'a ContentPart, losses: &mut LossReport) -> Result<Json<'a>, ConversionError> {
     match part {
-        ContentPart::Media(media) => self::media(media, losses),
+        ContentPart::Media(media) => self::media(media, losses).map(Json::from),
         ContentPart::Text { text, .. } | ContentPart::Refusal { text } => {
-            Ok(json!({"type": "text", "text": text}))
+            Ok(object! {"type": "text", "text": text})
         }
         ContentPart::ToolCall(_)
         | ContentPart::ToolResult(_)

@@ -7,27 +7,28 @@ use crate::canon::{
     take_cache_mark, with_paths,
 };
 use crate::openai::chat::read::content::{data_url, decode_base64};
+use crate::tree::Json;
 
 /// Reads the parts in the field `name`. Empty text is skipped because other APIs reject it.
 pub(super) fn parts(
-    item: &mut ObjectReader,
+    item: &mut ObjectReader<'_>,
     name: &str,
     role: ChatRole,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
     let mut parts = Vec::new();
-    match item.take(name) {
+    match item.take_json(name) {
         None => {}
-        Some(Value::String(text)) => parts.push(ContentPart::text(text)),
-        Some(Value::Array(items)) => {
+        Some(Json::String(text)) => parts.push(ContentPart::text(text)),
+        Some(Json::Array(items)) => {
             for (path, one) in with_paths(&item.path(name), items) {
                 parts.extend(part(ObjectReader::new(path, one)?, role, losses)?);
             }
         }
-        Some(one) if one.get("type").is_some_and(|kind| kind == "computer_screenshot") => {
+        Some(one) if one.text("type") == "computer_screenshot" => {
             parts.extend(part(ObjectReader::new(item.path(name), one)?, role, losses)?);
         }
-        Some(other) if name == "output" => parts.push(json_text(&other)),
+        Some(other) if name == "output" => parts.push(json_text(&other.into())),
         Some(_other) => {
             return Err(ConversionError::new(item.path(name), "must be a string or a list of parts"));
         }
@@ -44,7 +45,7 @@ pub(super) fn json_text(output: &Value) -> ContentPart {
 
 /// Reads one part. A part that no other API has is dropped, unless it holds what the user said.
 fn part(
-    mut part: ObjectReader,
+    mut part: ObjectReader<'_>,
     role: ChatRole,
     losses: &mut LossReport,
 ) -> Result<Option<ContentPart>, ConversionError> {
@@ -73,7 +74,7 @@ fn part(
     Ok(Some(read))
 }
 
-fn text(part: &mut ObjectReader, losses: &mut LossReport) -> Result<ContentPart, ConversionError> {
+fn text(part: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<ContentPart, ConversionError> {
     // SDKs add a parsed copy of the text.
     part.take("parsed");
     for name in ["annotations", "logprobs"] {
@@ -84,7 +85,7 @@ fn text(part: &mut ObjectReader, losses: &mut LossReport) -> Result<ContentPart,
     part.require_string("text").map(ContentPart::text)
 }
 
-fn image(part: &mut ObjectReader) -> Result<Media, ConversionError> {
+fn image(part: &mut ObjectReader<'_>) -> Result<Media, ConversionError> {
     let place = part.path("image_url");
     let (source, media_type) = match part.string("image_url")? {
         Some(url) => match data_url(&place, &url)? {
@@ -97,7 +98,7 @@ fn image(part: &mut ObjectReader) -> Result<Media, ConversionError> {
     Ok(Media { kind: MediaKind::Image, source, media_type, name: None, detail, cache: false })
 }
 
-fn file(part: &mut ObjectReader) -> Result<Media, ConversionError> {
+fn file(part: &mut ObjectReader<'_>) -> Result<Media, ConversionError> {
     let place = part.path("file_data");
     let (source, media_type) = if let Some(data) = part.string("file_data")? {
         match data_url(&place, &data)? {
@@ -113,7 +114,7 @@ fn file(part: &mut ObjectReader) -> Result<Media, ConversionError> {
     Ok(Media { kind: MediaKind::File, source, media_type, name, detail: None, cache: false })
 }
 
-fn read_file_id(part: &mut ObjectReader, instead_of: &str) -> Result<MediaSource, ConversionError> {
+fn read_file_id(part: &mut ObjectReader<'_>, instead_of: &str) -> Result<MediaSource, ConversionError> {
     part.string("file_id")?
         .map(MediaSource::Stored)
         .ok_or_else(|| ConversionError::new(instead_of, "is missing"))

@@ -1,7 +1,7 @@
 //! Reads the items of `input` as the system prompt and canonical turns. Consecutive model items become one turn, as do
 //! consecutive results.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::content;
 use super::tools::{ToolReader, identity};
@@ -11,6 +11,7 @@ use crate::canon::{
 };
 use crate::openai::responses::item::{ENCRYPTED_TAG, SIGNATURE_TAG, TOOL_SIGNATURE_TAG};
 use crate::openai::responses::tools::{ToolKind, builtin, custom};
+use crate::tree::{Json, object};
 
 const COMPACTED: &str = "is a compaction, which only the provider that made it can read; send the conversation that it \
                          replaced, or use that provider's model";
@@ -31,14 +32,14 @@ const BOOKKEEPING_FIELDS: [&str; 10] = [
 
 /// Reads all items, in order.
 pub(super) fn read(
-    input: Value,
+    input: Json<'_>,
     call: &mut ChatCall,
     tools: &mut ToolReader,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
     let items = match input {
-        Value::String(text) => vec![json!({"role": "user", "content": text})],
-        Value::Array(items) => items,
+        Json::String(text) => vec![object! {"role": "user", "content": text}],
+        Json::Array(items) => items,
         _other => return Err(ConversionError::new("input", "must be a string or a list of items")),
     };
     let mut reader = InputReader { call, tools, losses, signature: None };
@@ -63,7 +64,7 @@ struct InputReader<'a> {
 }
 
 impl InputReader<'_> {
-    fn item(&mut self, mut item: ObjectReader) -> Result<(), ConversionError> {
+    fn item(&mut self, mut item: ObjectReader<'_>) -> Result<(), ConversionError> {
         let kind = item.string("type")?;
         let implied = if item.has("id") && !item.has("role") { "item_reference" } else { "message" };
         let kind = kind.as_deref().unwrap_or(implied);
@@ -90,13 +91,13 @@ impl InputReader<'_> {
             _ => return self.skip(&item, "only a Responses model reads this type of item"),
         }
         for name in BOOKKEEPING_FIELDS {
-            item.take(name);
+            item.take_json(name);
         }
         item.finish(self.losses);
         Ok(())
     }
 
-    fn message(&mut self, item: &mut ObjectReader) -> Result<(), ConversionError> {
+    fn message(&mut self, item: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
         let role = match item.require_string("role")?.as_str() {
             "system" | "developer" => ChatRole::System,
             "user" => ChatRole::User,
@@ -113,7 +114,7 @@ impl InputReader<'_> {
         Ok(())
     }
 
-    fn reasoning(&mut self, item: &mut ObjectReader) -> Result<(), ConversionError> {
+    fn reasoning(&mut self, item: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
         let text = self.reasoning_text(item)?;
         let (mut signature, mut encrypted) = (None, None);
         if let Some(content) = item.string("encrypted_content")? {
@@ -138,7 +139,7 @@ impl InputReader<'_> {
         Ok(())
     }
 
-    fn reasoning_text(&mut self, item: &mut ObjectReader) -> Result<String, ConversionError> {
+    fn reasoning_text(&mut self, item: &mut ObjectReader<'_>) -> Result<String, ConversionError> {
         let mut texts = Vec::new();
         for (path, part) in item.items("summary")?.into_iter().chain(item.items("content")?) {
             let mut part = ObjectReader::new(path, part)?;
@@ -150,19 +151,19 @@ impl InputReader<'_> {
     }
 
     #[expect(clippy::unnecessary_wraps, reason = "the result of the item that is skipped")]
-    fn skip(&mut self, item: &ObjectReader, reason: &'static str) -> Result<(), ConversionError> {
+    fn skip(&mut self, item: &ObjectReader<'_>, reason: &'static str) -> Result<(), ConversionError> {
         self.losses.drop(item.own_path(), reason);
         Ok(())
     }
 
     /// Keeps the text of an item of unknown type, such as a message between agents.
-    fn unknown_message(&mut self, item: &mut ObjectReader) {
+    fn unknown_message(&mut self, item: &mut ObjectReader<'_>) {
         self.losses.drop(item.path("type"), "the item's text is sent as the user's");
         let parts = content::parts(item, "content", ChatRole::User, self.losses);
         self.add(ChatRole::User, parts.unwrap_or_default());
     }
 
-    fn tool_call(&mut self, kind: ToolKind, item: &mut ObjectReader) -> Result<(), ConversionError> {
+    fn tool_call(&mut self, kind: ToolKind, item: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
         let kind =
             if kind == ToolKind::Computer && !item.has("actions") { ToolKind::ComputerPreview } else { kind };
         let id = call_id(item, kind == ToolKind::LocalShell)?;
@@ -183,7 +184,7 @@ impl InputReader<'_> {
     }
 
     /// Offers the tools of an item. If it answers the client's search, the result names them.
-    fn more_tools(&mut self, item: &mut ObjectReader) -> Result<(), ConversionError> {
+    fn more_tools(&mut self, item: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
         item.take("role");
         let names = self.tools.add(item.items("tools")?, self.losses)?;
         if let Some(id) = call_id(item, false)? {
@@ -196,7 +197,7 @@ impl InputReader<'_> {
         Ok(())
     }
 
-    fn result(&mut self, kind: &str, item: &mut ObjectReader) -> Result<(), ConversionError> {
+    fn result(&mut self, kind: &str, item: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
         let id = call_id(item, kind == "local_shell_call_output")?;
         let failed = item.take("status").filter(|status| status == "failed").map(|_status| true);
         let mut parts = match kind {
@@ -242,7 +243,7 @@ impl InputReader<'_> {
 }
 
 /// Reads the id that links a call and its output. The items of `local_shell` may have it in `id`.
-fn call_id(item: &mut ObjectReader, or_id: bool) -> Result<Option<String>, ConversionError> {
+fn call_id(item: &mut ObjectReader<'_>, or_id: bool) -> Result<Option<String>, ConversionError> {
     let name = if or_id && !item.has("call_id") { "id" } else { "call_id" };
     Ok(item.string(name)?.filter(|id| !id.is_empty()))
 }

@@ -4,7 +4,7 @@ use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader, Response
 use crate::openai::chat::read::options::thinking;
 
 pub(super) fn output(
-    body: &mut ObjectReader,
+    body: &mut ObjectReader<'_>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -32,7 +32,7 @@ pub(super) fn output(
     Ok(())
 }
 
-fn format(format: &mut ObjectReader) -> Result<ResponseFormat, ConversionError> {
+fn format(format: &mut ObjectReader<'_>) -> Result<ResponseFormat, ConversionError> {
     match format.require_string("type")?.as_str() {
         "text" => Ok(ResponseFormat::Text),
         "json_object" => Ok(ResponseFormat::Json),

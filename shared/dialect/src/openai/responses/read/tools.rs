@@ -33,9 +33,10 @@ pub(super) struct ToolReader {
 
 impl ToolReader {
     /// Reads the request's `tools`.
-    pub(super) fn new(tools: ArrayItems, losses: &mut LossReport) -> Result<Self, ConversionError> {
-        let is_plain =
-            tools.iter().all(|(_path, tool)| tool.get("type").is_none_or(|kind| kind == "function"));
+    pub(super) fn new(tools: ArrayItems<'_>, losses: &mut LossReport) -> Result<Self, ConversionError> {
+        let is_plain = tools
+            .iter()
+            .all(|(_path, tool)| tool.get("type").is_none_or(|kind| kind.as_str() == Some("function")));
         let declared = (!is_plain).then(|| tools.iter().map(|(_path, tool)| tool.clone()).collect());
         let mut reader = Self { declared, ..Self::default() };
         reader.add(tools, losses)?;
@@ -45,12 +46,12 @@ impl ToolReader {
     /// Adds tools, and returns their function names. A tool that is known already keeps its first definition.
     pub(super) fn add(
         &mut self,
-        tools: ArrayItems,
+        tools: ArrayItems<'_>,
         losses: &mut LossReport,
     ) -> Result<Vec<String>, ConversionError> {
         let mut names = Vec::new();
         for (path, tool) in tools {
-            if tool.get("type").is_some_and(|kind| kind == "namespace") {
+            if tool.text("type") == "namespace" {
                 self.add_namespace(ObjectReader::new(path, tool)?, &mut names, losses)?;
             } else {
                 names.extend(self.add_tool(ObjectReader::new(path, tool)?, None, losses)?);
@@ -61,7 +62,7 @@ impl ToolReader {
 
     fn add_namespace(
         &mut self,
-        mut group: ObjectReader,
+        mut group: ObjectReader<'_>,
         names: &mut Vec<String>,
         losses: &mut LossReport,
     ) -> Result<(), ConversionError> {
@@ -86,7 +87,7 @@ impl ToolReader {
 
     fn add_tool(
         &mut self,
-        mut item: ObjectReader,
+        mut item: ObjectReader<'_>,
         namespace: Option<&str>,
         losses: &mut LossReport,
     ) -> Result<Option<String>, ConversionError> {
@@ -149,7 +150,7 @@ impl ToolReader {
     /// Reads the settings that depend on the tools, and moves the tools into `call`.
     pub(super) fn finish(
         mut self,
-        body: &mut ObjectReader,
+        body: &mut ObjectReader<'_>,
         call: &mut ChatCall,
         losses: &mut LossReport,
     ) -> Result<(), ConversionError> {
@@ -183,7 +184,7 @@ impl ToolReader {
 
     fn read_choice(
         &self,
-        mut choice: ObjectReader,
+        mut choice: ObjectReader<'_>,
         call: &mut ChatCall,
         losses: &mut LossReport,
     ) -> Result<(), ConversionError> {
@@ -218,7 +219,7 @@ impl ToolReader {
     /// The function that a choice names; `None` for a hosted tool.
     fn chosen(
         &self,
-        mut choice: ObjectReader,
+        mut choice: ObjectReader<'_>,
         losses: &mut LossReport,
     ) -> Result<Option<String>, ConversionError> {
         let Some(tool) = read_identity(&mut choice)? else { return Ok(None) };
@@ -229,13 +230,13 @@ impl ToolReader {
 }
 
 /// Reads the fields that identify a tool; `None` if no client runs its type.
-fn read_identity(item: &mut ObjectReader) -> Result<Option<ClientTool>, ConversionError> {
+fn read_identity(item: &mut ObjectReader<'_>) -> Result<Option<ClientTool>, ConversionError> {
     let kind = ToolKind::of_tool(item.string("type")?.as_deref().unwrap_or("function"));
     kind.map(|kind| identity(kind, item)).transpose()
 }
 
 /// Reads the name and namespace of a tool, a call or a choice.
-pub(super) fn identity(kind: ToolKind, item: &mut ObjectReader) -> Result<ClientTool, ConversionError> {
+pub(super) fn identity(kind: ToolKind, item: &mut ObjectReader<'_>) -> Result<ClientTool, ConversionError> {
     let name = kind.builtin_name().map_or_else(|| item.require_string("name"), |name| Ok(name.to_owned()))?;
     Ok(ClientTool { kind, namespace: item.string("namespace")?, name })
 }

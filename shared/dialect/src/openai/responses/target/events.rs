@@ -14,6 +14,7 @@ use crate::framing::sse::{payloads, read_event};
 use crate::openai::responses::response::merge_objects;
 use crate::openai::responses::writer::sequence::EventSequencer;
 use crate::openai::{BadResponseError, StreamReadError};
+use crate::tree::{self, Json};
 
 /// A stream event, reduced to its type and the text that it appends.
 #[derive(Deserialize)]
@@ -44,14 +45,14 @@ impl ResponsesEventReader {
         if self.builder.is_ended() || matches!(data.trim_ascii(), b"" | b"[DONE]") {
             return Ok(());
         }
-        let event = json::parse(data)?;
+        let event = tree::parse(data).map_err(|_not_json| StreamReadError::Malformed)?;
         if kind == Some(b"error") {
-            let error = embedded_error(&merge_objects(event, json!({"object": "error"})));
+            let error = embedded_error(&merge_objects(event.into(), json!({"object": "error"})));
             return Err(StreamReadError::Error(error.unwrap_or_default()));
         }
         let read = self.reader.read(&event, &mut self.builder);
         if !self.started {
-            if let Some(model) = event.pointer("/response/model").and_then(Value::as_str) {
+            if let Some(model) = event.pointer("/response/model").and_then(Json::as_str) {
                 model.clone_into(&mut self.model);
             }
             self.started = read.is_ok() && (event.get("item").is_some() || !self.builder.events.is_empty());

@@ -10,6 +10,7 @@ use crate::adapter::{embedded_error, upstream_failure};
 use crate::canon::{EventBuilder, PartStart, ReportedUsage, StopReason, signature};
 use crate::extras::tier;
 use crate::openai::StreamReadError;
+use crate::tree::Json;
 
 /// Limits on the number of unfinished items with deltas, and on the length of an item id.
 const MAX_OPEN_ITEMS: usize = 64;
@@ -25,10 +26,14 @@ pub(crate) struct ResponsesStreamReader {
 }
 
 impl ResponsesStreamReader {
-    pub(crate) fn read(&mut self, event: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
-        let (key, delta) = (key(event), text(event, "/delta"));
-        let item = event.get("item").unwrap_or(&Value::Null);
-        match text(event, "/type").trim_start_matches("response.") {
+    pub(crate) fn read(
+        &mut self,
+        event: &Json<'_>,
+        builder: &mut EventBuilder,
+    ) -> Result<(), StreamReadError> {
+        let (key, delta) = (key(event), event.text("delta"));
+        let item = &event.get("item").map(Json::to_value).unwrap_or_default();
+        match event.text("type").trim_start_matches("response.") {
             "output_text.delta" => self.read_delta(key, PartStart::Text, delta, builder),
             "refusal.delta" => self.read_delta(key, PartStart::Refusal, delta, builder),
             "reasoning_text.delta" | "reasoning_summary_text.delta" => {
@@ -40,17 +45,19 @@ impl ResponsesStreamReader {
             "function_call_arguments.delta" | "custom_tool_call_input.delta" => {
                 builder.push_arguments(&key, delta)
             }
-            "function_call_arguments.done" => builder.set_arguments(&key, text(event, "/arguments")),
+            "function_call_arguments.done" => builder.set_arguments(&key, event.text("arguments")),
             "reasoning_summary_part.added" if self.streamed_items.contains(&key) => {
                 builder.push_text(PartStart::Reasoning, SUMMARY_SEPARATOR)
             }
             "output_item.done" if !self.streamed_items.remove(&key) => read_item(&key, item, builder),
             "output_item.done" if text(item, "/type") == "reasoning" => end_reasoning(&key, item, builder),
             "completed" | "incomplete" | "failed" => {
-                let response = event.get("response").ok_or(StreamReadError::Malformed)?;
+                let response = &event.get("response").ok_or(StreamReadError::Malformed)?.to_value();
                 if builder.is_empty() { read_response(response, builder) } else { end(response, builder) }
             }
-            _other => embedded_error(event).map_or(Ok(()), |error| Err(StreamReadError::Error(error))),
+            _other => {
+                embedded_error(&event.to_value()).map_or(Ok(()), |error| Err(StreamReadError::Error(error)))
+            }
         }
     }
 
@@ -70,14 +77,14 @@ impl ResponsesStreamReader {
 }
 
 /// Identifies an event's item by output index, or by id for servers that omit the index.
-fn key(event: &Value) -> String {
+fn key(event: &Json<'_>) -> String {
     let id = || {
-        ["/item_id", "/item/id", "/item/call_id"]
-            .into_iter()
-            .map(|at| text(event, at))
-            .find(|id| !id.is_empty())
+        let item = event.get("item").unwrap_or(&Json::Null);
+        [event.text("item_id"), item.text("id"), item.text("call_id")].into_iter().find(|id| !id.is_empty())
     };
-    count(event, "/output_index")
+    event
+        .get("output_index")
+        .and_then(|index| count(&index.to_value(), ""))
         .map_or_else(|| id().unwrap_or_default().to_owned(), |index| index.to_string())
 }
 

@@ -5,38 +5,44 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::feature_support;
-use crate::adapter::json::{list, object};
+use crate::adapter::json::object;
 use crate::canon::{
     ApiFeature, CacheMarkField, ChatCall, ChatRole, ContentPart, ConversionError, LossReport, Media,
     MediaKind, MediaSource, ResponseFormat, ToolChoice, ToolDefinition, ToolResult, signature,
 };
 use crate::openai::chat::nearest_effort;
+use crate::tree::{Json, members, object};
 
-pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
+pub(crate) fn write_call<'a>(
+    call: &'a ChatCall,
+    losses: &mut LossReport,
+) -> Result<Json<'a>, ConversionError> {
     let marks = call.conversation.chat.cache_marks;
     call.check_features(feature_support, losses)?;
     if marks.is_some() {
         losses.retract(losses.field_path(ApiFeature::CacheMark));
     }
     let turns = call.turns.iter().flat_map(|turn| items(turn.role, &turn.parts, marks));
-    Ok(object([
-        ("model", json!(call.model)),
-        ("input", items(ChatRole::System, &call.system, marks).chain(turns).collect()),
-        ("store", json!(false)),
-        ("include", json!(call.traits.may_reason().then_some(["reasoning.encrypted_content"]))),
-        ("prompt_cache_key", json!(call.conversation.cache_key)),
-        ("stream", json!(call.stream)),
-        ("max_output_tokens", json!(call.max_tokens)),
-        ("temperature", json!(call.sampling.temperature)),
-        ("top_p", json!(call.sampling.top_p)),
-        ("tools", list(call.offered_tools().map(tool).collect())),
-        ("tool_choice", call.tool_choice.as_ref().map(tool_choice).into()),
-        ("parallel_tool_calls", json!(call.parallel_tools)),
-        ("reasoning", object([("effort", json!(call.thinking.and_then(nearest_effort)))])),
-        ("text", object([("format", format(&call.format))])),
-        ("user", json!(call.user)),
-        ("metadata", json!(Some(&call.metadata).filter(|metadata| !metadata.is_empty()))),
-    ]))
+    let tools: Vec<_> = call.offered_tools().map(tool).collect();
+    let body = members! {
+        "model": &call.model,
+        "input": items(ChatRole::System, &call.system, marks).chain(turns).collect::<Json<'_>>(),
+        "store": false,
+        "include": call.traits.may_reason().then(|| vec!["reasoning.encrypted_content"]),
+        "prompt_cache_key": call.conversation.cache_key.as_ref(),
+        "stream": call.stream,
+        "max_output_tokens": call.max_tokens,
+        "temperature": call.sampling.temperature.clone(),
+        "top_p": call.sampling.top_p.clone(),
+        "tools": (!tools.is_empty()).then_some(tools),
+        "tool_choice": call.tool_choice.as_ref().map(tool_choice),
+        "parallel_tool_calls": call.parallel_tools,
+        "reasoning": call.thinking.and_then(nearest_effort).map(|effort| object!{"effort": effort}),
+        "text": object([("format", format(&call.format))]),
+        "user": call.user.as_ref(),
+        "metadata": (!call.metadata.is_empty()).then(|| call.metadata.clone()),
+    };
+    Ok(body.without_nulls().into())
 }
 
 /// Tool calls, results and signed reasoning become separate items, and the parts between them become messages.
@@ -44,7 +50,7 @@ fn items(
     role: ChatRole,
     parts: &[ContentPart],
     marks: Option<CacheMarkField>,
-) -> impl Iterator<Item = Value> {
+) -> impl Iterator<Item = Json<'_>> {
     let is_reasoning = |part: &ContentPart| matches!(part, ContentPart::Reasoning { .. });
     let is_item = move |part: &ContentPart| {
         is_reasoning(part) || matches!(part, ContentPart::ToolCall(_) | ContentPart::ToolResult(_))
@@ -53,9 +59,9 @@ fn items(
     let (parts, _unfollowed) =
         parts.split_at(parts.iter().rposition(|part| !is_reasoning(part)).map_or(0, |last| last + 1));
     parts.chunk_by(move |one, next| !is_item(one) && !is_item(next)).filter_map(move |run| match run {
-        [ContentPart::ToolCall(call)] => Some(json!({"type": "function_call", "call_id": call.id, "name": call.name, "arguments": call.arguments})),
-        [ContentPart::ToolResult(result)] => Some(json!({"type": "function_call_output", "call_id": result.id, "output": output(result, marks)})),
-        [ContentPart::Reasoning { text, signature }] => signature.as_ref().map(|signed| reasoning(text, signed)),
+        [ContentPart::ToolCall(call)] => Some(object!{"type": "function_call", "call_id": &call.id, "name": &call.name, "arguments": &call.arguments}),
+        [ContentPart::ToolResult(result)] => Some(object!{"type": "function_call_output", "call_id": &result.id, "output": output(result, marks)}),
+        [ContentPart::Reasoning { text, signature }] => signature.as_ref().map(|signed| reasoning(text, signed).into()),
         message_parts => message(role, message_parts, marks),
     })
 }
@@ -71,7 +77,7 @@ fn reasoning(text: &str, signed: &str) -> Value {
     ])
 }
 
-fn message(role: ChatRole, parts: &[ContentPart], marks: Option<CacheMarkField>) -> Option<Value> {
+fn message(role: ChatRole, parts: &[ContentPart], marks: Option<CacheMarkField>) -> Option<Json<'_>> {
     // Only input parts take a cache mark.
     let content = if role == ChatRole::Assistant {
         content("output_text", parts, None)
@@ -79,15 +85,15 @@ fn message(role: ChatRole, parts: &[ContentPart], marks: Option<CacheMarkField>)
         content("input_text", parts, marks)
     };
     (!content.is_empty()).then(|| {
-        object([("type", json!("message")), ("role", json!(role.as_str())), ("content", content.into())])
+        object! {"type": "message", "role": role.as_str(), "content": content}
     })
 }
 
-fn content(kind: &str, parts: &[ContentPart], marks: Option<CacheMarkField>) -> Vec<Value> {
-    let one = |part: &ContentPart| {
+fn content<'a>(kind: &'a str, parts: &'a [ContentPart], marks: Option<CacheMarkField>) -> Vec<Json<'a>> {
+    let one = |part: &'a ContentPart| {
         let mut written = match (part.as_text(), part) {
-            (Some(text), _) => json!({"type": kind, "text": text}),
-            (None, ContentPart::Media(of)) => media(of),
+            (Some(text), _) => object! {"type": kind, "text": text},
+            (None, ContentPart::Media(of)) => media(of).into(),
             (None, _thoughts) => return None,
         };
         mark(Some(&mut written), marks.filter(|_field| part.is_cached()));
@@ -96,21 +102,21 @@ fn content(kind: &str, parts: &[ContentPart], marks: Option<CacheMarkField>) -> 
     parts.iter().filter_map(one).collect()
 }
 
-fn mark(part: Option<&mut Value>, field: Option<CacheMarkField>) {
-    if let Some(Value::Object(fields)) = part {
+fn mark(part: Option<&mut Json<'_>>, field: Option<CacheMarkField>) {
+    if let Some(Json::Object(fields)) = part {
         fields.extend(field.map(CacheMarkField::member));
     }
 }
 
 /// For a model that takes cache marks the output is always a list, so that its form stays the same when a mark moves on.
-fn output(result: &ToolResult, marks: Option<CacheMarkField>) -> Value {
+fn output(result: &ToolResult, marks: Option<CacheMarkField>) -> Json<'_> {
     let failed = (result.failed == Some(true)).then_some("error: ");
     match result.parts.iter().map(ContentPart::as_text).collect::<Option<Vec<_>>>() {
         Some(texts) if marks.is_none() || texts.is_empty() => {
             format!("{}{}", failed.unwrap_or_default(), texts.join("\n")).into()
         }
         Some(_) | None => {
-            let mut parts = content("input_text", failed.map(ContentPart::text).as_slice(), None);
+            let mut parts = Vec::from_iter(failed.map(|text| object! {"type": "input_text", "text": text}));
             parts.extend(content("input_text", &result.parts, marks));
             mark(parts.last_mut(), marks.filter(|_field| result.cache));
             parts.into()
@@ -138,14 +144,17 @@ fn media(media: &Media) -> Value {
 }
 
 /// Functions in this API are strict by default, so `strict` is always written.
-fn tool(tool: &ToolDefinition) -> Value {
-    object([
-        ("type", json!("function")),
-        ("name", json!(tool.name)),
-        ("description", json!(tool.description)),
-        ("parameters", tool.schema.clone().unwrap_or_else(|| json!({"type": "object", "properties": {}}))),
-        ("strict", json!(tool.strict.unwrap_or(false))),
-    ])
+fn tool(tool: &ToolDefinition) -> Json<'_> {
+    let schema =
+        tool.schema.as_ref().map_or_else(|| object! {"type": "object", "properties": object!{}}, Json::from);
+    let fields = members! {
+        "type": "function",
+        "name": &tool.name,
+        "description": tool.description.as_ref(),
+        "parameters": schema,
+        "strict": tool.strict.unwrap_or(false),
+    };
+    fields.without_nulls().into()
 }
 
 fn tool_choice(choice: &ToolChoice) -> Value {

@@ -26,11 +26,8 @@ fn a_reasoning_item_returns_to_the_upstream_with_its_id_and_encrypted_content() 
     events.into_iter().try_for_each(|event| assembler.add(event)).unwrap();
     assert_eq!(assembler.response().choices[0].parts, whole);
     let turn = crate::canon::ChatTurn { role: crate::canon::ChatRole::Assistant, name: None, parts: whole };
-    let sent = target::write_call(
-        &ChatCall { turns: vec![turn], ..ChatCall::default() },
-        &mut ClientApi::Openai.losses(),
-    )
-    .unwrap();
+    let call = ChatCall { turns: vec![turn], ..ChatCall::default() };
+    let sent = target::write_call(&call, &mut ClientApi::Openai.losses()).unwrap().to_value();
     let expected = [json!([thought, function]), json!(["reasoning.encrypted_content"]), json!(false)];
     assert_eq!(["input", "include", "store"].map(|name| sent[name].clone()), expected);
 }
