@@ -103,6 +103,8 @@ pub(crate) struct ParsedCall {
     disabled_features: BTreeSet<CallFeature>,
     /// See [`Arrival::native_responses`].
     native_responses: bool,
+    /// Whether the models of the call's route belong to several signature families.
+    has_several_issuers: bool,
 }
 
 /// The uploaded files or tensors that accompany a call.
@@ -208,6 +210,7 @@ pub(crate) fn read(target: &CallTarget, body: Bytes) -> Result<ParsedCall, Parse
         continuation: None,
         disabled_features: BTreeSet::new(),
         native_responses: false,
+        has_several_issuers: false,
     })
 }
 
@@ -227,6 +230,7 @@ impl ParsedCall {
         self.undated = Some(offers.resolve(&self.scanned.model))
             .filter(|name| *name != self.scanned.model)
             .map(str::to_owned);
+        self.has_several_issuers = offers.find(self.model()).is_some_and(|offer| self.mixes_issuers(offer));
         let Some(unfit) = self.foreign.as_ref().and_then(ForeignCall::conversion_error) else {
             return Ok(());
         };
@@ -270,10 +274,9 @@ impl ParsedCall {
     /// Whether a model is sent the client's own bytes under this bound.
     fn passes_through(&self, target: (&Model, &CostBound)) -> bool {
         self.can_pass_through(target.0)
-            && !self
-                .foreign
-                .as_ref()
-                .is_some_and(|foreign| foreign.needs_rewrite(target, &self.disabled_features))
+            && !self.foreign.as_ref().is_some_and(|foreign| {
+                foreign.needs_rewrite(target, &self.disabled_features) || self.has_unreadable_images(target.0)
+            })
     }
 
     /// Whether the response is forwarded as it arrives.
@@ -523,10 +526,12 @@ pub(crate) fn outbound(
     let stops =
         call.stops_to_enforce(&losses, !is_own).map_err(|why| OutboundError::Unsupported(why.into()))?;
     let is_verbatim = is_own && stops.is_empty();
-    let translation = (!is_verbatim || !names.is_empty()).then(|| {
+    let in_place = is_own.then(|| call.passthrough_tagger(model)).flatten();
+    let translation = (!is_verbatim || !names.is_empty() || in_place.is_some()).then(|| {
         ResponseTranslator::of(target, arrival, call, encoding)
             .with_stops(stops)
-            .with_tagger((!is_own).then(|| call.tagger(model)))
+            .with_tagger((!is_own || in_place.is_some()).then(|| call.tagger(model)))
+            .with_passthrough_tagger(in_place.filter(|_tagger| is_verbatim))
             .restoring(names, is_verbatim)
     });
     let principal = caller.principal();

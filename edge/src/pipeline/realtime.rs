@@ -22,7 +22,7 @@ use crate::pipeline::dispatch::RemainingBody;
 use crate::pipeline::routing::CallRoute;
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::CallState;
-use crate::pipeline::{HandlerResult, errors, respond, websocket};
+use crate::pipeline::{HandlerResult, errors, references, respond, websocket};
 use crate::rejection::Rejection;
 
 /// Time for a cancelled response to report its usage; otherwise it is charged an estimate.
@@ -113,7 +113,7 @@ impl RealtimeRelay {
                     continue;
                 }
                 received = websocket::receive(socket), if self.unsent.is_none() => match received? {
-                    Some(event) => self.on_client_event(event),
+                    Some(event) => self.on_client_event(event).await,
                     None => return Ok(()),
                 },
             };
@@ -131,10 +131,21 @@ impl RealtimeRelay {
     }
 
     /// Queues a client event for the server. Returns an error event if it is rejected.
-    fn on_client_event(&mut self, event: Bytes) -> Vec<Message> {
-        let refused =
-            self.session.on_client_event(event).map(|unsent| self.unsent = unsent).err().map(Rejection::from);
+    async fn on_client_event(&mut self, event: Bytes) -> Vec<Message> {
+        let refused = self.queue(event).await.err();
         refused.map(|why| text(realtime::error(why.code(), why.message()))).into_iter().collect()
+    }
+
+    async fn queue(&mut self, event: Bytes) -> Result<(), Rejection> {
+        let served = self
+            .state
+            .view()
+            .and_then(|open| Some((&open.caller, &open.attempt.as_ref()?.0.candidate.model)));
+        if let Some((caller, model)) = served {
+            references::check_event(&self.edge, caller, (&self.call, model), &event).await?;
+        }
+        self.unsent = self.session.on_client_event(event)?;
+        Ok(())
     }
 
     /// Splits a chunk into events for the client, and bills each finished response.

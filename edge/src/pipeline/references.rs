@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dialect::ClientApi;
-use wire::catalog::{Operation, Residency};
+use wire::catalog::{Model, Operation, Residency};
 
 use crate::identity::Caller;
 use crate::ingress::CallKind;
@@ -66,6 +66,22 @@ pub(crate) async fn read_call(
         references.ids = RequestIds::scan(api, body);
     }
     Ok((call, references))
+}
+
+/// Checks the provider ids in a client event of a Realtime session with `model`.
+pub(crate) async fn check_event(
+    edge: &Edge,
+    caller: &Caller,
+    (call, model): (&ParsedCall, &Model),
+    event: &[u8],
+) -> Result<(), Rejection> {
+    let ids = if caller.has_other_tenants() { RequestIds::scan_event(event) } else { RequestIds::default() };
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let granted = Box::pin(ids.check(edge, caller, call)).await?;
+    let is_granted = |id: &str| caller.storage().is_some_and(|storage| storage.is_granted(id, model));
+    granted.iter().find(|id| !is_granted(id)).map_or(Ok(()), |id| Err(ids.refusal(edge, id)))
 }
 
 impl References {

@@ -18,7 +18,7 @@ use base::{Code, Mono, Usage};
 use bytes::Bytes;
 use dialect::framing::sse;
 use dialect::gemini::ResponseFraming;
-use dialect::{ClientApi, ClientFormat, StreamTranslator, TranslationError, estimated};
+use dialect::{ClientApi, ClientFormat, TranslationError, estimated};
 use egress::{CallProgress, UpstreamBody};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
@@ -29,6 +29,7 @@ use wire::ledger::Outcome;
 
 use crate::ingress::{BodyEnd, BodySender, ResponseBody, headers};
 use crate::pipeline::convert::losses;
+use crate::pipeline::convert::response::TranslatedStream;
 use crate::pipeline::dispatch::{RemainingBody, StartedResponse};
 use crate::pipeline::fallback::StaleResponse;
 use crate::pipeline::observe::debug;
@@ -243,7 +244,7 @@ struct ResponseRelay {
     start: Bytes,
     body: UpstreamBody,
     /// Set if the target speaks another API than the client.
-    translator: Option<Box<StreamTranslator>>,
+    translator: Option<Box<TranslatedStream>>,
     state: CallState,
     closing: ClosingEvents,
     /// Time of the last event or keep-alive.
@@ -257,7 +258,7 @@ impl ResponseRelay {
     fn new(
         start: Bytes,
         body: UpstreamBody,
-        translator: Option<Box<StreamTranslator>>,
+        translator: Option<Box<TranslatedStream>>,
         state: CallState,
         now: Mono,
     ) -> Self {

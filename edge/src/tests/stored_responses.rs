@@ -312,6 +312,18 @@ async fn an_id_from_outside_the_gateway_needs_a_grant_for_the_model() {
 }
 
 #[tokio::test]
+async fn a_url_in_a_bucket_needs_a_grant() {
+    let mesh = Mesh::start().await;
+    let edge = mesh.edge("here", "provider_ids: [{ids: ['gs://ours/*']}]", |_| {}).await;
+    for (url, status) in [("gs://ours/a.png", 200), ("gs://theirs/a.png", 400), ("s3://ours/a.png", 400)] {
+        let image = json!({"type": "image_url", "image_url": {"url": url}});
+        let body = json!({"model": "m", "messages": [{"role": "user", "content": [image]}]});
+        assert_eq!(edge.caller().chat(body.to_string()).await.status, status, "{url}");
+    }
+    assert_eq!(mesh.server.asked().len(), 1);
+}
+
+#[tokio::test]
 async fn the_upstream_that_has_a_response_is_sent_its_id_and_any_other_the_history() {
     let mesh = Mesh::start().await;
     let edge = mesh.edge("here", "", |_| {}).await;

@@ -17,6 +17,7 @@ use wire::catalog::traits::ModelTraits;
 
 use crate::ClientApi;
 use crate::canon::{ChatCall, ConversionError, LossReport};
+pub(crate) use media::type_of_bytes;
 pub use names::ReplacedNames;
 pub use native::{NativeFit, fit_native};
 pub(crate) use reasoning::least_reasoning;

@@ -18,7 +18,7 @@ use wire::catalog::traits::{EarlierReasoning, ModelTraits};
 
 use crate::ClientApi;
 use crate::canon::{ChatCall, LossReport};
-pub use patch::{patch, without_reasoning};
+pub use patch::{PassthroughTagger, patch, separate_issuers, without_reasoning};
 pub use reasoning::continues_without_thinking;
 pub use rejection::RefusalText;
 pub use tagger::ResponseTagger;
@@ -45,7 +45,8 @@ pub struct HistoryTarget<'a> {
 
 impl<'a> HistoryTarget<'a> {
     /// The name under which the model's signatures are tagged.
-    fn issuer(&self) -> &'a str {
+    #[must_use]
+    pub fn issuer(&self) -> &'a str {
         let traits = self.traits;
         let named = traits.family.as_deref().or(traits.service.as_deref());
         match (traits.signature_family.as_deref(), self.dialect) {

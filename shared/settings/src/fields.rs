@@ -155,10 +155,10 @@ impl<'a, 'f> FieldReader<'a, 'f> {
             self.known_fields.push(name);
             return Some(None);
         }
+        let before = self.errors.len();
         let items = self.items(name);
-        let count = items.len();
         let read: Vec<T> = items.iter().filter_map(|item| self.read(item, read)).collect();
-        (read.len() == count).then_some(Some(read))
+        (self.errors.len() == before).then_some(Some(read))
     }
 
     /// Reads a mapping with user-defined keys. Returns an empty map if it is absent, and `None` on error.

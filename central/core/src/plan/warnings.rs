@@ -47,6 +47,7 @@ pub(super) fn for_object(
                 .chain(cache.holds.of_model(model, next))
                 .chain(late_price_warning(model))
                 .chain(tokenizer_warning(model))
+                .chain(auto_cache_warning(model, next))
                 .collect()
         }
         CatalogObject::Budget(budget) => {
@@ -90,6 +91,17 @@ fn tokenizer_warning(model: &Model) -> Option<String> {
             Some(format!("tokenizer {name} {bad}; until then strict budgets hold a token for each byte"))
         }
     }
+}
+
+/// Either trait can come from the provider, the family or the dialect.
+fn auto_cache_warning(model: &Model, next: &Catalog) -> Option<String> {
+    let provider = model.provider.as_ref().and_then(|name| next.providers.get(name));
+    let traits = model.resolved_traits(provider).for_dialect(model.dialect);
+    let takes_none = traits.cache_marks == Some(0) && traits.cache_breakpoints != Some(true);
+    (traits.auto_cache == Some(true) && takes_none).then(|| {
+        "`auto_cache` has no effect while `cache_marks` is 0: raise `cache_marks` or remove `auto_cache`"
+            .to_owned()
+    })
 }
 
 /// A price is unknown before its first version.

@@ -35,3 +35,10 @@ fn a_wrong_or_unbounded_pattern_is_refused_with_the_fix() {
         assert!(faults.contains(told), "{faults}");
     }
 }
+
+#[test]
+fn a_message_that_is_not_a_list_has_one_error() {
+    let faults =
+        faults(&Catalog::default(), &TEXT.replace("status: 500, message: [arena, full]", "message: arena"));
+    assert!(faults.len() == 1 && faults.concat().contains("must be a list"), "{faults:?}");
+}

@@ -310,6 +310,18 @@ fn a_plan_tells_of_a_new_version_and_of_one_that_is_rewritten() {
     assert!(plan.contains("! no price before the first `from`"), "{plan}");
 }
 
+#[test]
+fn auto_cache_without_cache_marks_gets_a_warning() {
+    let warns = |marks: u32| {
+        let text = format!(
+            "providers: [{{name: p, base_url: 'https://p.example', traits: {{cache_marks: {marks}}}}}]\n\
+             models: [{{name: m, provider: p, traits: {{auto_cache: true}}}}]"
+        );
+        resolved(&Catalog::default(), &text, false).plan.to_string().contains("`auto_cache` has no effect")
+    };
+    assert_eq!([0, 4].map(warns), [true, false]);
+}
+
 /// A generated price that uses every field.
 fn a_price(amount: u64, number: u32, flag: bool) -> Price {
     let kind = |share: u64| flag.then_some(NanoUsd(amount / share));

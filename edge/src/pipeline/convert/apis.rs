@@ -25,6 +25,14 @@ impl ParsedCall {
         (!uses.images || traits.accepts_images()) && (!uses.tools || traits.accepts_tools())
     }
 
+    /// Whether a chat call has images that the model does not accept. It is then converted, which rejects a user's image
+    /// by name and replaces a tool's with a note.
+    pub(super) fn has_unreadable_images(&self, model: &Model) -> bool {
+        self.operation == Operation::Chat
+            && self.scanned.uses.images
+            && !model.profile.traits.accepts_images()
+    }
+
     /// Input tokens that the model will certainly have to hold: those that its own tokenizer counted.
     pub(crate) fn certain_input(&self, model: &Model) -> Tokens {
         match self.form.api {

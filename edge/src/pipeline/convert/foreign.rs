@@ -9,6 +9,7 @@ use dialect::canon::{
     self, ApiFeature, ContentPart, ConversionError, EmbeddingsCall, LossReport, ReasoningConfig, ToolChoice,
 };
 use dialect::gemini::{self, EmbedMethod};
+use dialect::history::separate_issuers;
 use dialect::openai::InputSize;
 use dialect::shape::{self, ShapeCheck};
 use dialect::{ClientApi, PassthroughRequest, PricedFields, UnconvertedPart, UpstreamApi, UrlParams};
@@ -130,6 +131,7 @@ impl ForeignCall {
         api: ClientApi,
         filtered: Option<&Bytes>,
         (model, bound): (&Model, &CostBound),
+        has_several_issuers: bool,
         losses: &mut LossReport,
     ) -> Result<Bytes, ConversionError> {
         let scanned_again = filtered
@@ -138,7 +140,9 @@ impl ForeignCall {
         let native =
             native.ok_or_else(|| ConversionError::new("", "the body has no single model and output cap"))?;
         let cap = bound.wire_cap.map(|cap| cap.0);
-        Ok(native.clean(native.patch(filtered.unwrap_or(&self.body), model.upstream_name(), cap), losses))
+        let body = native.patch(filtered.unwrap_or(&self.body), model.upstream_name(), cap);
+        let body = separate_issuers(&body, super::history::target(api, model), has_several_issuers, losses);
+        Ok(native.clean(body, losses))
     }
 
     /// The conversation, if this is a chat request.

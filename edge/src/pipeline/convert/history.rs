@@ -1,7 +1,8 @@
 //! Decides, for one model, how a call's earlier reasoning is held and how the response's reasoning is tagged.
 
 use dialect::ClientApi;
-use dialect::history::{HistoryTarget, ResponseTagger};
+use dialect::history::{HistoryTarget, PassthroughTagger, ResponseTagger};
+use edge_core::plan::ResolvedRoute;
 use wire::catalog::{Dialect, Model, Operation};
 
 use super::ParsedCall;
@@ -25,5 +26,22 @@ impl ParsedCall {
     /// A tagger for the translated response of `model`.
     pub(super) fn tagger(&self, model: &Model) -> ResponseTagger {
         ResponseTagger::new(target(self.form.api, model))
+    }
+
+    /// Whether the models of `offer` that take reasoning back belong to several signature families.
+    pub(super) fn mixes_issuers(&self, offer: &ResolvedRoute) -> bool {
+        let mut issuers = offer
+            .candidates()
+            .map(|candidate| target(self.form.api, &self.other_api(candidate).unwrap_or(candidate).model))
+            .filter(HistoryTarget::takes_reasoning)
+            .map(|target| target.issuer());
+        matches!(self.form.api, ClientApi::Anthropic | ClientApi::Responses)
+            && issuers.next().is_some_and(|first| issuers.any(|other| other != first))
+    }
+
+    /// A tagger for the response of `model` in the client's own API, if the route's other families would mistake its
+    /// signatures for theirs.
+    pub(super) fn passthrough_tagger(&self, model: &Model) -> Option<PassthroughTagger> {
+        PassthroughTagger::new(self.has_several_issuers.then(|| target(self.form.api, model))?)
     }
 }

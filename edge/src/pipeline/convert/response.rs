@@ -1,10 +1,11 @@
 //! Translates responses from the target's API to the client's, either buffered or event by event. Responses that are
 //! already in the client's API bypass this module.
 
+use base::Code;
 use bytes::Bytes;
 use dialect::fit::ReplacedNames;
 use dialect::gemini::{self, EmbedMethod};
-use dialect::history::ResponseTagger;
+use dialect::history::{PassthroughTagger, ResponseTagger};
 use dialect::openai::responses::RESPONSE_ID_PREFIX;
 use dialect::openai::{BadResponseError, VectorEncoding, write_embeddings};
 use dialect::stops::StopSequences;
@@ -30,8 +31,9 @@ pub(crate) struct ResponseTranslator {
     stamp: ResponseDefaults,
     stops: StopSequences,
     tagger: Option<ResponseTagger>,
+    passthrough_tagger: Option<PassthroughTagger>,
     names: ReplacedNames,
-    /// Whether the response is already in the client's format, so that only `names` are restored.
+    /// Whether the response is already in the client's format, so that only names and signatures are edited.
     is_verbatim: bool,
     /// The number of dimensions that the client requested.
     width: Option<u64>,
@@ -68,6 +70,7 @@ impl ResponseTranslator {
             stamp,
             stops: StopSequences::default(),
             tagger: None,
+            passthrough_tagger: None,
             names: ReplacedNames::default(),
             is_verbatim: false,
             width: call.requested_width(),
@@ -84,6 +87,11 @@ impl ResponseTranslator {
         Self { tagger, ..self }
     }
 
+    /// Tags the reasoning of a response that is already in the client's format.
+    pub(crate) fn with_passthrough_tagger(self, passthrough_tagger: Option<PassthroughTagger>) -> Self {
+        Self { passthrough_tagger, ..self }
+    }
+
     /// Restores the tool names and ids that were replaced in the request. If `is_verbatim`, nothing else changes.
     pub(crate) fn restoring(self, names: ReplacedNames, is_verbatim: bool) -> Self {
         Self { names, is_verbatim, ..self }
@@ -96,7 +104,12 @@ impl ResponseTranslator {
     pub(crate) fn translate_body(&self, body: &[u8]) -> Result<Bytes, BadResponseError> {
         let translated = match self.operation {
             Operation::Chat if self.is_verbatim => {
-                return Ok(self.names.restore_json(&Bytes::copy_from_slice(body)));
+                let body = self.names.restore_json(&Bytes::copy_from_slice(body));
+                return Ok(self
+                    .passthrough_tagger
+                    .as_ref()
+                    .map(|tagger| tagger.tag_body(&body))
+                    .unwrap_or(body));
             }
             Operation::Chat => {
                 let mut response = self.target.read_response(body)?;
@@ -138,10 +151,33 @@ impl ResponseTranslator {
     }
 
     /// A translator for a stream in progress.
-    pub(crate) fn stream(&self) -> StreamTranslator {
-        StreamTranslator::new(self.target, self.form, &self.stamp, MAX_EVENT)
+    pub(crate) fn stream(&self) -> TranslatedStream {
+        let translator = StreamTranslator::new(self.target, self.form, &self.stamp, MAX_EVENT)
             .with_stops(&self.stops)
             .with_tagger(self.tagger.clone())
-            .restoring(self.names.clone(), self.is_verbatim)
+            .restoring(self.names.clone(), self.is_verbatim);
+        TranslatedStream { translator, tagger: self.passthrough_tagger.clone() }
+    }
+}
+
+/// A [`StreamTranslator`] that can also tag the signatures of events that pass through.
+#[derive(Debug)]
+pub(crate) struct TranslatedStream {
+    translator: StreamTranslator,
+    tagger: Option<PassthroughTagger>,
+}
+
+impl TranslatedStream {
+    pub(crate) fn push(&mut self, bytes: &Bytes) -> Result<Bytes, TranslationError> {
+        let events = self.translator.push(bytes)?;
+        Ok(self.tagger.as_mut().map(|tagger| tagger.tag_events(&events)).unwrap_or(events))
+    }
+
+    pub(crate) fn finish(&mut self) -> Result<Bytes, TranslationError> {
+        self.translator.finish()
+    }
+
+    pub(crate) fn fail(&mut self, code: Code, message: &str) -> Bytes {
+        self.translator.fail(code, message)
     }
 }

@@ -64,7 +64,13 @@ impl ParsedCall {
         let mut written = match &self.foreign {
             None => self.converted(self.patched(filtered.as_ref(), model, bound)?, model, losses)?,
             Some(foreign) if passthrough => {
-                let body = foreign.patched(self.form.api, filtered.as_ref(), (model, bound), &mut losses)?;
+                let body = foreign.patched(
+                    self.form.api,
+                    filtered.as_ref(),
+                    (model, bound),
+                    self.has_several_issuers,
+                    &mut losses,
+                )?;
                 self.fitted_in_place(body, model, losses)?
             }
             Some(foreign) if model.dialect == Dialect::Openai && self.operation != Operation::Chat => {
@@ -115,6 +121,9 @@ impl ParsedCall {
         // depends on the fitted reasoning settings.
         let (is_chat, target) = (self.form.api == ClientApi::Openai, history::target(self.form.api, model));
         let body = if is_chat { dialect::history::patch(&body, target, &mut losses) } else { body };
+        if is_chat && self.has_unreadable_images(model) {
+            return self.convert_chat(&body, model, losses);
+        }
         let (body, names) = match fit_native(&body, fit_target(self.form.api, model), &mut losses)? {
             NativeFit::Unchanged => (body, ReplacedNames::default()),
             NativeFit::Edited(body, names) => (body, names),

@@ -3,13 +3,12 @@
 
 use base::{Code, Tokens};
 use bytes::Bytes;
-use dialect::StreamTranslator;
 use egress::{CallError, CallProgress, MemoryBudget, UpstreamBody, UpstreamResponse};
 use http::HeaderMap;
 use wire::call::{CallFailure, CallTail};
 use wire::ledger::Outcome;
 
-use crate::pipeline::convert::response::{MAX_TRANSLATED_BYTES, ResponseTranslator};
+use crate::pipeline::convert::response::{MAX_TRANSLATED_BYTES, ResponseTranslator, TranslatedStream};
 use crate::pipeline::respond::is_event_stream;
 
 /// A non-streaming response is buffered up to this size before any of it is sent, so that a failure can still be
@@ -25,7 +24,7 @@ pub(crate) struct StartedResponse {
     pub(crate) start: Bytes,
     pub(crate) rest: RemainingBody,
     /// Translates the rest of the body if the target speaks another API.
-    pub(crate) translator: Option<Box<StreamTranslator>>,
+    pub(crate) translator: Option<Box<TranslatedStream>>,
 }
 
 /// The part of a response that follows its first bytes.

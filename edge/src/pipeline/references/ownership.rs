@@ -63,6 +63,28 @@ impl RequestIds {
         ids
     }
 
+    /// The ids in a client event of a Realtime session.
+    pub(super) fn scan_event(event: &[u8]) -> Self {
+        let mut ids = Self::default();
+        json::for_each_string(event, |keys, string| {
+            // `session` and `response` hold the fields of a request, but their `conversation` is a mode.
+            let fields = keys.get(1..).filter(|fields| !is(fields, &["conversation"])).unwrap_or_default();
+            if let Some(id) =
+                named_id(ClientApi::Openai, fields, string).filter(|_id| ids.named.len() <= MAX_IDS)
+            {
+                ids.named.entry(id).or_insert_with(|| path(keys));
+            }
+        });
+        ids
+    }
+
+    /// The refusal of an id that the tenant may not use.
+    pub(super) fn refusal(&self, edge: &Edge, id: &str) -> Rejection {
+        edge.responses.metrics.count("id_refused");
+        let hint = "names an object at the provider that your tenant did not create through this gateway; send the content itself, or ask your operator to list the id in the tenant's `provider_ids`";
+        ConversionError::new(self.named.get(id).cloned().unwrap_or_default(), hint).into()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.named.is_empty() && !self.creates
     }
@@ -87,11 +109,7 @@ impl RequestIds {
             )
             .into());
         }
-        let refuse = |id: &str| {
-            edge.responses.metrics.count("id_refused");
-            let hint = "names an object at the provider that your tenant did not create through this gateway; send the content itself, or ask your operator to list the id in the tenant's `provider_ids`";
-            Rejection::from(ConversionError::new(self.named.get(id).cloned().unwrap_or_default(), hint))
-        };
+        let refuse = |id: &str| self.refusal(edge, id);
         if let Some(id) = self.named.keys().find(|id| id.len() > MAX_ID_BYTES) {
             return Err(refuse(id));
         }
@@ -102,10 +120,11 @@ impl RequestIds {
         let mut lookup = Lookup::new(edge, caller);
         lookup.find(others.clone()).await?;
         others.retain(|id| lookup.get(id).is_none());
-        // Grants cannot be configured below this level, so the APIs that have always passed ids on still do.
-        let is_lenient =
-            edge.host.formats().in_force() < remote::LEVEL && call.form().api != ClientApi::Responses;
-        if let Some(unknown) = others.first().filter(|_id| !is_lenient) {
+        // Grants cannot be configured below this level, so the ids that have always been passed on still are.
+        let lacks_grants = edge.host.formats().in_force() < remote::LEVEL;
+        let is_passed =
+            |id: &str| lacks_grants && (call.form().api != ClientApi::Responses || is_bucket_url(id));
+        if let Some(unknown) = others.iter().find(|id| !is_passed(id)) {
             let is_partial = lookup.missing() == LookupError::Unreachable;
             return Err(if is_partial { LookupError::Unreachable.into() } else { refuse(unknown) });
         }
@@ -186,7 +205,7 @@ fn named_id(api: ClientApi, keys: &Keys<'_>, string: &[u8]) -> Option<String> {
         // The providers' own voices and skills have plain names.
         b"id" if parent == b"voice" => Some(text(string)).filter(|id| id.starts_with("voice_"))?,
         b"skill_id" => Some(text(string)).filter(|id| id.starts_with("skill"))?,
-        b"fileUri" | b"file_uri" | b"url" | b"image_url" | b"file_url" | b"file_data" => gemini_file(string)?,
+        b"fileUri" | b"file_uri" | b"url" | b"image_url" | b"file_url" | b"file_data" => stored_file(string)?,
         _other => return None,
     };
     (!id.is_empty() && !is_inert(keys)).then_some(id)
@@ -232,12 +251,25 @@ fn is_inert(keys: &Keys<'_>) -> bool {
         || is(keys, &["messages", "content", "content", "content", "file_id"])
 }
 
-/// The name `files/ID` if a URL is in Gemini's Files API. Conversion turns any API's media URL into such a reference.
-fn gemini_file(string: &[u8]) -> Option<String> {
+/// Whether a provider would read a URL with the operator's cloud identity.
+fn is_bucket_url(url: &str) -> bool {
+    url.get(..5)
+        .is_some_and(|scheme| ["gs://", "s3://"].iter().any(|known| scheme.eq_ignore_ascii_case(known)))
+}
+
+/// The id of a media URL: `files/ID` in Gemini's Files API, and the URL itself in a bucket. Conversion turns any API's
+/// media URL into such a reference.
+fn stored_file(string: &[u8]) -> Option<String> {
     if string.starts_with(b"\"data:") {
         return None;
     }
     let url = text(string);
+    if is_bucket_url(url.trim()) {
+        // An object's name can be longer than an id. The start is enough for the prefix of a grant.
+        let fitting =
+            url.trim().char_indices().take_while(|(at, letter)| at + letter.len_utf8() <= MAX_ID_BYTES);
+        return Some(fitting.map(|(_at, letter)| letter).collect());
+    }
     let url = percent_encoding::percent_decode_str(url.trim()).decode_utf8_lossy();
     let host = url.split_once("//").map_or(&*url, |(_scheme, rest)| rest).split('/').next()?;
     let is_stored = url.starts_with("files/") || host.to_ascii_lowercase().contains(GEMINI_HOST);
@@ -300,6 +332,28 @@ mod tests {
             ids.created(ClientApi::Responses, answer),
             ["cfile_1", "cntr_1"].map(str::to_owned).into()
         );
+    }
+
+    #[test]
+    fn a_url_in_a_bucket_is_an_id_of_bounded_length() {
+        let long = format!("s3://b/{}", "x".repeat(2_000));
+        let body = format!(
+            r#"{{"contents":[{{"parts":[{{"fileData":{{"fileUri":"gs://b/files/a.pdf"}}}},{{"text":"gs://b/text"}}]}}],
+            "messages":[{{"content":[{{"image_url":{{"url":"{long}"}}}}]}}]}}"#
+        );
+        assert_eq!(named(ClientApi::Gemini, &body), ["gs://b/files/a.pdf", &long[..MAX_ID_BYTES]]);
+    }
+
+    #[test]
+    fn the_ids_of_realtime_events_are_found() {
+        let in_event =
+            |event: &str| RequestIds::scan_event(event.as_bytes()).named.into_keys().collect::<Vec<_>>();
+        let session = r#"{"type":"session.update","session":{"prompt":{"id":"a","variables":{"v":{"file_id":"b"}}},
+            "audio":{"output":{"voice":{"id":"voice_1"}}},"tools":[{"parameters":{"default":{"file_id":"x"}}}]}}"#;
+        assert_eq!(in_event(session), ["a", "b", "voice_1"]);
+        let response = r#"{"type":"response.create","response":{"conversation":"none","prompt":{"id":"a"},
+            "metadata":{"file_id":"x"},"input":[{"id":"item_1","content":[{"file_id":"b"}]}]}}"#;
+        assert_eq!(in_event(response), ["a", "b"]);
     }
 
     fn named(api: ClientApi, body: &str) -> Vec<String> {

@@ -98,6 +98,49 @@ async fn a_model_without_vision_or_tools_is_passed_over() {
 }
 
 #[tokio::test]
+async fn an_image_for_the_only_model_is_refused_by_name_if_it_lacks_vision() {
+    let models = ["traits: {vision: false}", "dialect: anthropic, traits: {vision: false}"];
+    let (world, servers) = start(models.map(|fields| (fields, Behaviour::Complete))).await;
+    let caller = world.caller();
+    for (path, model, image) in [
+        (
+            "/v1/chat/completions",
+            "m0",
+            r#"[{"type":"image_url","image_url":{"url":"https://example.com/a.png"}}]"#,
+        ),
+        (
+            "/v1/messages",
+            "m1",
+            r#"[{"type":"image","source":{"type":"url","url":"https://example.com/a.png"}}]"#,
+        ),
+    ] {
+        let body = chat(model, 1, r#","max_tokens":8"#).replace(r#""word ""#, image);
+        let refused = caller.over(Transport::Plain1, caller.post(path, body)).await;
+        assert_eq!(code(&refused), (400, "invalid_request"));
+        assert!(
+            ["messages[", "is an image"].iter().all(|words| refused.text().contains(words)),
+            "{refused:?}"
+        );
+    }
+    assert_eq!(asked(&servers), [0, 0]);
+}
+
+#[tokio::test]
+async fn signatures_of_the_clients_api_are_tagged_only_on_a_route_with_several_families() {
+    const ANSWER: &str = r#"{"content":[{"type":"thinking","thinking":"hm","signature":"R0xN"}],"stop_reason":"end_turn","usage":{"input_tokens":7,"output_tokens":3}}"#;
+    let models = ["dialect: anthropic, traits: {family: glm}", "dialect: anthropic"];
+    let (world, servers) = start(models.map(|fields| (fields, Behaviour::Fail(200, ANSWER)))).await;
+    let caller = world.caller();
+    let earlier = r#""messages":[{"role":"user","content":"go"},{"role":"assistant","content":[{"type":"thinking","thinking":"hm","signature":"CLAUDE"},{"type":"text","text":"so"}]},"#;
+    for (model, signature, is_kept) in [("all", "by:glm:R0xN", false), ("m0", "R0xN", true)] {
+        let body = chat(model, 1, r#","max_tokens":8"#).replace(r#""messages":["#, earlier);
+        let answer = caller.over(Transport::Plain1, caller.post("/v1/messages", body)).await;
+        assert_eq!(answer.text(), ANSWER.replace("R0xN", signature));
+        assert_eq!(servers[0].asked().pop().unwrap().to_string().contains("CLAUDE"), is_kept);
+    }
+}
+
+#[tokio::test]
 async fn a_refusal_fails_over_and_is_otherwise_told_in_the_clients_format() {
     let refusing = Behaviour::Fail(403, r#"{"message":"no such file"}"#);
     let (world, servers) = start([("", refusing), ("", Behaviour::Complete)]).await;

@@ -126,7 +126,8 @@ fn check_image_type(media_type: &str, traits: &ModelTraits) -> Result<(), String
     Err(format!("is of type {shown}, which this model does not accept; send one of {}", accepted.join(", ")))
 }
 
-fn type_of_bytes(bytes: &[u8]) -> Option<&'static str> {
+/// The media type that the first bytes show.
+pub(crate) fn type_of_bytes(bytes: &[u8]) -> Option<&'static str> {
     let is_at =
         |offset: usize, signature: &[u8]| bytes.get(offset..).is_some_and(|rest| rest.starts_with(signature));
     SIGNATURES.iter().find(|(offset, signature, _type)| is_at(*offset, signature)).map(|found| found.2)

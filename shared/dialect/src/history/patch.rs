@@ -4,8 +4,11 @@
 mod chat;
 mod editor;
 mod gemini;
+mod issuers;
 mod marks;
+mod media;
 mod messages;
+mod orphans;
 mod rejected;
 
 use bytes::Bytes;
@@ -15,10 +18,11 @@ use super::HistoryTarget;
 use crate::ClientApi;
 use crate::canon::LossReport;
 use editor::JsonEditor;
+pub use issuers::{PassthroughTagger, separate_issuers};
 pub use rejected::without_reasoning;
 
-/// Returns `body` without the reasoning of other families, with what the target requires in its place, and with automatic
-/// cache marks. The target's API must be the client's.
+/// Returns `body` without the reasoning of other families, with what the target requires in its place, with its history
+/// repaired, and with automatic cache marks. The target's API must be the client's.
 #[must_use]
 pub fn patch(body: &Bytes, target: HistoryTarget<'_>, losses: &mut LossReport) -> Bytes {
     let mut editor = JsonEditor::new(body);
@@ -29,8 +33,28 @@ pub fn patch(body: &Bytes, target: HistoryTarget<'_>, losses: &mut LossReport) -
         // The passthrough scan of this API finds the items of other models, and removes them itself.
         ClientApi::Responses => {}
     }
-    let edited = editor.finish();
+    let mut edited = editor.finish();
+    if target.is_repaired() {
+        edited = media::correct_types(&edited, target.client, losses);
+        edited = orphans::to_text(&edited, target.client, losses);
+    }
     if target.adds_cache_marks() { marks::add(&edited, target) } else { edited }
+}
+
+impl HistoryTarget<'_> {
+    /// A chat completions server of which nothing is known gets the client's history as it is.
+    fn is_repaired(&self) -> bool {
+        self.client != ClientApi::Openai || self.traits.family.is_some() || self.traits.service.is_some()
+    }
+}
+
+/// The string values of all members with the quoted `key`, at any depth, each up to its first quote and with its escapes.
+fn string_values<'a>(json: &'a [u8], key: &'static str) -> impl Iterator<Item = &'a [u8]> {
+    memmem::find_iter(json, key).filter_map(move |at| {
+        let value = json.get(at + key.len()..)?.trim_ascii_start().strip_prefix(b":")?;
+        let text = value.trim_ascii_start().strip_prefix(b"\"")?;
+        text.get(..memchr::memchr(b'"', text)?)
+    })
 }
 
 /// Whether JSON text contains any of `words`. This decides cheaply what needs no parsing.

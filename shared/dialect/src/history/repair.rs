@@ -15,6 +15,10 @@ use crate::canon::{ChatCall, ChatRole, ChatTurn, ContentPart, LossReport, ToolCa
 const NO_RESULT: &str = "No result.";
 
 pub(super) const EMPTY_MESSAGE: &str = "an empty message is left out";
+pub(super) const ORPHAN_RESULT: &str = "a tool result without its call is sent as text";
+
+/// The text before a tool result without its call. It is shorter than the JSON syntax that it replaces.
+pub(super) const ORPHAN_LABEL: &str = "Tool result:";
 
 /// Returns a JSON object to send in place of `arguments`, unless they are one.
 pub(super) fn repaired_arguments(
@@ -155,11 +159,11 @@ impl Repair<'_> {
             if let (Some(id), Some((_at, results))) = (self.ids.add_result(&result.id), &mut self.step) {
                 results.push(ContentPart::ToolResult(ToolResult { id, ..result }));
             } else {
-                turn.parts.push(ContentPart::text("Tool result:"));
+                turn.parts.push(ContentPart::text(ORPHAN_LABEL));
                 turn.parts.extend(result.parts.into_iter().filter(|part| part.as_text() != Some("")));
                 let last_mark = turn.parts.last_mut().and_then(ContentPart::cache_mark);
                 last_mark.into_iter().for_each(|mark| *mark |= result.cache);
-                self.report("a tool result without its call is sent as text");
+                self.report(ORPHAN_RESULT);
             }
         }
         if !turn.parts.is_empty() {

@@ -5,6 +5,7 @@
 
 mod caching;
 mod history;
+mod passthrough;
 mod reasoning;
 
 use bytes::Bytes;

@@ -22,8 +22,7 @@ const TAGGED: &str = "\"by:";
 
 pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, losses: &mut LossReport) {
     let traits = target.traits;
-    // A server of which nothing is known gets the client's history as it is.
-    if (traits.family.is_some() || traits.service.is_some()) && editor.mentions(&["\"assistant\""]) {
+    if target.is_repaired() && editor.mentions(&["\"assistant\""]) {
         repair_answers(editor, target, losses);
     }
     let strips_marks = traits.cache_marks == Some(0) && editor.mentions(&["\"cache_control\""]);

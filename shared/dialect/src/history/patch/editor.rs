@@ -21,7 +21,7 @@ impl<'a> RawObject<'a> {
         Self::parse(value.get())
     }
 
-    fn parse(text: &'a str) -> Self {
+    pub(super) fn parse(text: &'a str) -> Self {
         serde_json::Deserializer::from_str(text).deserialize_map(MembersVisitor).unwrap_or_default()
     }
 
@@ -105,6 +105,11 @@ impl<'a> JsonEditor<'a> {
             let end = span(self.body, last).end;
             self.edits.push((end..end, format!(",\"{name}\":{value}").into()));
         }
+    }
+
+    /// Replaces a value with JSON text.
+    pub(super) fn replace(&mut self, value: &RawValue, json: String) {
+        self.edits.push((span(self.body, value), json.into()));
     }
 
     /// Puts text around a value.

@@ -8,15 +8,22 @@ use crate::ClientApi;
 use crate::canon::CacheMarkField;
 use crate::history::HistoryTarget;
 
+/// The JSON before a string that becomes an array with one text part.
+const TEXT_START: &str = r#"[{"type":"text","text":"#;
+const INPUT_TEXT_START: &str = r#"[{"type":"input_text","text":"#;
+
 pub(super) fn add(body: &Bytes, target: HistoryTarget<'_>) -> Bytes {
     let mut editor = JsonEditor::new(body);
-    // The Responses API caches up to the last message by itself, and Gemini's has no marks.
-    let has_marks = matches!(target.client, ClientApi::Openai | ClientApi::Anthropic);
-    if !has_marks || editor.mentions(&["\"cache_control\"", "\"prompt_cache_breakpoint\""]) {
+    if target.client == ClientApi::Gemini
+        || editor.mentions(&["\"cache_control\"", "\"prompt_cache_breakpoint\""])
+    {
         return body.clone();
     }
     let (root, field, limit) = (editor.root(), target.cache_mark_field(), target.max_cache_marks());
-    let messages: Vec<_> = root.items("messages").into_iter().map(RawObject::of).collect();
+    let is_responses = target.client == ClientApi::Responses;
+    let (list, text_start) =
+        if is_responses { ("input", INPUT_TEXT_START) } else { ("messages", TEXT_START) };
+    let messages: Vec<_> = root.items(list).into_iter().map(RawObject::of).collect();
     let is_system =
         |message: &&RawObject<'_>| message.is("role", "system") || message.is("role", "developer");
     let system_messages = messages.iter().take_while(is_system).count();
@@ -24,12 +31,15 @@ pub(super) fn add(body: &Bytes, target: HistoryTarget<'_>) -> Bytes {
     for (number, message) in (1..).zip(&messages) {
         let is_marked =
             number == messages.len() || (number == system_messages && !has_system_field && limit >= 2);
-        if !message.is("role", "assistant") {
-            mark_content(&mut editor, message, "content", is_marked.then_some(field));
+        let mark = is_marked.then_some(field);
+        if is_responses && message.is("type", "function_call_output") {
+            mark_content(&mut editor, message, "output", text_start, mark);
+        } else if message.get("role").is_some() && !message.is("role", "assistant") {
+            mark_content(&mut editor, message, "content", text_start, mark);
         }
     }
     if limit >= 2 {
-        mark_content(&mut editor, &root, "system", Some(field));
+        mark_content(&mut editor, &root, "system", text_start, Some(field));
     }
     // Anthropic rejects a mark on a deferred tool.
     let mut tools = root.items("tools").into_iter().rev().map(RawObject::of);
@@ -45,13 +55,19 @@ pub(super) fn add(body: &Bytes, target: HistoryTarget<'_>) -> Bytes {
 
 /// Marks the last part of some content. A string becomes an array even without a mark, so that a message keeps its form
 /// when the mark moves on.
-fn mark_content(editor: &mut JsonEditor<'_>, of: &RawObject<'_>, name: &str, field: Option<CacheMarkField>) {
+fn mark_content(
+    editor: &mut JsonEditor<'_>,
+    of: &RawObject<'_>,
+    name: &str,
+    text_start: &'static str,
+    field: Option<CacheMarkField>,
+) {
     let is_text =
         |content: &&RawValue| content.get().strip_prefix('"').is_some_and(|text| text.trim() != "\"");
     let mark = field.map(CacheMarkField::member);
     if let Some(text) = of.get(name).filter(is_text) {
         let mark = mark.map(|(name, value)| format!(",\"{name}\":{value}")).unwrap_or_default();
-        editor.wrap(text, r#"[{"type":"text","text":"#, format!("{mark}}}]"));
+        editor.wrap(text, text_start, format!("{mark}}}]"));
     } else if let Some((field, value)) = mark
         && let Some(last) =
             of.items(name).into_iter().rev().map(RawObject::of).find(|part| !part.is("text", ""))

@@ -147,6 +147,11 @@ pub(super) const KNOWN: &[KnownError] = &[
             &["input is too long"],
             &["input token count", "exceeds the maximum"],
             &["reduce the length of the messages"],
+            &["input tokens exceed the configured limit"],
+            &["input too long", "input tokens, limit is"],
+            // DashScope and Zhipu
+            &["range of input length should be"],
+            &["prompt exceeds max length"],
             // Text Generation Inference
             &["input validation error", "inputs", "must be <="],
             &["input validation error", "inputs", "must have less than"],

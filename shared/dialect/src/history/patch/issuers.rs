@@ -1,0 +1,185 @@
+//! Tells apart the signatures of model families that share the client's API, Messages or Responses.
+//!
+//! On a route with several families, an untagged signature belongs to the family of the API's vendor. The signatures of
+//! every other family are tagged in place, in the form that a translated response gives them.
+
+use bytes::Bytes;
+
+use super::editor::{JsonEditor, RawObject};
+use crate::ClientApi;
+use crate::canon::signature::{self, ANTHROPIC, OPENAI};
+use crate::canon::{ApiFeature, LossReport};
+use crate::history::{HistoryTarget, OTHER_FAMILY, PLACEHOLDER_REASONING};
+use wire::catalog::traits::EarlierReasoning;
+
+/// The start of an `encrypted_content` that holds a tagged signature.
+const SIGNED: &str = "signed:";
+
+impl HistoryTarget<'_> {
+    /// Whether the model's signatures need a tag on a route with several families, even if its responses pass through.
+    fn needs_tag(&self) -> bool {
+        match self.client {
+            ClientApi::Anthropic => self.issuer() != ANTHROPIC,
+            ClientApi::Responses => self.issuer() != OPENAI,
+            ClientApi::Openai | ClientApi::Gemini => false,
+        }
+    }
+}
+
+/// Tags the signatures of one passthrough response, and preserves its other bytes.
+#[derive(Clone, Debug)]
+pub struct PassthroughTagger {
+    client: ClientApi,
+    issuer: String,
+    /// Whether the stream's open block has had a piece of its signature.
+    is_signing: bool,
+}
+
+impl PassthroughTagger {
+    /// A tagger for a route with several families. `None` if the target's signatures stay untagged.
+    #[must_use]
+    pub fn new(target: HistoryTarget<'_>) -> Option<Self> {
+        let issuer = target.needs_tag().then(|| target.issuer().to_owned())?;
+        Some(Self { client: target.client, issuer, is_signing: false })
+    }
+
+    /// Tags a non-streaming response.
+    #[must_use]
+    pub fn tag_body(&self, body: &Bytes) -> Bytes {
+        let mut editor = JsonEditor::new(body);
+        let root = editor.root();
+        for part in root.items("content").into_iter().chain(root.items("output")) {
+            self.tag_part(&mut editor, &RawObject::of(part));
+        }
+        editor.finish()
+    }
+
+    /// Tags the next complete events of a stream.
+    #[must_use]
+    pub fn tag_events(&mut self, events: &Bytes) -> Bytes {
+        let mut editor = JsonEditor::new(events);
+        if !editor.mentions(&["signature", "thinking\"", "encrypted_content"]) {
+            return events.clone();
+        }
+        let lines = str::from_utf8(events).unwrap_or_default().split(['\n', '\r']);
+        for event in lines.filter_map(|line| line.strip_prefix("data:")).map(RawObject::parse) {
+            self.is_signing &= !event.is("type", "content_block_start");
+            let delta = event.object("delta");
+            if delta.is("type", "signature_delta") && !self.is_signing {
+                self.is_signing = self.tag_member(&mut editor, &delta, "signature", "");
+            }
+            let parts = [event.get("content_block"), event.get("item")].into_iter().flatten();
+            for part in parts.chain(event.object("response").items("output")) {
+                self.tag_part(&mut editor, &RawObject::of(part));
+            }
+        }
+        editor.finish()
+    }
+
+    fn tag_part(&self, editor: &mut JsonEditor<'_>, part: &RawObject<'_>) {
+        if self.client == ClientApi::Responses && part.is("type", "reasoning") {
+            self.tag_member(editor, part, "encrypted_content", SIGNED);
+        } else if let Some(name) = signature_field(part) {
+            self.tag_member(editor, part, name, "");
+        }
+    }
+
+    /// Returns whether the member holds a signature.
+    fn tag_member(&self, editor: &mut JsonEditor<'_>, of: &RawObject<'_>, name: &str, before: &str) -> bool {
+        let Some(value) = of.string(name).filter(|value| !value.is_empty()) else { return false };
+        editor.set(of, name, format!("{before}{}", signature::tag(&self.issuer, &value)));
+        true
+    }
+}
+
+/// The member that holds the signature of a Messages block.
+fn signature_field(block: &RawObject<'_>) -> Option<&'static str> {
+    let fields = [("thinking", "signature"), ("redacted_thinking", "data")];
+    fields.into_iter().find(|(kind, _name)| block.is("type", kind)).map(|(_kind, name)| name)
+}
+
+/// Prepares a passthrough request, before its other history edits, so that the target gets only its own signatures.
+/// `is_mixed` is whether the route has several families.
+#[must_use]
+pub fn separate_issuers(
+    body: &Bytes,
+    target: HistoryTarget<'_>,
+    is_mixed: bool,
+    losses: &mut LossReport,
+) -> Bytes {
+    let mut editor = JsonEditor::new(body);
+    let is_tagged = is_mixed && target.needs_tag();
+    match target.client {
+        ClientApi::Anthropic if is_tagged && editor.mentions(&["thinking\""]) => {
+            edit_messages(&mut editor, target, losses);
+        }
+        // A client can take tagged reasoning from a mixed route to the model itself.
+        ClientApi::Responses
+            if (is_mixed || target.needs_tag()) && editor.mentions(&["\"encrypted_content\""]) =>
+        {
+            edit_responses(&mut editor, target, is_tagged, losses);
+        }
+        _untagged => {}
+    }
+    editor.finish()
+}
+
+/// Tags Claude's signatures, so that they are removed like those of any other family.
+fn edit_messages(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, losses: &mut LossReport) {
+    let needs_block = target.traits.earlier_reasoning == Some(EarlierReasoning::Required);
+    for message in editor.root().items("messages").into_iter().map(RawObject::of) {
+        for block in message.items("content").into_iter().map(RawObject::of) {
+            let Some(name) = signature_field(&block) else { continue };
+            let value = block.string(name).unwrap_or_default();
+            let (family, _value) = signature::untag(&value);
+            if value.is_empty() || family == Some(target.issuer()) {
+                continue;
+            }
+            if needs_block && block.is("type", "thinking") {
+                editor.set(&block, "thinking", PLACEHOLDER_REASONING);
+                editor.set(&block, name, "");
+                losses.drop(losses.field_path(ApiFeature::ThoughtSignature), OTHER_FAMILY);
+            } else if family.is_none() {
+                editor.set(&block, name, signature::tag(ANTHROPIC, &value));
+            }
+        }
+    }
+}
+
+/// Untags the target's reasoning, and removes OpenAI's if the target `is_tagged`. The passthrough scan removes the items
+/// that are still tagged afterwards.
+fn edit_responses(
+    editor: &mut JsonEditor<'_>,
+    target: HistoryTarget<'_>,
+    is_tagged: bool,
+    losses: &mut LossReport,
+) {
+    let (items, mut follows_foreign) = (editor.root().items("input"), false);
+    editor.remove_items(&items, |editor, item| {
+        let item = RawObject::of(item);
+        if !item.is("type", "reasoning") {
+            follows_foreign &= !item.is("role", "user");
+            // With its id, a message or a call is accepted only after the reasoning that led to it.
+            let is_complete = item.get("role").is_some() || item.get("call_id").is_some();
+            if follows_foreign && is_complete && !item.is("type", "computer_call") {
+                editor.remove_members(&item, &["id"]);
+            }
+            return false;
+        }
+        let content = item.string("encrypted_content").unwrap_or_default();
+        let Some((family, value)) = content.strip_prefix(SIGNED).map(signature::untag) else {
+            follows_foreign = is_tagged && !content.is_empty();
+            if follows_foreign {
+                losses.drop(losses.field_path(ApiFeature::ThoughtSignature), OTHER_FAMILY);
+            }
+            return follows_foreign;
+        };
+        // The signature of a translated response is empty or includes an item id.
+        let has_passed_through = target.needs_tag() && !value.is_empty() && !value.contains(' ');
+        follows_foreign = !(has_passed_through && family == Some(target.issuer()));
+        if !follows_foreign {
+            editor.set(&item, "encrypted_content", value);
+        }
+        false
+    });
+}
