@@ -39,6 +39,7 @@ fn an_edge_without_calls_gives_back_all_but_its_standing_credit() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn what_a_vanished_edge_strands_is_bounded_and_comes_back_with_it() {
     run(&EngineOptions::seed(4), vanished).unwrap();
 }

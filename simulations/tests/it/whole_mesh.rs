@@ -25,6 +25,7 @@ fn calls_are_served_before_and_after_the_leader_is_lost_and_the_history_repeats(
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn grants_outlast_central_and_the_books_balance_after_an_edge_was_killed() {
     for seed in 0..2 {
         run(&options(seed), outage).unwrap();

@@ -15,6 +15,7 @@ use tests::mesh::{self, Mesh};
 const CENT: u64 = 10_000_000;
 
 #[tokio::test]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn edges_start_without_central_and_the_newest_of_one_name_serves() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let [eu, us] = ["eu", "us"]

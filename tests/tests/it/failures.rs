@@ -19,6 +19,7 @@ const MODEL: &str = "demo-small";
 const CALLS: usize = 30;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn killed_processes_cost_no_call_that_had_no_first_byte() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     balanced(&mesh).await;

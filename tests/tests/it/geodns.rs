@@ -18,6 +18,7 @@ const AP: &str = "192.0.2.3";
 const CONNECTIONS: usize = 8;
 
 #[tokio::test]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn answers_follow_the_edges() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     mesh.reconfigure("us", |text| {

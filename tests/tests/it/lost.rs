@@ -14,6 +14,7 @@ const CENT: u64 = 10_000_000;
 const LIMIT: u64 = 60 * CENT;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn a_lost_edge_is_written_off_and_settles_when_it_comes_back() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let url = |region: &str| mesh.facts.demo.iter().find(|demo| demo.region == region).unwrap().url.clone();
