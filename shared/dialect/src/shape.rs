@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use memchr::memchr2;
 
 use crate::canon::ConversionError;
+use crate::tree::plain_len;
 
 /// Deepest nesting of arrays and objects accepted. JSON parsers of model servers recurse, and real calls (tool schemas
 /// included) stay below 40.
@@ -24,6 +25,9 @@ pub(crate) const ALWAYS_SMALL_BYTES: usize = MAX_TREE_BYTES / OBJECT_BYTES;
 
 /// Keys per object that are compared one by one. Further keys go into a set.
 const MAX_LISTED_KEYS: usize = 16;
+
+/// Length up to which scanning a string is faster than starting a vectorized search.
+const SHORT_STRING_BYTES: usize = 24;
 
 /// The checks to apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,17 +90,25 @@ pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ConversionError> {
     Ok(())
 }
 
+/// A key in quotes, without escapes.
+type Key<'a> = Cow<'a, [u8]>;
+
 /// The keys of the objects that are open. They share one list, so that a small object allocates nothing.
 #[derive(Default)]
 struct OpenObjects<'a> {
-    listed: Vec<Cow<'a, [u8]>>,
+    listed: Vec<Key<'a>>,
     /// The start of each object's keys in the list, and its further keys.
-    objects: Vec<(usize, BTreeSet<Cow<'a, [u8]>>)>,
+    objects: Vec<(usize, Option<BTreeSet<Key<'a>>>)>,
 }
 
 impl<'a> OpenObjects<'a> {
     fn open(&mut self) {
-        self.objects.push((self.listed.len(), BTreeSet::new()));
+        if self.objects.is_empty() {
+            // Enough for a typical call, which then needs no reallocation.
+            self.objects.reserve(8);
+            self.listed.reserve(2 * MAX_LISTED_KEYS);
+        }
+        self.objects.push((self.listed.len(), None));
     }
 
     fn close(&mut self) {
@@ -113,7 +125,7 @@ impl<'a> OpenObjects<'a> {
             return true;
         }
         if listed.len() >= MAX_LISTED_KEYS {
-            return !further.insert(key);
+            return !further.get_or_insert_default().insert(key);
         }
         self.listed.push(key);
         false
@@ -123,7 +135,10 @@ impl<'a> OpenObjects<'a> {
 /// Returns the bytes after the string whose opening quote precedes `text`. Strings make up most of a real body and are
 /// skipped at memory speed.
 pub(crate) fn after_string(text: &[u8]) -> &[u8] {
-    let mut rest = text;
+    let (_plain, mut rest) = text.split_at(plain_len(text.get(..SHORT_STRING_BYTES).unwrap_or(text)));
+    if let [b'"', after @ ..] = rest {
+        return after;
+    }
     while let Some(at) = memchr2(b'"', b'\\', rest) {
         let escape = rest.get(at) == Some(&b'\\');
         rest = rest.get(at + if escape { 2 } else { 1 }..).unwrap_or_default();
@@ -135,7 +150,7 @@ pub(crate) fn after_string(text: &[u8]) -> &[u8] {
 }
 
 /// Normalizes a quoted key by resolving its escapes.
-fn name(quoted: &[u8]) -> Cow<'_, [u8]> {
+fn name(quoted: &[u8]) -> Key<'_> {
     let unescaped = quoted.contains(&b'\\').then(|| serde_json::from_slice::<String>(quoted).ok()).flatten();
     unescaped.map_or_else(|| quoted.into(), |name| format!("\"{name}\"").into_bytes().into())
 }

@@ -5,6 +5,7 @@
 
 mod convert;
 mod parse;
+mod string;
 
 use std::borrow::Cow;
 
@@ -12,6 +13,8 @@ use serde::{Serialize, Serializer};
 use serde_json::{Number, Value};
 
 pub(crate) use parse::{Members, parse};
+pub(crate) use string::plain_len;
+use string::write_string;
 
 /// A JSON value that may borrow its strings.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -159,17 +162,6 @@ fn write_list<T>([open, close]: [u8; 2], items: &[T], out: &mut Vec<u8>, write: 
         write(item, out);
     }
     out.push(close);
-}
-
-fn write_string(text: &str, out: &mut Vec<u8>) {
-    // Unlike `any`, a fold has no early exit, so the compiler vectorizes it.
-    if text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\')) {
-        drop(serde_json::to_writer(out, text));
-    } else {
-        out.push(b'"');
-        out.extend_from_slice(text.as_bytes());
-        out.push(b'"');
-    }
 }
 
 impl<'a> Object<'a> {

@@ -57,7 +57,7 @@ fn read(
     }
     call.model = body.require_string("model")?;
     if let Some(system) = body.take_json("system") {
-        call.system = block::texts(&body.path("system"), system, losses)?;
+        call.system = block::texts(body.field_path("system"), system, losses)?;
         remove_billing_line(&mut call.system, losses);
     }
     call.turns = turn::turns(body.items("messages")?, losses)?;

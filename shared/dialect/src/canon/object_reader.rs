@@ -1,26 +1,28 @@
 //! Reads a JSON object field by field, so that unread fields can be reported as losses.
 
+use std::borrow::Cow;
+
 use serde_json::{Map, Number, Value};
 
-use super::{ConversionError, LossReport};
+use super::{ConversionError, JsonPath, LossReport};
 use crate::tree::{Json, Object};
 
 /// The unread fields of a JSON object. A null field counts as absent.
 #[derive(Clone, Debug)]
 pub struct ObjectReader<'a> {
-    path: String,
+    path: JsonPath,
     remaining: Object<'a>,
 }
 
 /// The elements of an array, each with its path.
-pub type ArrayItems<'a> = Vec<(String, Json<'a>)>;
+pub type ArrayItems<'a> = Vec<(JsonPath, Json<'a>)>;
 
 impl<'a> ObjectReader<'a> {
     /// Wraps the object `value` located at `path`, which is empty for the body itself.
     ///
     /// # Errors
     /// [`ConversionError`] if `value` is not an object.
-    pub fn new(path: impl Into<String>, value: impl Into<Json<'a>>) -> Result<Self, ConversionError> {
+    pub fn new(path: impl Into<JsonPath>, value: impl Into<Json<'a>>) -> Result<Self, ConversionError> {
         let path = path.into();
         match value.into() {
             Json::Object(remaining) => Ok(Self { path, remaining }),
@@ -31,13 +33,18 @@ impl<'a> ObjectReader<'a> {
     /// Returns the path of a field.
     #[must_use]
     pub fn path(&self, name: &str) -> String {
-        if self.path.is_empty() { name.to_owned() } else { [&self.path, ".", name].concat() }
+        self.field_path(name).into()
+    }
+
+    /// Like [`Self::path`], without allocating for a short path.
+    pub(crate) fn field_path(&self, name: &str) -> JsonPath {
+        self.path.field(name)
     }
 
     /// Returns the path of the object itself.
     #[must_use]
     pub fn own_path(&self) -> &str {
-        &self.path
+        self.path.as_str()
     }
 
     /// Whether a field is present and not null.
@@ -74,9 +81,14 @@ impl<'a> ObjectReader<'a> {
     /// # Errors
     /// [`ConversionError`] if the field has another type.
     pub fn string(&mut self, name: &str) -> Result<Option<String>, ConversionError> {
+        Ok(self.text(name)?.map(Cow::into_owned))
+    }
+
+    /// Like [`Self::string`], without copying the field.
+    pub(crate) fn text(&mut self, name: &str) -> Result<Option<Cow<'a, str>>, ConversionError> {
         match self.take_json(name) {
             None => Ok(None),
-            Some(Json::String(text)) => Ok(Some(text.into_owned())),
+            Some(Json::String(text)) => Ok(Some(text)),
             Some(other) => Err(self.type_error(name, "a string", &other)),
         }
     }
@@ -86,7 +98,12 @@ impl<'a> ObjectReader<'a> {
     /// # Errors
     /// [`ConversionError`] if it is missing or has another type.
     pub fn require_string(&mut self, name: &str) -> Result<String, ConversionError> {
-        self.string(name)?.ok_or_else(|| ConversionError::new(self.path(name), "is missing"))
+        self.require_text(name).map(Cow::into_owned)
+    }
+
+    /// Like [`Self::require_string`], without copying the field.
+    pub(crate) fn require_text(&mut self, name: &str) -> Result<Cow<'a, str>, ConversionError> {
+        self.text(name)?.ok_or_else(|| ConversionError::new(self.path(name), "is missing"))
     }
 
     /// Takes a number field without converting it.
@@ -132,7 +149,7 @@ impl<'a> ObjectReader<'a> {
     /// # Errors
     /// [`ConversionError`] if the field has another type.
     pub fn object(&mut self, name: &str) -> Result<Option<Self>, ConversionError> {
-        self.take_json(name).map(|value| Self::new(self.path(name), value)).transpose()
+        self.take_json(name).map(|value| Self::new(self.field_path(name), value)).transpose()
     }
 
     /// Takes the elements of an array field; empty if it is absent.
@@ -142,7 +159,7 @@ impl<'a> ObjectReader<'a> {
     pub fn items(&mut self, name: &str) -> Result<ArrayItems<'a>, ConversionError> {
         match self.take_json(name) {
             None => Ok(Vec::new()),
-            Some(Json::Array(items)) => Ok(with_paths(&self.path(name), items)),
+            Some(Json::Array(items)) => Ok(with_paths(&self.field_path(name), items)),
             Some(other) => Err(self.type_error(name, "an array", &other)),
         }
     }
@@ -185,24 +202,8 @@ impl<'a> ObjectReader<'a> {
 }
 
 /// Pairs each element of the array at `path` with its own path.
-pub(crate) fn with_paths<'a>(path: &str, items: Vec<Json<'a>>) -> ArrayItems<'a> {
-    items.into_iter().enumerate().map(|(index, item)| (element_path(path, index), item)).collect()
-}
-
-/// Returns `path[index]`. Every element gets a path, and `format!` takes several times as long.
-pub(crate) fn element_path(path: &str, index: usize) -> String {
-    fn push_digits(number: usize, text: &mut String) {
-        if number >= 10 {
-            push_digits(number / 10, text);
-        }
-        text.extend(u32::try_from(number % 10).ok().and_then(|digit| char::from_digit(digit, 10)));
-    }
-    let mut text = String::with_capacity(path.len() + 8);
-    text.push_str(path);
-    text.push('[');
-    push_digits(index, &mut text);
-    text.push(']');
-    text
+pub(crate) fn with_paths<'a>(path: &JsonPath, items: Vec<Json<'a>>) -> ArrayItems<'a> {
+    items.into_iter().enumerate().map(|(index, item)| (path.element(index), item)).collect()
 }
 
 pub(crate) const fn type_name(value: &Json<'_>) -> &'static str {

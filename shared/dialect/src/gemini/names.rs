@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use crate::canon::{ConversionError, ObjectReader, element_path};
+use crate::canon::{ConversionError, JsonPath, ObjectReader};
 use crate::openai::scan;
 use crate::tree::{Json, Members};
 
@@ -14,16 +14,16 @@ pub(super) fn body(bytes: &[u8]) -> Result<ObjectReader<'_>, ConversionError> {
 
 /// Wraps the object `value`, normalizing its field names to `camelCase`.
 pub(super) fn open<'a>(
-    path: impl Into<String>,
+    path: impl Into<JsonPath>,
     value: impl Into<Json<'a>>,
 ) -> Result<ObjectReader<'a>, ConversionError> {
     let (path, mut value) = (path.into(), value.into());
     if let Json::Object(fields) = &mut value
-        && fields.0.iter().any(|(name, _value)| name.contains('_'))
+        && fields.0.iter().any(|(name, _value)| name.bytes().any(|byte| byte == b'_'))
     {
         let renamed = Members(fields.0.drain(..).map(|(name, value)| (camel(name), value)).collect());
         if let Some(name) = renamed.first_repeated() {
-            return Err(ConversionError::new(join(&path, name), "is given more than once; send it once"));
+            return Err(ConversionError::new(path.field(name), "is given more than once; send it once"));
         }
         fields.0 = renamed.0;
     }
@@ -35,7 +35,7 @@ pub(super) fn object<'a>(
     of: &mut ObjectReader<'a>,
     name: &str,
 ) -> Result<Option<ObjectReader<'a>>, ConversionError> {
-    of.take_json(name).map(|value| open(of.path(name), value)).transpose()
+    of.take_json(name).map(|value| open(of.field_path(name), value)).transpose()
 }
 
 /// Takes an array of objects; empty if it is absent.
@@ -44,19 +44,15 @@ pub(super) fn objects<'a>(
     name: &str,
 ) -> Result<Vec<ObjectReader<'a>>, ConversionError> {
     let Some(value) = of.take_json(name) else { return Ok(Vec::new()) };
-    let path = of.path(name);
+    let path = of.field_path(name);
     match value {
         Json::Array(items) => {
             let numbered = items.into_iter().enumerate();
-            numbered.map(|(index, item)| open(element_path(&path, index), item)).collect()
+            numbered.map(|(index, item)| open(path.element(index), item)).collect()
         }
         Json::Object(one) => Ok(vec![open(path, one)?]),
         _other => Err(ConversionError::new(path, "must be an array of objects")),
     }
-}
-
-fn join(path: &str, name: &str) -> String {
-    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }
 
 fn camel(name: Cow<'_, str>) -> Cow<'_, str> {

@@ -56,7 +56,7 @@ pub(super) fn write_body<'a>(
         body.insert("systemInstruction", object! {"parts": instructions});
     }
     body.insert("contents", contents);
-    body.extend(tools::tools(tools, tool_choice.as_ref(), *parallel_tools, target, losses)?);
+    body.extend(tools::tools(tools, tool_choice.as_ref(), *parallel_tools, target, losses)?.0);
     let mut config = config::GenerationConfigBuilder::new(target, losses);
     config.limits(*max_tokens, stops, *choice_count)?;
     config.sampling(sampling)?;

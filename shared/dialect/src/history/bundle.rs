@@ -68,7 +68,7 @@ impl ReasoningBundle {
 
 /// Splits an id that carries a bundle into the tool call's own id and the bundle's text.
 pub(super) fn split_id(id: &str) -> Option<(&str, &str)> {
-    let (own, bundle) = id.split_at_checked(id.find(MARKER)?)?;
+    let (own, bundle) = id.split_at_checked(memchr::memmem::find(id.as_bytes(), MARKER.as_bytes())?)?;
     Some((own.strip_suffix(ID_SEPARATOR).filter(|own| !own.is_empty())?, bundle))
 }
 

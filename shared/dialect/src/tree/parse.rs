@@ -1,7 +1,7 @@
 //! Parses the tree. Strings without escapes are borrowed from the text.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
@@ -25,12 +25,12 @@ pub(crate) struct Members<'a>(pub(crate) Vec<Member<'a>>);
 impl<'a> Members<'a> {
     /// Returns the first name that an earlier member has too.
     pub(crate) fn first_repeated(&self) -> Option<&str> {
-        let names = || self.0.iter().map(|(name, _value)| &**name).enumerate();
-        let mut index = BTreeMap::new();
+        let mut names = self.0.iter().map(|(name, _value)| &**name).enumerate();
         let found = if self.0.len() <= MAX_UNINDEXED_MEMBERS {
-            names().find(|(at, name)| names().take(*at).any(|(_at, earlier)| earlier == *name))
+            names.find(|(at, name)| self.0.iter().take(*at).any(|(earlier, _value)| earlier == name))
         } else {
-            names().find(|(at, name)| index.insert(*name, *at).is_some())
+            let mut seen = BTreeSet::new();
+            names.find(|(_at, name)| !seen.insert(*name))
         };
         found.map(|(_at, name)| name)
     }
@@ -70,13 +70,19 @@ impl<'de> Visitor<'de> for Members<'de> {
         f.write_str("a JSON object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        // Most objects fit, and growing costs more than the unused room.
-        self.0.reserve_exact(6);
-        while let Some((Name(name), value)) = map.next_entry()? {
-            self.0.push((name, value));
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self, A::Error> {
+        let mut next = || map.next_entry().map(|entry| entry.map(|(Name(name), value)| (name, value)));
+        // Most objects have one or two members, and small blocks are the fastest to allocate.
+        let Some(first) = next()? else { return Ok(self) };
+        let Some(second) = next()? else { return Ok(Self(vec![first])) };
+        let Some(third) = next()? else { return Ok(Self(vec![first, second])) };
+        // Most others fit, and growing costs more than the unused room.
+        let mut members = Vec::with_capacity(6);
+        members.extend([first, second, third]);
+        while let Some(member) = next()? {
+            members.push(member);
         }
-        Ok(self)
+        Ok(Self(members))
     }
 }
 

@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use crate::canon::{
-    ArrayItems, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader,
-    ToolCall, ToolResult, take_cache_mark, with_paths,
+    ArrayItems, ContentPart, ConversionError, JsonPath, LossReport, Media, MediaKind, MediaSource,
+    ObjectReader, ToolCall, ToolResult, take_cache_mark, with_paths,
 };
 use crate::history::flatten;
 use crate::tree::{Json, object};
@@ -14,10 +14,10 @@ use crate::tree::{Json, object};
 const PROVIDER_ONLY_BLOCK: &str = "is a provider-specific block; remove it or use that provider's model";
 
 /// Returns the blocks of a content value. A bare string is one text block.
-pub(super) fn items<'a>(path: &str, content: Json<'a>) -> Result<ArrayItems<'a>, ConversionError> {
+pub(super) fn items<'a>(path: JsonPath, content: Json<'a>) -> Result<ArrayItems<'a>, ConversionError> {
     match content {
-        Json::String(text) => Ok(vec![(path.to_owned(), object! {"type": "text", "text": text})]),
-        Json::Array(items) => Ok(with_paths(path, items)),
+        Json::String(text) => Ok(vec![(path, object! {"type": "text", "text": text})]),
+        Json::Array(items) => Ok(with_paths(&path, items)),
         Json::Null | Json::Bool(_) | Json::Number(_) | Json::Object(_) => {
             Err(ConversionError::new(path, "must be a string or an array of blocks"))
         }
@@ -26,14 +26,14 @@ pub(super) fn items<'a>(path: &str, content: Json<'a>) -> Result<ArrayItems<'a>,
 
 /// Reads text-only content, such as a system prompt.
 pub(super) fn texts(
-    path: &str,
+    path: JsonPath,
     content: Json<'_>,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
     let mut parts = Vec::new();
     for (path, item) in items(path, content)? {
         let mut item = ObjectReader::new(path, item)?;
-        if item.require_string("type")? != "text" {
+        if item.require_text("type")? != "text" {
             return Err(ConversionError::new(item.path("type"), "must be \"text\""));
         }
         parts.extend(text(&mut item, losses)?);
@@ -48,7 +48,7 @@ pub(super) fn instructions(
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
     let content = item.require_json("content")?;
-    let mut parts = texts(&item.path("content"), content, losses)?;
+    let mut parts = texts(item.field_path("content"), content, losses)?;
     let marked = take_cache_mark(&mut item, losses)?;
     if let Some(ContentPart::Text { cache, .. }) = parts.last_mut() {
         *cache |= marked;
@@ -126,10 +126,10 @@ fn tool_call(item: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<Too
 fn tool_result(item: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<ToolResult, ConversionError> {
     let mut parts = Vec::new();
     if let Some(content) = item.take_json("content") {
-        for (path, inner) in items(&item.path("content"), content)? {
+        for (path, inner) in items(item.field_path("content"), content)? {
             let mut inner = ObjectReader::new(path, inner)?;
-            let kind = inner.require_string("type")?;
-            if matches!(kind.as_str(), "tool_use" | "tool_result" | "thinking" | "redacted_thinking") {
+            let kind = inner.require_text("type")?;
+            if matches!(&*kind, "tool_use" | "tool_result" | "thinking" | "redacted_thinking") {
                 return Err(ConversionError::new(inner.path("type"), "is not allowed in a tool result"));
             }
             parts.extend(part(&kind, false, inner, losses)?);
@@ -180,7 +180,7 @@ fn source(
     let mut source =
         item.object("source")?.ok_or_else(|| ConversionError::new(item.path("source"), "is missing"))?;
     let media_type = source.string("media_type")?;
-    let found = match source.require_string("type")?.as_str() {
+    let found = match source.require_text("type")?.as_ref() {
         "base64" => MediaSource::Bytes(bytes(&mut source)?.into()),
         "url" => MediaSource::Url(source.require_string("url")?),
         "file" => MediaSource::Stored(source.require_string("file_id")?),
@@ -205,7 +205,7 @@ fn read_plain_text(
     losses: &mut LossReport,
 ) -> Result<String, ConversionError> {
     let content = source.require_json("content")?;
-    let parts = texts(&source.path("content"), content, losses)?;
+    let parts = texts(source.field_path("content"), content, losses)?;
     let strings = parts.iter().filter_map(|part| match part {
         ContentPart::Text { text, .. } => Some(text.as_str()),
         ContentPart::Media(_)

@@ -15,7 +15,7 @@ pub(super) fn tools(
         call.tools.push(tool(ObjectReader::new(path, item)?, losses)?);
     }
     let Some(mut choice) = body.object("tool_choice")? else { return Ok(()) };
-    call.tool_choice = Some(match choice.require_string("type")?.as_str() {
+    call.tool_choice = Some(match choice.require_text("type")?.as_ref() {
         "auto" => ToolChoice::Auto,
         "any" => ToolChoice::Any,
         "none" => ToolChoice::None,
@@ -33,7 +33,7 @@ pub(super) fn tools(
 }
 
 fn tool(mut item: ObjectReader<'_>, losses: &mut LossReport) -> Result<ToolDefinition, ConversionError> {
-    match item.string("type")?.as_deref() {
+    match item.text("type")?.as_deref() {
         None | Some("custom") => {}
         Some(_built_in) => {
             let hint = "is a provider-specific tool; remove it or use that provider's model";
@@ -103,7 +103,7 @@ fn thinking(
     mut thinking: ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<ReasoningConfig, ConversionError> {
-    let read = match thinking.require_string("type")?.as_str() {
+    let read = match thinking.require_text("type")?.as_ref() {
         "disabled" => ReasoningConfig::Off,
         "adaptive" => ReasoningConfig::Adaptive,
         "enabled" => {

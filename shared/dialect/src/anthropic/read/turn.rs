@@ -5,7 +5,7 @@ use std::mem;
 use super::block;
 use crate::anthropic::escape;
 use crate::canon::{
-    ArrayItems, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, ObjectReader,
+    ArrayItems, ChatRole, ChatTurn, ContentPart, ConversionError, JsonPath, LossReport, ObjectReader,
     fill_tool_result_names,
 };
 use crate::tree::Json;
@@ -23,7 +23,7 @@ pub(super) fn turns(
         let role = role(&mut message)?;
         let content = message.require_json("content")?;
         let is_question = index == last && role != ChatRole::Assistant;
-        read_content(role, is_question, &message.path("content"), content, &mut turns, losses)?;
+        read_content(role, is_question, message.field_path("content"), content, &mut turns, losses)?;
         if turns.len() == before && is_question {
             return Err(ConversionError::new(message.path("content"), "is empty; remove the message"));
         } else if turns.len() == before && index < last {
@@ -39,7 +39,7 @@ pub(super) fn turns(
 }
 
 fn role(message: &mut ObjectReader<'_>) -> Result<ChatRole, ConversionError> {
-    match message.require_string("role")?.as_str() {
+    match message.require_text("role")?.as_ref() {
         "user" => Ok(ChatRole::User),
         "assistant" => Ok(ChatRole::Assistant),
         "system" => Ok(ChatRole::System),
@@ -53,7 +53,7 @@ fn role(message: &mut ObjectReader<'_>) -> Result<ChatRole, ConversionError> {
 fn read_content(
     role: ChatRole,
     is_question: bool,
-    path: &str,
+    path: JsonPath,
     content: Json<'_>,
     turns: &mut Vec<ChatTurn>,
     losses: &mut LossReport,
@@ -61,7 +61,7 @@ fn read_content(
     let mut parts = Vec::new();
     for (path, item) in block::items(path, content)? {
         let mut item = ObjectReader::new(path, item)?;
-        let kind = item.require_string("type")?;
+        let kind = item.require_text("type")?;
         if kind == "mid_conv_system" {
             add(role, mem::take(&mut parts), turns);
             add(ChatRole::System, block::instructions(item, losses)?, turns);
@@ -73,30 +73,28 @@ fn read_content(
     Ok(())
 }
 
-fn add(role: ChatRole, parts: Vec<ContentPart>, turns: &mut Vec<ChatTurn>) {
-    let parts = restore_tool_signatures(parts);
+fn add(role: ChatRole, mut parts: Vec<ContentPart>, turns: &mut Vec<ChatTurn>) {
+    restore_tool_signatures(&mut parts);
     if !parts.is_empty() {
         turns.push(ChatTurn { role, name: None, parts });
     }
 }
 
 /// Moves each wrapped signature from its thinking block back to the following tool call.
-fn restore_tool_signatures(parts: Vec<ContentPart>) -> Vec<ContentPart> {
-    let mut joined = Vec::with_capacity(parts.len());
+fn restore_tool_signatures(parts: &mut Vec<ContentPart>) {
     let mut pending: Option<String> = None;
-    for mut part in parts {
-        if let ContentPart::Reasoning { signature: Some(signature), .. } = &part
+    parts.retain_mut(|part| {
+        if let ContentPart::Reasoning { signature: Some(signature), .. } = part
             && let Some(of_call) = escape::unwrap_tool_signature(signature)
         {
             pending = Some(of_call.to_owned());
-            continue;
+            return false;
         }
-        if let ContentPart::ToolCall(call) = &mut part {
+        if let ContentPart::ToolCall(call) = part {
             call.signature = pending.take();
         }
-        joined.push(part);
-    }
-    joined
+        true
+    });
 }
 
 /// Sets a cache breakpoint at the end of the conversation, as a top-level `cache_control` does.

@@ -9,7 +9,7 @@ use super::block::with_cache_control;
 use crate::canon::{
     ApiFeature, ConversionError, ResponseFormat, SamplingParams, Schema, ToolChoice, ToolDefinition,
 };
-use crate::tree::{Json, Object};
+use crate::tree::{Json, Object, object};
 
 const NO_TOOL: &str = "requires a tool call, but no tools are defined; add `tools`";
 const BLANK_STOPS: &str = "blank stop sequences are removed: this API rejects them";
@@ -59,7 +59,7 @@ impl<'a> AnthropicBodyBuilder<'a> {
         if let Some(description) = description {
             fields.insert("description", description.as_str().into());
         }
-        fields.insert("input_schema", input_schema(schema.as_ref()).into());
+        fields.insert("input_schema", input_schema(schema.as_ref()));
         if let Some(strict) = strict
             && self.check_feature(ApiFeature::ToolStrict)?
         {
@@ -241,10 +241,10 @@ impl<'a> AnthropicBodyBuilder<'a> {
 }
 
 /// The API requires an object schema, even for tools without arguments.
-fn input_schema(schema: Option<&Value>) -> Value {
-    let mut schema = schema.cloned().unwrap_or_else(|| json!({"properties": {}}));
-    if let Some(fields) = schema.as_object_mut() {
-        fields.entry("type").or_insert_with(|| "object".into());
+fn input_schema(schema: Option<&Value>) -> Json<'_> {
+    let mut schema = schema.map_or_else(|| object! {"properties": object! {}}, Json::from);
+    if let Some(fields) = schema.as_object_mut().filter(|fields| fields.get("type").is_none()) {
+        fields.insert("type", "object".into());
     }
     schema
 }

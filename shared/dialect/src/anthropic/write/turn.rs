@@ -20,7 +20,7 @@ impl<'a> AnthropicBodyBuilder<'a> {
         turns: &'a [ChatTurn],
     ) -> Result<(), ConversionError> {
         let instructions = blocks(system, self.losses)?;
-        let mut messages: Vec<AnthropicMessage<'a>> = Vec::new();
+        let mut messages: Vec<AnthropicMessage<'a>> = Vec::with_capacity(turns.len());
         for turn in turns {
             let ChatTurn { role, name, parts } = turn;
             if name.is_some() {

@@ -53,6 +53,7 @@ pub(super) fn turns(
         return Err(ConversionError::new("contents", "is empty; send at least one content"));
     }
     let mut calls = ToolCallIndex::default();
+    call.turns.reserve(contents.len());
     for (number, content) in contents.into_iter().enumerate() {
         let continues = call.turns.last().is_some_and(|turn| turn.role == ChatRole::Assistant);
         let turn = turn(number, continues, content, &mut calls, losses)?;
@@ -77,7 +78,7 @@ fn turn(
     calls: &mut ToolCallIndex,
     losses: &mut LossReport,
 ) -> Result<ChatTurn, ConversionError> {
-    let role = match content.string("role")?.as_deref() {
+    let role = match content.text("role")?.as_deref() {
         None | Some("" | "user" | "function" | "tool") => ChatRole::User,
         Some("model") => ChatRole::Assistant,
         Some(_other) => return Err(ConversionError::new(content.path("role"), "must be user or model")),
@@ -86,8 +87,9 @@ fn turn(
         // A later result does not answer a call that was left without one.
         calls.by_name.clear();
     }
-    let mut parts = Vec::new();
-    for (index, mut part) in names::objects(&mut content, "parts")?.into_iter().enumerate() {
+    let given = names::objects(&mut content, "parts")?;
+    let mut parts = Vec::with_capacity(given.len());
+    for (index, mut part) in given.into_iter().enumerate() {
         if let Some(name) = SERVER_TOOL_PARTS.into_iter().find(|name| part.has(name)) {
             if let Some(Value::Object(block)) = part.take(name) {
                 parts.extend(flatten::to_text(name, &block, &format!("contents[].parts[].{name}"), losses));
@@ -116,12 +118,7 @@ fn model(
     let thought = part.flag("thought")?.unwrap_or(false);
     let signature = part.string("thoughtSignature")?.filter(|signature| !signature.is_empty());
     if let Some(call) = names::object(part, "functionCall")? {
-        parts.push(ContentPart::ToolCall(calls.call(
-            &format!("call_{number}_{index}"),
-            call,
-            signature,
-            losses,
-        )?));
+        parts.push(ContentPart::ToolCall(calls.call((number, index), call, signature, losses)?));
         return Ok(());
     }
     let text = part.string("text")?.filter(|text| !text.is_empty());
@@ -175,13 +172,13 @@ fn data(
 impl ToolCallIndex {
     fn call(
         &mut self,
-        generated_id: &str,
+        (number, index): (usize, usize),
         mut call: ObjectReader<'_>,
         signature: Option<String>,
         losses: &mut LossReport,
     ) -> Result<ToolCall, ConversionError> {
         let given = call.string("id")?.filter(|id| !id.is_empty());
-        let id = given.unwrap_or_else(|| generated_id.to_owned());
+        let id = given.unwrap_or_else(|| format!("call_{number}_{index}"));
         let name = call.require_string("name")?;
         let arguments = chunk::arguments(&mut call)?;
         call.finish(losses);
@@ -197,7 +194,7 @@ impl ToolCallIndex {
         mut response: ObjectReader<'_>,
         losses: &mut LossReport,
     ) -> Result<ToolResult, ConversionError> {
-        let (id, name) = (response.string("id")?, response.require_string("name")?);
+        let (id, name) = (response.text("id")?, response.require_string("name")?);
         let id = self.match_result(id.as_deref(), &name).unwrap_or_else(|| "unmatched".to_owned());
         let (text, failed) = match response.object("response")? {
             Some(object) => read_tool_output(object.into_object()),

@@ -8,6 +8,7 @@ use crate::canon::{
 };
 use crate::gemini::support::feature_support;
 use crate::gemini::{GeminiModelProfile, ModelFamily, SchemaForm, schema};
+use crate::tree::{Json, Object};
 
 /// The limit in the API reference of `GenerationConfig`.
 const MAX_STOP_SEQUENCES: usize = 5;
@@ -15,28 +16,28 @@ const MAX_STOP_SEQUENCES: usize = 5;
 /// A `generationConfig` under construction.
 pub(super) struct GenerationConfigBuilder<'a> {
     target: GeminiModelProfile,
-    fields: Map<String, Value>,
+    fields: Object<'static>,
     losses: &'a mut LossReport,
 }
 
 impl<'a> GenerationConfigBuilder<'a> {
     pub(super) fn new(target: GeminiModelProfile, losses: &'a mut LossReport) -> Self {
-        Self { target, fields: Map::new(), losses }
+        Self { target, fields: Object::new(), losses }
     }
 
-    pub(super) fn fields(self) -> Map<String, Value> {
+    pub(super) fn fields(self) -> Object<'static> {
         self.fields
     }
 
-    fn put(&mut self, name: &str, value: impl Into<Value>) {
-        self.fields.insert(name.to_owned(), value.into());
+    fn put(&mut self, name: &'static str, value: impl Into<Value>) {
+        self.fields.insert(name, Json::from(value.into()));
     }
 
     /// Writes a feature's field if the call sets it and the API supports it.
     fn put_feature(
         &mut self,
         feature: ApiFeature,
-        name: &str,
+        name: &'static str,
         value: Option<impl Into<Value>>,
     ) -> Result<(), ConversionError> {
         match value {

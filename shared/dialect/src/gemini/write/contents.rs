@@ -1,5 +1,6 @@
 //! Writes the system prompt and the turns as contents. Adjacent turns with the same role are merged.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::canon::{
@@ -18,8 +19,8 @@ pub(super) fn contents<'a>(
     target: GeminiModelProfile,
     losses: &mut LossReport,
 ) -> Result<(Vec<Json<'a>>, Json<'a>), ConversionError> {
-    let mut writer =
-        ContentsWriter { target, losses, calls: BTreeMap::new(), call_count: 0, contents: Vec::new() };
+    let contents = Vec::with_capacity(turns.len());
+    let mut writer = ContentsWriter { target, losses, calls: BTreeMap::new(), call_count: 0, contents };
     let instructions = writer.instructions(system)?;
     let last = turns.len().saturating_sub(1);
     for (index, turn) in turns.iter().enumerate() {
@@ -183,8 +184,8 @@ impl<'a> ContentsWriter<'a, '_> {
     /// Splits a tool's output into its text and its media, which are sent next to the result.
     fn split_tool_output(
         &mut self,
-        parts: &[ContentPart],
-    ) -> Result<(String, Vec<Json<'a>>), ConversionError> {
+        parts: &'a [ContentPart],
+    ) -> Result<(Cow<'a, str>, Vec<Json<'a>>), ConversionError> {
         let (mut texts, mut media_parts) = (Vec::new(), Vec::new());
         for part in parts {
             match part {
@@ -203,7 +204,8 @@ impl<'a> ContentsWriter<'a, '_> {
                 | ContentPart::Refusal { .. } => return Err(self.misplaced_part_error()),
             }
         }
-        Ok((texts.join("\n"), media_parts))
+        let text = if let [only] = texts[..] { only.into() } else { texts.join("\n").into() };
+        Ok((text, media_parts))
     }
 
     fn model(&mut self, parts: &'a [ContentPart]) -> Result<(), ConversionError> {

@@ -1,20 +1,21 @@
 //! Writes the tools and the tool choice.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::canon::{ApiFeature, ConversionError, LossReport, ToolChoice, ToolDefinition};
 use crate::gemini::support::feature_support;
 use crate::gemini::{GeminiModelProfile, SchemaForm, schema};
+use crate::tree::{Json, Object, object};
 
 /// Returns the fields `tools` and `toolConfig`. Without tools, the choice is omitted.
-pub(super) fn tools(
-    tools: &[ToolDefinition],
+pub(super) fn tools<'a>(
+    tools: &'a [ToolDefinition],
     choice: Option<&ToolChoice>,
     parallel: Option<bool>,
     target: GeminiModelProfile,
     losses: &mut LossReport,
-) -> Result<Map<String, Value>, ConversionError> {
-    let mut fields = Map::new();
+) -> Result<Object<'a>, ConversionError> {
+    let mut fields = Object::new();
     if tools.is_empty() {
         return Ok(fields);
     }
@@ -25,9 +26,9 @@ pub(super) fn tools(
         strict |= tool.strict == Some(true);
         declared.push(declaration(tool, target, losses)?);
     }
-    fields.insert("tools".to_owned(), json!([{"functionDeclarations": declared}]));
+    fields.insert("tools", vec![object! {"functionDeclarations": declared}].into());
     if let Some(calling) = calling(choice, strict, losses)? {
-        fields.insert("toolConfig".to_owned(), json!({"functionCallingConfig": calling}));
+        fields.insert("toolConfig", object! {"functionCallingConfig": calling});
     }
     if parallel == Some(false) {
         losses.check_feature(ApiFeature::ParallelTools, feature_support(ApiFeature::ParallelTools))?;
@@ -59,22 +60,22 @@ fn calling(
     Ok(losses.check_feature(feature, feature_support(feature))?.then_some(calling))
 }
 
-fn declaration(
-    tool: &ToolDefinition,
+fn declaration<'a>(
+    tool: &'a ToolDefinition,
     target: GeminiModelProfile,
     losses: &mut LossReport,
-) -> Result<Value, ConversionError> {
+) -> Result<Json<'a>, ConversionError> {
     let ToolDefinition { name, description, schema, strict, cache } = tool;
     if *cache {
         losses.check_feature(ApiFeature::CacheMark, feature_support(ApiFeature::CacheMark))?;
     }
-    let mut declared = Map::new();
-    declared.insert("name".to_owned(), name.as_str().into());
-    declared.extend(description.as_ref().map(|text| ("description".to_owned(), text.as_str().into())));
+    let mut declared = Object::new();
+    declared.insert("name", name.into());
+    declared.extend(description.as_ref().map(|text| ("description", text)));
     match (schema, target.schemas) {
         (None, _) => {}
         (Some(schema), SchemaForm::Json) => {
-            declared.insert("parametersJsonSchema".to_owned(), schema.clone());
+            declared.insert("parametersJsonSchema", schema.into());
         }
         (Some(schema), SchemaForm::Subset) => {
             let place = format!("{}.{name}", losses.field_path(ApiFeature::Tools));
@@ -84,9 +85,9 @@ fn declaration(
             let has_properties =
                 subset.get("properties").and_then(Value::as_object).is_some_and(|list| !list.is_empty());
             if has_properties || subset.get("anyOf").is_some() {
-                declared.insert("parameters".to_owned(), subset);
+                declared.insert("parameters", subset.into());
             }
         }
     }
-    Ok(Value::Object(declared))
+    Ok(declared.into())
 }

@@ -25,12 +25,12 @@ pub(super) fn texts(
     is_answer: bool,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
-    let parts = content(message, is_answer, losses, |part, kind| match kind {
+    let mut parts = content(message, is_answer, losses, |part, kind| match kind {
         "text" | "refusal" => read_part(part, kind),
         other => Err(unknown_type(part, other)),
     })?;
-    let blank = |part: &ContentPart| matches!(part, ContentPart::Text { text, .. } if text.trim().is_empty());
-    Ok(parts.into_iter().filter(|part| !blank(part)).collect())
+    parts.retain(|part| !matches!(part, ContentPart::Text { text, .. } if text.trim().is_empty()));
+    Ok(parts)
 }
 
 type PartReader = fn(&mut ObjectReader<'_>, &str) -> Result<ContentPart, ConversionError>;
@@ -46,11 +46,11 @@ fn content(
         Some(Json::String(text)) if text.is_empty() => Ok(Vec::new()),
         Some(Json::String(text)) => Ok(vec![ContentPart::text(text)]),
         Some(Json::Array(items)) => {
-            let items = with_paths(&message.path("content"), items);
+            let items = with_paths(&message.field_path("content"), items);
             let read = |(path, item)| {
                 let mut part = ObjectReader::new(path, item)?;
-                let kind = part.require_string("type")?;
-                if is_answer && !matches!(kind.as_str(), "text" | "refusal") {
+                let kind = part.require_text("type")?;
+                if is_answer && !matches!(&*kind, "text" | "refusal") {
                     return Ok(foreign_part(&kind, part, losses));
                 }
                 let mut read = read_part(&mut part, &kind)?;

@@ -20,7 +20,7 @@ pub(super) fn messages(
     }
     for (path, item) in items {
         let mut message = ObjectReader::new(path, item)?;
-        match message.require_string("role")?.as_str() {
+        match message.require_text("role")?.as_ref() {
             "system" | "developer" => system(&mut message, call, losses)?,
             "user" => user(&mut message, call, losses)?,
             "assistant" => assistant(&mut message, call, losses)?,
@@ -129,7 +129,7 @@ fn tool_call(mut item: ObjectReader<'_>, losses: &mut LossReport) -> Result<Tool
 
 /// Rejects tool types other than `function`, which other APIs do not have.
 pub(crate) fn require_function_type(item: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
-    match item.string("type")?.as_deref() {
+    match item.text("type")?.as_deref() {
         None | Some("function") => Ok(()),
         Some(other) => {
             let other = other.escape_debug();

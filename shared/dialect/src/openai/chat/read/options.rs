@@ -192,7 +192,7 @@ pub(crate) fn thinking(place: &str, word: &str) -> Result<ReasoningConfig, Conve
 }
 
 fn format(format: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<ResponseFormat, ConversionError> {
-    match format.require_string("type")?.as_str() {
+    match format.require_text("type")?.as_ref() {
         "text" => Ok(ResponseFormat::Text),
         "json_object" => Ok(ResponseFormat::Json),
         "json_schema" => {

@@ -19,7 +19,7 @@ pub(super) fn messages<'a>(
     extensions: ChatExtensions,
     losses: &mut LossReport,
 ) -> Result<Vec<Json<'a>>, ConversionError> {
-    let (mut messages, marks) = (Vec::new(), extensions.cache_marks);
+    let (mut messages, marks) = (Vec::with_capacity(turns.len() + 1), extensions.cache_marks);
     if !system.is_empty() {
         messages.push(object! {"role": "system", "content": content(system, marks, losses)?});
     }
@@ -119,7 +119,11 @@ fn tool<'a>(
     if texts == 0 && texts < parts.len() {
         text.push_str("(in the next message)");
     }
-    let content = content(&[ContentPart::Text { text, cache: *cache }], marks, losses)?.to_value();
+    let content: Json<'a> = if marks.is_some() || *cache {
+        content(&[ContentPart::Text { text, cache: *cache }], marks, losses)?.to_value().into()
+    } else {
+        text.into()
+    };
     Ok(object! {"role": "tool", "tool_call_id": id, "content": content})
 }
 

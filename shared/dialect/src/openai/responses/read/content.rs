@@ -21,7 +21,7 @@ pub(super) fn parts(
         None => {}
         Some(Json::String(text)) => parts.push(ContentPart::text(text)),
         Some(Json::Array(items)) => {
-            for (path, one) in with_paths(&item.path(name), items) {
+            for (path, one) in with_paths(&item.field_path(name), items) {
                 parts.extend(part(ObjectReader::new(path, one)?, role, losses)?);
             }
         }
@@ -49,7 +49,7 @@ fn part(
     role: ChatRole,
     losses: &mut LossReport,
 ) -> Result<Option<ContentPart>, ConversionError> {
-    let mut read = match (part.require_string("type")?.as_str(), role) {
+    let mut read = match (part.require_text("type")?.as_ref(), role) {
         ("refusal", ChatRole::Assistant) => ContentPart::Refusal { text: part.require_string("refusal")? },
         ("input_image" | "computer_screenshot", ChatRole::User) => ContentPart::Media(image(&mut part)?),
         ("input_file", ChatRole::User) => ContentPart::Media(file(&mut part)?),

@@ -43,7 +43,7 @@ pub(super) fn read(
         _other => return Err(ConversionError::new("input", "must be a string or a list of items")),
     };
     let mut reader = InputReader { call, tools, losses, signature: None };
-    for (path, item) in with_paths("input", items) {
+    for (path, item) in with_paths(&"input".into(), items) {
         reader.item(ObjectReader::new(path, item)?)?;
     }
     reader.drop_signature();
@@ -65,7 +65,7 @@ struct InputReader<'a> {
 
 impl InputReader<'_> {
     fn item(&mut self, mut item: ObjectReader<'_>) -> Result<(), ConversionError> {
-        let kind = item.string("type")?;
+        let kind = item.text("type")?;
         let implied = if item.has("id") && !item.has("role") { "item_reference" } else { "message" };
         let kind = kind.as_deref().unwrap_or(implied);
         let called = ToolKind::of_call(kind);
@@ -98,7 +98,7 @@ impl InputReader<'_> {
     }
 
     fn message(&mut self, item: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
-        let role = match item.require_string("role")?.as_str() {
+        let role = match item.require_text("role")?.as_ref() {
             "system" | "developer" => ChatRole::System,
             "user" => ChatRole::User,
             "assistant" => ChatRole::Assistant,

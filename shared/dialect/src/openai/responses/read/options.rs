@@ -33,7 +33,7 @@ pub(super) fn output(
 }
 
 fn format(format: &mut ObjectReader<'_>) -> Result<ResponseFormat, ConversionError> {
-    match format.require_string("type")?.as_str() {
+    match format.require_text("type")?.as_ref() {
         "text" => Ok(ResponseFormat::Text),
         "json_object" => Ok(ResponseFormat::Json),
         "json_schema" => Ok(ResponseFormat::Schema(Schema {

@@ -231,7 +231,7 @@ impl ToolReader {
 
 /// Reads the fields that identify a tool; `None` if no client runs its type.
 fn read_identity(item: &mut ObjectReader<'_>) -> Result<Option<ClientTool>, ConversionError> {
-    let kind = ToolKind::of_tool(item.string("type")?.as_deref().unwrap_or("function"));
+    let kind = ToolKind::of_tool(item.text("type")?.as_deref().unwrap_or("function"));
     kind.map(|kind| identity(kind, item)).transpose()
 }
 

@@ -112,9 +112,10 @@ fn mark(part: Option<&mut Json<'_>>, field: Option<CacheMarkField>) {
 fn output(result: &ToolResult, marks: Option<CacheMarkField>) -> Json<'_> {
     let failed = (result.failed == Some(true)).then_some("error: ");
     match result.parts.iter().map(ContentPart::as_text).collect::<Option<Vec<_>>>() {
-        Some(texts) if marks.is_none() || texts.is_empty() => {
-            format!("{}{}", failed.unwrap_or_default(), texts.join("\n")).into()
-        }
+        Some(texts) if marks.is_none() || texts.is_empty() => match (failed, texts.as_slice()) {
+            (None, [only]) => (*only).into(),
+            _joined => format!("{}{}", failed.unwrap_or_default(), texts.join("\n")).into(),
+        },
         Some(_) | None => {
             let mut parts = Vec::from_iter(failed.map(|text| object! {"type": "input_text", "text": text}));
             parts.extend(content("input_text", &result.parts, marks));
