@@ -228,13 +228,13 @@ impl BoundEdge {
             node_limits: config.node_limits,
             cors: config.cors.clone(),
             debug: config.debug,
-            snapshots,
+            snapshots: snapshots.clone(),
             limiter: Arc::new(Lock::new(Limiter::new(config.node_limits.limits))),
             limit_queue: LimitQueue::new(&host, &metrics),
             body_memory,
             token_counter,
             budgets,
-            dispatcher: Dispatcher::new(&host, serving, links, view.clone(), steering),
+            dispatcher: Dispatcher::new(&host, serving, &snapshots, links, view.clone(), steering),
             metrics: CallMetrics::new(metrics),
             recorder,
             refusals: RefusalLog::default(),
@@ -404,6 +404,7 @@ async fn apply_snapshots(
             let (catalog, credentials) = (snapshot.catalog(), Arc::clone(&secrets.borrow_and_update()));
             egress.install(upstreams::replicas(catalog, &edge.region, latches, &credentials));
             edge.dispatcher.install_providers(upstreams::providers(catalog, &edge.region, &credentials));
+            edge.dispatcher.pool_sync().mark_installed(snapshot.serving_stamp());
         }
         edge.limit_queue.wake_waiters();
         tokio::select! {

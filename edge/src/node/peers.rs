@@ -7,8 +7,7 @@
 use std::sync::Arc;
 
 use base::{Name, Role};
-use egress::Egress;
-use mesh::{ConnectionPurpose, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint};
+use mesh::{ConnectionPurpose, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint, MeshError};
 use runtime::Host;
 use tokio::sync::OwnedSemaphorePermit;
 use wire::control::StreamPurpose;
@@ -21,7 +20,6 @@ use crate::pipeline::store;
 /// The state needed to serve other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerServer {
-    pub(crate) egress: Egress,
     pub(crate) edge: Arc<Edge>,
     pub(crate) objects: Arc<StoredObjects>,
     pub(crate) calls: WaitGroup,
@@ -29,9 +27,18 @@ pub(crate) struct PeerServer {
 
 impl PeerServer {
     pub(crate) fn new(edge: &Arc<Edge>, objects: &Arc<StoredObjects>, calls: &WaitGroup) -> Self {
-        let egress = edge.dispatcher.egress().clone();
-        Self { egress, edge: Arc::clone(edge), objects: Arc::clone(objects), calls: calls.clone() }
+        Self { edge: Arc::clone(edge), objects: Arc::clone(objects), calls: calls.clone() }
     }
+}
+
+/// Serves a forwarded call from this region's replicas.
+async fn serve_call(
+    edge: &Edge,
+    connection: &MeshConnection,
+    (sender, receiver): (FrameSender, FrameReceiver),
+) -> Result<(), MeshError> {
+    edge.dispatcher.pool_sync().wait().await;
+    egress::serve_forwarded(edge.dispatcher.egress(), connection, sender, receiver).await
 }
 
 /// Serves other nodes until the endpoint is closed.
@@ -79,12 +86,10 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
         match opening {
             StreamPurpose::Call => {
                 let permit = server.calls.enter_unless_draining(&server.edge.draining).await;
-                let (egress, connection) = (server.egress.clone(), connection.clone());
+                let (edge, connection) = (Arc::clone(&server.edge), connection.clone());
                 drop(host.spawn("peer-call", async move {
                     let ended = match &permit {
-                        Some(_permit) => {
-                            egress::serve_forwarded(&egress, &connection, sender, receiver).await
-                        }
+                        Some(_permit) => serve_call(&edge, &connection, (sender, receiver)).await,
                         None => egress::reject_draining(sender).await,
                     };
                     if let Err(error) = ended {

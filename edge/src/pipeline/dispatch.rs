@@ -15,6 +15,7 @@ mod failure;
 mod first_byte;
 mod hedge;
 mod mutants;
+mod pool_sync;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,14 +42,17 @@ use crate::pipeline::settle::CallState;
 use crate::regions::reachability::LinkView;
 use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::rejection::Rejection;
+use crate::snapshot::SnapshotStore;
 use failure::{ReportedFailure, exclude_culprit};
 pub(crate) use first_byte::{RemainingBody, StartedResponse};
+pub(crate) use pool_sync::PoolSync;
 
 /// Sends attempts to upstreams and other nodes, and decides on retries.
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
     host: Host,
     egress: Egress,
+    pool_sync: PoolSync,
     /// Providers that this edge calls itself. Other nodes are never served from it.
     providers: Egress,
     links: mesh::PeerLinks,
@@ -63,6 +67,7 @@ impl Dispatcher {
     pub(crate) fn new(
         host: &Host,
         options: egress::EgressOptions,
+        snapshots: &SnapshotStore,
         links: mesh::PeerLinks,
         view: LinkView,
         metrics: SteeringMetrics,
@@ -73,6 +78,7 @@ impl Dispatcher {
         Self {
             host: host.clone(),
             egress,
+            pool_sync: PoolSync::new(host, snapshots),
             providers,
             links,
             view,
@@ -101,6 +107,11 @@ impl Dispatcher {
     /// The client for this region's replicas.
     pub(crate) const fn egress(&self) -> &Egress {
         &self.egress
+    }
+
+    /// Tracks which configuration [`Self::egress`] holds.
+    pub(crate) const fn pool_sync(&self) -> &PoolSync {
+        &self.pool_sync
     }
 
     /// The client for the providers that this edge calls itself.
@@ -349,6 +360,9 @@ impl Dispatcher {
     ) -> CallResult {
         match path {
             UpstreamPath::Local => {
+                if !self.egress.serves(head.serve_at, &head.model) {
+                    self.pool_sync.wait().await;
+                }
                 self.egress.serve(head, body, state.and_then(CallState::progress_mut)).await
             }
             UpstreamPath::Direct => {
