@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::snapshot::SnapshotStore;
 
-/// Bounds the wait if the task has stopped. Installing 2,000 models takes well under a second.
+/// Bounds the wait if the task has stopped.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 
 /// Tracks which configuration the pool holds.
