@@ -1,0 +1,94 @@
+//! Options of `portolan budgets` and `portolan leases`.
+
+use base::Name;
+use clap::{Args, Subcommand};
+
+use super::{AdminArgs, ReportArgs};
+
+/// Options of `portolan budgets`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct Budgets {
+    #[command(subcommand)]
+    pub(crate) command: Option<BudgetsCommand>,
+    /// Show only this budget
+    #[arg(long)]
+    pub(crate) budget: Option<Name>,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BudgetsCommand {
+    /// Manually charge or credit a budget, for example after checking a provider's bill
+    Correct(CorrectArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("change").required(true).args(["charge", "credit"]))]
+pub(crate) struct CorrectArgs {
+    /// Name of the budget
+    pub(crate) budget: Name,
+    /// Add this amount to the spend, in the budget's unit: dollars, tokens or calls
+    #[arg(long, value_name = "AMOUNT")]
+    pub(crate) charge: Option<String>,
+    /// Subtract this amount from the spend
+    #[arg(long, value_name = "AMOUNT")]
+    pub(crate) credit: Option<String>,
+    /// End user to correct in a per-user budget, by the name that the application sends
+    #[arg(long, value_name = "NAME")]
+    pub(crate) user: Option<String>,
+    /// Start of the budget window to correct [default: the current window]
+    #[arg(long, value_name = "START")]
+    pub(crate) window: Option<String>,
+    /// Reason, stored with the decision
+    #[arg(long)]
+    pub(crate) reason: String,
+    /// Idempotency key: repeating the command with the same ID applies it only once
+    #[arg(long)]
+    pub(crate) id: Option<String>,
+    #[command(flatten)]
+    pub(crate) reach: AdminArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum LeasesCommand {
+    /// Declare an edge permanently lost: its leased credit counts as spent, unless --refund is given
+    Lost {
+        /// Name of the edge
+        edge: Name,
+        /// Release the credit that the edge did not report as spent; if it did spend it, that becomes debt
+        #[arg(long)]
+        refund: bool,
+        /// Only this incarnation (process run) of the edge: the `life` column of `portolan leases`
+        #[arg(long)]
+        life: Option<u32>,
+        /// Reason, stored with the decision
+        #[arg(long)]
+        reason: String,
+        /// Idempotency key: repeating the command with the same ID applies it only once
+        #[arg(long)]
+        id: Option<String>,
+        #[command(flatten)]
+        reach: AdminArgs,
+    },
+}
+
+/// Options of `portolan leases`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct Leases {
+    #[command(subcommand)]
+    pub(crate) command: Option<LeasesCommand>,
+    /// Show only leases of this budget
+    #[arg(long)]
+    pub(crate) budget: Option<String>,
+    /// Show only leases held by this edge
+    #[arg(long)]
+    pub(crate) edge: Option<String>,
+    /// Include leases with no unspent credit and no waiting calls
+    #[arg(long)]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}

@@ -1,0 +1,48 @@
+//! Options of `portolan members`.
+
+use std::net::SocketAddr;
+
+use base::{Name, RegionName};
+use clap::Subcommand;
+
+use super::{AdminArgs, ReportArgs};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Members {
+    /// List the central nodes and their roles
+    List(ReportArgs),
+    /// Add a central node; it joins as a learner and becomes a voter once it has caught up
+    Add {
+        /// Member ID; must never have been used in this cluster
+        #[arg(long)]
+        id: u64,
+        /// Node name, as in its certificate
+        #[arg(long)]
+        name: Name,
+        /// Region, as in its certificate
+        #[arg(long)]
+        region: RegionName,
+        /// IP:PORT of the node's mesh endpoint
+        #[arg(long)]
+        mesh_address: SocketAddr,
+        /// ID of a member to remove in the same step
+        #[arg(long)]
+        replaces: Option<u64>,
+        #[command(flatten)]
+        reach: AdminArgs,
+    },
+    /// Permanently remove a central node
+    Remove {
+        /// Member ID
+        id: u64,
+        #[command(flatten)]
+        reach: AdminArgs,
+    },
+    /// Transfer leadership to another voter
+    Transfer {
+        /// Member ID of the new leader
+        to: u64,
+        #[command(flatten)]
+        reach: AdminArgs,
+    },
+}

@@ -1,0 +1,98 @@
+//! Options of the commands that run or check a node.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use base::{ModelName, RegionName, Role};
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Config {
+    /// Validate a node's configuration file and the files that it references, and report all errors
+    Check {
+        /// Role of the node: edge or central
+        role: Role,
+        /// Configuration file
+        file: PathBuf,
+    },
+    /// Validate a tokenizer.json file and print the reference to use in a model's `tokenizer` field
+    Tokenizer {
+        /// Tokenizer file, named NAME.json
+        file: PathBuf,
+        /// Also count the tokens in this text file
+        #[arg(long, value_name = "TEXT")]
+        count: Option<PathBuf>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Node {
+    /// Configuration file (TOML)
+    #[arg(long)]
+    pub(crate) config: PathBuf,
+    /// Log filter, such as info,mesh=debug
+    #[arg(long, default_value = "info,openraft=error")]
+    pub(crate) log: String,
+    /// Write logs as JSON, one object per line
+    #[arg(long)]
+    pub(crate) log_json: bool,
+    /// Stop when standard input closes, which means that the parent process has exited
+    #[arg(long, hide = true)]
+    pub(crate) until_eof: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Up {
+    /// Base port; 0 picks free ports [default: 7400, or the ports saved in --data]
+    #[arg(long)]
+    pub(crate) port: Option<u16>,
+    /// Store the mesh's state in this directory and reuse it [default: a temporary directory]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: Option<PathBuf>,
+    /// Three to eight regions (eu,us,ap,sa), each with an edge and a demo model; the first three run central
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub(crate) regions: Vec<RegionName>,
+    /// Emulate intercontinental network latency between regions
+    #[arg(long)]
+    pub(crate) wan: bool,
+    /// URL of an OpenAI-compatible server to add as a provider, called through central
+    #[arg(long, value_name = "URL")]
+    pub(crate) upstream: Option<String>,
+    /// File with the API key for the --upstream server
+    #[arg(long, value_name = "FILE", requires = "upstream")]
+    pub(crate) upstream_key_file: Option<PathBuf>,
+    /// Model to use from the --upstream server; can be repeated [default: all models that it lists]
+    #[arg(long = "upstream-model", value_name = "NAME", requires = "upstream")]
+    pub(crate) upstream_models: Vec<ModelName>,
+    /// Directory of tokenizer files (NAME.json) that models can reference
+    #[arg(long, value_name = "DIR")]
+    pub(crate) tokenizers: Option<PathBuf>,
+    /// Export traces of all calls to an OpenTelemetry collector at this OTLP/HTTP base URL
+    #[arg(long, value_name = "URL")]
+    pub(crate) traces: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Demo {
+    /// Address to listen on
+    #[arg(long, default_value = "127.0.0.1:7499")]
+    pub(crate) listen: SocketAddr,
+    /// Server name to include in responses
+    #[arg(long, default_value = "demo")]
+    pub(crate) name: String,
+    /// Region to include in responses
+    #[arg(long, default_value = "here")]
+    pub(crate) region: String,
+    /// Bearer key to require [default: no authentication]
+    #[arg(long)]
+    pub(crate) key: Option<String>,
+    /// Time to first token, in milliseconds
+    #[arg(long, default_value_t = 80)]
+    pub(crate) first_token_ms: u64,
+    /// Tokens per second after the first; 0 sends them all at once
+    #[arg(long, default_value_t = 60)]
+    pub(crate) tokens_per_s: u32,
+    /// Stop when standard input closes, which means that the parent process has exited
+    #[arg(long, hide = true)]
+    pub(crate) until_eof: bool,
+}

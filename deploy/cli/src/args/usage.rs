@@ -1,0 +1,101 @@
+//! Options of `portolan usage` and `portolan receipts`.
+
+use base::RequestId;
+use clap::Args;
+
+use super::ReportArgs;
+
+/// Output format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum OutputFormat {
+    /// Aligned table
+    #[default]
+    Table,
+    /// CSV, with money in nano-dollars
+    Csv,
+    /// JSON, with money in nano-dollars
+    Json,
+}
+
+impl UsageFilterArgs {
+    /// The format selected by `--format` or `--json`.
+    pub(crate) const fn format(&self) -> OutputFormat {
+        if self.report.json { OutputFormat::Json } else { self.format }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Usage {
+    /// Group by these dimensions: tenant, app, key, scenario, model, `requested_model`, provider, `provider_key`,
+    /// region, `served_by`, operation, outcome, code, kind, hour, day
+    #[arg(long, value_name = "DIMENSION", value_delimiter = ',')]
+    pub(crate) by: Vec<String>,
+    #[command(flatten)]
+    pub(crate) chosen: UsageFilterArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Receipts {
+    /// Request ID, from the x-request-id response header
+    pub(crate) request: Option<String>,
+    #[command(flatten)]
+    pub(crate) chosen: UsageFilterArgs,
+}
+
+/// Filters and output options shared by `usage` and `receipts`.
+#[derive(Debug, Args)]
+pub(crate) struct UsageFilterArgs {
+    /// Only calls that ended since this time: a timestamp (2026-01-31T12:00:00Z) or an age (30m, 24h, 7d)
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<String>,
+    /// Only calls that ended before this time
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<String>,
+    /// Only calls from this tenant
+    #[arg(long)]
+    pub(crate) tenant: Option<String>,
+    /// Only calls from this application
+    #[arg(long)]
+    pub(crate) app: Option<String>,
+    /// Only calls made with this API key
+    #[arg(long)]
+    pub(crate) key: Option<String>,
+    /// Only calls that the client tagged with this scenario
+    #[arg(long)]
+    pub(crate) scenario: Option<String>,
+    /// Only calls for this end user, as named by the application; totals cover retained receipts only
+    #[arg(long)]
+    pub(crate) user: Option<String>,
+    /// Only calls served by this model
+    #[arg(long)]
+    pub(crate) model: Option<String>,
+    /// Only calls that requested this model, group or route
+    #[arg(long)]
+    pub(crate) requested_model: Option<String>,
+    /// Only calls served by this provider
+    #[arg(long)]
+    pub(crate) provider: Option<String>,
+    /// Only calls sent with this provider key
+    #[arg(long)]
+    pub(crate) provider_key: Option<String>,
+    /// Only calls that entered the mesh in this region
+    #[arg(long)]
+    pub(crate) region: Option<String>,
+    /// Only calls with this outcome: complete, `caller_gone`, cut, failed, lost
+    #[arg(long)]
+    pub(crate) outcome: Option<String>,
+    /// Only receipts of this kind: call, overhead, crash
+    #[arg(long)]
+    pub(crate) kind: Option<String>,
+    /// Maximum number of rows
+    #[arg(long, value_name = "N", default_value_t = 100_000)]
+    pub(crate) limit: usize,
+    /// Return incomplete results instead of failing when the queried node is missing receipts
+    #[arg(long)]
+    pub(crate) partial: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) format: OutputFormat,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}
