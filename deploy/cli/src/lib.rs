@@ -7,6 +7,7 @@ mod args;
 mod bills;
 mod client;
 mod commands;
+mod confirm;
 mod environment;
 mod failure;
 mod files;
