@@ -17,6 +17,7 @@ pub(crate) mod quic;
 mod response;
 mod shares;
 mod stalls;
+mod unread;
 
 use std::future::Future;
 use std::pin::Pin;

@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use egress::{MemoryBudget, MemoryFullError};
-use http_body::Body as _;
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use runtime::Host;
 
 use super::ContentCoding;
 use super::quic::H3RecvStream;
+use super::unread::IncomingBody;
 
 /// A request body could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,7 +41,7 @@ pub(crate) struct BodyLimits<'a> {
 /// An incoming request body.
 pub(crate) enum RequestBody {
     /// Over HTTP/1.1 or HTTP/2.
-    Hyper(Incoming),
+    Hyper(IncomingBody),
     /// Over HTTP/3.
     Quic(Box<h3::server::RequestStream<H3RecvStream, Bytes>>),
     /// Already in memory, because an endpoint made the call.
@@ -111,7 +109,7 @@ impl RequestBody {
 
     fn ended(&self) -> bool {
         match self {
-            Self::Hyper(body) => body.is_end_stream(),
+            Self::Hyper(body) => body.is_ended(),
             Self::Quic(_) | Self::Buffered(_) => false,
         }
     }
@@ -120,17 +118,7 @@ impl RequestBody {
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         match self {
             Self::Buffered(body) => Ok(body.take()),
-            Self::Hyper(body) => loop {
-                match body.frame().await {
-                    Some(Ok(frame)) => {
-                        if let Ok(data) = frame.into_data() {
-                            return Ok(Some(data));
-                        }
-                    }
-                    Some(Err(_broken)) => return Err(BodyError::Truncated),
-                    None => return Ok(None),
-                }
-            },
+            Self::Hyper(body) => body.next().await.map_err(|_broken| BodyError::Truncated),
             Self::Quic(stream) => match stream.recv_data().await {
                 Ok(data) => Ok(data.map(|mut data| data.copy_to_bytes(data.remaining()))),
                 Err(_broken) => Err(BodyError::Truncated),

@@ -19,11 +19,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsAcceptor;
 
+use super::ConnectionInfo;
 use super::io::{ClientIo, HttpVersion};
 use super::listener::ListenerContext;
 use super::paths::HEADER_READ_FACTOR;
 use super::response::UpgradeHandler;
-use super::{ConnectionInfo, RequestBody};
+use super::unread::UnreadBody;
 
 /// Interval and timeout of keep-alive pings on an idle HTTP/2 connection.
 const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(20));
@@ -159,13 +160,16 @@ where
     let limits = &listener.limits;
     let (handler, connection_info) = (Arc::clone(&listener.handler), Arc::clone(connection_info));
     let upgrading = Arc::new(Lock::new(None));
-    let slot = Arc::clone(&upgrading);
+    let (slot, unread) = (Arc::clone(&upgrading), UnreadBody::default());
     let service = service_fn(move |mut request: Request<Incoming>| {
         let upgrade =
             request.extensions_mut().remove::<OnUpgrade>().map(|upgrade| (upgrade, Arc::clone(&slot)));
-        let handling = handler(request.map(RequestBody::Hyper), &connection_info);
+        let (handling, unread) = (handler(unread.watch(request), &connection_info), unread.clone());
         async move {
             let response = handling.await;
+            if let Some(discarding) = unread.discard(&response) {
+                discarding.await;
+            }
             if let Some((upgrade, slot)) = upgrade {
                 *slot.lock() = response.body().take_upgrade().map(|session| (upgrade, session));
             }
@@ -208,8 +212,15 @@ where
     let limits = &listener.limits;
     let (handler, connection_info) = (Arc::clone(&listener.handler), Arc::clone(connection_info));
     let service = service_fn(move |request: Request<Incoming>| {
-        let handling = handler(request.map(RequestBody::Hyper), &connection_info);
-        async move { Ok::<_, Infallible>(handling.await) }
+        let unread = UnreadBody::default();
+        let handling = handler(unread.watch(request), &connection_info);
+        async move {
+            let response = handling.await;
+            if let Some(discarding) = unread.discard(&response) {
+                discarding.await;
+            }
+            Ok::<_, Infallible>(response)
+        }
     });
     let streams = Arc::new(StreamTracker::default());
     let executor = StreamExecutor { host: listener.host.clone(), streams: Arc::clone(&streams) };
