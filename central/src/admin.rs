@@ -83,6 +83,8 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .route("/v1/edges/{name}/crashes/{life}/refund", post(credit::refund_crash))
         .route("/v1/decisions", get(credit::decisions))
         .route("/v1/refusals/{request}", get(refusals::refusal))
+        .route("/v1/failures/{request}", get(refusals::failure))
+        .route("/v1/clocks", get(reads::clocks))
         .route("/v1/usage", get(usage::totals))
         .route("/v1/receipts", get(usage::receipts))
         .route("/v1/plan", post(catalog::plan).layer(DefaultBodyLimit::max(MAX_FILES_BODY_BYTES)))

@@ -2,6 +2,7 @@
 //! removed.
 
 mod credit;
+mod diagnostics;
 mod refusal;
 mod regions;
 mod usage;
@@ -10,6 +11,7 @@ pub use credit::{
     BudgetAccount, BudgetHolder, BudgetsResponse, CorrectionRequest, CrashRefundRequest, CrashRow,
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
 };
+pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse};
 pub use refusal::{RefusalBudget, RefusalLastGrant, RefusalResponse};
 pub use regions::{
     AutoPlacementRequest, FlowRow, LatchRow, PlacementResponse, PoolRow, ProposalResponse, RegionsResponse,

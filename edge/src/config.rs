@@ -213,11 +213,19 @@ impl Default for ResponsesConfig {
 }
 
 /// Destination and sampling of call records.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct RecordConfig {
     pub sink: RecordSink,
     pub sampling: RecordSampling,
+    /// Size limit of the failure log in the data directory; 0 disables it.
+    pub failure_bytes: usize,
+}
+
+impl Default for RecordConfig {
+    fn default() -> Self {
+        Self { sink: RecordSink::Off, sampling: RecordSampling::default(), failure_bytes: 256 << 20 }
+    }
 }
 
 /// Trace export settings.

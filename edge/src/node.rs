@@ -6,6 +6,7 @@ mod credentials;
 mod dns;
 pub(crate) mod peers;
 mod placement;
+mod start_gate;
 pub(crate) mod upstreams;
 
 use std::net::SocketAddr;
@@ -14,14 +15,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::Role;
+use base::{Epoch, Role};
 use edge_core::limits::Limiter;
 use egress::{Egress, EgressOptions, MemoryBudget};
 use mesh::{CredentialsError, MeshEndpoint, MeshError, NodeCredentials, NodeIdentity};
 use runtime::{Host, JoinError, Lock, StopHandle, StopToken, Task};
+use telemetry::failures::FailureLog;
 use telemetry::metrics::EdgeMetrics;
 use telemetry::record::CallRecorder;
 use telemetry::trace::{self, TraceError, Tracer};
+use tokio::sync::oneshot;
 use wal::WalError;
 
 use crate::api::router;
@@ -48,6 +51,7 @@ use crate::rng::Rng;
 use crate::snapshot::SnapshotStore;
 use crate::tokenize::TokenCounter;
 use peers::PeerServer;
+use start_gate::StartGate;
 
 /// Time for links and pools to connect before the node reports ready without them.
 const WARM_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -125,6 +129,7 @@ pub struct BoundEdge {
     listeners: Listeners,
     endpoint: MeshEndpoint,
     geo: Option<geodns::GeoService>,
+    gate: Option<StartGate>,
 }
 
 impl BoundEdge {
@@ -143,7 +148,15 @@ impl BoundEdge {
         let places = geo.as_ref().map(geodns::GeoService::locator);
         let listeners = Listeners::bind(&host, &config.ingress, config.node_limits, places).await?;
         let endpoint = MeshEndpoint::bind(&host, config.mesh.listen, credentials.clone())?;
-        Ok(Self { host, config, credentials, identity, listeners, endpoint, geo })
+        Ok(Self { host, config, credentials, identity, listeners, endpoint, geo, gate: None })
+    }
+
+    /// Accepts no client until the edge is warm and has `epoch` from central, or 10 s have passed. The receiver
+    /// resolves when it begins to accept.
+    pub fn accept_after(&mut self, epoch: Option<Epoch>) -> oneshot::Receiver<()> {
+        let (opened, accepting) = oneshot::channel();
+        self.gate = Some(StartGate { epoch, opened });
+        accepting
     }
 
     /// The client listeners' addresses, in the configuration's order.
@@ -198,11 +211,10 @@ impl BoundEdge {
         background: &StopToken,
     ) -> Result<RunningEdge, NodeError> {
         let advertise = self.mesh_address()?;
-        let Self { host, config, credentials, identity, listeners, endpoint, geo } = self;
+        let Self { host, config, credentials, identity, listeners, endpoint, geo, gate } = self;
         let metrics = EdgeMetrics::new();
         let tracer = tracer(&host, &config, &identity, &metrics, background)?;
-        let sink = config.record.sink.clone();
-        let recorder = CallRecorder::start(&host, sink, metrics.records_dropped.clone(), background.clone());
+        let (recorder, failures) = start_logs(&host, &config, &metrics, background);
         let snapshots = SnapshotStore::new(identity.region.clone());
         let (budgets, writer) = Budgets::open(&host, &config.data).await?;
         let options = control::ControlOptions {
@@ -238,6 +250,7 @@ impl BoundEdge {
             metrics: CallMetrics::new(metrics),
             recorder,
             refusals: RefusalLog::default(),
+            failures,
             idempotency: IdempotencyStore::start(&host, remote, background.clone()),
             responses,
             stale_cache: ResponseCache::default(),
@@ -257,12 +270,12 @@ impl BoundEdge {
         start_background_tasks(&edge, &objects, &config, geo, &view, background).await?;
         start_watchers(&edge, credentials, &config, view, background).await;
         let serving = PeerServer::new(&edge, &objects, &calls);
-        drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving)));
+        drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving.clone())));
         let (leaving, leave) = StopHandle::new();
         let control = host.spawn("link", link.run(leave));
         let (closing, close) = StopHandle::new();
         let budget_writer = host.spawn("budget-writer", writer.run(close));
-        let listening = host.spawn("listeners", listen(listeners, Arc::clone(&edge), objects, drain.clone()));
+        let listening = host.spawn("listeners", listen(listeners, gate, serving, drain.clone()));
         Ok(RunningEdge {
             host,
             edge,
@@ -276,6 +289,26 @@ impl BoundEdge {
             closing,
         })
     }
+}
+
+/// Starts the access log and the failure log.
+fn start_logs(
+    host: &Host,
+    config: &Config,
+    metrics: &EdgeMetrics,
+    stop: &StopToken,
+) -> (CallRecorder, FailureLog) {
+    let (record, dropped) = (&config.record, &metrics.records_dropped);
+    (
+        CallRecorder::start(host, record.sink.clone(), dropped.clone(), stop.clone()),
+        FailureLog::start(
+            host,
+            config.data.join("failures"),
+            record.failure_bytes,
+            dropped.clone(),
+            stop.clone(),
+        ),
+    )
 }
 
 /// Starts the tasks that run alongside calls.
@@ -377,7 +410,11 @@ async fn egress_options(
 }
 
 /// Serves clients until `drain`.
-async fn listen(listeners: Listeners, edge: Arc<Edge>, objects: Arc<StoredObjects>, drain: StopToken) {
+async fn listen(listeners: Listeners, gate: Option<StartGate>, server: PeerServer, drain: StopToken) {
+    let PeerServer { edge, objects, .. } = server;
+    if let Some(gate) = gate {
+        gate.wait(&edge, &drain).await;
+    }
     let metrics = edge.metrics.edge().clone();
     let handler: RequestHandler = Arc::new(move |request, via| {
         Box::pin(router::handle(Arc::clone(&edge), Arc::clone(&objects), request, Arc::clone(via)))
@@ -481,6 +518,7 @@ impl RunningEdge {
         }
         self.edge.idempotency.flush().await;
         self.edge.responses.flush().await;
+        self.edge.failures.flush().await;
     }
 
     /// Simulates a crash, except that the mesh endpoint is closed.

@@ -91,6 +91,11 @@ impl Rejection {
         &self.message
     }
 
+    /// Whether an upstream's response caused the error.
+    pub(crate) const fn is_from_upstream(&self) -> bool {
+        self.upstream_status.is_some()
+    }
+
     pub(crate) fn status(&self) -> u16 {
         self.upstream.as_ref().map_or_else(|| self.code.status(), |upstream| upstream.0)
     }

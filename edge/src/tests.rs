@@ -9,6 +9,7 @@ mod conversations;
 mod debugging;
 mod detours;
 mod disconnects;
+mod failures;
 mod fallback;
 mod fitting;
 pub(crate) mod fixtures;

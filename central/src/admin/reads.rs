@@ -21,6 +21,13 @@ pub(super) async fn status(State(admin): SharedState) -> Result<Response, AdminE
     admin.compute(move || Json(status).into_response()).await
 }
 
+pub(super) async fn clocks(State(admin): SharedState) -> Json<api::ClocksResponse> {
+    let (clocks, now) = (admin.consensus.member_clocks().await, admin.host.wall());
+    let ahead_ms = |wall: base::WallMs| wall.as_millis().wrapping_sub(now.as_millis()).cast_signed();
+    let members = clocks.into_iter().map(|(node, wall)| api::ClockRow { node, ahead_ms: ahead_ms(wall) });
+    Json(api::ClocksResponse { now, members: members.collect() })
+}
+
 pub(super) async fn catalog(State(admin): SharedState) -> Result<Response, AdminError> {
     admin.consensus.read_index().await?;
     let (catalog, credentials) =

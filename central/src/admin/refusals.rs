@@ -1,4 +1,4 @@
-//! Admin handler that explains why an edge refused a call.
+//! Admin handlers that explain why a call was refused or failed.
 
 use axum::Json;
 use axum::extract::State;
@@ -19,15 +19,18 @@ pub(super) async fn refusal(
     State(admin): SharedState,
     PathParams(request): PathParams<String>,
 ) -> ApiResult<api::RefusalResponse> {
-    let request: RequestId =
-        request.parse().map_err(|error| AdminError::bad_request(format!("{request:?}: {error}")))?;
+    let request = parse_request(&request)?;
     admin.consensus.read_index().await?;
-    let RefusalSearch { found, unresponsive, responded } = admin.overview.find_refusal(request).await;
+    let RefusalSearch { found, failure, unresponsive, responded } =
+        admin.overview.find_refusal(request).await;
     match found {
         Some((edge, refusal)) => Ok(Json(admin.consensus.read(|state| to_response(state, &edge, refusal)))),
+        None if failure.is_some() => Err(AdminError::not_found(format!(
+            "no edge remembers that it refused {request} for a limit or budget; `portolan explain {request}` shows how it ended"
+        ))),
         None if unresponsive.is_empty() => Err(AdminError::not_found(format!(
-            "none of the {responded} edges remembers that it refused {request}; each keeps its last 4,096 refusals until it \
-             is restarted, and an admitted call has a receipt instead"
+            "none of the {responded} edges remembers that it refused {request}; each keeps only its most recent refusals, \
+             and an admitted call has a receipt instead"
         ))),
         None => {
             let unresponsive: Vec<String> = unresponsive.iter().map(ToString::to_string).collect();
@@ -37,6 +40,21 @@ pub(super) async fn refusal(
             )))
         }
     }
+}
+
+/// Needs no quorum, so that failures can be examined during an outage.
+pub(super) async fn failure(
+    State(admin): SharedState,
+    PathParams(request): PathParams<String>,
+) -> ApiResult<api::FailureResponse> {
+    let search = admin.overview.find_refusal(parse_request(&request)?).await;
+    let refusal =
+        search.found.map(|(edge, refusal)| admin.consensus.read(|state| to_response(state, &edge, refusal)));
+    Ok(Json(api::FailureResponse { failure: search.failure, refusal, unresponsive: search.unresponsive }))
+}
+
+fn parse_request(text: &str) -> Result<RequestId, AdminError> {
+    text.parse().map_err(|error| AdminError::bad_request(format!("{text:?}: {error}")))
 }
 
 fn to_response(state: &ReplicatedState, edge: &NodeAddr, refusal: RefusalRecord) -> api::RefusalResponse {

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use base::{Mono, WallMs};
+use base::{Mono, Name, WallMs};
 use futures_util::future::join_all;
 
 use super::Consensus;
@@ -42,14 +42,22 @@ impl Consensus {
     }
 
     async fn sample_clocks(&self) {
-        let others = self.other_members();
-        let voters = others.len() + 1;
-        let requests = others.into_iter().map(|(id, node)| async move {
+        let voters = self.other_members().len() + 1;
+        let remote = self.member_clocks().await.into_iter().map(|(_name, wall)| wall);
+        let clocks: Vec<WallMs> = remote.chain([self.host().wall()]).collect();
+        if let Some(wall) = median(clocks, voters) {
+            *self.shared.cluster_clock.lock() = ClusterClock(Some((wall, self.host().now())));
+        }
+    }
+
+    /// The wall clocks of the other members that respond, as of the moment that this returns.
+    pub(crate) async fn member_clocks(&self) -> Vec<(Name, WallMs)> {
+        let requests = self.other_members().into_iter().map(|(id, node)| async move {
             let started = self.host().now();
             match self.call_member(id, &node, MemberRequest::WallClock, SAMPLE_TIMEOUT).await {
                 // Assume that the clock was read halfway through the round trip.
                 Ok(MemberResponse::WallClock(wall)) => {
-                    Some((wall, started + self.host().now().since(started) / 2))
+                    Some((node.name, wall, started + self.host().now().since(started) / 2))
                 }
                 Ok(_other) => None,
                 Err(_silent) => None,
@@ -57,11 +65,7 @@ impl Consensus {
         });
         let responses = join_all(requests).await;
         let now = self.host().now();
-        let remote = responses.into_iter().flatten().map(|(wall, at)| wall.plus(now.since(at)));
-        let clocks: Vec<WallMs> = remote.chain([self.host().wall()]).collect();
-        if let Some(wall) = median(clocks, voters) {
-            *self.shared.cluster_clock.lock() = ClusterClock(Some((wall, now)));
-        }
+        responses.into_iter().flatten().map(|(name, wall, at)| (name, wall.plus(now.since(at)))).collect()
     }
 }
 

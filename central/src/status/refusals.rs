@@ -1,4 +1,4 @@
-//! Finds out which edge refused a call and why. Each edge retains its recent refusals.
+//! Finds the edge that has a request's refusal or failure record.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -7,13 +7,15 @@ use base::{Name, RequestId, Role};
 use central_core::ReplicatedState;
 use futures_util::{StreamExt as _, stream};
 use mesh::MeshError;
+use telemetry::failures::FailureRecord;
 use wire::control::{NodeAddr, StreamPurpose};
 use wire::frame::FrameKind;
 use wire::refusal::RefusalRecord;
 
 use crate::status::StatusCollector;
 
-const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// An edge may have to read its whole failure log.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Maximum number of edges queried concurrently.
 const MAX_CONCURRENT_QUERIES: usize = 32;
@@ -23,6 +25,8 @@ const MAX_CONCURRENT_QUERIES: usize = 32;
 pub(crate) struct RefusalSearch {
     /// The edge that refused the call, and its reason.
     pub(crate) found: Option<(NodeAddr, RefusalRecord)>,
+    /// The call's record in an edge's failure log.
+    pub(crate) failure: Option<FailureRecord>,
     /// Edges that were queried and did not respond.
     pub(crate) unresponsive: Vec<Name>,
     /// Number of edges that responded.
@@ -30,7 +34,7 @@ pub(crate) struct RefusalSearch {
 }
 
 impl StatusCollector {
-    /// Queries the edges until one reports that it refused the call.
+    /// Queries the edges until one knows the call.
     pub(crate) async fn find_refusal(&self, request: RequestId) -> RefusalSearch {
         let nodes = self.consensus.read(|state: &ReplicatedState| state.registry().nodes());
         let edges = nodes.into_iter().filter(|node| node.role == Role::Edge);
@@ -39,14 +43,15 @@ impl StatusCollector {
             (edge, response)
         });
         let mut responses = pin!(queries.buffer_unordered(MAX_CONCURRENT_QUERIES));
-        let mut search = RefusalSearch { found: None, unresponsive: Vec::new(), responded: 0 };
+        let mut search = RefusalSearch { found: None, failure: None, unresponsive: Vec::new(), responded: 0 };
         while let Some((edge, response)) = responses.next().await {
             match response {
-                Ok(Ok(Some(refusal))) => {
-                    search.found = Some((edge, refusal));
+                Ok(Ok((None, None))) => search.responded += 1,
+                Ok(Ok((refusal, failure))) => {
+                    (search.found, search.failure) = (refusal.map(|refusal| (edge, refusal)), failure);
+                    search.unresponsive.clear();
                     break;
                 }
-                Ok(Ok(None)) => search.responded += 1,
                 Ok(Err(error)) => {
                     tracing::debug!(edge = %edge.name, %error, "failed to query an edge's refusals");
                     search.unresponsive.push(edge.name);
@@ -61,11 +66,14 @@ impl StatusCollector {
         &self,
         edge: &NodeAddr,
         request: RequestId,
-    ) -> Result<Option<RefusalRecord>, MeshError> {
+    ) -> Result<(Option<RefusalRecord>, Option<FailureRecord>), MeshError> {
         let connection = self.links.connect(edge).await?;
         let (mut sender, mut receiver) = connection.open(StreamPurpose::Refusal).await?;
         sender.send(FrameKind::RPC_REQUEST, &request).await?;
         sender.finish()?;
-        receiver.expect(FrameKind::RPC_REPLY).await
+        let refusal = receiver.expect(FrameKind::RPC_REPLY).await?;
+        // Edges of the first release send no further frame.
+        let json = receiver.recv().await?.map(|frame| frame.decode::<Option<String>>()).transpose()?;
+        Ok((refusal, json.flatten().and_then(|json| serde_json::from_str(&json).ok())))
     }
 }

@@ -13,6 +13,7 @@ use crate::identity;
 use crate::ingress::{self, CallKind, ConnectionInfo, PathMatch, RequestBody, ResponseBody, headers};
 use crate::pipeline;
 use crate::pipeline::arrival::{self, Arrival};
+use crate::pipeline::observe::failures;
 use crate::pipeline::services::Edge;
 
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -45,6 +46,8 @@ pub(crate) async fn handle(
     // Only Gemini's API has keys in its URLs.
     let query = ingress::query(&head.uri).filter(|_pair| form.api == ClientApi::Gemini);
     let key = identity::extract_key(&head.headers, query);
+    // The pipeline records its own failures.
+    let mut is_recorded = false;
     let handled = match path_match {
         Ok(PathMatch::Call(mut target)) => {
             target.model = deployment.unwrap_or(target.model);
@@ -55,6 +58,7 @@ pub(crate) async fn handle(
                     count_tokens::handle(&edge, arrival, body).await
                 }
                 Ok(arrival) => {
+                    is_recorded = true;
                     pipeline::call(&edge, Arrival { debug, client_sees_headers: true, ..arrival }, body)
                         .await
                         .map(|response| match resumable {
@@ -85,6 +89,9 @@ pub(crate) async fn handle(
     };
     let mut response = handled.unwrap_or_else(|rejection| {
         edge.metrics.rejected(rejection.code());
+        if !is_recorded {
+            failures::rejected(&edge, id, &rejection);
+        }
         rejection.response(form.api)
     });
     add_common_headers(response.headers_mut(), (id, form.api), origin, &connection);

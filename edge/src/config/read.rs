@@ -260,6 +260,7 @@ fn record(fields: &mut FieldReader<'_, '_>) -> Option<RecordConfig> {
     let keep = fields.or("keep", positive, DEFAULT_RECORD_FILES);
     let success = fields.or("success_per_mille", per_mille, defaults.success_per_mille);
     let slow = fields.or("slow_ms", millis, defaults.slow);
+    let failure_bytes = fields.or("failure_bytes", failure_bytes, RecordConfig::default().failure_bytes);
     let sink = match (to_stdout?, directory?) {
         (true, Some(_)) => {
             fields.invalid("directory", "and `stdout = true` exclude each other; remove one");
@@ -269,7 +270,13 @@ fn record(fields: &mut FieldReader<'_, '_>) -> Option<RecordConfig> {
         (false, Some(path)) => Some(RecordSink::Directory { path, keep: keep? }),
         (false, None) => Some(RecordSink::Off),
     };
-    Some(RecordConfig { sink: sink?, sampling: RecordSampling { success_per_mille: success?, slow: slow? } })
+    let sampling = RecordSampling { success_per_mille: success?, slow: slow? };
+    Some(RecordConfig { sink: sink?, sampling, failure_bytes: failure_bytes? })
+}
+
+/// Zero, or 1 MiB to 1 GiB: a look-up may read the whole log.
+fn failure_bytes(value: &SettingValue) -> Result<usize, String> {
+    if whole::<u64>(value) == Ok(0) { Ok(0) } else { ranged(value, 1 << 20, 1 << 30).and_then(narrow) }
 }
 
 fn traces(fields: &mut FieldReader<'_, '_>) -> Option<TracesConfig> {

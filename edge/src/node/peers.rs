@@ -14,6 +14,7 @@ use wire::control::StreamPurpose;
 
 use crate::api::stored::{self, StoredObjects};
 use crate::node::dns;
+use crate::pipeline::observe::refusals;
 use crate::pipeline::services::{Edge, WaitGroup};
 use crate::pipeline::store;
 
@@ -104,9 +105,9 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             }
             StreamPurpose::Ping(_) => drop(host.spawn("ping", MeshConnection::pong(sender))),
             StreamPurpose::Refusal => {
-                let (refusals, connection) = (server.edge.refusals.clone(), connection.clone());
+                let (edge, connection) = (Arc::clone(&server.edge), connection.clone());
                 drop(host.spawn("refusal", async move {
-                    if let Err(error) = refusals.serve_lookup(&connection, sender, receiver).await {
+                    if let Err(error) = refusals::serve_lookup(&edge, &connection, sender, receiver).await {
                         tracing::debug!(%error, "failed to serve a refusal lookup");
                     }
                 }));

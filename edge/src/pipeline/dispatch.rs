@@ -16,6 +16,7 @@ mod first_byte;
 mod hedge;
 mod mutants;
 mod pool_sync;
+mod quotes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -213,7 +214,10 @@ impl Dispatcher {
                     }
                     return Ok(started);
                 }
-                Err(failed) => failed,
+                Err(mut failed) => {
+                    quotes::remove(&mut failed.notes, call.json());
+                    failed
+                }
             };
             state.on_attempt_failed(&failed);
             if repairs.add(call, (&planned.attempt.candidate, &bound), &failed.failure) {
@@ -282,6 +286,7 @@ impl Dispatcher {
         };
         let started = match sent {
             Ok(mut reply) => {
+                quotes::remove(&mut reply.notes, call.json());
                 state.add_notes(std::mem::take(&mut reply.notes));
                 state.set_provider_key(reply.provider_key.take());
                 first_byte::read_start(

@@ -1,6 +1,7 @@
 //! Builds call records, the per-request log entries, from the timings in a call's state.
 
 pub(crate) mod debug;
+pub(crate) mod failures;
 pub(crate) mod metrics;
 pub(crate) mod refusals;
 pub(crate) mod spans;
@@ -33,6 +34,7 @@ pub(crate) fn served_by(path: &UpstreamPath) -> String {
 
 /// Records a settled call, subject to sampling.
 pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
+    failures::settled(edge, closed);
     let (open, receipt) = (closed.open, closed.receipt);
     let total = closed.ended.since(open.arrival.started);
     if !edge.recorder.is_enabled() || !edge.sampling.should_record(receipt.request, receipt.outcome, total) {
@@ -128,6 +130,7 @@ pub(crate) fn replayed(
     details: &RequestDetails,
     replayed: &CachedResponse,
 ) {
+    failures::replayed(edge, arrival, (caller, details), replayed);
     if !edge.recorder.is_enabled() {
         return;
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use base::{KeyHash, Name, RegionName};
 use egress::MemoryBudget;
 use runtime::{Host, StopToken};
+use telemetry::failures::FailureLog;
 use telemetry::record::{CallRecorder, RecordSampling};
 use telemetry::trace::Tracer;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -49,6 +50,7 @@ pub(crate) struct Edge {
     pub(crate) metrics: CallMetrics,
     pub(crate) recorder: CallRecorder,
     pub(crate) refusals: RefusalLog,
+    pub(crate) failures: FailureLog,
     pub(crate) idempotency: Arc<IdempotencyStore>,
     /// Stored responses of the Responses API, and the ids that providers have given to tenants.
     pub(crate) responses: Arc<ResponseStore>,

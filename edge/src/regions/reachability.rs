@@ -14,6 +14,8 @@ use crate::snapshot::SnapshotStore;
 
 /// Refresh interval when nothing changes; calls detect a broken link at once anyway.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
+/// During the first [`REFRESH_INTERVAL`], the interval while a link is being dialled, because readiness waits for it.
+const STARTUP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The latest view of this edge's links. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -55,9 +57,10 @@ impl LinkView {
     ) {
         let mut changes = snapshots.watch();
         let (mut detours, mut direct) = (self.detours.subscribe(), self.direct.subscribe());
+        let startup_end = host.now() + REFRESH_INTERVAL;
         while !stop.is_requested() {
             self.refresh(&own, &snapshots, &links);
-            self.prepare(&links);
+            let is_starting = self.prepare(&links) && host.now() < startup_end;
             tokio::select! {
                 biased;
                 () = stop.requested() => return,
@@ -67,16 +70,19 @@ impl LinkView {
                 }
                 Ok(()) = detours.changed() => {}
                 Ok(()) = direct.changed() => {}
-                () = host.sleep(REFRESH_INTERVAL) => {}
+                () = host.sleep(if is_starting { STARTUP_INTERVAL } else { REFRESH_INTERVAL }) => {}
             }
         }
     }
 
-    /// Dials disconnected links. The mesh allows one dial at a time and backs off after failures.
-    fn prepare(&self, links: &mesh::PeerLinks) {
-        let seen = self.load();
+    /// Dials disconnected links. The mesh allows one dial at a time and backs off after failures. Returns whether there
+    /// were any.
+    fn prepare(&self, links: &mesh::PeerLinks) -> bool {
+        let (seen, mut is_dialling) = (self.load(), false);
         for link in seen.edges().iter().chain(seen.central()).filter(|link| link.rtt.is_none()) {
             links.prepare(&link.address());
+            is_dialling = true;
         }
+        is_dialling
     }
 }

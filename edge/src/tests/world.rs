@@ -212,6 +212,7 @@ fn config(dir: &Path) -> Config {
         record: RecordConfig {
             sink: RecordSink::Directory { path: dir.join("calls"), keep: 1 },
             sampling: RecordSampling { success_per_mille: 1_000, slow: HOUR },
+            ..RecordConfig::default()
         },
         files: FilesConfig::default(),
         responses: crate::config::ResponsesConfig::default(),

@@ -22,6 +22,11 @@ enum Stop {
 }
 
 impl ParsedCall {
+    /// The request's fields as JSON, in OpenAI's form.
+    pub(crate) fn json(&self) -> &[u8] {
+        &self.body
+    }
+
     /// The stop sequences to enforce. `losses` shows whether the target gets them. If it does, enforcing them changes
     /// nothing, but costs little in a response that `is_translated` anyway.
     ///

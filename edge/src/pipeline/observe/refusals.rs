@@ -1,5 +1,5 @@
 //! Recent refusals, kept in memory so that operators can look up the reason. Only authenticated calls are kept, so that
-//! anonymous traffic cannot evict them.
+//! anonymous traffic cannot evict them. The failure log has older ones too, unless it is off.
 //!
 //! [`record_rejection`] and [`observe_rejection`] also emit the record, spans and metrics of a call that was not admitted.
 
@@ -14,7 +14,7 @@ use wire::refusal::RefusalRecord;
 
 use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
-use crate::pipeline::observe::{self, RequestDetails, debug, spans};
+use crate::pipeline::observe::{self, RequestDetails, debug, failures, spans};
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::CallTimes;
 use crate::rejection::Rejection;
@@ -29,36 +29,6 @@ pub(crate) struct RefusalLog {
 }
 
 impl RefusalLog {
-    /// Records the refusal of an authenticated call.
-    pub(crate) fn record(
-        &self,
-        arrival: &Arrival,
-        caller: &Caller,
-        details: &RequestDetails,
-        rejection: &Rejection,
-        attached: bool,
-    ) {
-        if rejection.code() == Code::CallerGone {
-            return;
-        }
-        let principal = caller.principal();
-        let refusal = RefusalRecord {
-            request: arrival.request,
-            at: arrival.at,
-            tenant: principal.tenant.clone(),
-            app: principal.app.clone(),
-            key: principal.key.clone(),
-            requested_model: details.requested_model.clone(),
-            code: rejection.code(),
-            message: rejection.message().to_owned(),
-            limit: details.limit.clone(),
-            budget: details.budget.clone(),
-            attached,
-            budgets: details.budget_statuses.clone(),
-        };
-        self.push(refusal);
-    }
-
     fn push(&self, refusal: RefusalRecord) {
         let mut entries = self.entries.lock();
         if entries.len() >= MAX_REFUSALS {
@@ -70,22 +40,55 @@ impl RefusalLog {
     fn find(&self, request: RequestId) -> Option<RefusalRecord> {
         self.entries.lock().iter().rev().find(|refusal| refusal.request == request).cloned()
     }
+}
 
-    /// Serves central's lookup of one refusal.
-    pub(crate) async fn serve_lookup(
-        &self,
-        connection: &MeshConnection,
-        mut sender: FrameSender,
-        mut receiver: FrameReceiver,
-    ) -> Result<(), MeshError> {
-        if connection.peer().role != Role::Central {
-            tracing::warn!(peer = %connection.peer(), "rejected a refusal lookup from a node that is not central");
-            return Ok(());
-        }
-        let request: RequestId = receiver.expect(FrameKind::RPC_REQUEST).await?;
-        sender.send(FrameKind::RPC_REPLY, &self.find(request)).await?;
-        sender.finish()
+/// Serves central's lookup of one request: first its refusal, then its record in the failure log as JSON. Central nodes
+/// of the first release read only the refusal.
+pub(crate) async fn serve_lookup(
+    edge: &Edge,
+    connection: &MeshConnection,
+    mut sender: FrameSender,
+    mut receiver: FrameReceiver,
+) -> Result<(), MeshError> {
+    if connection.peer().role != Role::Central {
+        tracing::warn!(peer = %connection.peer(), "rejected a refusal lookup from a node that is not central");
+        return Ok(());
     }
+    let request: RequestId = receiver.expect(FrameKind::RPC_REQUEST).await?;
+    let mut failure = edge.failures.find(request).await;
+    let logged = failure.as_mut().and_then(|failure| failure.refusal.take());
+    sender.send(FrameKind::RPC_REPLY, &logged.or_else(|| edge.refusals.find(request))).await?;
+    sender
+        .send(FrameKind::RPC_REPLY, &failure.and_then(|failure| serde_json::to_string(&failure).ok()))
+        .await?;
+    sender.finish()
+}
+
+/// Keeps the refusal of an authenticated call in memory and in the failure log.
+fn record_refusal(
+    edge: &Edge,
+    arrival: &Arrival,
+    caller: &Caller,
+    details: &RequestDetails,
+    rejection: &Rejection,
+) {
+    let principal = caller.principal();
+    let refusal = RefusalRecord {
+        request: arrival.request,
+        at: arrival.at,
+        tenant: principal.tenant.clone(),
+        app: principal.app.clone(),
+        key: principal.key.clone(),
+        requested_model: details.requested_model.clone(),
+        code: rejection.code(),
+        message: rejection.message().to_owned(),
+        limit: details.limit.clone(),
+        budget: details.budget.clone(),
+        attached: edge.budgets.is_attached(),
+        budgets: details.budget_statuses.clone(),
+    };
+    failures::refused(edge, arrival, (caller, details), rejection.status(), Some(&refusal));
+    edge.refusals.push(refusal);
 }
 
 /// Records, counts and traces a call that was not admitted, and adds the debug header if the key may see it.
@@ -97,8 +100,12 @@ pub(crate) fn record_rejection(
     rejection: Rejection,
 ) -> Rejection {
     observe_rejection(edge, arrival, caller, details, (rejection.code(), rejection.status()));
-    if let Some(caller) = caller {
-        edge.refusals.record(arrival, caller, details, &rejection, edge.budgets.is_attached());
+    match caller {
+        Some(caller) if rejection.code() != Code::CallerGone => {
+            record_refusal(edge, arrival, caller, details, &rejection);
+        }
+        Some(_disconnected) => {}
+        None => failures::rejected(edge, arrival.request, &rejection),
     }
     let times = CallTimes { identified: details.identified, ..CallTimes::default() };
     let debug_header = caller.and_then(|caller| debug::rejection_header(edge, arrival, caller, &times));
@@ -114,6 +121,9 @@ pub(crate) fn observe_rejection(
     end: (Code, u16),
 ) {
     observe::record_rejected(edge, arrival, caller, details, end);
+    if let (Some(caller), (Code::CallerGone, status)) = (caller, end) {
+        failures::refused(edge, arrival, (caller, details), status, None);
+    }
     spans::refused(edge, arrival, details, end);
     edge.metrics.refused(arrival.operation, caller, details, observe::outcome(end.0));
 }
