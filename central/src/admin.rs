@@ -8,6 +8,7 @@ mod catalog;
 mod credit;
 mod error;
 mod extract;
+mod identities;
 mod members;
 mod propose;
 mod reads;
@@ -106,6 +107,7 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .route("/v1/placement/apply", post(regions::apply))
         .route("/v1/placement/auto", post(regions::auto))
         .route("/metrics", get(reads::metrics))
+        .merge(identities::routes())
         .fallback(error::no_such_path)
         .method_not_allowed_fallback(error::no_such_method)
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
@@ -122,10 +124,13 @@ pub(crate) async fn serve(
     const OPERATORS: &[Role] = &[Role::Operator];
     let config = tls::server_config(credentials, OPERATORS, &[b"http/1.1"])?;
     let acceptor = TlsAcceptor::from(Arc::new(config));
+    let directory = admin.overview.links.endpoint().directory().clone();
     let (host, router) = (admin.host.clone(), routes(admin));
     let handle_connection = {
         let host = host.clone();
-        move |stream, stop| serve_operator(host.clone(), acceptor.clone(), router.clone(), stream, stop)
+        move |stream, stop| {
+            serve_operator(host.clone(), acceptor.clone(), router.clone(), directory.clone(), stream, stop)
+        }
     };
     accept_loop(&host, listener, stop, handle_connection).await;
     Ok(())
@@ -135,6 +140,7 @@ async fn serve_operator(
     host: Host,
     acceptor: TlsAcceptor,
     router: Router,
+    directory: mesh::PeerDirectory,
     stream: ByteStream,
     stop: StopToken,
 ) {
@@ -148,7 +154,8 @@ async fn serve_operator(
         return tracing::warn!("an operator's certificate has no identity");
     };
     let router = router.layer(axum::Extension(OperatorName(operator.node.to_string())));
-    serve_http1(router, stream, stop).await;
+    let certificate = certificate.map(|der| der.to_vec()).unwrap_or_default();
+    serve_http1(identities::refuse_revoked(router, directory, certificate), stream, stop).await;
 }
 
 fn parse_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {

@@ -3,6 +3,7 @@
 
 mod credit;
 mod diagnostics;
+mod identities;
 mod refusal;
 mod regions;
 mod usage;
@@ -12,6 +13,9 @@ pub use credit::{
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
 };
 pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse};
+pub use identities::{
+    CreatedToken, IssuerRequest, IssuerResponse, NodeRow, RevokeNodeRequest, TokenRequest, TokenRow,
+};
 pub use refusal::{RefusalBudget, RefusalLastGrant, RefusalResponse};
 pub use regions::{
     AutoPlacementRequest, FlowRow, LatchRow, PlacementResponse, PoolRow, ProposalResponse, RegionsResponse,
@@ -388,8 +392,8 @@ pub struct AddMemberRequest {
     pub name: Name,
     /// The region in the node's certificate.
     pub region: RegionName,
-    /// Address of the node's mesh listener.
-    pub mesh: SocketAddr,
+    /// Host and port of the node's mesh listener.
+    pub mesh: settings::HostPort,
     /// A member to remove in the same membership change.
     #[serde(default)]
     pub replaces: Option<NodeId>,

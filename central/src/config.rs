@@ -12,8 +12,8 @@ use std::time::Duration;
 use base::{Name, NodeId, RegionName, Role};
 use egress::Origin;
 use settings::{
-    FieldReader, SettingError, SettingNode, SettingValue, address, collector, list_faults, path, text, whole,
-    word,
+    FieldReader, HostPort, SettingError, SettingNode, SettingValue, address, collector, host_port,
+    list_faults, path, text, whole, word,
 };
 use wire::control::NodeAddr;
 
@@ -68,6 +68,8 @@ pub struct CentralConfig {
 pub struct CentralMeshConfig {
     /// Address to bind.
     pub listen: SocketAddr,
+    /// The host and port at which other nodes reach this one; defaults to its entry in `members`.
+    pub advertise: Option<HostPort>,
     /// Directory of `node.pem`, `node.key` and `ca.pem`.
     pub credentials: PathBuf,
 }
@@ -77,7 +79,10 @@ pub struct CentralMeshConfig {
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct InitialMember {
     pub id: NodeId,
+    /// The identity. For a DNS name the address is `0.0.0.0`, so that all members bootstrap with equal entries.
     pub addr: NodeAddr,
+    /// The host and port as configured.
+    pub host: HostPort,
 }
 
 /// All errors of a configuration file.
@@ -121,7 +126,8 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     let mesh = section(fields, "mesh", |mesh| {
         let listen = mesh.required("listen", address);
         let credentials = mesh.required("credentials", path);
-        Some(CentralMeshConfig { listen: listen?, credentials: credentials? })
+        let advertise = mesh.optional("advertise", host_port);
+        Some(CentralMeshConfig { listen: listen?, advertise: advertise?, credentials: credentials? })
     });
     let admin = section(fields, "admin", |admin| admin.required("listen", address));
     let metrics = fields.mapping("metrics", |metrics| metrics.required("listen", address));
@@ -223,9 +229,10 @@ fn member(fields: &mut FieldReader<'_, '_>) -> Option<InitialMember> {
     let id = fields.required("id", whole);
     let name: Option<Name> = fields.required("name", word);
     let region: Option<RegionName> = fields.required("region", word);
-    let mesh = fields.required("mesh", address);
-    let addr = NodeAddr { name: name?, role: Role::Central, region: region?, mesh: mesh? };
-    Some(InitialMember { id: NodeId(id?), addr })
+    let host = fields.required("mesh", host_port)?;
+    let addr =
+        NodeAddr { name: name?, role: Role::Central, region: region?, mesh: host.address_or_unspecified() };
+    Some(InitialMember { id: NodeId(id?), addr, host })
 }
 
 fn check_members(fields: &mut FieldReader<'_, '_>, members: &[InitialMember]) {
@@ -234,7 +241,7 @@ fn check_members(fields: &mut FieldReader<'_, '_>, members: &[InitialMember]) {
         let fresh = [
             ("id", ids.insert(member.id)),
             ("name", names.insert(&member.addr.name)),
-            ("mesh", addresses.insert(member.addr.mesh)),
+            ("mesh", addresses.insert(&member.host)),
         ];
         for (field, _taken) in fresh.into_iter().filter(|(_field, fresh)| !fresh) {
             fields.invalid(&format!("members[{at}].{field}"), "is already used by another member");

@@ -5,6 +5,7 @@
 //! disk is full reports it, rejects proposals, acknowledges nothing, and recovers when space is free. A node whose disk
 //! fails stops. `central-core` defines what commands mean. No openraft type leaves this module.
 
+mod addresses;
 mod bootstrap;
 mod candidacy;
 mod clock;

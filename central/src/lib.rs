@@ -10,6 +10,7 @@ pub mod api;
 pub mod config;
 pub mod consensus;
 mod http_server;
+mod identities;
 mod ledger_scan;
 mod metrics;
 pub mod node;

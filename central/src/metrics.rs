@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Response};
-use base::{Amount, Epoch, Name, NodeId};
+use base::{Amount, Epoch, Name, NodeId, WallMs};
 use central_core::ReplicatedState;
 use egress::{Egress, KeyModelSummary, KeySummary};
 use http::header::{ACCEPT, CONTENT_TYPE};
@@ -112,6 +112,10 @@ impl NodeMetrics {
 
     pub(crate) fn epoch(&self, epoch: Epoch) {
         self.handles.epoch.set(signed(epoch.0));
+    }
+
+    pub(crate) fn certificate_expires(&self, at: WallMs) {
+        self.handles.certificate_expiry.set(signed(at.as_millis() / 1_000));
     }
 
     pub(crate) fn proposed(&self, after: Duration) {

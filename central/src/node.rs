@@ -2,6 +2,7 @@
 //! early.
 
 mod accept;
+mod identity;
 mod probes;
 mod tasks;
 
@@ -152,7 +153,7 @@ impl CentralNode {
     /// # Errors
     /// [`CentralNodeError`].
     pub async fn start(host: &Host, config: CentralConfig) -> Result<Self, CentralNodeError> {
-        let credentials = NodeCredentials::load(host, &config.mesh.credentials).await?;
+        let credentials = NodeCredentials::load_node(host, &config.mesh.credentials, &config.data).await?;
         check_identity(&credentials.identity(), &config)?;
         let keys = match &config.seal_keys {
             Some(path) => Some(Arc::new(SealKeys::load(host, path).await?)),
@@ -162,6 +163,7 @@ impl CentralNode {
         made.map_err(|source| CentralNodeError::Data { path: config.data.display().to_string(), source })?;
         host.disk().restrict(&config.data).await;
         let endpoint = MeshEndpoint::bind(host, config.mesh.listen, credentials.clone())?;
+        identity::prepare(host, &endpoint, &config).await;
         let admin = listen(host, config.admin, "operators").await?;
         let probes = match config.metrics {
             Some(at) => Some(listen(host, at, "metrics").await?),

@@ -216,7 +216,8 @@ fn first_update(state: &ReplicatedState, have: Option<(Stamp, Epoch)>) -> Option
 }
 
 fn nodes_message(state: &ReplicatedState) -> ToEdge {
-    ToEdge::Nodes { stamp: state.nodes_stamp(), nodes: state.nodes() }
+    let directory = state.identities().directory().into();
+    ToEdge::Nodes { stamp: state.nodes_stamp(), nodes: state.nodes(), directory }
 }
 
 const fn message_stamp(message: &ToEdge) -> Stamp {

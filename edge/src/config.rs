@@ -56,6 +56,8 @@ pub struct Config {
     pub drain: Duration,
     /// Time that the node keeps serving after a stop signal while it reports that it is not ready.
     pub lame_duck: Duration,
+    /// Time that a final stop has to reach central; `None` if the edge is expected back after a stop.
+    pub deregister: Option<Duration>,
     /// Whether keys with debug permission can see a call's hops, attempts and timings.
     pub debug: bool,
     /// IP geolocation databases; `None` disables geolocation.
@@ -71,8 +73,8 @@ pub struct Config {
 pub struct MeshConfig {
     /// Address to bind.
     pub listen: SocketAddr,
-    /// Address that other nodes dial; defaults to the bound address.
-    pub advertise: Option<SocketAddr>,
+    /// Host and port that other nodes dial; defaults to the bound address. The edge itself resolves a name.
+    pub advertise: Option<HostPort>,
     /// Directory of `node.pem`, `node.key` and `ca.pem`.
     pub credentials: PathBuf,
 }

@@ -5,6 +5,7 @@
 //! snapshots on disk. A process whose identity was taken over by a newer one ends with [`ControlError::Superseded`].
 
 mod assembly;
+mod identity;
 mod level;
 pub(crate) mod persist;
 mod pump;
@@ -18,6 +19,7 @@ use base::{Mono, Name, Role};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use mesh::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, PeerLinks};
+use prometheus_client::metrics::gauge::Gauge;
 use runtime::{Host, StopToken};
 use settings::HostPort;
 use wire::control::NodeAddr;
@@ -51,8 +53,12 @@ const MAX_SEED_ADDRESSES: usize = 8;
 pub struct ControlOptions {
     /// Mesh addresses of central nodes to start with. Names are resolved at each dial.
     pub seeds: Vec<HostPort>,
-    /// The address at which other nodes reach this node's mesh endpoint.
-    pub advertise: SocketAddr,
+    /// The host and port at which other nodes reach this node's mesh endpoint.
+    pub advertise: HostPort,
+    /// The time that a final stop may take; `None` if the edge is expected back after a stop.
+    pub deregister: Option<Duration>,
+    /// Receives the expiry of the node's certificate, in Unix seconds.
+    pub certificate_expiry: Gauge,
     /// The directory of the last snapshot.
     pub data: PathBuf,
     /// Signalled when the node stops accepting calls; reported to central.
@@ -64,10 +70,21 @@ pub struct ControlOptions {
 pub enum ControlError {
     /// Another process registered with this node's identity; this one must stop admitting calls and exit.
     #[error(
-        "another process registered with this node's certificate and took over; give every node a certificate of its own \
-         (`portolan pki issue`), and stop a node before it is started elsewhere"
+        "the node's identity was taken: another process registered with this node's certificate and took over; give every node a \
+         certificate of its own (`portolan join` or `portolan pki issue`), and stop a node before it is started elsewhere"
     )]
     Superseded,
+    /// Central refuses this node's certificate.
+    #[error(
+        "this node's certificate is revoked; delete its credentials directory, and run `portolan join` with a new token"
+    )]
+    Revoked,
+    /// A final stop timed out.
+    #[error(
+        "central did not receive all credit and receipts within `deregister_timeout_ms`; keep the data directory and start the edge \
+         once more, or write the credit off with `portolan leases lost`"
+    )]
+    Unsettled,
 }
 
 /// Maintains the edge's session with central.
@@ -115,10 +132,11 @@ impl ControlClient {
     ) -> Self {
         let path = snapshot_path(&options.data);
         level::restore(host, &options.data).await;
+        links.endpoint().directory().restore(host, &options.data).await;
         persist::restore(host, &path, snapshots, budgets).await;
         let session = ControlSession::new(
             host,
-            options.advertise,
+            options.advertise.address_or_unspecified(),
             options.draining.clone(),
             snapshots.clone(),
             budgets.clone(),
@@ -130,7 +148,7 @@ impl ControlClient {
     /// Maintains a session until `stop`, then leaves gracefully. All calls should have settled by then.
     ///
     /// # Errors
-    /// [`ControlError::Superseded`]: the node must stop admitting calls and exit.
+    /// [`ControlError`]: the node must stop admitting calls and exit.
     pub async fn run(self, stop: StopToken) -> Result<(), ControlError> {
         let saver =
             persist::persist(&self.host, &snapshot_path(&self.options.data), self.session.snapshots());
@@ -139,7 +157,7 @@ impl ControlClient {
             let mut lost = None;
             let mut outage = OutageLogger::default();
             loop {
-                match self.attach(&stop, lost.take()).await {
+                match self.attach(&stop, lost.take(), outage.since.is_some()).await {
                     AttachOutcome::End(result) => return result,
                     AttachOutcome::Attached(node) => {
                         (backoff, lost, outage) = (RECONNECT_BACKOFF.0, Some(node), OutageLogger::default());
@@ -155,9 +173,17 @@ impl ControlClient {
                 }
             }
         };
+        let attach_then_deregister = async {
+            Box::pin(attach).await?;
+            match self.options.deregister {
+                Some(timeout) => Box::pin(self.deregister(timeout)).await,
+                None => Ok(()),
+            }
+        };
         tokio::select! {
             biased;
-            result = attach => result,
+            result = attach_then_deregister => result,
+            never = Box::pin(self.maintain_identity()) => match never {},
             never = saver => match never {},
             never = level::persist(&self.host, &self.options.data, self.session.level_raised()) => match never {},
             never = self.fall_back_to_journal() => match never {},
@@ -166,12 +192,17 @@ impl ControlClient {
     }
 
     /// Dials the central nodes and runs a session with the nearest one that accepts. The node whose session was `lost`
-    /// is tried last, because its connection may look alive long after it went silent.
-    async fn attach(&self, stop: &StopToken, lost: Option<Name>) -> AttachOutcome {
-        let mut found = tokio::select! {
+    /// is tried last, because its connection may look alive long after it went silent. With `all_seeds`, a seed is
+    /// dialled even at a known node's address, which may have passed to another node.
+    async fn attach(&self, stop: &StopToken, lost: Option<Name>, all_seeds: bool) -> AttachOutcome {
+        let found = tokio::select! {
             biased;
             () = stop.requested() => return AttachOutcome::End(Ok(())),
-            found = self.nearest() => found,
+            found = self.nearest(all_seeds) => found,
+        };
+        let mut found = match found {
+            Ok(found) => found,
+            Err(error) => return AttachOutcome::End(Err(error)),
         };
         found.sort_by_key(|connection| lost.as_ref() == Some(&connection.peer().node));
         for connection in found {
@@ -201,6 +232,7 @@ impl ControlClient {
     }
 
     async fn serve(&self, connection: &MeshConnection, stop: &StopToken) -> SessionEnd {
+        let mut advertised = self.session.advertised();
         let session = pump::run(&self.host, &self.session, connection);
         tokio::pin!(session);
         tokio::select! {
@@ -208,6 +240,7 @@ impl ControlClient {
             ended = &mut session => return ended,
             () = self.nearer_than(connection) => return SessionEnd::Moved,
             () = stop.requested() => {}
+            Ok(()) = advertised.changed() => return SessionEnd::Lost("this edge's address changed".to_owned()),
         }
         self.session.leave();
         match self.host.timeout(LEAVE_TIMEOUT, session).await {
@@ -236,9 +269,10 @@ impl ControlClient {
     }
 
     /// Connections to central nodes, nearest first. Empty if none is reachable.
-    async fn nearest(&self) -> Vec<MeshConnection> {
-        let mut dials: FuturesUnordered<_> = self.targets().into_iter().map(|to| self.dial(to)).collect();
-        let mut found: Vec<MeshConnection> = Vec::new();
+    async fn nearest(&self, all_seeds: bool) -> Result<Vec<MeshConnection>, ControlError> {
+        let dial = |to| self.dial(to, all_seeds);
+        let mut dials: FuturesUnordered<_> = self.targets(all_seeds).into_iter().map(dial).collect();
+        let (mut found, mut is_revoked) = (Vec::<MeshConnection>::new(), false);
         let mut until = self.host.now() + DIAL_TIMEOUT;
         while let Ok(Some(dialled)) = self.host.timeout(until.since(self.host.now()), dials.next()).await {
             match dialled {
@@ -246,37 +280,44 @@ impl ControlClient {
                     until = until.min(self.host.now() + DIAL_GRACE);
                     found.push(connection);
                 }
-                Err(error) => tracing::debug!(%error, "failed to connect to a central node"),
+                Err(error) => {
+                    is_revoked |= error.is_revocation();
+                    tracing::debug!(%error, "failed to connect to a central node");
+                }
             }
         }
         found.sort_by_key(|connection| (connection.rtt(), connection.peer().node.clone()));
         found.dedup_by_key(|connection| connection.peer().node.clone());
-        found
+        if is_revoked && found.is_empty() { Err(ControlError::Revoked) } else { Ok(found) }
     }
 
-    async fn dial(&self, target: DialTarget) -> Result<MeshConnection, MeshError> {
+    async fn dial(&self, target: DialTarget, all_seeds: bool) -> Result<MeshConnection, MeshError> {
         match target {
             DialTarget::Node(node) => self.links.connect(&node).await,
-            DialTarget::Seed(at) => self.dial_seed(&at).await,
+            DialTarget::Seed(at) => self.dial_seed(&at, all_seeds).await,
         }
     }
 
     /// Dials all addresses of a seed concurrently; the first connection wins.
-    async fn dial_seed(&self, seed: &HostPort) -> Result<MeshConnection, MeshError> {
+    async fn dial_seed(&self, seed: &HostPort, all_seeds: bool) -> Result<MeshConnection, MeshError> {
         let failed = |why: &dyn std::fmt::Display| MeshError::Closed(format!("{seed}: {why}"));
         let addresses = match seed.address() {
             Some(address) => vec![address],
             None => self.host.lookup(&seed.host, seed.port).await.map_err(|error| failed(&error))?,
         };
         let nodes = self.session.snapshots().nodes();
-        let unknown = addresses.into_iter().filter(|at| !is_known(&nodes, *at)).take(MAX_SEED_ADDRESSES);
+        let unknown =
+            addresses.into_iter().filter(|at| all_seeds || !is_known(&nodes, *at)).take(MAX_SEED_ADDRESSES);
         let expect = ExpectedPeer::role(Role::Central);
         let mut dials: FuturesUnordered<_> =
             unknown.map(|at| self.links.endpoint().connect(at, &expect, ConnectionPurpose::Calls)).collect();
         let mut last = failed(&"all of its addresses are already known");
         while let Some(dialled) = dials.next().await {
             match dialled {
-                Ok(connection) => return Ok(connection),
+                Ok(connection) => {
+                    self.links.adopt(&connection);
+                    return Ok(connection);
+                }
                 Err(error) => last = error,
             }
         }
@@ -284,7 +325,7 @@ impl ControlClient {
     }
 
     /// Central nodes by name where known, else the seeds.
-    fn targets(&self) -> Vec<DialTarget> {
+    fn targets(&self, all_seeds: bool) -> Vec<DialTarget> {
         let nodes = self.session.snapshots().nodes();
         let known: Vec<DialTarget> =
             nodes.iter().filter(|node| node.role == Role::Central).cloned().map(DialTarget::Node).collect();
@@ -292,7 +333,7 @@ impl ControlClient {
             .options
             .seeds
             .iter()
-            .filter(|seed| !seed.address().is_some_and(|at| is_known(&nodes, at)))
+            .filter(|seed| all_seeds || !seed.address().is_some_and(|at| is_known(&nodes, at)))
             .cloned();
         known.into_iter().chain(seeds.map(DialTarget::Seed)).collect()
     }

@@ -81,8 +81,8 @@ pub enum NodeError {
     /// The journal or the receipt spool cannot be used.
     #[error("the data directory cannot be used")]
     Storage(#[from] StorageError),
-    /// Another process runs with this node's identity.
-    #[error("the node's identity was taken")]
+    /// The node's identity was taken or revoked, or a final stop did not complete.
+    #[error(transparent)]
     Link(#[from] ControlError),
     /// The CA file for upstream TLS cannot be used.
     #[error("the CA certificates for model servers cannot be used: {0}")]
@@ -138,7 +138,7 @@ impl BoundEdge {
     /// # Errors
     /// [`NodeError`] names what is wrong.
     pub async fn bind(host: Host, config: Config) -> Result<Self, NodeError> {
-        let credentials = NodeCredentials::load(&host, &config.mesh.credentials).await?;
+        let credentials = NodeCredentials::load_node(&host, &config.mesh.credentials, &config.data).await?;
         let identity = credentials.identity();
         if identity.role != Role::Edge {
             let dir = config.mesh.credentials.clone();
@@ -165,12 +165,12 @@ impl BoundEdge {
         self.listeners.addresses()
     }
 
-    /// The address at which other nodes reach this one.
+    /// The advertised IP address, or else the bound one.
     ///
     /// # Errors
     /// [`NodeError::Mesh`] when the endpoint is gone.
     pub fn mesh_address(&self) -> Result<SocketAddr, NodeError> {
-        match self.config.mesh.advertise {
+        match self.config.mesh.advertise.as_ref().and_then(settings::HostPort::address) {
             Some(address) => Ok(address),
             None => Ok(self.endpoint.local_addr()?),
         }
@@ -200,8 +200,7 @@ impl BoundEdge {
         draining.stop();
         running.drain().await;
         background.stop();
-        running.shut_down().await;
-        ended
+        ended.and(running.shut_down().await)
     }
 
     /// Starts every component in dependency order.
@@ -210,19 +209,14 @@ impl BoundEdge {
         drain: &StopToken,
         background: &StopToken,
     ) -> Result<RunningEdge, NodeError> {
-        let advertise = self.mesh_address()?;
+        let bound = self.mesh_address()?;
         let Self { host, config, credentials, identity, listeners, endpoint, geo, gate } = self;
         let metrics = EdgeMetrics::new();
         let tracer = tracer(&host, &config, &identity, &metrics, background)?;
         let (recorder, failures) = start_logs(&host, &config, &metrics, background);
         let snapshots = SnapshotStore::new(identity.region.clone());
         let (budgets, writer) = Budgets::open(&host, &config.data).await?;
-        let options = control::ControlOptions {
-            seeds: config.central.clone(),
-            advertise,
-            data: config.data.clone(),
-            draining: drain.clone(),
-        };
+        let options = control_options(&config, bound, &metrics, drain);
         let serving = egress_options(&host, &config, &identity, &metrics).await?;
         let body_memory = serving.bodies.clone();
         let serving = EgressOptions { tracer: tracer.clone(), keys: metrics.keys.clone(), ..serving };
@@ -309,6 +303,22 @@ fn start_logs(
             stop.clone(),
         ),
     )
+}
+
+fn control_options(
+    config: &Config,
+    bound: SocketAddr,
+    metrics: &EdgeMetrics,
+    drain: &StopToken,
+) -> control::ControlOptions {
+    control::ControlOptions {
+        seeds: config.central.clone(),
+        advertise: config.mesh.advertise.clone().unwrap_or_else(|| bound.into()),
+        deregister: config.deregister,
+        certificate_expiry: metrics.certificate_expiry.clone(),
+        data: config.data.clone(),
+        draining: drain.clone(),
+    }
 }
 
 /// Starts the tasks that run alongside calls.
@@ -529,11 +539,15 @@ impl RunningEdge {
 
     /// Sends central the final report and returns unused credit, then closes the journal, the spool and the mesh
     /// endpoint.
-    async fn shut_down(mut self) {
+    async fn shut_down(mut self) -> Result<(), NodeError> {
         self.leaving.stop();
-        if let Err(error) = ended(&mut self.control).await {
-            tracing::warn!(%error, "failed to send the final report to central");
-        }
+        let left = match ended(&mut self.control).await {
+            Err(error @ ControlError::Superseded) => {
+                tracing::warn!(%error, "failed to send the final report to central");
+                Ok(())
+            }
+            other => other,
+        };
         self.closing.stop();
         if let Err(error) = ended(&mut self.budget_writer).await {
             tracing::error!(
@@ -542,6 +556,7 @@ impl RunningEdge {
             );
         }
         self.endpoint.close("the node leaves").await;
+        Ok(left?)
     }
 }
 

@@ -170,7 +170,11 @@ impl SimOperator {
         self.ask(node, Method::POST, "/v1/level", &LevelRequest { to }).await
     }
 
-    async fn ask<T: DeserializeOwned>(
+    /// Sends any request to the node called `node`.
+    ///
+    /// # Errors
+    /// As [`SimOperator::apply`].
+    pub async fn ask<T: DeserializeOwned>(
         &self,
         node: &str,
         method: Method,

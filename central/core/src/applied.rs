@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
-use base::{Epoch, Incarnation, Name, Stamp};
+use base::{Epoch, Incarnation, Name, Only, Stamp};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Change;
 use wire::control::Welcome;
 use wire::idempotency::ClaimResponse;
 use wire::ledger::{Charge, CreditGrants, Receipt};
 
+use crate::identities::IdentityRejection;
 use crate::ledger::{DecisionError, DecisionRecord};
 
 /// The outcome of applying one log entry.
@@ -95,6 +96,9 @@ pub enum CommandRejection {
     /// A steering or placement command conflicts with the current state.
     #[error("{0}")]
     InvalidSteering(String),
+    /// A token, a join or a revocation conflicts with the current state.
+    #[error("{}", .0.0)]
+    Identity(Only<2, IdentityRejection>),
 }
 
 /// An action that central nodes must take because of a log entry.

@@ -13,6 +13,7 @@ use wire::idempotency::ClaimRequest;
 use wire::ledger::{CreditReport, FinalReport, ReceiptBatch};
 
 use crate::Shipment;
+use crate::identities::IdentityCommand;
 use crate::ledger::Decision;
 use crate::regions::SteerCommand;
 
@@ -84,6 +85,8 @@ pub enum Command {
     SetPlacedReplicas(RegionName, Vec<(ModelName, Replica)>),
     /// One entry of a change of configuration that spans several.
     Staged(Only<2, StagedChange>),
+    /// A change of join tokens, node names, revocations or members' hosts.
+    Identity(Only<2, IdentityCommand>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

@@ -11,6 +11,7 @@ mod claims;
 mod command;
 mod credentials;
 mod history;
+pub mod identities;
 pub mod ledger;
 pub mod plan;
 pub mod regions;

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod crash;
+mod identities;
 mod nodes;
 mod revoked;
 mod staged;
@@ -16,6 +17,7 @@ use wire::control::NodeAddr;
 
 use crate::catalog::IndexedCatalog;
 use crate::claims::ClaimTable;
+use crate::identities::Identities;
 use crate::ledger::Ledger;
 use crate::regions::RegionsState;
 use crate::{
@@ -50,6 +52,7 @@ pub struct ReplicatedState {
     regions: Arc<RegionsState>,
     /// Large changes of configuration whose parts are arriving.
     uploads: Since<2, Vec<staged::StagedUpload>>,
+    identities: Since<2, Identities>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -117,6 +120,7 @@ impl ReplicatedState {
             Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),
             Command::RaiseLevel { to } => self.raise_level(*to, effects),
             Command::SetMembers(members) => self.set_members(now, members, effects),
+            Command::Identity(command) => self.change_identities(now, command, effects),
             Command::Joined(members) => self.joined(members),
             Command::Decide(decision) => self.decide(now, decision, effects),
             Command::Ship(next) => self.shipment.advance(next),

@@ -135,9 +135,9 @@ impl From<ProposeError> for AdminError {
 impl From<CommandRejection> for AdminError {
     fn from(refusal: CommandRejection) -> Self {
         match refusal {
-            CommandRejection::Conflict { .. } | CommandRejection::InvalidSteering(_) => {
-                Self::conflict(refusal.to_string())
-            }
+            CommandRejection::Conflict { .. }
+            | CommandRejection::InvalidSteering(_)
+            | CommandRejection::Identity(_) => Self::conflict(refusal.to_string()),
             CommandRejection::Invalid(_) => Self::invalid(refusal.to_string(), Vec::new()),
             CommandRejection::NoSuchEpoch { .. } => Self::not_found(refusal.to_string()),
             CommandRejection::Level { .. } => Self::invalid(refusal.to_string(), Vec::new()),

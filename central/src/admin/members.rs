@@ -1,11 +1,13 @@
 //! Admin handlers for central's membership.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
 use base::{NodeId, Role};
 use mesh::{ConnectionPurpose, ExpectedPeer};
+use settings::HostPort;
 use wire::control::NodeAddr;
 
 use super::error::AdminError;
@@ -65,29 +67,34 @@ pub(super) async fn transfer(
     Ok(list(State(admin)).await)
 }
 
-pub(super) fn audit(by: &OperatorName, action: &str, what: &str, done: &Result<(), AdminError>) {
+pub(super) fn audit<T>(by: &OperatorName, action: &str, what: &str, done: &Result<T, AdminError>) {
     let by = &by.0;
     match done {
-        Ok(()) => tracing::info!(target: "audit", by, action, what, "done"),
+        Ok(_result) => tracing::info!(target: "audit", by, action, what, "done"),
         Err(error) => tracing::warn!(target: "audit", by, action, what, why = error.message(), "refused"),
     }
 }
 
 impl AdminState {
-    /// Checks that a new node is reachable, because a member id can never be reused. Known members are not checked.
-    async fn check_reachable(&self, id: NodeId, node: &NodeAddr) -> Result<(), AdminError> {
+    /// Returns the address at which a new node answers. It is dialled first because a member id can never be reused. Known
+    /// members are not checked.
+    async fn locate(&self, id: NodeId, node: &NodeAddr, at: &HostPort) -> Result<SocketAddr, AdminError> {
         let known = self.consensus.read(|state| {
             let registry = state.registry();
-            registry.joined.contains(&id) || registry.members.contains_key(&id)
+            let stored = registry.members.get(&id).map(|member| member.mesh);
+            stored.or_else(|| registry.joined.contains(&id).then_some(node.mesh))
         });
         let endpoint = self.overview.links.endpoint();
         let until = self.host.now() + CONNECT_TIMEOUT;
-        if known {
-            return Ok(());
+        if let Some(known) = known {
+            return Ok(at.address().unwrap_or(known));
         }
+        let (hosts, expected) = ([at.pair()], ExpectedPeer::node(node));
         loop {
-            match endpoint.connect(node.mesh, &ExpectedPeer::node(node), ConnectionPurpose::Calls).await {
-                Ok(_connection) => return Ok(()),
+            match endpoint.connect_any(&hosts, &expected, ConnectionPurpose::Calls).await {
+                Ok(connection) => {
+                    return Ok(SocketAddr::new(connection.remote().ip().to_canonical(), at.port));
+                }
                 Err(_starting) if self.host.now() < until => self.host.sleep(POLL_INTERVAL).await,
                 Err(error) => {
                     return Err(AdminError::conflict(format!(
@@ -121,10 +128,11 @@ impl AdminState {
             name: new.name.clone(),
             role: Role::Central,
             region: new.region.clone(),
-            mesh: new.mesh,
+            mesh: new.mesh.address_or_unspecified(),
         };
-        self.check_reachable(new.id, &addr).await?;
-        self.consensus.change_members(MemberChange::AddLearner(new.id, addr)).await?;
+        let addr = NodeAddr { mesh: self.locate(new.id, &addr, &new.mesh).await?, ..addr };
+        self.consensus.change_members(MemberChange::AddLearner(new.id, addr.clone())).await?;
+        self.consensus.announce_host(&addr, &new.mesh.pair()).await;
         let vote = match new.replaces {
             Some(old) => MemberChange::Replace { old, new: new.id },
             None => MemberChange::Promote(new.id),

@@ -276,6 +276,7 @@ const fn is_idempotent(command: &Command) -> bool {
         | Command::Joined(_)
         | Command::Claims { .. }
         | Command::Decide(_)
+        | Command::Identity(_)
         | Command::SetPlacedReplicas(..)
         | Command::Ship(_) => true,
         // A repeated drain becomes a shift, and a repeated rollout conflicts.

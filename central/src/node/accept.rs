@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use wire::control::StreamPurpose;
 
 use crate::consensus::Consensus;
+use crate::identities::NodeIssuer;
 use crate::regions::RegionScheduler;
 use crate::relay::ProviderRelay;
 use crate::sessions::EdgeSessions;
@@ -66,6 +67,7 @@ pub(super) struct MeshAcceptor {
     pub(super) overview: StatusCollector,
     pub(super) usage: UsageService,
     pub(super) regions: Arc<RegionScheduler>,
+    pub(super) issuer: NodeIssuer,
     pub(super) calls: RelayedCalls,
     /// Once set, no new call is relayed.
     pub(super) draining: StopToken,
@@ -123,6 +125,7 @@ impl MeshAcceptor {
             }
             StreamPurpose::KeyPauses(_) => self.relay.exchange_pauses(peer, (sender, receiver)).await,
             StreamPurpose::Detour(_) => self.detour(connection, sender, receiver).await,
+            StreamPurpose::Identity(_) => self.issuer.serve(connection, sender, receiver).await,
             StreamPurpose::Ping(_) => MeshConnection::pong(sender).await,
             StreamPurpose::Rpc => self.consensus.serve_rpc(connection, sender, receiver).await,
             StreamPurpose::Status => self.overview.serve(connection, sender).await,
@@ -182,6 +185,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Claims
         | StreamPurpose::Regions
         | StreamPurpose::Credentials(_)
+        | StreamPurpose::Identity(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
         StreamPurpose::KeyPauses(_)
         | StreamPurpose::Ping(_)

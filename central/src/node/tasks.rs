@@ -9,8 +9,9 @@ use runtime::{AbortOnDrop, Host, StopHandle, StopToken, Task};
 use tokio::sync::watch;
 
 use super::accept::{MeshAcceptor, RelayedCalls};
-use super::{CentralNode, probes};
+use super::{CentralNode, identity, probes};
 use crate::admin::{self, AdminState};
+use crate::identities::NodeIssuer;
 use crate::metrics::MetricSources;
 use crate::publish::{self, EffectPublisher};
 use crate::regions::RegionScheduler;
@@ -57,6 +58,8 @@ impl NodeTasks {
             level: raised,
         };
         let calls = RelayedCalls::default();
+        let issuer = NodeIssuer::new(&host, &consensus, &endpoint, node.keys.clone());
+        let identity_tasks = identity::start(&issuer, &node.config, &metrics, published.clone());
         let acceptor = MeshAcceptor {
             host: host.clone(),
             endpoint,
@@ -67,6 +70,7 @@ impl NodeTasks {
             overview: overview.clone(),
             usage: usage.clone(),
             regions: Arc::clone(&regions),
+            issuer,
             calls: calls.clone(),
             draining: stop.clone(),
         };
@@ -96,6 +100,7 @@ impl NodeTasks {
             node.usage_writer,
         ];
         others.extend(regions.tasks(&node.config.data));
+        others.extend(identity_tasks);
         others.extend(usage.tasks(&consensus, &links));
         if let Some(listener) = node.probes {
             let probing =

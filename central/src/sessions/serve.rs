@@ -2,6 +2,7 @@
 
 mod mutants;
 
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use base::Name;
@@ -125,6 +126,7 @@ impl EdgeSessions {
         receiver: FrameReceiver,
         mut writer: AbortOnDrop<EndReason>,
     ) -> EndReason {
+        let hello = Hello { mesh: reachable_address(hello.mesh, connection.remote().ip()), ..hello };
         let registration =
             Registration { edge: session.edge.clone(), region: connection.peer().region.clone(), hello };
         let mut reading = std::pin::pin!(read(session, receiver));
@@ -151,6 +153,7 @@ impl EdgeSessions {
             Ok(CommandReply::Registered(incarnation)) => {
                 tracing::info!(edge = %session.edge, boot = session.boot, %incarnation, "an edge is attached");
             }
+            Ok(CommandReply::Refused(why)) => self.close(session, &why.to_string()),
             // An effect of the same entry sends the session's last message.
             Ok(_superseded) => {}
             Err(error) => self.close(session, &error.to_string()),
@@ -162,6 +165,16 @@ impl EdgeSessions {
         if let Some(last) = encoded(&unavailable(why)) {
             self.shared.table.lock().end(&session.edge, session.boot, last);
         }
+    }
+}
+
+/// The address at which peers reach an edge that connected from `source`. An advertised name that has not resolved, or that
+/// resolves to loopback on the edge's own machine, is of no use to them.
+fn reachable_address(advertised: SocketAddr, source: IpAddr) -> SocketAddr {
+    let (ip, source) = (advertised.ip(), source.to_canonical());
+    match ip.is_unspecified() || (ip.is_loopback() && !source.is_loopback()) {
+        true => SocketAddr::new(source, advertised.port()),
+        false => advertised,
     }
 }
 

@@ -4,6 +4,7 @@ mod admin;
 mod bills;
 mod budgets;
 mod catalog;
+pub(crate) mod identities;
 mod ledger;
 mod members;
 mod models;
@@ -144,6 +145,18 @@ pub(crate) enum Command {
     Members {
         #[command(subcommand)]
         command: Members,
+    },
+    /// Manage the tokens with which nodes join
+    Tokens {
+        #[command(subcommand)]
+        command: identities::TokensCommand,
+    },
+    /// Get this node's certificate from central with a token
+    Join(identities::JoinArgs),
+    /// List, revoke and remove the identities of nodes and operators
+    Nodes {
+        #[command(subcommand)]
+        command: identities::NodesCommand,
     },
     /// Show which fields survive translation between APIs
     Dialects,

@@ -4,6 +4,7 @@ mod bills;
 mod budgets;
 pub(crate) mod catalog;
 mod decisions;
+pub(crate) mod identities;
 mod leases;
 mod ledger;
 mod members;

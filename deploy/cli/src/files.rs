@@ -88,6 +88,11 @@ pub(crate) fn remove(path: &Path) -> Result<(), CliError> {
     }
 }
 
+/// Removes a directory if it is empty, and otherwise leaves it.
+pub(crate) fn remove_empty_dir(path: &Path) {
+    drop(fs::remove_dir(path));
+}
+
 /// Creates a directory and its parents.
 pub(crate) fn make_dir(path: &Path) -> Result<(), CliError> {
     fs::create_dir_all(path)

@@ -11,6 +11,7 @@ mod confirm;
 mod environment;
 mod failure;
 mod files;
+mod join;
 mod models;
 mod node;
 mod out;
@@ -64,6 +65,9 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::ExplainRefusal { request, report } => commands::explain_refusal(request, &report),
         Command::Level { to, reach } => commands::level(to, &reach),
         Command::Members { command } => commands::members(command),
+        Command::Tokens { command } => commands::identities::tokens(&command),
+        Command::Join(options) => join::run(&options),
+        Command::Nodes { command } => commands::identities::nodes(&command),
         Command::Models { command } => models::run(&command),
         Command::Dialects => {
             out::raw(&dialect::support_table());

@@ -54,17 +54,17 @@ pub(crate) fn central(arguments: &Node) -> CliResult {
 
 /// Validates a node's configuration file and the files that it references, and reports all errors.
 pub(crate) fn check(role: Role, file: &Path) -> CliResult {
-    let (credentials, referenced) = match role {
+    let (credentials, data, referenced) = match role {
         Role::Edge => {
             let config = edge_config(file)?;
             let tls = config.ingress.into_iter().filter_map(|ingress| ingress.tls);
             let tls = tls.flat_map(|tls| [tls.certificate, tls.key]);
-            (config.mesh.credentials, tls.chain(config.upstream_ca_file).collect::<Vec<_>>())
+            (config.mesh.credentials, config.data, tls.chain(config.upstream_ca_file).collect::<Vec<_>>())
         }
         Role::Central => {
             let config = central_config(file)?;
             let referenced = config.seal_keys.into_iter().chain(config.upstream_authorities);
-            (config.mesh.credentials, referenced.collect())
+            (config.mesh.credentials, config.data, referenced.collect())
         }
         Role::Operator => {
             return Err(CliError::new(
@@ -76,7 +76,9 @@ pub(crate) fn check(role: Role, file: &Path) -> CliResult {
     let mut faults: Vec<String> =
         referenced.iter().filter_map(|path| Some(files::read(path).err()?.message().to_owned())).collect();
     let loaded = block_on(async {
-        NodeCredentials::load(&Host::real(), &credentials).await.map_err(|error| failed(&error, None))
+        NodeCredentials::load_node(&Host::real(), &credentials, &data)
+            .await
+            .map_err(|error| failed(&error, None))
     });
     match loaded.map(|credentials| credentials.identity()) {
         Ok(identity) if identity.role != role => {

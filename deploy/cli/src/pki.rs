@@ -26,6 +26,9 @@ pub(crate) const LISTENER: &str = "listener.pem";
 pub(crate) const LISTENER_KEY: &str = "listener.key";
 
 pub(crate) fn run(command: Pki) -> CliResult {
+    if let Pki::Delegate(options) = &command {
+        return crate::commands::identities::run_delegate(options);
+    }
     node::block_on(async { perform(&Host::real(), command) })
 }
 
@@ -45,6 +48,8 @@ fn perform(host: &Host, command: Pki) -> CliResult {
                 .iter()
                 .try_for_each(|node_dir| rotate(host, &dir, node_dir, trust_only, days_to_duration(days)))
         }
+        // Handled by `run`, because it starts a runtime of its own.
+        Pki::Delegate(_) => Ok(()),
         Pki::SealKey { out } => seal_key(host, &out),
         Pki::Show { paths } => paths.iter().try_for_each(|path| show(host, path)),
     }
@@ -53,6 +58,11 @@ fn perform(host: &Host, command: Pki) -> CliResult {
 /// Whether `dir` contains a CA.
 pub(crate) fn exists(dir: &Path) -> bool {
     files::exists(&dir.join(CA_KEY))
+}
+
+/// Reads the CA for nodes in `dir`.
+pub(crate) fn node_authority(dir: &Path) -> Result<IssuedCertificate, CliError> {
+    load(dir, CA_FILE, CA_KEY)
 }
 
 /// Creates the CAs of a mesh in `dir`.

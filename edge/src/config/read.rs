@@ -14,6 +14,9 @@ use super::{
 /// Long enough for most responses, and shorter than orchestrators' grace periods (30 s by default in Kubernetes).
 const DEFAULT_DRAIN: Duration = Duration::from_secs(25);
 
+/// Long enough for an election and a restart of central.
+const DEFAULT_DEREGISTER_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Number of record files retained, of 64 MiB each.
 const DEFAULT_RECORD_FILES: u32 = 16;
 
@@ -72,6 +75,8 @@ fn root(fields: &mut FieldReader<'_, '_>) -> Option<Config> {
     let tokenizers = fields.optional("tokenizers", path);
     let drain = fields.or("drain_ms", millis, DEFAULT_DRAIN);
     let lame_duck = fields.or("lame_duck_ms", millis_or_zero, Duration::ZERO);
+    let deregister = fields.or("deregister", flag, false);
+    let deregister_timeout = fields.or("deregister_timeout_ms", millis, DEFAULT_DEREGISTER_TIMEOUT);
     let debug = fields.or("debug", flag, true);
     let geo = fields.mapping("geo", zone::config::databases);
     let dns = fields.mapping("dns", zone::config::dns);
@@ -95,6 +100,7 @@ fn root(fields: &mut FieldReader<'_, '_>) -> Option<Config> {
         upstream_ca_file: authorities?,
         drain: drain?,
         lame_duck: lame_duck?,
+        deregister: deregister?.then_some(deregister_timeout?),
         debug: debug?,
         geo: geo?,
         dns: dns?,
@@ -117,7 +123,7 @@ fn require<T>(
 
 fn mesh(fields: &mut FieldReader<'_, '_>) -> Option<MeshConfig> {
     let listen = fields.required("listen", address);
-    let advertise = fields.optional("advertise", address)?;
+    let advertise = fields.optional("advertise", host_port)?;
     let credentials = fields.required("credentials", path);
     if advertise.is_none() && listen.is_some_and(|at| at.ip().is_unspecified()) {
         fields.missing(

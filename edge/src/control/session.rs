@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use base::{Epoch, Incarnation, Mono, Stamp};
 use runtime::{Host, Lock, StopToken};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use wire::catalog::{Catalog, Change};
 use wire::control::{EdgeHealth, Hello, MissingTokenizer, NodeAddr, ToCentral, ToEdge};
+use wire::identity::NodeDirectory;
 
 use super::NodeRtts;
 use super::assembly::{ConfigAssembler, ConfigInstaller};
@@ -29,7 +30,7 @@ const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct ControlSession {
     host: Host,
     boot: u64,
-    advertise: SocketAddr,
+    advertise: watch::Sender<SocketAddr>,
     draining: StopToken,
     snapshots: SnapshotStore,
     budgets: Budgets,
@@ -37,6 +38,7 @@ pub(super) struct ControlSession {
     installer: ConfigInstaller,
     state: Lock<SessionState>,
     level_raised: Notify,
+    directory_received: Notify,
 }
 
 /// The edge's side of the control protocol: the configuration received, and the receipts and reports sent.
@@ -48,6 +50,8 @@ struct SessionState {
     leaving: bool,
     bye: bool,
     nodes: Stamp,
+    /// A directory that is not installed yet.
+    directory: Option<(Stamp, NodeDirectory)>,
     applied: Option<(Stamp, Epoch)>,
     assembler: ConfigAssembler,
     /// A fully received configuration that is not installed yet.
@@ -91,13 +95,14 @@ impl ControlSession {
             installer: ConfigInstaller::new(&snapshots, &budgets),
             host: host.clone(),
             boot,
-            advertise,
+            advertise: watch::Sender::new(advertise),
             draining,
             snapshots,
             budgets,
             token_counter,
             state,
             level_raised: Notify::new(),
+            directory_received: Notify::new(),
         }
     }
 
@@ -116,9 +121,37 @@ impl ControlSession {
             boot: self.boot,
             resume,
             last,
-            mesh: self.advertise,
+            mesh: *self.advertise.borrow(),
             have,
         }
+    }
+
+    pub(super) const fn boot(&self) -> u64 {
+        self.boot
+    }
+
+    /// Watches the address that the next hello advertises.
+    pub(super) fn advertised(&self) -> watch::Receiver<SocketAddr> {
+        self.advertise.subscribe()
+    }
+
+    /// Advertises the first of `addresses`, unless the present address is among them.
+    pub(super) fn advertise_one_of(&self, addresses: &[SocketAddr]) {
+        let is_current = addresses.contains(&self.advertise.borrow());
+        if let Some(first) = addresses.first().filter(|_first| !is_current) {
+            self.advertise.send_replace(*first);
+        }
+    }
+
+    /// Waits for a directory from central, and takes the newest.
+    pub(super) async fn next_directory(&self) -> Option<(Stamp, NodeDirectory)> {
+        self.directory_received.notified().await;
+        self.state.lock().directory.take()
+    }
+
+    /// Whether central has all credit and receipts of this edge.
+    pub(super) fn is_settled(&self) -> bool {
+        self.budgets.is_settled()
     }
 
     pub(super) fn is_welcomed(&self) -> bool {
@@ -174,7 +207,12 @@ impl ControlSession {
                 self.budgets.welcome(&welcome);
                 let mut state = self.state.lock();
                 (state.welcomed, state.ever_welcomed, state.health_due) = (true, true, self.host.now());
+                let is_leaving = state.leaving;
                 drop(state);
+                // A session during a final stop may begin a new incarnation, which must end too.
+                if is_leaving {
+                    self.budgets.retire();
+                }
                 tracing::info!(incarnation = %welcome.incarnation, level = welcome.level, "attached to central");
             }
             ToEdge::Part(part) => self.state.lock().assembler.add_part(&self.snapshots.load(), part.0)?,
@@ -184,7 +222,7 @@ impl ControlSession {
                     Some((stamp, state.assembler.snapshot(&self.snapshots.load(), epoch, objects)?));
             }
             ToEdge::Delta { stamp, from, epoch, changes } => self.delta(stamp, from, epoch, changes)?,
-            ToEdge::Nodes { stamp, nodes } => self.nodes(stamp, nodes),
+            ToEdge::Nodes { stamp, nodes, directory } => self.nodes(stamp, nodes, directory.0),
             ToEdge::Grants(grants) => self.budgets.granted(&grants),
             ToEdge::ReceiptsApplied { incarnation, next } => self.budgets.applied(incarnation, next),
             ToEdge::Closed { incarnation } => {
@@ -305,11 +343,12 @@ impl ControlSession {
         self.state.lock().applied = Some((snapshot.stamp(), snapshot.epoch()));
     }
 
-    fn nodes(&self, stamp: Stamp, nodes: Vec<NodeAddr>) {
+    fn nodes(&self, stamp: Stamp, nodes: Vec<NodeAddr>, directory: NodeDirectory) {
         let mut state = self.state.lock();
         if stamp >= state.nodes {
-            state.nodes = stamp;
+            (state.nodes, state.directory) = (stamp, Some((stamp, directory)));
             drop(state);
+            self.directory_received.notify_one();
             self.snapshots.install_nodes(nodes);
         }
     }

@@ -151,6 +151,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Claims
             | StreamPurpose::Credentials(_)
             | StreamPurpose::KeyPauses(_)
+            | StreamPurpose::Identity(_)
             | StreamPurpose::Detour(_)
             | StreamPurpose::Regions => {
                 tracing::warn!(peer = %connection.peer(), "rejected a kind of stream that edges do not serve");

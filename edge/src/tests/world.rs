@@ -221,6 +221,7 @@ fn config(dir: &Path) -> Config {
         drain: Duration::from_secs(5),
         tokenizers: dir.join("tokenizers"),
         lame_duck: Duration::ZERO,
+        deregister: None,
         geo: None,
         dns: None,
         placement: None,

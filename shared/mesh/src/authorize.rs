@@ -38,10 +38,12 @@ pub enum PeerCheck {
     Region,
     /// The node has another name.
     Node,
+    /// The certificate is revoked.
+    Revoked,
 }
 
 impl PeerCheck {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Certificate,
         Self::Authority,
         Self::Expired,
@@ -51,6 +53,7 @@ impl PeerCheck {
         Self::Role,
         Self::Region,
         Self::Node,
+        Self::Revoked,
     ];
 
     /// A description of the failure. Peers parse it from close reasons, so it is part of the protocol.
@@ -66,6 +69,7 @@ impl PeerCheck {
             Self::Role => "wrong role",
             Self::Region => "wrong region",
             Self::Node => "wrong node",
+            Self::Revoked => "revoked certificate",
         }
     }
 

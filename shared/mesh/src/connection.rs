@@ -11,6 +11,7 @@ use base::{Mono, Name, Only};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use runtime::Host;
+use rustls::pki_types::CertificateDer;
 use tokio::sync::Mutex;
 use wire::control::{Detour, StreamPurpose};
 use wire::frame::FrameKind;
@@ -94,6 +95,12 @@ impl MeshConnection {
     #[must_use]
     pub fn peer(&self) -> &NodeIdentity {
         &self.shared.peer
+    }
+
+    /// The certificate that the peer presented in the handshake. The peer may have renewed it since.
+    #[must_use]
+    pub fn peer_certificate(&self) -> Option<CertificateDer<'static>> {
+        peer_certificate(&self.shared.quinn)
     }
 
     /// The kind of traffic that the connection carries.
@@ -259,4 +266,8 @@ impl MeshConnection {
             }
         })
     }
+}
+
+pub(crate) fn peer_certificate(quinn: &quinn::Connection) -> Option<CertificateDer<'static>> {
+    quinn.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?.into_iter().next()
 }

@@ -33,6 +33,9 @@ pub const KEY_FILE: &str = "node.key";
 /// File name of the trusted CA certificates. During a CA rotation it has both the old and the new one.
 pub const CA_FILE: &str = "ca.pem";
 
+/// File name, in a node's data directory, of a renewed certificate that could not replace a read-only `node.pem`.
+const RENEWED_FILE: &str = "renewed.pem";
+
 /// How often the files are re-read. A change takes effect within two intervals.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// Loading a certificate with less validity left logs a warning.
@@ -48,6 +51,8 @@ pub struct NodeCredentials {
 struct CredentialsInner {
     host: Host,
     dir: Option<PathBuf>,
+    /// Path of [`RENEWED_FILE`]; `None` without a data directory.
+    renewed: Option<PathBuf>,
     current: ArcSwap<Keyring>,
     /// The files last examined, so that an invalid set is reported once.
     seen: Lock<PemFiles>,
@@ -58,6 +63,7 @@ pub(crate) struct Keyring {
     pub(crate) identity: NodeIdentity,
     pub(crate) certified: Arc<CertifiedKey>,
     pub(crate) roots: Arc<RootCertStore>,
+    pub(crate) authorities: Vec<CertificateDer<'static>>,
     pub(crate) clients: Arc<dyn ClientCertVerifier>,
     expires: WallMs,
     key: PrivateKeyDer<'static>,
@@ -78,6 +84,9 @@ pub enum CredentialsError {
     /// A file cannot be read.
     #[error("cannot read {path}: {source}")]
     Read { path: PathBuf, source: io::Error },
+    /// A renewed certificate cannot be stored.
+    #[error("cannot write {path}: {source}")]
+    Write { path: PathBuf, source: io::Error },
     /// A file is not valid PEM of the expected kind.
     #[error("{file} is not usable PEM: {why}")]
     Pem {
@@ -111,8 +120,19 @@ impl NodeCredentials {
     /// # Errors
     /// [`CredentialsError`] with the file and the cause.
     pub async fn load(host: &Host, dir: &Path) -> Result<Self, CredentialsError> {
-        let files = PemFiles::read(host, dir).await?;
-        Self::new(host, Some(dir.to_owned()), files)
+        let files = PemFiles::read(host, dir, None).await?;
+        Self::new(host, Some(dir.to_owned()), None, files)
+    }
+
+    /// As [`NodeCredentials::load`], for a node with the data directory `data`. If `dir` is read-only, renewed certificates
+    /// are kept there.
+    ///
+    /// # Errors
+    /// [`CredentialsError`] with the file and the cause.
+    pub async fn load_node(host: &Host, dir: &Path, data: &Path) -> Result<Self, CredentialsError> {
+        let renewed = data.join(RENEWED_FILE);
+        let files = PemFiles::read(host, dir, Some(&renewed)).await?;
+        Self::new(host, Some(dir.to_owned()), Some(renewed), files)
     }
 
     /// Creates credentials from PEM strings.
@@ -130,15 +150,21 @@ impl NodeCredentials {
             key: Bytes::copy_from_slice(key.as_bytes()),
             authorities: Bytes::copy_from_slice(authorities.as_bytes()),
         };
-        Self::new(host, None, files)
+        Self::new(host, None, None, files)
     }
 
-    fn new(host: &Host, dir: Option<PathBuf>, files: PemFiles) -> Result<Self, CredentialsError> {
+    fn new(
+        host: &Host,
+        dir: Option<PathBuf>,
+        renewed: Option<PathBuf>,
+        files: PemFiles,
+    ) -> Result<Self, CredentialsError> {
         let keyring = Keyring::parse(&files, host.wall())?;
         keyring.log_expiry(host.wall());
         let shared = CredentialsInner {
             host: host.clone(),
             dir,
+            renewed,
             current: ArcSwap::from_pointee(keyring),
             seen: Lock::new(files),
         };
@@ -157,7 +183,19 @@ impl NodeCredentials {
         self.keyring().expires
     }
 
-    /// A secret key for `purpose`, derived from the node's private key with HMAC-SHA256. It changes when that key is renewed.
+    /// The certificate in force.
+    #[must_use]
+    pub fn certificate(&self) -> CertificateDer<'static> {
+        self.keyring().certified.cert.first().cloned().unwrap_or_else(|| Vec::new().into())
+    }
+
+    /// Whether a CA certificate is among the trusted ones.
+    #[must_use]
+    pub fn trusts(&self, authority: &[u8]) -> bool {
+        self.keyring().authorities.iter().any(|trusted| trusted.as_ref() == authority)
+    }
+
+    /// A secret key for `purpose`, derived from the node's private key with HMAC-SHA256. It changes when that key is replaced.
     #[must_use]
     pub fn derive_key(&self, purpose: &[u8]) -> [u8; 32] {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.keyring().secret()), purpose);
@@ -196,29 +234,57 @@ impl NodeCredentials {
         self.install(files)
     }
 
+    /// Stores a renewed certificate and puts it in force. Nothing is written unless it fits the key and the trusted CAs.
+    pub(crate) async fn install_renewed(&self, certificate: &str) -> Result<(), CredentialsError> {
+        let certificate = Bytes::copy_from_slice(certificate.as_bytes());
+        let files = PemFiles { certificate: certificate.clone(), ..self.read().await? };
+        self.parse_own(&files)?;
+        if let Some(dir) = &self.shared.dir {
+            let disk = self.shared.host.disk().as_ref();
+            let mut path = dir.join(CERTIFICATE_FILE);
+            let mut written = runtime::write_atomic(disk, &path, certificate.clone()).await;
+            match &self.shared.renewed {
+                // The file exists only if the directory was read-only at an earlier renewal.
+                Some(renewed) if written.is_ok() => drop(disk.remove(renewed).await),
+                Some(renewed) => {
+                    path.clone_from(renewed);
+                    written = runtime::write_atomic(disk, &path, certificate).await;
+                }
+                None => {}
+            }
+            written.map_err(|source| CredentialsError::Write { path, source })?;
+        }
+        self.install(files).map(drop)
+    }
+
     async fn read(&self) -> Result<PemFiles, CredentialsError> {
         match &self.shared.dir {
-            Some(dir) => PemFiles::read(&self.shared.host, dir).await,
+            Some(dir) => PemFiles::read(&self.shared.host, dir, self.shared.renewed.as_deref()).await,
             None => Ok(self.shared.seen.lock().clone()),
         }
     }
 
     fn install(&self, files: PemFiles) -> Result<bool, CredentialsError> {
-        let now = self.shared.host.wall();
         let mut seen = self.shared.seen.lock();
         if *seen == files {
             return Ok(false);
         }
         *seen = files;
-        let keyring = Keyring::parse(&seen, now)?;
+        let keyring = self.parse_own(&seen)?;
+        keyring.log_expiry(self.shared.host.wall());
+        self.shared.current.store(Arc::new(keyring));
+        Ok(true)
+    }
+
+    /// Parses files that must name the running node.
+    fn parse_own(&self, files: &PemFiles) -> Result<Keyring, CredentialsError> {
+        let keyring = Keyring::parse(files, self.shared.host.wall())?;
         let running = self.identity();
         if keyring.identity != running {
             let found = Box::new(keyring.identity);
             return Err(CredentialsError::OtherNode { found, running: Box::new(running) });
         }
-        keyring.log_expiry(now);
-        self.shared.current.store(Arc::new(keyring));
-        Ok(true)
+        Ok(keyring)
     }
 
     pub(crate) fn host(&self) -> &Host {
@@ -237,13 +303,29 @@ impl fmt::Debug for NodeCredentials {
 }
 
 impl PemFiles {
-    async fn read(host: &Host, dir: &Path) -> Result<Self, CredentialsError> {
+    async fn read(host: &Host, dir: &Path, renewed: Option<&Path>) -> Result<Self, CredentialsError> {
+        let mut certificate = read(host, dir, CERTIFICATE_FILE).await?;
+        if let Some(path) = renewed
+            && let Ok(renewed) = host.disk().read(path).await
+            && is_renewal(&renewed, &certificate)
+        {
+            certificate = renewed;
+        }
         Ok(Self {
-            certificate: read(host, dir, CERTIFICATE_FILE).await?,
+            certificate,
             key: read(host, dir, KEY_FILE).await?,
             authorities: read(host, dir, CA_FILE).await?,
         })
     }
+}
+
+/// Whether `renewed` continues `original`, both in PEM. It does not once an operator has issued another certificate.
+fn is_renewal(renewed: &[u8], original: &[u8]) -> bool {
+    let lineage = |pem: &[u8]| {
+        let info = describe(&CertificateDer::from_pem_slice(pem).ok()?).ok()?;
+        Some((info.begins, info.public_key))
+    };
+    lineage(renewed).is_some_and(|renewed| Some(renewed) == lineage(original))
 }
 
 async fn read(host: &Host, dir: &Path, name: &str) -> Result<Bytes, CredentialsError> {
@@ -256,8 +338,9 @@ impl Keyring {
         let chain = certificates(CERTIFICATE_FILE, &files.certificate)?;
         let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|error| pem(KEY_FILE, &error))?;
         let mut roots = RootCertStore::empty();
-        for authority in certificates(CA_FILE, &files.authorities)? {
-            roots.add(authority).map_err(|error| pem(CA_FILE, &error))?;
+        let authorities = certificates(CA_FILE, &files.authorities)?;
+        for authority in &authorities {
+            roots.add(authority.clone()).map_err(|error| pem(CA_FILE, &error))?;
         }
         let [leaf, intermediates @ ..] = chain.as_slice() else {
             return Err(pem(CERTIFICATE_FILE, &"it has no certificate"));
@@ -276,7 +359,7 @@ impl Keyring {
         clients
             .verify_client_cert(&leaf, &intermediates, at)
             .map_err(|error| CredentialsError::Invalid(chain_rejection(&error, Some(&identity))))?;
-        Ok(Self { identity, certified: Arc::new(certified), roots, clients, expires, key })
+        Ok(Self { identity, certified: Arc::new(certified), roots, authorities, clients, expires, key })
     }
 
     /// The private key's bytes, for key derivation.

@@ -12,15 +12,16 @@ use base::{Name, Role};
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, ConnectionError, ServerConfig};
 use runtime::{AbortOnDrop, Host, Lock, QuicRuntime};
-use rustls::pki_types::CertificateDer;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
 use crate::authorize::check_roles;
-use crate::connection::WeakConnection;
+use crate::connection::{WeakConnection, peer_certificate};
+use crate::join::{self, JoinAttempt, JoinQueue};
 use crate::stall::StallDetector;
 use crate::transport::{CLOSED, REFUSED, TokenTime, endpoint_config, random_cid, transport};
 use crate::{
-    ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, NodeCredentials, NodeIdentity, PeerCheck, tls,
+    ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, NodeCredentials, NodeIdentity, PeerCheck,
+    PeerDirectory, PeerRejection, tls,
 };
 
 /// Maximum concurrent handshakes; further ones are refused. Above half of this, QUIC address validation (Retry) is
@@ -28,7 +29,7 @@ use crate::{
 const MAX_HANDSHAKES: usize = 128;
 /// Maximum connections waiting for [`MeshEndpoint::accept`].
 const BACKLOG: usize = 64;
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Size limit of the acceptor's welcome message. It holds the newest supported format level, with space for later
 /// additions.
 const WELCOME_LIMIT: usize = 64;
@@ -54,6 +55,8 @@ struct EndpointInner {
     /// Passes dialled, shared connections to `accept`. Weak, so that the channel closes with the acceptor.
     accept_queue: mpsc::WeakSender<MeshConnection>,
     accepted: Mutex<mpsc::Receiver<MeshConnection>>,
+    joins: Mutex<mpsc::Receiver<JoinAttempt>>,
+    directory: PeerDirectory,
     connections: SharedConnections,
     stall_detector: StallDetector,
     _acceptor: AbortOnDrop<()>,
@@ -77,7 +80,10 @@ impl MeshEndpoint {
         let (stall_detector, heartbeat) = StallDetector::start(host);
         let connections = SharedConnections::default();
         let accept_queue = sender.downgrade();
+        let ((join_queue, joins), directory) = (JoinQueue::new(), PeerDirectory::default());
         let acceptor_state = AcceptLoop {
+            joins: join_queue,
+            directory: directory.clone(),
             host: host.clone(),
             role: credentials.identity().role,
             stall_detector: stall_detector.clone(),
@@ -92,6 +98,8 @@ impl MeshEndpoint {
             credentials,
             accept_queue,
             accepted: Mutex::new(accepted),
+            joins: Mutex::new(joins),
+            directory,
             connections,
             stall_detector,
             _acceptor: acceptor,
@@ -114,6 +122,18 @@ impl MeshEndpoint {
         self.shared.credentials.identity()
     }
 
+    /// This node's credentials.
+    #[must_use]
+    pub fn credentials(&self) -> &NodeCredentials {
+        &self.shared.credentials
+    }
+
+    /// The revocations and further addresses that apply to this endpoint's peers.
+    #[must_use]
+    pub fn directory(&self) -> &PeerDirectory {
+        &self.shared.directory
+    }
+
     /// Dials a node. Returns once both sides have authenticated each other.
     ///
     /// # Errors
@@ -132,6 +152,11 @@ impl MeshEndpoint {
     /// peer. Returns `None` once the endpoint is closed. Cancel safe.
     pub async fn accept(&self) -> Option<MeshConnection> {
         self.shared.accepted.lock().await.recv().await
+    }
+
+    /// Returns the next request to join; `None` once the endpoint is closed. Only a central node receives any. Cancel safe.
+    pub async fn accept_join(&self) -> Option<JoinAttempt> {
+        self.shared.joins.lock().await.recv().await
     }
 
     /// Closes all connections with `reason` and stops accepting. Waits up to a second for the peers to be notified.
@@ -195,7 +220,9 @@ impl MeshEndpoint {
         welcome.read_to_end(WELCOME_LIMIT).await.map_err(|error| failed(error.to_string()))?;
         let peer = peer_of(&quinn).ok_or_else(|| failed("the peer presented no certificate".to_owned()))?;
         let (host, stall_detector) = (self.shared.host.clone(), self.shared.stall_detector.clone());
-        Ok(MeshConnection::new(host, quinn, peer, purpose, stall_detector))
+        let connection = MeshConnection::new(host, quinn.clone(), peer, purpose, stall_detector);
+        self.shared.directory.admit(&connection).map_err(|refusal| refuse(&quinn, &refusal))?;
+        Ok(connection)
     }
 }
 
@@ -205,7 +232,14 @@ fn client_config(
     expected: &ExpectedPeer,
     purpose: ConnectionPurpose,
 ) -> Result<ClientConfig, rustls::Error> {
-    let crypto = tls::client_config(credentials, expected, &[purpose.alpn()])?;
+    quic_client_config(host, tls::client_config(credentials, expected, &[purpose.alpn()])?, purpose)
+}
+
+pub(crate) fn quic_client_config(
+    host: &Host,
+    crypto: rustls::ClientConfig,
+    purpose: ConnectionPurpose,
+) -> Result<ClientConfig, rustls::Error> {
     let crypto =
         QuicClientConfig::try_from(crypto).map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
@@ -217,8 +251,9 @@ fn client_config(
 }
 
 fn server_config(host: &Host, credentials: &NodeCredentials) -> Result<ServerConfig, rustls::Error> {
-    let crypto =
-        tls::server_config(credentials, NODE_ROLES, &ConnectionPurpose::ALL.map(ConnectionPurpose::alpn))?;
+    let mut protocols = ConnectionPurpose::ALL.map(ConnectionPurpose::alpn).to_vec();
+    protocols.extend((credentials.identity().role == Role::Central).then_some(join::ALPN));
+    let crypto = tls::server_config(credentials, NODE_ROLES, &protocols)?;
     let crypto =
         QuicServerConfig::try_from(crypto).map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = ServerConfig::new(Arc::new(crypto), Arc::new(tls::token_key(host)));
@@ -237,6 +272,8 @@ struct AcceptLoop {
     stall_detector: StallDetector,
     connections: SharedConnections,
     accepted: mpsc::Sender<MeshConnection>,
+    joins: JoinQueue,
+    directory: PeerDirectory,
 }
 
 async fn accept_all(endpoint: quinn::Endpoint, acceptor_state: AcceptLoop) {
@@ -262,9 +299,9 @@ async fn accept_all(endpoint: quinn::Endpoint, acceptor_state: AcceptLoop) {
 impl AcceptLoop {
     async fn accept_one(self, incoming: quinn::Incoming) {
         let remote = incoming.remote_address();
-        let handshake = handshake(&self.host, self.stall_detector, incoming);
-        match self.host.timeout(HANDSHAKE_TIMEOUT, handshake).await {
-            Ok(Ok(connection)) => {
+        match self.host.timeout(HANDSHAKE_TIMEOUT, handshake(&self, incoming)).await {
+            Ok(Ok(None)) => {}
+            Ok(Ok(Some(connection))) => {
                 if connection.peer().role == self.role {
                     register_shared(&self.connections, &connection);
                 }
@@ -285,28 +322,46 @@ fn register_shared(connections: &SharedConnections, connection: &MeshConnection)
     connections.insert(key, connection.downgrade());
 }
 
+/// Returns `None` for a join, which is queued instead. No other connection gets past this function without a certificate.
 async fn handshake(
-    host: &Host,
-    stall_detector: StallDetector,
+    state: &AcceptLoop,
     incoming: quinn::Incoming,
-) -> Result<MeshConnection, MeshError> {
+) -> Result<Option<MeshConnection>, MeshError> {
     let remote = incoming.remote_address();
     let quinn = incoming.await.map_err(|lost| handshake_error(remote, lost))?;
-    let (Some(peer), Some(purpose)) = (peer_of(&quinn), purpose_of(&quinn)) else {
-        return Err(MeshError::Closed("the handshake yielded no identity or protocol".to_owned()));
+    let protocol = protocol_of(&quinn).unwrap_or_default();
+    if protocol == join::ALPN {
+        state
+            .joins
+            .read(quinn)
+            .await
+            .ok_or_else(|| MeshError::Closed("a join was not accepted".to_owned()))?;
+        return Ok(None);
+    }
+    let (Some(peer), Some(purpose)) = (peer_of(&quinn), ConnectionPurpose::from_alpn(&protocol)) else {
+        return Err(refuse(
+            &quinn,
+            &PeerRejection::new(PeerCheck::Identity, "the peer presented no certificate"),
+        ));
     };
     let allowed: &[Role] = match purpose {
         ConnectionPurpose::Calls => NODE_ROLES,
         ConnectionPurpose::Consensus => &[Role::Central],
     };
-    if let Err(refusal) = check_roles(allowed, &peer) {
-        let reason = refusal.to_string();
-        tracing::warn!(%remote, check = %refusal.check, reason, "refused a mesh peer");
-        quinn.close(REFUSED, reason.as_bytes());
-        return Err(MeshError::Refused { remote, check: refusal.check, reason });
-    }
-    welcome(host, &quinn).await?;
-    Ok(MeshConnection::new(host.clone(), quinn, peer, purpose, stall_detector))
+    check_roles(allowed, &peer).map_err(|refusal| refuse(&quinn, &refusal))?;
+    let connection =
+        MeshConnection::new(state.host.clone(), quinn.clone(), peer, purpose, state.stall_detector.clone());
+    state.directory.admit(&connection).map_err(|refusal| refuse(&quinn, &refusal))?;
+    welcome(&state.host, &quinn).await?;
+    Ok(Some(connection))
+}
+
+/// Closes a connection whose handshake has completed, with the rejection as the reason.
+fn refuse(quinn: &quinn::Connection, refusal: &PeerRejection) -> MeshError {
+    let (remote, reason) = (quinn.remote_address(), refusal.to_string());
+    tracing::warn!(%remote, check = %refusal.check, reason, "refused a mesh peer");
+    quinn.close(REFUSED, reason.as_bytes());
+    MeshError::Refused { remote, check: refusal.check, reason }
 }
 
 async fn welcome(host: &Host, quinn: &quinn::Connection) -> Result<(), MeshError> {
@@ -316,17 +371,15 @@ async fn welcome(host: &Host, quinn: &quinn::Connection) -> Result<(), MeshError
 }
 
 fn peer_of(quinn: &quinn::Connection) -> Option<NodeIdentity> {
-    let chain = quinn.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    NodeIdentity::from_certificate(chain.first()?).ok()
+    NodeIdentity::from_certificate(&peer_certificate(quinn)?).ok()
 }
 
-fn purpose_of(quinn: &quinn::Connection) -> Option<ConnectionPurpose> {
-    let data = quinn.handshake_data()?.downcast::<HandshakeData>().ok()?;
-    ConnectionPurpose::from_alpn(data.protocol.as_deref()?)
+fn protocol_of(quinn: &quinn::Connection) -> Option<Vec<u8>> {
+    quinn.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol
 }
 
 /// Converts a handshake failure to an error, and logs a rejection by either side.
-fn handshake_error(remote: SocketAddr, lost: ConnectionError) -> MeshError {
+pub(crate) fn handshake_error(remote: SocketAddr, lost: ConnectionError) -> MeshError {
     match lost {
         ConnectionError::TransportError(ours) => match PeerCheck::parse_close_reason(&ours.reason) {
             Some((check, reason)) => {
@@ -336,7 +389,9 @@ fn handshake_error(remote: SocketAddr, lost: ConnectionError) -> MeshError {
             None => MeshError::Closed(ours.to_string()),
         },
         ConnectionError::ConnectionClosed(theirs) => {
+            // This close may come from an unauthenticated peer, whose claim of a revocation must not stop an edge.
             refused_by_peer(remote, &String::from_utf8_lossy(&theirs.reason))
+                .filter(|error| !error.is_revocation())
                 .unwrap_or_else(|| MeshError::Closed(theirs.to_string()))
         }
         ConnectionError::ApplicationClosed(theirs) => {

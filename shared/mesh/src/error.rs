@@ -45,6 +45,14 @@ pub enum MeshError {
         /// The peer's address.
         remote: SocketAddr,
     },
+    /// A host name has no usable address.
+    #[error("cannot resolve {host}: {why}")]
+    Unresolved {
+        /// The name.
+        host: String,
+        /// The cause.
+        why: String,
+    },
     /// A recent dial failed and the backoff has not elapsed.
     #[error("not trying again for {retry_in:?}: {last}")]
     BackingOff {
@@ -88,6 +96,12 @@ pub enum MeshError {
 }
 
 impl MeshError {
+    /// Whether an authenticated peer refused this node's certificate as revoked.
+    #[must_use]
+    pub const fn is_revocation(&self) -> bool {
+        matches!(self, Self::RefusedByPeer { check: Some(PeerCheck::Revoked), .. })
+    }
+
     pub(crate) fn closed(error: &quinn::ConnectionError) -> Self {
         Self::Closed(error.to_string())
     }

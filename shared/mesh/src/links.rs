@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name};
+use base::{Mono, Name, Role};
 use runtime::Lock;
 use tokio::sync::watch;
 use wire::control::NodeAddr;
@@ -52,6 +52,8 @@ struct LinksInner {
 #[derive(Debug)]
 struct PeerLink {
     to: NodeAddr,
+    /// The last address other than that of `to` under which a Raft member was requested.
+    moved_to: Lock<Option<SocketAddr>>,
     live: Lock<Option<MeshConnection>>,
     failures: Lock<DialBackoff>,
     /// The dial in progress.
@@ -137,6 +139,19 @@ impl PeerLinks {
         !endpoint.shares_with(to.role) || endpoint.identity().node < to.name
     }
 
+    /// Pools a connection that was dialled by address, and remembers that address for later dials of its node.
+    pub fn adopt(&self, connection: &MeshConnection) {
+        let peer = connection.peer();
+        self.shared.endpoint.directory().observe(peer.node.clone(), connection.remote());
+        let link = self.shared.links.lock().get(&peer.node).cloned();
+        if let Some(link) =
+            link.filter(|link| link.live().is_none() && ExpectedPeer::node(&link.to).check(peer).is_ok())
+        {
+            *link.failures.lock() = DialBackoff::default();
+            *link.live.lock() = Some(connection.clone());
+        }
+    }
+
     /// Returns the pooled connection to `node` if it is open. Never dials.
     #[must_use]
     pub fn live(&self, node: &Name) -> Option<MeshConnection> {
@@ -177,8 +192,11 @@ impl PeerLinks {
             return None;
         }
         let found = endpoint.shared_connection(self.shared.purpose, &link.to.name)?;
-        let is_there = canonical(found.remote()) == canonical(link.to.mesh);
-        let is_the_node = is_there && ExpectedPeer::node(&link.to).check(found.peer()).is_ok();
+        let is_there = canonical(found.remote()) == canonical(link.moved_to.lock().unwrap_or(link.to.mesh));
+        // A member that has moved can announce its new address only over a connection from there.
+        let may_have_moved = link.to.role == Role::Central && link.failures.lock().count > 0;
+        let is_the_node =
+            (is_there || may_have_moved) && ExpectedPeer::node(&link.to).check(found.peer()).is_ok();
         let found = is_the_node.then_some(found)?;
         *link.failures.lock() = DialBackoff::default();
         *link.live.lock() = Some(found.clone());
@@ -192,13 +210,21 @@ impl PeerLinks {
         }
     }
 
-    /// Returns the link to `node`, replacing it if the node's address changed.
+    /// Returns the link to `node`, replacing it if the node's address changed. A consensus link is kept, because Raft's
+    /// replication tasks go on using a member's old address.
     fn link(&self, node: &NodeAddr) -> Arc<PeerLink> {
         let mut links = self.shared.links.lock();
-        match links.get(&node.name).filter(|link| link.to == *node) {
-            Some(link) => Arc::clone(link),
-            None => {
+        match links.get(&node.name).filter(|link| link.to.role == node.role && link.to.region == node.region)
+        {
+            Some(link) if link.to.mesh == node.mesh => Arc::clone(link),
+            Some(link) if self.shared.purpose == ConnectionPurpose::Consensus => {
+                *link.moved_to.lock() = Some(node.mesh);
+                Arc::clone(link)
+            }
+            old => {
                 let link = Arc::new(PeerLink::new(node.clone()));
+                let live = old.and_then(|old| old.live());
+                *link.live.lock() = live.filter(|live| canonical(live.remote()) == canonical(node.mesh));
                 links.insert(node.name.clone(), Arc::clone(&link));
                 link
             }
@@ -232,8 +258,8 @@ impl PeerLinks {
             return Ok(live);
         }
         link.failures.lock().check(host.now())?;
-        let expect = ExpectedPeer::node(&link.to);
-        let dialled = self.shared.endpoint.connect(link.to.mesh, &expect, self.shared.purpose).await;
+        let moved_to = *link.moved_to.lock();
+        let dialled = self.shared.endpoint.connect_node(&link.to, moved_to, self.shared.purpose).await;
         if let Ok(connection) = &dialled
             && self.shared.endpoint.shares_with(link.to.role)
         {
@@ -275,6 +301,7 @@ impl PeerLink {
     fn new(to: NodeAddr) -> Self {
         Self {
             to,
+            moved_to: Lock::default(),
             live: Lock::default(),
             failures: Lock::default(),
             dial: Lock::default(),

@@ -10,10 +10,14 @@ use base::{Name, Role, WallMs};
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ED25519, SanType,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ED25519, PublicKeyData as _, SanType, SubjectPublicKeyInfo,
 };
 use runtime::Host;
-use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::RootCertStore;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
+use rustls::server::ParsedCertificate;
 use time::OffsetDateTime;
 
 use crate::{IdentityError, NodeIdentity};
@@ -38,6 +42,9 @@ pub enum PkiError {
         /// The cause.
         why: String,
     },
+    /// A node's key is malformed or of an unsupported type.
+    #[error("the node's key is unusable: {0}")]
+    Key(String),
     /// Signing failed.
     #[error("cannot sign the certificate: {0}")]
     Sign(String),
@@ -88,7 +95,86 @@ pub fn issue(
     identity: &NodeIdentity,
     validity: Duration,
 ) -> Result<IssuedCertificate, PkiError> {
-    let mut params = params(identity.node.as_str(), host.wall(), validity);
+    sign(authority, &node_params(identity, host.wall(), validity)?, &ed25519(host)?)
+}
+
+/// Signs a node certificate in PEM for a public key (a DER `SubjectPublicKeyInfo`). It ends at `expires` or with the CA,
+/// whichever is earlier. A renewal passes the old certificate's [`CertificateInfo::issued`], which revocations refer to.
+///
+/// # Errors
+/// [`PkiError`] if the CA or the key is invalid.
+pub fn certify(
+    authority: &IssuedCertificate,
+    identity: &NodeIdentity,
+    public_key: &[u8],
+    issued: WallMs,
+    expires: WallMs,
+) -> Result<String, PkiError> {
+    let signing = describe(&first_certificate(&authority.certificate)?);
+    let expires = expires.min(signing.map_err(|error| PkiError::Authority(error.to_string()))?.expires);
+    let mut params = node_params(identity, issued, expires.since(issued))?;
+    // The default serial number depends on the key alone, and a renewal keeps the key.
+    let serial = crate::join::hash(&[public_key, &expires.as_millis().to_be_bytes()].concat());
+    params.serial_number = Some(serial.0.into_iter().take(16).collect::<Vec<u8>>().into());
+    let certificate = params.signed_by(&parse_public_key(public_key)?, &issuer(authority)?);
+    Ok(certificate.map_err(|error| PkiError::Sign(error.to_string()))?.pem())
+}
+
+/// Generates a node's private key, in PEM.
+///
+/// # Errors
+/// [`PkiError`] if the key cannot be encoded.
+pub fn generate_key(host: &Host) -> Result<String, PkiError> {
+    Ok(ed25519(host)?.serialize_pem())
+}
+
+/// The public key of a private key in PEM, as a DER `SubjectPublicKeyInfo`.
+///
+/// # Errors
+/// [`PkiError::Key`] if the key is malformed.
+pub fn public_key(private_key: &str) -> Result<Vec<u8>, PkiError> {
+    let pair = KeyPair::from_pem(private_key).map_err(|error| PkiError::Key(error.to_string()))?;
+    Ok(pair.subject_public_key_info())
+}
+
+/// Checks that [`certify`] can use a public key.
+///
+/// # Errors
+/// [`PkiError::Key`] if it cannot.
+pub fn check_public_key(public_key: &[u8]) -> Result<(), PkiError> {
+    parse_public_key(public_key).map(drop)
+}
+
+fn parse_public_key(der: &[u8]) -> Result<SubjectPublicKeyInfo, PkiError> {
+    SubjectPublicKeyInfo::from_der(der).map_err(|error| PkiError::Key(error.to_string()))
+}
+
+/// The first certificate of a PEM text. In a CA file it is the signing one.
+///
+/// # Errors
+/// [`PkiError::Authority`] if there is none.
+pub fn first_certificate(pem: &str) -> Result<CertificateDer<'static>, PkiError> {
+    CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| PkiError::Authority(error.to_string()))
+}
+
+/// Whether a node certificate is valid at `now` under the first CA of the PEM text `authorities`.
+#[must_use]
+pub fn is_signed_by(certificate: &CertificateDer<'_>, authorities: &str, now: WallMs) -> bool {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(first_certificate(authorities).ok());
+    let now = UnixTime::since_unix_epoch(Duration::from_millis(now.as_millis()));
+    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    ParsedCertificate::try_from(certificate)
+        .and_then(|parsed| verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms))
+        .is_ok()
+}
+
+fn node_params(
+    identity: &NodeIdentity,
+    issued: WallMs,
+    validity: Duration,
+) -> Result<CertificateParams, PkiError> {
+    let mut params = params(identity.node.as_str(), issued, validity);
     params.subject_alt_names = vec![SanType::URI(text(&identity.to_string())?)];
     if identity.role == Role::Central {
         // For admin API clients that verify a host name and do not know node identities.
@@ -96,7 +182,7 @@ pub fn issue(
     }
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    sign(authority, &params, &ed25519(host)?)
+    Ok(params)
 }
 
 /// Issues a listener certificate for `names` (DNS names and IP addresses).
@@ -129,6 +215,16 @@ pub struct CertificateInfo {
     pub begins: WallMs,
     /// The certificate's SHA-256 in hexadecimal. It distinguishes otherwise identical certificates.
     pub fingerprint: String,
+    /// The public key, as a DER `SubjectPublicKeyInfo`.
+    pub public_key: Vec<u8>,
+}
+
+impl CertificateInfo {
+    /// The time at which the certificate was first issued. A renewal by central keeps it.
+    #[must_use]
+    pub fn issued(&self) -> WallMs {
+        self.begins.plus(BACKDATE)
+    }
 }
 
 /// Summarizes a DER certificate without verifying it.
@@ -150,6 +246,7 @@ pub fn describe(der: &[u8]) -> Result<CertificateInfo, IdentityError> {
         expires: at(expires.timestamp()),
         begins: at(begins.timestamp()),
         fingerprint: digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect(),
+        public_key: parsed.public_key().raw.to_vec(),
     })
 }
 
@@ -184,11 +281,15 @@ fn sign(
     params: &CertificateParams,
     key: &KeyPair,
 ) -> Result<IssuedCertificate, PkiError> {
+    let certificate =
+        params.signed_by(key, &issuer(authority)?).map_err(|error| PkiError::Sign(error.to_string()))?;
+    Ok(IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
+}
+
+fn issuer(authority: &IssuedCertificate) -> Result<Issuer<'static, KeyPair>, PkiError> {
     let unusable = |error: rcgen::Error| PkiError::Authority(error.to_string());
     let signing = KeyPair::from_pem(&authority.key).map_err(unusable)?;
-    let issuer = Issuer::from_ca_cert_pem(&authority.certificate, signing).map_err(unusable)?;
-    let certificate = params.signed_by(key, &issuer).map_err(|error| PkiError::Sign(error.to_string()))?;
-    Ok(IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
+    Issuer::from_ca_cert_pem(&authority.certificate, signing).map_err(unusable)
 }
 
 /// Generates an Ed25519 key from the host's entropy.

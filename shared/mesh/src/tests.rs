@@ -1,6 +1,7 @@
 //! Tests of nodes over loopback. This file has the shared helpers.
 
 mod calls;
+mod joining;
 mod reconnecting;
 mod refusals;
 mod rotation;

@@ -18,11 +18,11 @@ use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig};
-use rustls::{OtherError, SignatureScheme};
+use rustls::{OtherError, RootCertStore, SignatureScheme};
 
 use crate::authorize::{check_mesh, check_roles};
 use crate::credentials::Keyring;
-use crate::{ExpectedPeer, NodeCredentials, NodeIdentity, PeerCheck, PeerRejection};
+use crate::{ExpectedPeer, NodeCredentials, NodeIdentity, PeerCheck, PeerRejection, join};
 
 /// The SNI name. It only satisfies the protocol; identities come from certificates.
 pub const SERVER_NAME: &str = "node.portolan.internal";
@@ -38,7 +38,7 @@ pub fn client_config(
 ) -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(provider::default_provider());
     let verifier = ServerIdentityVerifier {
-        credentials: credentials.clone(),
+        trust: Trust::Credentials(credentials.clone()),
         expect: expect.clone(),
         provider: provider.clone(),
     };
@@ -53,7 +53,24 @@ pub fn client_config(
     Ok(config)
 }
 
-/// Builds a TLS server configuration that accepts nodes of the same mesh with one of `roles`.
+/// Builds the TLS configuration of a join. It presents no certificate, and accepts only a central node whose certificate is
+/// signed by the CA with the SHA-256 `authority`.
+pub(crate) fn join_config(host: &Host, authority: [u8; 32]) -> Result<ClientConfig, rustls::Error> {
+    let provider = Arc::new(provider::default_provider());
+    let (trust, expect) = (Trust::Pinned(authority), ExpectedPeer::role(Role::Central));
+    let verifier = ServerIdentityVerifier { trust, expect, provider: provider.clone() };
+    let mut config = ClientConfig::builder_with_details(provider, Arc::new(HostTime(host.clone())))
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth();
+    config.alpn_protocols = vec![join::ALPN.to_vec()];
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+/// Builds a TLS server configuration that accepts nodes of the same mesh with one of `roles`. If `alpn` has the join
+/// protocol, a client may omit its certificate, and the caller must refuse such a client for every other protocol.
 ///
 /// # Errors
 /// When the provider lacks TLS 1.3.
@@ -63,8 +80,13 @@ pub fn server_config(
     alpn: &[&[u8]],
 ) -> Result<ServerConfig, rustls::Error> {
     let provider = Arc::new(provider::default_provider());
-    let verifier =
-        ClientIdentityVerifier { credentials: credentials.clone(), roles, provider: provider.clone() };
+    let admits_joins = alpn.contains(&join::ALPN);
+    let verifier = ClientIdentityVerifier {
+        credentials: credentials.clone(),
+        roles,
+        admits_joins,
+        provider: provider.clone(),
+    };
     let mut config =
         ServerConfig::builder_with_details(provider, Arc::new(HostTime(credentials.host().clone())))
             .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -107,15 +129,31 @@ impl ResolvesClientCert for OwnCertificate {
 }
 
 impl ResolvesServerCert for OwnCertificate {
-    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.0.keyring().certified))
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let keyring = self.0.keyring();
+        if !hello.alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == join::ALPN)) {
+            return Some(Arc::clone(&keyring.certified));
+        }
+        // A joining client knows only the CA's fingerprint, so it needs the certificate itself.
+        let mut certified = CertifiedKey::clone(&keyring.certified);
+        certified.cert.extend(keyring.authorities.iter().cloned());
+        Some(Arc::new(certified))
     }
+}
+
+/// The CAs that a client trusts.
+#[derive(Debug)]
+enum Trust {
+    /// Those of the node's `ca.pem`.
+    Credentials(NodeCredentials),
+    /// The one with this SHA-256, among the certificates that the server presents.
+    Pinned([u8; 32]),
 }
 
 /// The TLS verifier that accepts a server's certificate only if it identifies the expected peer.
 #[derive(Debug)]
 struct ServerIdentityVerifier {
-    credentials: NodeCredentials,
+    trust: Trust,
     expect: ExpectedPeer,
     provider: Arc<CryptoProvider>,
 }
@@ -129,12 +167,24 @@ impl ServerCertVerifier for ServerIdentityVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let keyring = self.credentials.keyring();
         let algorithms = self.provider.signature_verification_algorithms.all;
-        let chain = ParsedCertificate::try_from(certificate).and_then(|parsed| {
-            verify_server_cert_signed_by_trust_anchor(&parsed, &keyring.roots, intermediates, now, algorithms)
-        });
-        peer(&keyring, certificate, chain)
+        let verify = |roots: &RootCertStore, intermediates: &[CertificateDer<'_>]| {
+            let parsed = ParsedCertificate::try_from(certificate)?;
+            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms)
+        };
+        let identity = match &self.trust {
+            Trust::Credentials(credentials) => {
+                let keyring = credentials.keyring();
+                peer(&keyring, certificate, verify(&keyring.roots, intermediates))
+            }
+            Trust::Pinned(fingerprint) => {
+                let mut roots = RootCertStore::empty();
+                let pinned = intermediates.iter().find(|der| join::hash(der).0 == *fingerprint);
+                roots.add_parsable_certificates(pinned.cloned());
+                verified(certificate, verify(&roots, &[]))
+            }
+        };
+        identity
             .and_then(|peer| self.expect.check(&peer))
             .map(|()| ServerCertVerified::assertion())
             .map_err(into_tls_error)
@@ -169,10 +219,15 @@ impl ServerCertVerifier for ServerIdentityVerifier {
 struct ClientIdentityVerifier {
     credentials: NodeCredentials,
     roles: &'static [Role],
+    admits_joins: bool,
     provider: Arc<CryptoProvider>,
 }
 
 impl ClientCertVerifier for ClientIdentityVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        !self.admits_joins
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -221,13 +276,21 @@ fn peer(
     certificate: &CertificateDer<'_>,
     chain: Result<(), rustls::Error>,
 ) -> Result<NodeIdentity, PeerRejection> {
+    let peer = verified(certificate, chain)?;
+    check_mesh(&keyring.identity, &peer)?;
+    Ok(peer)
+}
+
+/// Returns the identity in a certificate if its chain is valid.
+fn verified(
+    certificate: &CertificateDer<'_>,
+    chain: Result<(), rustls::Error>,
+) -> Result<NodeIdentity, PeerRejection> {
     let claimed = NodeIdentity::from_certificate(certificate);
     if let Err(error) = chain {
         return Err(chain_rejection(&error, claimed.as_ref().ok()));
     }
-    let peer = claimed.map_err(|error| PeerRejection::new(PeerCheck::Identity, error.to_string()))?;
-    check_mesh(&keyring.identity, &peer)?;
-    Ok(peer)
+    claimed.map_err(|error| PeerRejection::new(PeerCheck::Identity, error.to_string()))
 }
 
 pub(crate) fn chain_rejection(error: &rustls::Error, claimed: Option<&NodeIdentity>) -> PeerRejection {

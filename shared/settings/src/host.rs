@@ -4,10 +4,13 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{SettingValue, text};
 
 /// A host and a port.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct HostPort {
     /// A host name, or an IP address without brackets.
@@ -20,6 +23,32 @@ impl HostPort {
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         Some(SocketAddr::new(self.host.parse().ok()?, self.port))
+    }
+
+    /// The literal address; for a name, `0.0.0.0` with the port, which stands for "not resolved yet".
+    #[must_use]
+    pub fn address_or_unspecified(&self) -> SocketAddr {
+        self.address().unwrap_or_else(|| SocketAddr::from(([0, 0, 0, 0], self.port)))
+    }
+
+    /// The host and the port.
+    #[must_use]
+    pub fn pair(&self) -> (String, u16) {
+        (self.host.clone(), self.port)
+    }
+}
+
+impl From<HostPort> for String {
+    fn from(at: HostPort) -> Self {
+        at.to_string()
+    }
+}
+
+impl TryFrom<String> for HostPort {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse().map_err(|error: ParseHostPortError| format!("{text:?} {error}"))
     }
 }
 
@@ -54,7 +83,7 @@ impl FromStr for HostPort {
         let port = port.parse().map_err(|_not_a_port| ParseHostPortError)?;
         // Reject a malformed IPv4 address, which would never resolve.
         let digits = host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-        if digits || host.len() > 253 || !host.split('.').all(is_label) {
+        if digits || host.len() > 253 || !host.strip_suffix('.').unwrap_or(host).split('.').all(is_label) {
             return Err(ParseHostPortError);
         }
         Ok(Self { host: host.to_owned(), port })
@@ -76,8 +105,7 @@ fn is_label(label: &str) -> bool {
 /// # Errors
 /// A message with the problem and a hint.
 pub fn host_port(value: &SettingValue) -> Result<HostPort, String> {
-    let text = text(value)?;
-    text.parse().map_err(|error: ParseHostPortError| format!("{text:?} {error}"))
+    text(value)?.try_into()
 }
 
 #[cfg(test)]
@@ -86,7 +114,14 @@ mod tests {
 
     #[test]
     fn hosts_are_named_or_written_out_and_anything_else_is_refused() {
-        for good in ["central-eu.example:7400", "localhost:1", "10.0.0.1:7400", "[::1]:7400", "a_b.svc:7"] {
+        for good in [
+            "central-eu.example:7400",
+            "localhost:1",
+            "10.0.0.1:7400",
+            "[::1]:7400",
+            "a_b.svc:7",
+            "a.example.:7",
+        ] {
             assert_eq!(good.parse::<HostPort>().map(|at| at.to_string()), Ok(good.to_owned()));
         }
         for bad in [

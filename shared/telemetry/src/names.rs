@@ -60,6 +60,7 @@ metrics! {
     LEASE_RECALLS = "portolan_lease_recalls", "Credit recalls by central, for calls waiting elsewhere or after a limit was lowered, by budget level (tenant, app, key, scenario, user, model, provider); a central node counts those sent to its connected edges";
     LEASE_RECALLED = "portolan_lease_recalled", "Credit returned by recalls, by budget level and unit; money is in billionths of a dollar";
     SPOOL_PENDING = "portolan_spool_pending", "Receipts not yet applied by central";
+    NODE_CERTIFICATE_EXPIRY = "portolan_node_certificate_expiry_timestamp_seconds", "End of the validity of this node's mesh certificate, in Unix time";
     EPOCH = "portolan_config_epoch", "Version of the configuration in force";
     CONFIG_AGE_SECONDS = "portolan_config_age_seconds", "Time since central last confirmed the configuration, in seconds";
     LINK_RTT_SECONDS = "portolan_link_rtt_seconds", "Round-trip time to another node, in seconds, by node";

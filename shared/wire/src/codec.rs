@@ -137,6 +137,14 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_within::<T, { MAX_INTEGER_WIDTH * MAX_MESSAGE }>(bytes, LEVEL)
 }
 
+/// Decodes a message of at most 4 KiB from an unauthenticated peer, whose claimed lengths must cause no large allocation.
+///
+/// # Errors
+/// As [`decode`].
+pub fn decode_small<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    decode_within::<T, { MAX_INTEGER_WIDTH * 4_096 }>(bytes, LEVEL)
+}
+
 /// Decodes a whole message as a build does that knows levels up to `newest`.
 ///
 /// # Errors

@@ -2,10 +2,11 @@
 
 use std::net::SocketAddr;
 
-use base::{Epoch, Era, Incarnation, ModelName, Name, Only, RegionName, Role, Stamp};
+use base::{Epoch, Era, Incarnation, ModelName, Name, Only, RegionName, Role, Since, Stamp};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{CatalogObject, Change};
+use crate::identity::NodeDirectory;
 use crate::ledger::{CreditGrants, CreditReport, FinalReport, ReceiptBatch};
 
 /// The purpose of a mesh stream, sent as its first frame.
@@ -43,6 +44,8 @@ pub enum StreamPurpose {
     KeyPauses(Only<2, ()>),
     /// An edge sends another a [`crate::responses::StoreRequest`].
     Responses(Only<2, ()>),
+    /// An edge sends a central node an [`crate::identity::IdentityRequest`].
+    Identity(Only<2, ()>),
 }
 
 /// A provider's request not to use a key for a while.
@@ -115,6 +118,8 @@ pub enum ToEdge {
         stamp: Stamp,
         /// Central nodes and registered edges.
         nodes: Vec<NodeAddr>,
+        /// Revocations, the hosts of central nodes, and the CA that central signs with.
+        directory: Since<2, NodeDirectory>,
     },
     /// Credit grants and recalls.
     Grants(CreditGrants),

@@ -13,6 +13,7 @@ pub mod credentials;
 pub mod frame;
 pub mod health;
 pub mod idempotency;
+pub mod identity;
 pub mod ledger;
 pub mod refusal;
 pub mod regions;

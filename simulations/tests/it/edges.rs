@@ -201,7 +201,7 @@ async fn replaced(world: World, is_leader: bool) {
         id: NodeId(4),
         name: "central-sa".parse().unwrap(),
         region: "sa".parse().unwrap(),
-        mesh: mesh.machine("central-sa").at(7000),
+        mesh: mesh.machine("central-sa").at(7000).into(),
         replaces: Some(NodeId(3)),
     };
     let began = world.now();

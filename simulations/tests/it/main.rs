@@ -8,6 +8,7 @@ mod edges;
 mod engine;
 mod leaving;
 mod mesh;
+mod nodes;
 mod stranding;
 mod streams;
 mod upgrade;

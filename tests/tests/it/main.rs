@@ -13,6 +13,7 @@ mod faults;
 mod geodns;
 mod hierarchy;
 mod idempotency;
+mod joining;
 mod keys;
 mod layers;
 mod lifecycle;

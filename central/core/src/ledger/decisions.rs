@@ -171,6 +171,12 @@ impl Ledger {
         self.edges.get(edge).and_then(super::EdgeIncarnations::lost_process)
     }
 
+    /// Whether central expects no further credit or receipts from `edge`.
+    #[must_use]
+    pub fn is_settled(&self, edge: &Name) -> bool {
+        self.edges.get(edge).is_none_or(super::EdgeIncarnations::is_settled)
+    }
+
     fn mark_lost(
         &mut self,
         edge: &Name,

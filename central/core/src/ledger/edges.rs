@@ -101,6 +101,11 @@ impl EdgeIncarnations {
         self.open.get(&self.current).filter(|spool| spool.lost).map(|_spool| self.boot)
     }
 
+    /// Whether every incarnation is closed or declared lost.
+    pub(super) fn is_settled(&self) -> bool {
+        self.open.values().all(|spool| spool.lost)
+    }
+
     pub(super) fn is_open(&self, incarnation: Incarnation) -> bool {
         self.open.contains_key(&incarnation)
     }

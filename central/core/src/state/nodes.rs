@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{Name, NodeId};
+use base::{Name, NodeId, Only};
 use wire::control::{NodeAddr, Welcome};
 use wire::ledger::{CreditReport, FinalReport, ReceiptBatch};
 
@@ -20,6 +20,9 @@ impl ReplicatedState {
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
         let (edge, hello) = (&registration.edge, &registration.hello);
+        if let Err(why) = self.admit_edge(edge) {
+            return CommandReply::Refused(CommandRejection::Identity(Only(why)));
+        }
         match self.ledger.register(edge, hello.boot, hello.resume, hello.last) {
             RegisterOutcome::Superseded => {
                 effects.push(StateEffect::Superseded { edge: edge.clone(), boot: hello.boot });
@@ -106,6 +109,10 @@ impl ReplicatedState {
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
         if self.registry.members != *members {
+            for (_id, removed) in self.registry.members.iter().filter(|(id, _node)| !members.contains_key(id))
+            {
+                self.identities.hosts.remove(&removed.name);
+            }
             self.registry.members.clone_from(members);
             self.nodes_changed(now, effects);
         }
@@ -140,7 +147,7 @@ impl ReplicatedState {
         CommandReply::Decided(decided)
     }
 
-    fn nodes_changed(&mut self, now: ApplyTime, effects: &mut Vec<StateEffect>) {
+    pub(super) fn nodes_changed(&mut self, now: ApplyTime, effects: &mut Vec<StateEffect>) {
         self.nodes_stamp = now.stamp;
         effects.push(StateEffect::NodesChanged(now.stamp));
     }

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 mod crashes;
+mod identities;
 
 use std::net::SocketAddr;
 

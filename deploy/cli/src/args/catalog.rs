@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use base::Name;
 use clap::{Args, Subcommand};
 
 use super::AdminArgs;

@@ -1,9 +1,8 @@
 //! Options of `portolan members`.
 
-use std::net::SocketAddr;
-
 use base::{Name, RegionName};
 use clap::Subcommand;
+use settings::HostPort;
 
 use super::{AdminArgs, ReportArgs};
 
@@ -22,9 +21,9 @@ pub(crate) enum Members {
         /// Region, as in its certificate
         #[arg(long)]
         region: RegionName,
-        /// IP:PORT of the node's mesh endpoint
+        /// HOST:PORT of the node's mesh endpoint
         #[arg(long)]
-        mesh_address: SocketAddr,
+        mesh_address: HostPort,
         /// ID of a member to remove in the same step
         #[arg(long)]
         replaces: Option<u64>,

@@ -73,6 +73,8 @@ pub(crate) enum Pki {
         #[arg(long, default_value_t = 90)]
         days: u32,
     },
+    /// Hand the CA to central, so that nodes can join by token and renew their certificates
+    Delegate(super::identities::DelegateArgs),
     /// Add a key for encrypting provider credentials at central; the newest encrypts, all decrypt
     SealKey {
         /// Key file to create or extend; set it as `seal_keys` on every central node

@@ -84,7 +84,7 @@ pub(crate) enum PlacementCommand {
     },
 }
 
-fn seconds(text: &str) -> Result<u64, &'static str> {
+pub(super) fn seconds(text: &str) -> Result<u64, &'static str> {
     let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
     let read = units
         .into_iter()

@@ -1,9 +1,8 @@
 //! `portolan members`: lists and changes the membership of the central Raft cluster.
 
-use std::net::SocketAddr;
-
 use base::{Name, NodeId, RegionName};
 use central::api::{AddMemberRequest, MembersResponse, TransferRequest};
+use settings::HostPort;
 
 use super::status::members_table;
 use crate::client::AdminClient;
@@ -23,7 +22,7 @@ pub(super) const fn add_request(
     id: u64,
     name: Name,
     region: RegionName,
-    mesh: SocketAddr,
+    mesh: HostPort,
     replaces: Option<u64>,
 ) -> AddMemberRequest {
     let replaces = match replaces {

@@ -69,6 +69,8 @@ pub struct CentralMetrics {
     pub clickhouse_lost: Counter,
     /// Version of the configuration.
     pub epoch: Gauge,
+    /// Expiry of the node's mesh certificate, in Unix seconds.
+    pub certificate_expiry: Gauge,
     /// Spans dropped because the collector could not keep up.
     pub spans_dropped: Counter,
 }
@@ -112,6 +114,7 @@ impl CentralMetrics {
             clickhouse_shipped: Counter::default(),
             clickhouse_lost: Counter::default(),
             epoch: Gauge::default(),
+            certificate_expiry: Gauge::default(),
             spans_dropped: Counter::default(),
         };
         let mut registry = Registry::default();
@@ -142,6 +145,7 @@ impl CentralMetrics {
         register(&mut registry, names::CLICKHOUSE_SHIPPED, &metrics.clickhouse_shipped);
         register(&mut registry, names::CLICKHOUSE_LOST, &metrics.clickhouse_lost);
         register(&mut registry, names::EPOCH, &metrics.epoch);
+        register(&mut registry, names::NODE_CERTIFICATE_EXPIRY, &metrics.certificate_expiry);
         register(&mut registry, names::SPANS_DROPPED, &metrics.spans_dropped);
         registry.register_collector(Box::new(TaskCountCollector));
         metrics.exporter = MetricsExporter(Arc::new(registry));

@@ -116,6 +116,8 @@ pub struct EdgeMetrics {
     pub spool_pending: Gauge,
     /// Version of the configuration in force.
     pub epoch: Gauge,
+    /// Expiry of the node's mesh certificate, in Unix seconds.
+    pub certificate_expiry: Gauge,
     /// Seconds since central last confirmed the configuration.
     pub config_age: Gauge,
 }
@@ -175,6 +177,7 @@ impl EdgeMetrics {
             tokenizers_missing: Gauge::default(),
             spool_pending: Gauge::default(),
             epoch: Gauge::default(),
+            certificate_expiry: Gauge::default(),
             config_age: Gauge::default(),
         };
         let mut registry = Registry::default();
@@ -227,6 +230,7 @@ impl EdgeMetrics {
         register(registry, names::TOKENIZERS_MISSING, &self.tokenizers_missing);
         register(registry, names::SPOOL_PENDING, &self.spool_pending);
         register(registry, names::EPOCH, &self.epoch);
+        register(registry, names::NODE_CERTIFICATE_EXPIRY, &self.certificate_expiry);
         register(registry, names::CONFIG_AGE_SECONDS, &self.config_age);
     }
 

@@ -364,7 +364,7 @@ fn to_edge() -> Vec<ToEdge> {
             epoch: Epoch(9),
             changes: vec![Change::Remove(ObjectId::Model("m".parse().unwrap()))],
         },
-        ToEdge::Nodes { stamp: stamp(), nodes: vec![node] },
+        ToEdge::Nodes { stamp: stamp(), nodes: vec![node], directory: base::Since::default() },
         ToEdge::Grants(CreditGrants { era: Era(1), incarnation: Incarnation(5), rows: vec![row] }),
         ToEdge::ReceiptsApplied { incarnation: Incarnation(5), next: 13 },
         ToEdge::Closed { incarnation: Incarnation(4) },

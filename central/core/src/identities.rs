@@ -1,0 +1,218 @@
+//! Replicated state about node identities: the CA that central signs with, join tokens, the names that nodes hold, and
+//! revocations.
+
+use std::collections::BTreeMap;
+
+use base::{KeyHash, Name, RegionName, Role, SharedMap, WallMs};
+use serde::{Deserialize, Serialize};
+use wire::identity::{IssuerTerms, NodeDirectory, Revocation};
+
+use crate::SealedSecret;
+
+/// Maximum number of join tokens. Expired and used-up ones make room for new ones.
+pub const MAX_TOKENS: usize = 1_024;
+/// Maximum number of identities with revoked certificates. Every node holds the whole list.
+pub const MAX_REVOCATIONS: usize = 4_096;
+/// Maximum number of name records. The one released longest ago makes room for a new one.
+pub const MAX_NAMES: usize = 65_536;
+
+/// The identities of the mesh's nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identities {
+    /// The CA that central signs with, and its sealed private key.
+    pub issuer: Option<(IssuerTerms, SealedSecret)>,
+    /// Join tokens, by the SHA-256 of their secret.
+    pub tokens: BTreeMap<KeyHash, TokenRecord>,
+    /// The names of nodes that joined by token or were deregistered.
+    pub names: SharedMap<Name, NameRecord>,
+    /// Identities with revoked certificates.
+    pub revoked: BTreeMap<(Role, Name), RevokedIdentity>,
+    /// The host and port that each central node announced.
+    pub hosts: BTreeMap<Name, (String, u16)>,
+}
+
+/// The permission that a join token gives.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct TokenTerms {
+    /// Never [`Role::Operator`].
+    pub role: Role,
+    pub region: RegionName,
+    /// The only name that may join; `None` allows any free name.
+    pub name: Option<Name>,
+    /// Lifetime in seconds.
+    pub ttl_s: u32,
+    /// Number of nodes that may join; `None` is unlimited.
+    pub uses: Option<u32>,
+    /// The operator who created the token.
+    pub by: String,
+}
+
+/// A join token and its use so far.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct TokenRecord {
+    pub terms: TokenTerms,
+    pub created: WallMs,
+    /// Number of nodes that joined with it.
+    pub used: u32,
+}
+
+/// The holder of a name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct NameRecord {
+    pub role: Role,
+    pub region: RegionName,
+    /// `None` for a node whose certificate was issued offline.
+    pub joined: Option<JoinRecord>,
+    /// The time of its deregistration. From then on another edge of the region may join under the name.
+    pub released: Option<WallMs>,
+}
+
+/// A node's join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinRecord {
+    /// SHA-256 of the token's secret.
+    pub token: KeyHash,
+    /// SHA-256 of the node's public key.
+    pub key: KeyHash,
+    /// The time of issue of the node's certificates, in whole seconds.
+    pub issued: WallMs,
+}
+
+/// The revocation of one identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevokedIdentity {
+    /// The time of the revocation.
+    pub at: WallMs,
+    /// As [`Revocation::readmitted`].
+    pub readmitted: Option<WallMs>,
+}
+
+/// A change of [`Identities`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub enum IdentityCommand {
+    /// Gives central a CA to sign with, or withdraws it.
+    SetIssuer(Option<(IssuerTerms, SealedSecret)>),
+    /// Adds a token under the SHA-256 of its secret.
+    CreateToken(KeyHash, TokenTerms),
+    RevokeToken(KeyHash),
+    /// Assigns a name to the holder of a token and of a key, both given as SHA-256.
+    Join {
+        token: KeyHash,
+        name: Name,
+        key: KeyHash,
+    },
+    /// Revokes every certificate of an identity.
+    Revoke {
+        role: Role,
+        name: Name,
+    },
+    /// Removes an edge from the registry and releases its name.
+    Deregister {
+        edge: Name,
+        /// Boot ID of the edge's process. A newer process stays registered.
+        boot: u64,
+    },
+    /// Records the host and port at which a central node is reached.
+    SetHost(Name, (String, u16)),
+}
+
+/// The reason why an [`IdentityCommand`] was rejected.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum IdentityRejection {
+    #[error("central cannot sign certificates; hand it the CA with `portolan pki delegate`")]
+    NoIssuer,
+    #[error("a token cannot give the operator role; use `portolan pki issue --role operator`")]
+    OperatorToken,
+    #[error("the token is unknown: it was revoked or has expired; create one with `portolan tokens create`")]
+    UnknownToken,
+    #[error("the token has expired; create another with `portolan tokens create`")]
+    ExpiredToken,
+    #[error("the token is used up (uses: {0}); create another with `portolan tokens create`")]
+    UsedToken(u32),
+    #[error("the token is only for the node {0}; use that name, or create another token")]
+    OtherName(Name),
+    #[error(
+        "the name {0} belongs to another node; choose another name, or free it with `portolan nodes revoke {0}` and create a new token"
+    )]
+    NameTaken(Name),
+    #[error("{0} was revoked after this token was created; create a new token with `portolan tokens create`")]
+    TokenBeforeRevocation(Name),
+    #[error("this key of {0} is revoked; delete the node's credentials directory and join again")]
+    RevokedKey(Name),
+    #[error("the certificate of {0} is revoked")]
+    Revoked(Name),
+    #[error("{0} is a member of central; remove it first with `portolan members remove`")]
+    Member(Name),
+    #[error(
+        "{0} may still hold credit or receipts; start it and stop it gracefully, or write them off with `portolan leases lost {0}`"
+    )]
+    Unsettled(Name),
+    #[error("the limit of {MAX_TOKENS} valid tokens is reached; revoke one with `portolan tokens revoke`")]
+    TooManyTokens,
+    #[error(
+        "the limit of {MAX_REVOCATIONS} revoked or reused names is reached; replace the CA to exclude a certificate"
+    )]
+    TooManyRevocations,
+    #[error("the limit of {MAX_NAMES} node names is reached; free names with `portolan nodes remove`")]
+    TooManyNames,
+}
+
+impl TokenRecord {
+    /// The end of the token's lifetime.
+    #[must_use]
+    pub fn expires(&self) -> WallMs {
+        self.created.plus(std::time::Duration::from_secs(self.terms.ttl_s.into()))
+    }
+
+    /// Whether no further node may join with the token.
+    #[must_use]
+    pub fn is_used_up(&self) -> bool {
+        self.terms.uses.is_some_and(|uses| self.used >= uses)
+    }
+}
+
+impl Identities {
+    /// The revocation that covers every certificate of an identity, if there is one.
+    #[must_use]
+    pub fn revocation(&self, role: Role, name: &Name) -> Option<&RevokedIdentity> {
+        self.revoked.get(&(role, name.clone())).filter(|revoked| revoked.readmitted.is_none())
+    }
+
+    /// The part that every node receives.
+    #[must_use]
+    pub fn directory(&self) -> NodeDirectory {
+        let revoked = self.revoked.iter().map(|((role, node), revoked)| Revocation {
+            role: *role,
+            node: node.clone(),
+            readmitted: revoked.readmitted,
+        });
+        NodeDirectory {
+            revoked: revoked.collect(),
+            hosts: self.hosts.clone(),
+            issuer: self.issuer.as_ref().map(|(terms, _key)| terms.clone()),
+        }
+    }
+
+    /// Stores a name's record. At the limit, the record that was released longest ago is dropped.
+    pub(crate) fn record_name(&mut self, name: &Name, record: NameRecord) -> Result<(), IdentityRejection> {
+        if self.names.len() >= MAX_NAMES && !self.names.contains_key(name) {
+            let released = self.names.iter().filter_map(|(name, record)| Some((record.released?, name)));
+            let oldest = released.min().ok_or(IdentityRejection::TooManyNames)?.1.clone();
+            self.names.remove(&oldest);
+        }
+        self.names.insert(name.clone(), record);
+        Ok(())
+    }
+
+    pub(crate) fn check_revocation_limit(&self, role: Role, name: &Name) -> Result<(), IdentityRejection> {
+        match self.revoked.len() < MAX_REVOCATIONS || self.revoked.contains_key(&(role, name.clone())) {
+            true => Ok(()),
+            false => Err(IdentityRejection::TooManyRevocations),
+        }
+    }
+}

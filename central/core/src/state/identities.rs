@@ -1,0 +1,193 @@
+//! Applies commands about identities: tokens, joins, revocations and deregistration.
+//!
+//! A name has one holder. A token gets a name only if nobody holds it, its holder was revoked, or its holder was an edge
+//! of the same region that has deregistered. In the last two cases the former holder's certificates stay or become revoked.
+
+use base::{KeyHash, Name, Only, Role, WallMs};
+
+use super::{ApplyTime, ReplicatedState};
+use crate::identities::{
+    Identities, IdentityCommand, IdentityRejection, JoinRecord, MAX_TOKENS, NameRecord, RevokedIdentity,
+    TokenRecord, TokenTerms,
+};
+use crate::{CommandRejection, CommandReply, StateEffect};
+
+/// The result of a command: whether the list of nodes or the directory changed.
+type Changed = Result<bool, IdentityRejection>;
+
+impl ReplicatedState {
+    /// The join tokens, names and revocations.
+    #[must_use]
+    pub const fn identities(&self) -> &Identities {
+        &self.identities.0
+    }
+
+    pub(super) fn change_identities(
+        &mut self,
+        now: ApplyTime,
+        command: &IdentityCommand,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let changed = match command {
+            IdentityCommand::SetIssuer(issuer) => {
+                self.identities.issuer.clone_from(issuer);
+                Ok(true)
+            }
+            IdentityCommand::CreateToken(hash, terms) => self.create_token(now.at, *hash, terms),
+            IdentityCommand::RevokeToken(hash) => {
+                self.identities.tokens.remove(hash);
+                Ok(false)
+            }
+            IdentityCommand::Join { token, name, key } => self.join(now.at, *token, name, *key),
+            IdentityCommand::Revoke { role, name } => self.revoke_identity(now.at, *role, name),
+            IdentityCommand::Deregister { edge, boot } => self.deregister(now.at, edge, *boot),
+            IdentityCommand::SetHost(name, host) => {
+                Ok(self.identities.hosts.insert(name.clone(), host.clone()).as_ref() != Some(host))
+            }
+        };
+        match changed {
+            Ok(true) => self.nodes_changed(now, effects),
+            Ok(false) => {}
+            Err(why) => return CommandReply::Refused(CommandRejection::Identity(Only(why))),
+        }
+        CommandReply::Done
+    }
+
+    fn create_token(&mut self, at: WallMs, hash: KeyHash, terms: &TokenTerms) -> Changed {
+        if self.identities.issuer.is_none() {
+            return Err(IdentityRejection::NoIssuer);
+        }
+        if terms.role == Role::Operator {
+            return Err(IdentityRejection::OperatorToken);
+        }
+        let tokens = &mut self.identities.tokens;
+        if tokens.len() >= MAX_TOKENS && !tokens.contains_key(&hash) {
+            tokens.retain(|_hash, token| at < token.expires() && !token.is_used_up());
+            if tokens.len() >= MAX_TOKENS {
+                return Err(IdentityRejection::TooManyTokens);
+            }
+        }
+        tokens.entry(hash).or_insert_with(|| TokenRecord { terms: terms.clone(), created: at, used: 0 });
+        Ok(false)
+    }
+
+    fn join(&mut self, at: WallMs, hash: KeyHash, name: &Name, key: KeyHash) -> Changed {
+        let token = self.identities.tokens.get(&hash).ok_or(IdentityRejection::UnknownToken)?.clone();
+        let (role, region) = (token.terms.role, token.terms.region.clone());
+        if at >= token.expires() {
+            return Err(IdentityRejection::ExpiredToken);
+        }
+        if let Some(only) = token.terms.name.as_ref().filter(|only| *only != name) {
+            return Err(IdentityRejection::OtherName(only.clone()));
+        }
+        let before = self.identities.names.get(name).cloned();
+        let earlier = before.as_ref().and_then(|record| record.joined);
+        // The holder itself asks again: its response was lost, or its certificate has expired.
+        let is_same_node =
+            before.as_ref().is_some_and(|record| record.role == role && record.region == region);
+        let own = earlier.filter(|joined| is_same_node && joined.key == key);
+        let is_repeat = own.is_some_and(|joined| joined.token == hash);
+        if token.is_used_up() && !is_repeat {
+            return Err(IdentityRejection::UsedToken(token.used));
+        }
+        let revoked = self.identities.revocation(role, name).copied();
+        match revoked {
+            Some(_) if earlier.is_some_and(|joined| joined.key == key) => {
+                return Err(IdentityRejection::RevokedKey(name.clone()));
+            }
+            Some(revoked) if token.created <= revoked.at => {
+                return Err(IdentityRejection::TokenBeforeRevocation(name.clone()));
+            }
+            Some(_) | None => {}
+        }
+        if own.is_none() && !self.is_name_free(name, &token.terms) {
+            return Err(IdentityRejection::NameTaken(name.clone()));
+        }
+        let replaces =
+            own.is_none() && (revoked.is_some() || before.is_some_and(|record| record.role == role));
+        if replaces {
+            self.identities.check_revocation_limit(role, name)?;
+        }
+        let issued = own.map_or_else(|| issue_time(at, earlier), |joined| joined.issued);
+        let joined = Some(JoinRecord { token: hash, key, issued });
+        self.identities.record_name(name, NameRecord { role, region, joined, released: None })?;
+        if replaces {
+            self.identities
+                .revoked
+                .insert((role, name.clone()), RevokedIdentity { at, readmitted: Some(issued) });
+        }
+        let used = token.used.saturating_add(u32::from(!is_repeat));
+        self.identities.tokens.insert(hash, TokenRecord { used, ..token });
+        Ok(replaces)
+    }
+
+    fn is_name_free(&self, name: &Name, terms: &TokenTerms) -> bool {
+        let is_revoked = |role| self.identities.revocation(role, name).is_some();
+        let is_released = |record: &NameRecord| {
+            record.released.is_some() && record.role == terms.role && record.region == terms.region
+        };
+        !self.is_member(name)
+            && (!self.registry.edges.contains_key(name) || is_revoked(Role::Edge))
+            && self
+                .identities
+                .names
+                .get(name)
+                .is_none_or(|record| is_revoked(record.role) || is_released(record))
+    }
+
+    fn is_member(&self, name: &Name) -> bool {
+        self.registry.members.values().any(|member| member.name == *name)
+    }
+
+    /// The credit of a revoked edge stays leased: only an operator can tell whether it was spent.
+    fn revoke_identity(&mut self, at: WallMs, role: Role, name: &Name) -> Changed {
+        if role == Role::Central && self.is_member(name) {
+            return Err(IdentityRejection::Member(name.clone()));
+        }
+        if self.identities.revocation(role, name).is_some() {
+            return Ok(false);
+        }
+        self.identities.check_revocation_limit(role, name)?;
+        self.identities.revoked.insert((role, name.clone()), RevokedIdentity { at, readmitted: None });
+        if let Some(edge) = self.registry.edges.get_mut(name).filter(|_edge| role == Role::Edge) {
+            edge.left = true;
+        }
+        Ok(true)
+    }
+
+    /// The ledger keeps its record of the edge, so that incarnation numbers are never reused under the name.
+    fn deregister(&mut self, at: WallMs, edge: &Name, boot: u64) -> Changed {
+        let Some(node) = self.registry.edges.get(edge).filter(|node| node.boot == boot || node.left) else {
+            return Ok(false);
+        };
+        if !self.ledger.is_settled(edge) {
+            return Err(IdentityRejection::Unsettled(edge.clone()));
+        }
+        let known = self.identities.names.get(edge);
+        // A record of another role or region belongs to a node that joined after this edge was revoked.
+        if known.is_none_or(|record| record.role == Role::Edge && record.region == node.region) {
+            let (region, joined) = (node.region.clone(), known.and_then(|record| record.joined));
+            self.identities
+                .record_name(edge, NameRecord { role: Role::Edge, region, joined, released: Some(at) })?;
+        }
+        self.registry.edges.remove(edge);
+        Ok(true)
+    }
+
+    /// Lets an edge register unless it is revoked. An edge that deregistered takes its name back.
+    pub(super) fn admit_edge(&mut self, edge: &Name) -> Result<(), IdentityRejection> {
+        if self.identities.revocation(Role::Edge, edge).is_some() {
+            return Err(IdentityRejection::Revoked(edge.clone()));
+        }
+        if let Some(record) = self.identities.names.get_mut(edge) {
+            record.released = None;
+        }
+        Ok(())
+    }
+}
+
+/// The time of issue for a name's new holder: whole seconds, as in a certificate, and later than the former holder's.
+fn issue_time(at: WallMs, earlier: Option<JoinRecord>) -> WallMs {
+    let after_earlier = earlier.map_or(0, |joined| joined.issued.as_millis().saturating_add(1_000));
+    WallMs::from_millis((at.as_millis().div_ceil(1_000).saturating_mul(1_000)).max(after_earlier))
+}

@@ -1,0 +1,155 @@
+//! The rules for tokens, names and revocations.
+
+use base::{Incarnation, NodeId, Only, Role};
+use central_core::identities::{IdentityCommand, IdentityRejection, TokenTerms};
+use wire::control::NodeAddr;
+use wire::identity::IssuerTerms;
+use wire::ledger::FinalReport;
+
+use super::*;
+
+fn name(text: &str) -> Name {
+    text.parse().unwrap()
+}
+
+fn terms(role: Role, region: &str) -> TokenTerms {
+    TokenTerms {
+        role,
+        region: region.parse().unwrap(),
+        name: None,
+        ttl_s: 3_600,
+        uses: None,
+        by: "ops".into(),
+    }
+}
+
+impl Log {
+    /// A state with a CA, the member `c1`, the edge `e1`, and token 1 for edges in `eu`.
+    fn issuing() -> Self {
+        let mut log = Self::new();
+        let token = IdentityCommand::CreateToken(KeyHash([1; 32]), terms(Role::Edge, "eu"));
+        assert_eq!(log.identity(token.clone()), Err(IdentityRejection::NoIssuer));
+        let issuer = IssuerTerms { authorities: String::new(), since: WallMs::default(), validity_s: 60 };
+        let key = SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new() };
+        log.identity(IdentityCommand::SetIssuer(Some((issuer, key)))).unwrap();
+        log.identity(token).unwrap();
+        let (region, mesh) = ("eu".parse().unwrap(), "127.0.0.1:1".parse().unwrap());
+        log.apply(Command::SetMembers(
+            [(NodeId(1), NodeAddr { name: name("c1"), role: Role::Central, region, mesh })].into(),
+        ));
+        log.apply(registration(1));
+        log
+    }
+
+    /// Also checks that a rejected command changes nothing.
+    fn identity(&mut self, command: IdentityCommand) -> Result<(), IdentityRejection> {
+        let before = (self.state.identities().clone(), self.state.registry().clone());
+        let CommandReply::Refused(CommandRejection::Identity(Only(why))) =
+            self.apply(Command::Identity(Only(command))).reply
+        else {
+            return Ok(());
+        };
+        assert_eq!((&before.0, &before.1), (self.state.identities(), self.state.registry()));
+        Err(why)
+    }
+
+    fn token(&mut self, token: u8, terms: TokenTerms) {
+        self.identity(IdentityCommand::CreateToken(KeyHash([token; 32]), terms)).unwrap();
+    }
+
+    fn join(&mut self, token: u8, node: &str, key: u8) -> Result<(), IdentityRejection> {
+        self.identity(IdentityCommand::Join {
+            token: KeyHash([token; 32]),
+            name: name(node),
+            key: KeyHash([key; 32]),
+        })
+    }
+
+    fn refuses(&self, role: Role, node: &str, issued: WallMs) -> bool {
+        self.state
+            .identities()
+            .directory()
+            .revoked
+            .iter()
+            .any(|revoked| revoked.covers(role, &name(node), issued))
+    }
+
+    fn issued(&self, node: &str) -> WallMs {
+        self.state.identities().names[node].joined.unwrap().issued
+    }
+}
+
+#[test]
+fn a_token_is_bound_by_its_lifetime_uses_and_name_and_a_repeat_costs_no_use() {
+    let mut log = Log::issuing();
+    log.token(2, TokenTerms { uses: Some(1), ..terms(Role::Edge, "eu") });
+    assert_eq!((log.join(2, "a", 1), log.join(2, "a", 1)), (Ok(()), Ok(())));
+    assert_eq!(log.join(2, "b", 2), Err(IdentityRejection::UsedToken(1)));
+    log.token(3, TokenTerms { ttl_s: 2, name: Some(name("b")), ..terms(Role::Edge, "eu") });
+    assert_eq!(log.join(3, "c", 2), Err(IdentityRejection::OtherName(name("b"))));
+    assert_eq!(log.join(3, "b", 2), Err(IdentityRejection::ExpiredToken));
+    log.identity(IdentityCommand::RevokeToken(KeyHash([1; 32]))).unwrap();
+    assert_eq!(log.join(1, "b", 2), Err(IdentityRejection::UnknownToken));
+    let operator = IdentityCommand::CreateToken(KeyHash([4; 32]), terms(Role::Operator, "eu"));
+    assert_eq!(log.identity(operator), Err(IdentityRejection::OperatorToken));
+}
+
+#[test]
+fn a_token_takes_no_name_that_a_member_an_edge_or_a_joined_node_holds() {
+    let mut log = Log::issuing();
+    log.token(2, terms(Role::Central, "eu"));
+    log.token(3, terms(Role::Edge, "us"));
+    log.join(1, "joined", 1).unwrap();
+    log.apply(Command::Leave { edge: name("e1"), boot: 1 });
+    for (token, node) in
+        [1, 2, 3].into_iter().flat_map(|token| ["c1", "e1", "joined"].map(|node| (token, node)))
+    {
+        assert_eq!(log.join(token, node, 2), Err(IdentityRejection::NameTaken(name(node))), "token {token}");
+    }
+    // The holder's own key does not change its role or region.
+    for token in [2, 3] {
+        assert_eq!(log.join(token, "joined", 1), Err(IdentityRejection::NameTaken(name("joined"))));
+    }
+}
+
+#[test]
+fn a_revoked_name_returns_only_with_a_new_token_and_a_new_key() {
+    let mut log = Log::issuing();
+    let revoke = |role, node: &str| IdentityCommand::Revoke { role, name: name(node) };
+    assert_eq!(log.identity(revoke(Role::Central, "c1")), Err(IdentityRejection::Member(name("c1"))));
+    log.join(1, "a", 1).unwrap();
+    let first = log.issued("a");
+    log.identity(revoke(Role::Edge, "a")).unwrap();
+    assert!(
+        log.refuses(Role::Edge, "a", WallMs::from_millis(u64::MAX))
+            && !log.refuses(Role::Operator, "a", first)
+    );
+    assert_eq!(log.join(1, "a", 2), Err(IdentityRejection::TokenBeforeRevocation(name("a"))));
+    log.token(2, terms(Role::Edge, "eu"));
+    assert_eq!(log.join(2, "a", 1), Err(IdentityRejection::RevokedKey(name("a"))));
+    log.join(2, "a", 2).unwrap();
+    assert!(log.refuses(Role::Edge, "a", first) && !log.refuses(Role::Edge, "a", log.issued("a")));
+
+    log.identity(revoke(Role::Edge, "e1")).unwrap();
+    assert!(matches!(log.apply(registration(2)).reply, CommandReply::Refused(_)));
+    assert_eq!(log.state.nodes().len(), 1, "only the member is listed");
+}
+
+#[test]
+fn only_a_settled_edge_is_deregistered_and_its_successor_replaces_its_certificate() {
+    let mut log = Log::issuing();
+    let deregister = |boot| IdentityCommand::Deregister { edge: name("e1"), boot };
+    assert_eq!(log.identity(deregister(1)), Err(IdentityRejection::Unsettled(name("e1"))));
+    let report = FinalReport { incarnation: Incarnation(1), rows: Vec::new(), receipts: 0 };
+    log.apply(Command::FinalReport { edge: name("e1"), report });
+    log.identity(deregister(7)).unwrap();
+    assert_eq!(log.state.registry().edges.len(), 1, "another process cannot deregister it");
+    log.identity(deregister(1)).unwrap();
+    assert!(log.state.registry().edges.is_empty() && !log.refuses(Role::Edge, "e1", WallMs::default()));
+
+    log.token(2, terms(Role::Edge, "us"));
+    assert_eq!(log.join(2, "e1", 1), Err(IdentityRejection::NameTaken(name("e1"))));
+    log.join(1, "e1", 1).unwrap();
+    assert!(log.refuses(Role::Edge, "e1", WallMs::default()));
+    assert_eq!(log.apply(registration(2)).reply, CommandReply::Registered(Incarnation(2)));
+}

@@ -1,0 +1,358 @@
+//! Admin handlers for the CA that central signs with, join tokens, and the revocation and removal of nodes.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::middleware::{self, Next};
+use axum::response::IntoResponse as _;
+use axum::routing::{delete, get, post};
+use axum::{Extension, Json, Router};
+use base::{KeyHash, Name, Only, RegionName, Role, WallMs};
+use central_core::identities::{IdentityCommand, IdentityRejection, TokenRecord, TokenTerms};
+use central_core::{Command, CommandReply, ReplicatedState};
+use http::StatusCode;
+use mesh::PeerDirectory;
+use mesh::join::{JoinToken, hash, token_id};
+use mesh::pki::{self, IssuedCertificate};
+use wire::identity::IssuerTerms;
+
+use super::error::AdminError;
+use super::extract::{BufferedBody, PathParams};
+use super::members::audit;
+use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use crate::api;
+use crate::identities::issuer_key_id;
+
+const DAY_S: u32 = 86_400;
+const DEFAULT_VALIDITY_S: u32 = 90 * DAY_S;
+/// Validity of node certificates, in seconds. The minimum leaves time for several attempts to renew.
+const VALIDITY_S: RangeInclusive<u32> = 20..=3_650 * DAY_S;
+/// Lifetime of a token, in seconds.
+const TTL_S: RangeInclusive<u32> = 1..=3_650 * DAY_S;
+/// Maximum size of the CA certificates and of the CA key, each, in bytes.
+const MAX_PEM_BYTES: usize = 16 * 1024;
+
+pub(super) fn routes() -> Router<Arc<AdminState>> {
+    Router::new()
+        .route("/v1/issuer", post(set_issuer).delete(withdraw_issuer))
+        .route("/v1/tokens", get(list_tokens).post(create_token))
+        .route("/v1/tokens/{id}", delete(revoke_token))
+        .route("/v1/nodes", get(list_nodes))
+        .route("/v1/nodes/{name}", delete(remove_node))
+        .route("/v1/nodes/{name}/revoke", post(revoke_node))
+}
+
+/// Checks the operator's certificate at each request, because a connection may outlast its revocation.
+pub(super) fn refuse_revoked(router: Router, directory: PeerDirectory, certificate: Vec<u8>) -> Router {
+    router.layer(middleware::from_fn(move |request: Request, next: Next| {
+        let checked = directory.check_certificate(&certificate);
+        async move {
+            let Err(why) = checked else { return next.run(request).await };
+            tracing::warn!(target: "audit", %why, "refused");
+            let message = format!(
+                "{why}; issue a certificate under another name with `portolan pki issue --role operator`"
+            );
+            let body = api::ErrorResponse { code: "revoked".to_owned(), message, faults: Vec::new() };
+            (StatusCode::FORBIDDEN, Json(body)).into_response()
+        }
+    }))
+}
+
+async fn set_issuer(
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::IssuerResponse> {
+    audited(&by, "delegate the CA", "", admin.set_issuer(parse_json(&body)?).await)
+}
+
+async fn withdraw_issuer(
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+) -> ApiResult<api::IssuerResponse> {
+    let done = async {
+        let changed = admin.read_current(|state| state.identities().issuer.is_some()).await?;
+        if changed {
+            admin.change_identities(IdentityCommand::SetIssuer(None)).await?;
+        }
+        Ok(api::IssuerResponse { changed, validity_s: None })
+    };
+    audited(&by, "withdraw the CA", "", done.await)
+}
+
+async fn create_token(
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::CreatedToken> {
+    let request: api::TokenRequest = parse_json(&body)?;
+    let what = format!("{} in {}", request.role, request.region);
+    let done = admin.create_token(request, &by).await;
+    let id = done.as_ref().map(|created| format!("{} for ", created.id)).unwrap_or_default();
+    audited(&by, "create token", &format!("{id}{what}"), done)
+}
+
+async fn list_tokens(State(admin): SharedState) -> ApiResult<Vec<api::TokenRow>> {
+    let tokens = admin.read_current(|state| state.identities().tokens.clone()).await?;
+    let mut tokens: Vec<_> = tokens.into_iter().collect();
+    tokens.sort_by_key(|(_hash, token)| token.created);
+    let now = admin.consensus.wall();
+    Ok(Json(tokens.into_iter().map(|(hash, token)| token_row(&hash, token, now)).collect()))
+}
+
+async fn revoke_token(
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    PathParams(id): PathParams<String>,
+) -> ApiResult<api::TokenRow> {
+    let find = |state: &ReplicatedState| {
+        let found = state.identities().tokens.iter().find(|(hash, _token)| token_id(hash) == id);
+        found.map(|(hash, token)| (*hash, token.clone()))
+    };
+    // The id is not quoted, because it may be a whole token.
+    let missing = || AdminError::not_found("no token has this id; `portolan tokens list` shows the ids");
+    let (hash, token) = admin.read_current(find).await?.ok_or_else(missing)?;
+    let row = api::TokenRow { state: "revoked".to_owned(), ..token_row(&hash, token, WallMs::default()) };
+    audited(
+        &by,
+        "revoke token",
+        &id,
+        admin.change_identities(IdentityCommand::RevokeToken(hash)).await.map(|()| row),
+    )
+}
+
+async fn list_nodes(State(admin): SharedState) -> ApiResult<Vec<api::NodeRow>> {
+    admin.nodes().await.map(Json)
+}
+
+async fn revoke_node(
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    PathParams(name): PathParams<Name>,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::NodeRow> {
+    let request: api::RevokeNodeRequest =
+        if body.is_empty() { api::RevokeNodeRequest::default() } else { parse_json(&body)? };
+    audited(&by, "revoke node", name.as_str(), admin.revoke_node(&name, request.role, &by).await)
+}
+
+async fn remove_node(
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    PathParams(name): PathParams<Name>,
+) -> ApiResult<api::NodeRow> {
+    audited(&by, "remove node", name.as_str(), admin.remove_node(&name).await)
+}
+
+fn audited<T>(by: &OperatorName, action: &str, what: &str, done: Result<T, AdminError>) -> ApiResult<T> {
+    audit(by, action, what, &done);
+    done.map(Json)
+}
+
+impl AdminState {
+    async fn read_current<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> Result<T, AdminError> {
+        self.consensus.read_index().await?;
+        Ok(self.consensus.read(read))
+    }
+
+    async fn change_identities(&self, command: IdentityCommand) -> Result<(), AdminError> {
+        match self.consensus.propose(Command::Identity(Only(command))).await? {
+            CommandReply::Refused(why) => Err(why.into()),
+            _done => Ok(()),
+        }
+    }
+
+    async fn set_issuer(&self, request: api::IssuerRequest) -> Result<api::IssuerResponse, AdminError> {
+        let keys = self.keys.as_ref().ok_or_else(|| {
+            AdminError::conflict(
+                "this central node cannot encrypt the CA key; create a key with `portolan pki seal-key`, and set `seal_keys` on every central node",
+            )
+        })?;
+        let authority = IssuedCertificate { certificate: request.authorities, key: request.key };
+        self.check_authority(&authority)
+            .map_err(|why| AdminError::invalid(format!("nothing was changed: {why}"), Vec::new()))?;
+        let before = self.read_current(|state| state.identities().issuer.clone()).await?;
+        let validity_s = match request.validity_s {
+            Some(seconds) => seconds_within("the validity", seconds, &VALIDITY_S)?,
+            None => before.as_ref().map_or(DEFAULT_VALIDITY_S, |(terms, _key)| terms.validity_s),
+        };
+        let signing = |pem: &str| pki::first_certificate(pem).ok();
+        let same =
+            before.filter(|(terms, _key)| signing(&terms.authorities) == signing(&authority.certificate));
+        let since = same.as_ref().map_or_else(|| self.consensus.wall(), |(terms, _key)| terms.since);
+        let terms = IssuerTerms { authorities: authority.certificate, since, validity_s };
+        let is_current = |key| keys.is_newest(key) && keys.open(&issuer_key_id(), key).is_ok();
+        let changed = !same.as_ref().is_some_and(|(known, key)| *known == terms && is_current(key));
+        if changed {
+            let sealed = keys.seal(&self.host, &issuer_key_id(), &authority.key)?;
+            self.change_identities(IdentityCommand::SetIssuer(Some((terms, sealed)))).await?;
+        }
+        Ok(api::IssuerResponse { changed, validity_s: Some(validity_s) })
+    }
+
+    /// Checks that this node would accept a certificate that `authority` signs.
+    fn check_authority(&self, authority: &IssuedCertificate) -> Result<(), String> {
+        if authority.certificate.len().max(authority.key.len()) > MAX_PEM_BYTES {
+            return Err(format!(
+                "the CA certificates and the CA key may have at most {MAX_PEM_BYTES} bytes each"
+            ));
+        }
+        // The certificates are sent to every node.
+        if authority.certificate.contains("PRIVATE KEY") {
+            return Err("ca.pem contains a private key; keep the key in ca.key only".to_owned());
+        }
+        let signing = pki::first_certificate(&authority.certificate).map_err(|error| error.to_string())?;
+        if !self.overview.links.endpoint().credentials().trusts(&signing) {
+            return Err("this central node does not trust the CA; pass the mesh's own CA directory, and after a CA rotation run \
+                        `portolan pki rotate --trust-only` first"
+                .to_owned());
+        }
+        let info = pki::describe(&signing).map_err(|error| error.to_string())?;
+        match pki::public_key(&authority.key).is_ok_and(|key| key == info.public_key) {
+            true => Ok(()),
+            false => Err("ca.key is not the key of the first certificate in ca.pem".to_owned()),
+        }
+    }
+
+    async fn create_token(
+        &self,
+        request: api::TokenRequest,
+        by: &OperatorName,
+    ) -> Result<api::CreatedToken, AdminError> {
+        let api::TokenRequest { role, region, name, ttl_s, uses } = request;
+        let ttl_s = seconds_within("a token's lifetime", ttl_s, &TTL_S)?;
+        if role == Role::Operator {
+            return Err(AdminError::bad_request(IdentityRejection::OperatorToken.to_string()));
+        }
+        if uses == Some(0) {
+            return Err(AdminError::bad_request(
+                "`uses` must be at least 1; leave it out for unlimited uses",
+            ));
+        }
+        let issuer = self.read_current(|state| state.identities().issuer.clone()).await?;
+        let (issuer, _key) =
+            issuer.ok_or_else(|| AdminError::conflict(IdentityRejection::NoIssuer.to_string()))?;
+        let authority = pki::first_certificate(&issuer.authorities)
+            .map_err(|error| AdminError::internal(error.to_string()))?;
+        let token = JoinToken::generate(&self.host, &authority);
+        let (hash, terms) =
+            (hash(token.secret()), TokenTerms { role, region, name, ttl_s, uses, by: by.0.clone() });
+        self.change_identities(IdentityCommand::CreateToken(hash, terms)).await?;
+        let stored =
+            self.read_current(|state| state.identities().tokens.get(&hash).map(TokenRecord::expires)).await?;
+        let expires = stored.ok_or_else(|| AdminError::conflict("the token was revoked at once"))?;
+        Ok(api::CreatedToken { id: token_id(&hash), token: token.to_string(), expires })
+    }
+
+    /// Every identity that central knows, by role and name.
+    async fn nodes(&self) -> Result<Vec<api::NodeRow>, AdminError> {
+        let (registry, identities) =
+            self.read_current(|state| (state.registry().clone(), state.identities().clone())).await?;
+        let mut known: BTreeMap<(Role, &Name), (Option<&RegionName>, &str)> = BTreeMap::new();
+        for (name, edge) in &registry.edges {
+            known.insert(
+                (Role::Edge, name),
+                (Some(&edge.region), if edge.left { "left" } else { "registered" }),
+            );
+        }
+        known.extend(
+            registry
+                .members
+                .values()
+                .map(|node| ((Role::Central, &node.name), (Some(&node.region), "member"))),
+        );
+        for (name, record) in identities.names.iter() {
+            let state = if record.released.is_some() { "deregistered" } else { "joined" };
+            known.entry((record.role, name)).or_insert((Some(&record.region), state));
+        }
+        for ((role, name), _revoked) in
+            identities.revoked.iter().filter(|(_id, revoked)| revoked.readmitted.is_none())
+        {
+            known.entry((*role, name)).or_default().1 = "revoked";
+        }
+        let mut rows = Vec::new();
+        for ((role, name), (region, state)) in known {
+            let joined = identities
+                .names
+                .get(name)
+                .filter(|record| record.role == role)
+                .and_then(|record| record.joined);
+            let token = joined.map(|joined| token_id(&joined.token));
+            rows.push(api::NodeRow {
+                name: name.clone(),
+                role,
+                region: region.cloned(),
+                state: state.to_owned(),
+                token,
+            });
+        }
+        Ok(rows)
+    }
+
+    async fn revoke_node(
+        &self,
+        name: &Name,
+        role: Option<Role>,
+        by: &OperatorName,
+    ) -> Result<api::NodeRow, AdminError> {
+        let mut known = self.nodes().await?;
+        known.retain(|row| row.name == *name && role.is_none_or(|role| role == row.role));
+        let row = match (known.as_slice(), role) {
+            ([row], _) => row.clone(),
+            (_, Some(role)) => {
+                api::NodeRow { name: name.clone(), role, region: None, state: String::new(), token: None }
+            }
+            ([], None) => {
+                return Err(AdminError::not_found(format!(
+                    "`portolan nodes list` has no node {name}; to revoke an operator or a node that never connected, add --role"
+                )));
+            }
+            (_, None) => {
+                return Err(AdminError::conflict(format!("several identities are named {name}; add --role")));
+            }
+        };
+        if row.role == Role::Operator && by.0 == name.as_str() {
+            return Err(AdminError::conflict(
+                "you cannot revoke your own certificate; use another operator's credentials",
+            ));
+        }
+        self.change_identities(IdentityCommand::Revoke { role: row.role, name: name.clone() }).await?;
+        Ok(api::NodeRow { state: "revoked".to_owned(), ..row })
+    }
+
+    async fn remove_node(&self, name: &Name) -> Result<api::NodeRow, AdminError> {
+        let edge = self.read_current(|state| state.registry().edges.get(name).cloned()).await?;
+        let edge = edge.ok_or_else(|| {
+            AdminError::not_found(format!(
+                "`portolan status` lists no edge {name}; a central node is removed with `portolan members remove`"
+            ))
+        })?;
+        self.change_identities(IdentityCommand::Deregister { edge: name.clone(), boot: edge.boot }).await?;
+        let row = self.nodes().await?.into_iter().find(|row| row.name == *name && row.role == Role::Edge);
+        row.filter(|row| row.state != "registered")
+            .ok_or_else(|| AdminError::conflict(format!("{name} has registered again; stop it first")))
+    }
+}
+
+fn seconds_within(what: &str, seconds: u64, range: &RangeInclusive<u32>) -> Result<u32, AdminError> {
+    u32::try_from(seconds).ok().filter(|seconds| range.contains(seconds)).ok_or_else(|| {
+        AdminError::bad_request(format!(
+            "{what} must be between {}s and {}d",
+            range.start(),
+            range.end() / DAY_S
+        ))
+    })
+}
+
+fn token_row(hash: &KeyHash, token: TokenRecord, now: WallMs) -> api::TokenRow {
+    let state = match (token.is_used_up(), now >= token.expires()) {
+        (true, _expired) => "used up",
+        (false, true) => "expired",
+        (false, false) => "valid",
+    };
+    let (expires, used) = (token.expires(), token.used);
+    let TokenTerms { role, region, name, uses, by, .. } = token.terms;
+    api::TokenRow { id: token_id(hash), state: state.to_owned(), role, region, name, used, uses, expires, by }
+}

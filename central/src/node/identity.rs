@@ -1,0 +1,49 @@
+//! The tasks that keep a central node's certificate, address and revocations up to date, and that answer joins.
+
+use std::sync::Arc;
+
+use base::Stamp;
+use mesh::MeshEndpoint;
+use runtime::{AbortOnDrop, Host};
+use settings::HostPort;
+use tokio::sync::watch;
+
+use crate::config::CentralConfig;
+use crate::identities::NodeIssuer;
+use crate::metrics::NodeMetrics;
+
+/// Gives the endpoint what it needs before the log is available: the saved directory and the members' configured hosts.
+pub(super) async fn prepare(host: &Host, endpoint: &MeshEndpoint, config: &CentralConfig) {
+    endpoint.directory().restore(host, &config.data).await;
+    for member in &config.members {
+        endpoint.directory().configure(member.addr.name.clone(), member.host.pair());
+    }
+}
+
+/// Starts the tasks. `published` changes after each change of the directory.
+pub(super) fn start(
+    issuer: &NodeIssuer,
+    config: &CentralConfig,
+    metrics: &Arc<NodeMetrics>,
+    published: watch::Receiver<Stamp>,
+) -> [AbortOnDrop<()>; 3] {
+    let listed = config.members.iter().find(|member| member.id == config.id).map(|member| &member.host);
+    let own = config.mesh.advertise.as_ref().or(listed).map(HostPort::pair);
+    let (host, data, metrics, signer) =
+        (&issuer.host, config.data.clone(), Arc::clone(metrics), issuer.clone());
+    let upkeep = async move {
+        let (credentials, directory) = (signer.endpoint.credentials(), signer.endpoint.directory());
+        let renew = || async { signer.renew(&credentials.certificate()).await };
+        tokio::select! {
+            biased;
+            () = signer.follow_directory(published) => {}
+            never = directory.persist(&signer.host, &data) => match never {},
+            never = credentials.keep_renewed(directory, renew, |at| metrics.certificate_expires(at)) => match never {},
+        }
+    };
+    [
+        host.spawn("identity", upkeep).abort_on_drop(),
+        host.spawn("joins", issuer.clone().serve_joins()).abort_on_drop(),
+        host.spawn("addresses", issuer.consensus.clone().maintain_addresses(own)).abort_on_drop(),
+    ]
+}

@@ -1,0 +1,129 @@
+//! The edge's identity and address over time: certificate renewal, a changing advertised address, and deregistration.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use base::{Only, Role, WallMs};
+use mesh::{ConnectionPurpose, MeshError};
+use runtime::StopHandle;
+use serde::de::DeserializeOwned;
+use wire::control::{NodeAddr, StreamPurpose};
+use wire::frame::FrameKind;
+use wire::identity::IdentityRequest;
+
+use super::{AttachOutcome, ControlClient, ControlError, RECONNECT_BACKOFF};
+
+/// Interval at which an advertised name is resolved again.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
+/// Timeout of one request to one central node, which may wait for an election.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
+/// The format level from which central deregisters edges.
+const DEREGISTER_LEVEL: u16 = 2;
+
+impl ControlClient {
+    /// Applies and saves central's revocations, renews the certificate, and follows the advertised name.
+    pub(super) async fn maintain_identity(&self) -> Infallible {
+        let endpoint = self.links.endpoint();
+        let renew = || self.request::<String>(IdentityRequest::Renew);
+        let report = |at: WallMs| {
+            self.options.certificate_expiry.set(i64::try_from(at.as_millis() / 1_000).unwrap_or(i64::MAX));
+        };
+        tokio::select! {
+            biased;
+            never = self.follow_directory() => never,
+            never = endpoint.directory().persist(&self.host, &self.options.data) => never,
+            never = endpoint.credentials().keep_renewed(endpoint.directory(), renew, report) => never,
+            never = self.follow_advertised_name() => never,
+        }
+    }
+
+    async fn follow_directory(&self) -> Infallible {
+        loop {
+            if let Some((stamp, directory)) = self.session.next_directory().await {
+                self.links.endpoint().directory().install(stamp, directory);
+            }
+        }
+    }
+
+    /// While the name has never resolved, the edge advertises `0.0.0.0`, which central replaces with the address that it sees.
+    async fn follow_advertised_name(&self) -> Infallible {
+        let name = &self.options.advertise;
+        if name.address().is_some() {
+            return std::future::pending().await;
+        }
+        let mut was_failing = false;
+        loop {
+            let found = self.links.endpoint().resolve(&name.host, name.port).await;
+            match &found {
+                Ok(found) => self.session.advertise_one_of(found),
+                Err(_) if was_failing => {}
+                Err(error) => tracing::warn!(%error, "cannot resolve `mesh.advertise`; retrying"),
+            }
+            was_failing = found.is_err();
+            self.host.sleep(RESOLVE_INTERVAL).await;
+        }
+    }
+
+    /// Completes a final stop: attaches again until central has all credit and receipts, then leaves the registry.
+    pub(super) async fn deregister(&self, timeout: Duration) -> Result<(), ControlError> {
+        self.session.leave();
+        let (_never, running) = StopHandle::new();
+        let deregistering = async {
+            while !self.session.is_settled() {
+                match self.attach(&running, None, true).await {
+                    AttachOutcome::End(Err(error)) => return Err(error),
+                    _other => self.host.sleep(RECONNECT_BACKOFF.0).await,
+                }
+            }
+            while self.host.formats().in_force() >= DEREGISTER_LEVEL {
+                match self.request::<bool>(IdentityRequest::Deregister { boot: self.session.boot() }).await {
+                    Ok(is_removed) => return Ok(is_removed),
+                    Err(why) => tracing::debug!(%why, "failed to deregister; retrying"),
+                }
+                self.host.sleep(RECONNECT_BACKOFF.1).await;
+            }
+            Ok(false)
+        };
+        match self.host.timeout(timeout, deregistering).await {
+            Ok(Ok(true)) => tracing::info!("the edge is deregistered; its data directory may be deleted"),
+            Ok(Err(error)) => return Err(error),
+            Err(runtime::Elapsed) if !self.session.is_settled() => return Err(ControlError::Unsettled),
+            Ok(Ok(false)) | Err(runtime::Elapsed) => {
+                tracing::warn!(
+                    "all credit and receipts are at central, but the edge stays listed; see `portolan nodes remove`"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks the central nodes in turn, connected ones first, until one succeeds. The error is the last one's.
+    async fn request<T: DeserializeOwned>(&self, request: IdentityRequest) -> Result<T, String> {
+        let nodes = self.session.snapshots().nodes();
+        let mut centrals: Vec<&NodeAddr> = nodes.iter().filter(|node| node.role == Role::Central).collect();
+        centrals.sort_by_cached_key(|node| self.links.live(&node.name).is_none());
+        let mut last = "no central node is known".to_owned();
+        for node in centrals {
+            last = match self.host.timeout(REQUEST_TIMEOUT, self.request_at(node, request)).await {
+                Ok(Ok(Ok(response))) => return Ok(response),
+                Ok(Ok(Err(why))) => why,
+                Ok(Err(error)) => error.to_string(),
+                Err(runtime::Elapsed) => format!("{} did not respond", node.name),
+            };
+        }
+        Err(last)
+    }
+
+    /// Uses a new connection, because central renews the certificate that the handshake presented.
+    async fn request_at<T: DeserializeOwned>(
+        &self,
+        node: &NodeAddr,
+        request: IdentityRequest,
+    ) -> Result<Result<T, String>, MeshError> {
+        let connection = self.links.endpoint().connect_node(node, None, ConnectionPurpose::Calls).await?;
+        let (mut sender, mut receiver) = connection.open(StreamPurpose::Identity(Only(()))).await?;
+        sender.send(FrameKind::RPC_REQUEST, &request).await?;
+        sender.finish()?;
+        receiver.expect(FrameKind::RPC_REPLY).await
+    }
+}

@@ -1,0 +1,90 @@
+//! Tests tokens, `portolan join` and the revocation of an operator from the command line, against real processes.
+
+#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
+#![expect(clippy::disallowed_methods, reason = "operators stand outside every node, on the operating system")]
+
+use std::path::Path;
+
+use serde_json::Value;
+use tests::mesh::{Mesh, rewrite, text};
+use tests::until::until;
+
+const CREATE: [&str; 8] = ["tokens", "create", "--role", "edge", "--region", "eu", "--uses", "1"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_gives_one_node_its_identity_and_a_bad_one_changes_nothing() {
+    let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    let pki = mesh.dir().join("mesh/pki");
+    let delegate = ["pki", "delegate", "--dir", pki.to_str().unwrap()];
+    assert!(mesh.operate(&CREATE).unwrap_err().contains("portolan pki delegate"));
+    mesh.operate(&delegate).unwrap();
+    assert!(mesh.operate(&delegate).unwrap().starts_with("no changes"));
+    let token = mesh.operate(&CREATE).unwrap();
+
+    for (token, node, code, message) in [
+        (&token[..60], "new", 3, "truncated or altered"),
+        (&token[..], "edge-eu", 5, "belongs to another node"),
+    ] {
+        let (exit, said) = join(&mesh, token, node);
+        assert!(exit == code && said.contains(message) && !mesh.dir().join(node).exists(), "{exit}: {said}");
+    }
+    let (exit, said) = join(&mesh, &token, "new");
+    assert!(exit == 0 && said.contains("now holds") && said.contains("/edge/eu/new"), "{said}");
+    let certificate = text(&mesh.dir().join("new/node.pem"));
+    assert!(join(&mesh, "no token", "new").1.contains("already holds"));
+    assert_eq!(text(&mesh.dir().join("new/node.pem")), certificate);
+    assert!(join(&mesh, &token, "second").1.contains("used up"));
+    assert!(mesh.operate(&["tokens", "list"]).unwrap().contains("1 of 1"));
+    mesh.operate(&["tokens", "revoke", token.trim()]).unwrap();
+    assert!(join(&mesh, &token, "second").1.contains("the token is unknown"));
+    for node in &mesh.facts.nodes {
+        assert!(!text(&node.log).contains(&token[14..62]), "{} logs the secret", node.name);
+    }
+    for page in mesh.central_metrics().await {
+        let line = page
+            .lines()
+            .find_map(|line| line.strip_prefix("portolan_node_certificate_expiry_timestamp_seconds "));
+        assert!(line.unwrap().parse::<u64>().unwrap() > runtime::Host::real().wall().as_millis() / 1_000);
+    }
+    revokes_an_operator(&mesh, &pki).await;
+}
+
+async fn revokes_an_operator(mesh: &Mesh, pki: &Path) {
+    let bob = mesh.dir().join("bob");
+    let issue = [
+        "pki",
+        "issue",
+        "--role",
+        "operator",
+        "--region",
+        "eu",
+        "--node",
+        "bob",
+        "--out",
+        bob.to_str().unwrap(),
+    ];
+    assert!(mesh.portolan(&[&issue[..], &["--dir", pki.to_str().unwrap()]].concat()).status.success());
+    let revoke = ["nodes", "revoke", "bob", "--role", "operator"];
+    assert!(String::from_utf8_lossy(&mesh.run_as(&bob, &revoke).stderr).contains("your own certificate"));
+    assert!(mesh.operate(&revoke[..3]).unwrap_err().contains("add --role"));
+    mesh.operate(&revoke).unwrap();
+    let is_refused =
+        || String::from_utf8_lossy(&mesh.run_as(&bob, &["status"]).stderr).contains("revoked certificate");
+    until("the operator is refused", async || is_refused().then_some(())).await;
+}
+
+/// Returns the exit code and all output.
+fn join(mesh: &Mesh, token: &str, node: &str) -> (i32, String) {
+    let members: Value =
+        serde_json::from_str(&mesh.operate(&["members", "list", "--json"]).unwrap()).unwrap();
+    let central =
+        members.pointer("/members/0/mesh").unwrap().as_str().unwrap().replace("127.0.0.1", "localhost");
+    let (file, out) = (mesh.dir().join("token"), mesh.dir().join(node));
+    rewrite(&file, token);
+    let paths = ["--token-file", file.to_str().unwrap(), "--out", out.to_str().unwrap()];
+    let output = mesh.portolan(&[&["join", "--central", &central, "--name", node][..], &paths].concat());
+    (
+        output.status.code().unwrap(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
+}
