@@ -4,19 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Stamp;
+use egress::UpstreamTls;
 use mesh::PeerLinks;
-use runtime::{AbortOnDrop, Host, StopHandle, StopToken, Task};
+use runtime::{AbortOnDrop, Host, StopHandle, StopToken, StreamListener, Task};
 use tokio::sync::watch;
 
 use super::accept::{MeshAcceptor, RelayedCalls};
 use super::{CentralNode, identity, probes};
 use crate::admin::{self, AdminState};
 use crate::identities::NodeIssuer;
-use crate::metrics::MetricSources;
+use crate::metrics::{MetricSources, NodeMetrics};
 use crate::publish::{self, EffectPublisher};
 use crate::regions::RegionScheduler;
 use crate::sessions::EdgeSessions;
 use crate::status::StatusCollector;
+use crate::usage::ClickHouseConfig;
 use crate::usage::clickhouse::ClickHouseExporter;
 
 /// Interval between checks of the connections to the other members.
@@ -102,18 +104,9 @@ impl NodeTasks {
         others.extend(regions.tasks(&node.config.data));
         others.extend(identity_tasks);
         others.extend(usage.tasks(&consensus, &links));
-        if let Some(listener) = node.probes {
-            let probing =
-                probes::serve(host.clone(), listener, sessions.clone(), Arc::clone(&metrics), stop.clone());
-            others.push(host.spawn("probes", probing).abort_on_drop());
-        }
-        let shipping = node.sink.map(|sink| ClickHouseExporter::start(&host, &consensus, &usage, sink, stop));
-        let (shipping, shipped) = shipping.unzip();
-        others.extend(shipping);
-        let sources =
-            MetricSources { consensus, sessions, links, usage, egress: relay.egress().clone(), shipped };
-        others
-            .push(host.spawn("metrics", metrics.watch(host.clone(), sources, stop.clone())).abort_on_drop());
+        let egress = relay.egress().clone();
+        let sources = MetricSources { consensus, sessions, links, usage, egress, shipped: None };
+        others.extend(start_reporting(&host, node.probes, node.sink, metrics, sources, stop));
         let (rotating, until, closed) = (credentials.clone(), stop.clone(), stop.clone());
         others.push(host.spawn("credentials", async move { rotating.watch(until).await }).abort_on_drop());
         let serving =
@@ -146,6 +139,35 @@ impl NodeTasks {
         }
         drop((others, trace_stopper));
     }
+}
+
+/// Starts the probes, the export of receipts and the sampling of metrics.
+fn start_reporting(
+    host: &Host,
+    probes: Option<Box<dyn StreamListener>>,
+    sink: Option<(ClickHouseConfig, Option<UpstreamTls>)>,
+    metrics: Arc<NodeMetrics>,
+    sources: MetricSources,
+    stop: &StopToken,
+) -> Vec<AbortOnDrop<()>> {
+    let mut tasks = Vec::new();
+    if let Some(listener) = probes {
+        let probing = probes::serve(
+            host.clone(),
+            listener,
+            sources.sessions.clone(),
+            Arc::clone(&metrics),
+            stop.clone(),
+        );
+        tasks.push(host.spawn("probes", probing).abort_on_drop());
+    }
+    let shipping =
+        sink.map(|sink| ClickHouseExporter::start(host, &sources.consensus, &sources.usage, sink, stop));
+    let (shipping, shipped) = shipping.unzip();
+    tasks.extend(shipping);
+    let sampling = metrics.watch(host.clone(), MetricSources { shipped, ..sources }, stop.clone());
+    tasks.push(host.spawn("metrics", sampling).abort_on_drop());
+    tasks
 }
 
 async fn maintain_links(overview: StatusCollector, stop: StopToken) {
