@@ -4,6 +4,7 @@ mod admin;
 mod bills;
 mod budgets;
 mod catalog;
+mod diagnostics;
 pub(crate) mod identities;
 mod ledger;
 mod members;
@@ -11,6 +12,7 @@ mod models;
 mod nodes;
 mod pki;
 pub(crate) mod regions;
+mod serve;
 mod usage;
 
 use base::RequestId;
@@ -20,11 +22,13 @@ pub(crate) use admin::{AdminArgs, ReportArgs};
 pub(crate) use bills::{BillsCheckArgs, BillsCommand};
 pub(crate) use budgets::{Budgets, BudgetsCommand, CorrectArgs, Leases, LeasesCommand};
 pub(crate) use catalog::{FileArgs, Keys};
+pub(crate) use diagnostics::{Doctor, Explain};
 pub(crate) use ledger::{LedgerCommand, RefundCrashArgs};
 pub(crate) use members::Members;
 pub(crate) use models::ModelsCommand;
 pub(crate) use nodes::{Config, Demo, Node, Up};
 pub(crate) use pki::Pki;
+pub(crate) use serve::{Init, Serve};
 pub(crate) use usage::{OutputFormat, Receipts, Usage, UsageFilterArgs};
 
 /// A multi-region AI gateway.
@@ -46,6 +50,12 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Pki,
     },
+    /// Write a starter configuration file with a new client key
+    Init(Init),
+    /// Run a gateway in one process, with no certificates to create
+    Serve(Serve),
+    /// Check ports, certificates, clocks, disk and reachability, and show how to fix problems
+    Doctor(Doctor),
     /// Run an edge node (data plane): serves client requests in one region
     Edge(Node),
     /// Run a central node (control plane): configuration, budgets and provider credentials
@@ -127,6 +137,8 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: BillsCommand,
     },
+    /// Show what happened to a request: its receipt, its refusal or its failed attempts
+    Explain(Explain),
     /// Explain why a request was rejected: the edge, the limit or budget, and balances then and now
     ExplainRefusal {
         /// Request ID, from the x-request-id response header

@@ -4,6 +4,7 @@ mod bills;
 mod budgets;
 pub(crate) mod catalog;
 mod decisions;
+pub(crate) mod explain;
 pub(crate) mod identities;
 mod leases;
 mod ledger;
@@ -150,7 +151,7 @@ fn with_admin<F: Future<Output = CliResult>>(
     })
 }
 
-fn resolve(reach: &AdminArgs) -> Result<(Vec<String>, std::path::PathBuf), CliError> {
+pub(crate) fn resolve(reach: &AdminArgs) -> Result<(Vec<String>, std::path::PathBuf), CliError> {
     if let Some(dir) = &reach.mesh {
         let path = dir.join(MESH_INFO_FILE);
         let text = files::read(&path).map_err(|failure| {

@@ -43,6 +43,16 @@ pub(crate) fn write(path: &Path, text: &str, access: ReadAccess) -> Result<(), C
     fs::rename(&beside, path).map_err(failed)
 }
 
+/// Creates a file that is readable by all. An existing file is an error, and stays as it is.
+pub(crate) fn create(path: &Path, text: &str) -> Result<(), CliError> {
+    let created = OpenOptions::new().write(true).create_new(true).mode(0o644).open(path);
+    created.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => CliError::local(format!("{} already exists", path.display()))
+            .hint("edit it, or name another file"),
+        _other => CliError::local(format!("cannot write {}: {error}", path.display())),
+    })
+}
+
 pub(crate) fn exists(path: &Path) -> bool {
     path.exists()
 }

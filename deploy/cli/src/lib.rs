@@ -8,14 +8,17 @@ mod bills;
 mod client;
 mod commands;
 mod confirm;
+mod doctor;
 mod environment;
 mod failure;
 mod files;
+mod init;
 mod join;
 mod models;
 mod node;
 mod out;
 mod pki;
+mod serve;
 mod tokenizer;
 mod up;
 
@@ -43,6 +46,9 @@ pub fn main() -> ExitCode {
 fn run(arguments: CliArgs) -> CliResult {
     match arguments.command {
         Command::Pki { command } => pki::run(command),
+        Command::Init(arguments) => init::run(&arguments),
+        Command::Serve(arguments) => serve::run(&arguments),
+        Command::Doctor(arguments) => doctor::run(&arguments),
         Command::Edge(arguments) => node::edge(&arguments),
         Command::Central(arguments) => node::central(&arguments),
         Command::Up(arguments) => up::run(&arguments),
@@ -62,6 +68,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Usage(options) => commands::usage(&options),
         Command::Bills { command } => commands::bills(&command),
         Command::Receipts(options) => commands::receipts(&options),
+        Command::Explain(arguments) => commands::explain::run(&arguments),
         Command::ExplainRefusal { request, report } => commands::explain_refusal(request, &report),
         Command::Level { to, reach } => commands::level(to, &reach),
         Command::Members { command } => commands::members(command),

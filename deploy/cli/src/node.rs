@@ -30,7 +30,7 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Re
 
 /// Runs an edge until it receives a shutdown signal.
 pub(crate) fn edge(arguments: &Node) -> CliResult {
-    with_logging(arguments, || {
+    with_logging(&arguments.log, arguments.log_json, || {
         let config = edge_config(&arguments.config)?;
         block_on(async {
             let host = crate::environment::node_host();
@@ -42,7 +42,7 @@ pub(crate) fn edge(arguments: &Node) -> CliResult {
 
 /// Runs a central node until it receives a shutdown signal.
 pub(crate) fn central(arguments: &Node) -> CliResult {
-    with_logging(arguments, || {
+    with_logging(&arguments.log, arguments.log_json, || {
         let config = central_config(&arguments.config)?;
         block_on(async {
             let host = crate::environment::node_host();
@@ -100,18 +100,18 @@ pub(crate) fn check(role: Role, file: &Path) -> CliResult {
     Ok(())
 }
 
-fn edge_config(file: &Path) -> Result<edge::config::Config, CliError> {
+pub(crate) fn edge_config(file: &Path) -> Result<edge::config::Config, CliError> {
     edge::config::Config::parse(&file.display().to_string(), &files::read(file)?)
         .map_err(|error| CliError::new(ExitReason::Invalid, error))
 }
 
-fn central_config(file: &Path) -> Result<central::config::CentralConfig, CliError> {
+pub(crate) fn central_config(file: &Path) -> Result<central::config::CentralConfig, CliError> {
     central::config::CentralConfig::parse(&file.display().to_string(), &files::read(file)?)
         .map_err(|error| CliError::new(ExitReason::Invalid, error))
 }
 
 /// Converts a node's error, with its chain of causes and an optional hint.
-fn failed(error: &dyn Error, hint: Option<&str>) -> CliError {
+pub(crate) fn failed(error: &dyn Error, hint: Option<&str>) -> CliError {
     let mut message = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {
@@ -130,9 +130,9 @@ fn failed(error: &dyn Error, hint: Option<&str>) -> CliError {
 }
 
 /// Runs a node with logging enabled. A fatal error becomes the last log line.
-fn with_logging(arguments: &Node, run: impl FnOnce() -> CliResult) -> CliResult {
-    let format = if arguments.log_json { Format::Json } else { Format::Text };
-    let logs = telemetry::logs::init(format, &arguments.log).map_err(CliError::local)?;
+pub(crate) fn with_logging(filter: &str, as_json: bool, run: impl FnOnce() -> CliResult) -> CliResult {
+    let format = if as_json { Format::Json } else { Format::Text };
+    let logs = telemetry::logs::init(format, filter).map_err(CliError::local)?;
     run().map_err(|failure| {
         logs.end_with(&failure.to_string());
         failure.reported()

@@ -78,6 +78,13 @@ impl Table {
     }
 }
 
+/// Quotes a path for a shell if necessary.
+pub(crate) fn shell_quote(path: &std::path::Path) -> String {
+    let text = path.display().to_string();
+    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@%=".contains(c);
+    if text.chars().all(plain) { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
+}
+
 /// Formats Unix milliseconds as a UTC date and time.
 pub(crate) fn utc(ms: u64) -> String {
     let at = i64::try_from(ms / 1_000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
@@ -94,6 +101,12 @@ pub(crate) fn utc(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_path_is_quoted_when_a_shell_would_take_it_apart() {
+        assert_eq!(shell_quote("/opt/portolan-1.0/bin".as_ref()), "/opt/portolan-1.0/bin");
+        assert_eq!(shell_quote("/tmp/my mesh's".as_ref()), r"'/tmp/my mesh'\''s'");
+    }
 
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {

@@ -65,6 +65,16 @@ pub(crate) fn node_authority(dir: &Path) -> Result<IssuedCertificate, CliError> 
     load(dir, CA_FILE, CA_KEY)
 }
 
+/// Whether [`init`] has finished in `dir`. It writes the mesh's name last.
+pub(crate) fn is_complete(dir: &Path) -> bool {
+    files::exists(&dir.join("mesh"))
+}
+
+/// Lets [`init`] run again after it was interrupted.
+pub(crate) fn discard_incomplete(dir: &Path) -> CliResult {
+    files::remove(&dir.join(CA_KEY))
+}
+
 /// Creates the CAs of a mesh in `dir`.
 pub(crate) fn init(host: &Host, dir: &Path, mesh: &Name, validity: Duration) -> CliResult {
     if exists(dir) {
@@ -233,7 +243,7 @@ fn load(dir: &Path, certificate: &str, key: &str) -> Result<IssuedCertificate, C
 }
 
 /// Reads the name of the mesh that a CA directory belongs to.
-fn read_mesh_name(dir: &Path) -> Result<Name, CliError> {
+pub(crate) fn read_mesh_name(dir: &Path) -> Result<Name, CliError> {
     let path = dir.join("mesh");
     let hint = "create a CA with `portolan pki init`, or pass its directory with --dir";
     let text = files::read(&path).map_err(|failure| failure.hint(hint))?;
@@ -242,7 +252,7 @@ fn read_mesh_name(dir: &Path) -> Result<Name, CliError> {
         .map_err(|error| CliError::new(ExitReason::Invalid, format!("{}: {error}", path.display())))
 }
 
-fn first_certificate(path: &Path) -> Result<CertificateDer<'static>, CliError> {
+pub(crate) fn first_certificate(path: &Path) -> Result<CertificateDer<'static>, CliError> {
     certificates(path)?.into_iter().next().ok_or_else(|| {
         CliError::new(ExitReason::Invalid, format!("{} contains no certificate", path.display()))
     })

@@ -30,11 +30,12 @@ const PURE: [&str; 13] = [
 
 /// The files that may use what `.clippy.toml` bans, in whole or in one place: the runtime itself, code that runs outside
 /// any node, and tests that use real I/O.
-const BAN_EXEMPT_FILES: [&str; 41] = [
+const BAN_EXEMPT_FILES: &[&str] = &[
     "central/usage/src/tests.rs",
     "deploy/cli/src/environment.rs",
     "deploy/cli/src/files.rs",
     "deploy/cli/tests/it/commands.rs",
+    "deploy/cli/tests/it/serve.rs",
     "deploy/cli/tests/it/up.rs",
     "edge/core/benches/admission.rs",
     "edge/dns/benches/answers.rs",

@@ -55,7 +55,7 @@ pub(crate) struct Up {
     /// Emulate intercontinental network latency between regions
     #[arg(long)]
     pub(crate) wan: bool,
-    /// URL of an OpenAI-compatible server to add as a provider, called through central
+    /// URL of an OpenAI-compatible server to add as a provider; its models cost $0, so budgets do not limit them
     #[arg(long, value_name = "URL")]
     pub(crate) upstream: Option<String>,
     /// File with the API key for the --upstream server

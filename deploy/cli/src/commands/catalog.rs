@@ -125,7 +125,11 @@ pub(super) async fn raise_level(admin: &AdminClient, to: u16) -> CliResult {
     Ok(())
 }
 
-fn request(options: &args::FileArgs, note: &str, base: Option<u64>) -> Result<ApplyRequest, CliError> {
+pub(crate) fn request(
+    options: &args::FileArgs,
+    note: &str,
+    base: Option<u64>,
+) -> Result<ApplyRequest, CliError> {
     let read: Vec<_> = options.files.iter().map(|path| source(path)).collect();
     let missing: Vec<_> = read.iter().filter_map(|read| Some(read.as_ref().err()?.message())).collect();
     if missing.len() > 1 {

@@ -14,7 +14,12 @@ pub(super) async fn explain(admin: &AdminClient, request: RequestId, as_json: bo
     if as_json {
         return super::print_json(&refusal);
     }
-    for line in lines(&refusal) {
+    print(&refusal);
+    Ok(())
+}
+
+pub(super) fn print(refusal: &RefusalResponse) {
+    for line in lines(refusal) {
         out::line(&line);
     }
     if !refusal.budgets.is_empty() {
@@ -23,7 +28,6 @@ pub(super) async fn explain(admin: &AdminClient, request: RequestId, as_json: bo
     for line in refusal.budgets.iter().filter_map(shortfall_note) {
         out::line(&line);
     }
-    Ok(())
 }
 
 fn lines(refusal: &RefusalResponse) -> Vec<String> {

@@ -1,6 +1,5 @@
 //! Output of `up`: `mesh.json` for programs, and a summary with example commands for people.
 
-use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -12,7 +11,7 @@ use super::upstream::DemoUpstream;
 use super::wan;
 use crate::failure::{CliError, CliResult};
 use crate::files::{self, ReadAccess};
-use crate::out;
+use crate::out::{self, shell_quote};
 
 pub(super) fn mesh_info(
     layout: &LocalMeshLayout,
@@ -116,7 +115,13 @@ pub(super) fn print_next_steps(
     ));
     if let Some(upstream) = upstream {
         let names: Vec<_> = upstream.names().iter().map(ToString::to_string).collect();
-        out::line(format_args!("Models from --upstream, called through central: {}\n", names.join(", ")));
+        out::line(format_args!("Models from --upstream, called through central: {}", names.join(", ")));
+        out::line(
+            "They cost $0 here, whatever the server charges, so the demo's budget does not limit them.",
+        );
+        out::line(
+            "To enforce a budget, give them a `price` with `portolan apply`, or use `portolan serve`.\n",
+        );
     }
     let (portolan, mesh) = (shell_quote(children.executable()), shell_quote(layout.home()));
     out::line(format_args!(
@@ -140,22 +145,4 @@ fn outage_commands(layout: &LocalMeshLayout, children: &ChildProcesses) -> out::
         table.row(vec![region.to_string(), format!("kill -STOP {pids}"), format!("kill -CONT {pids}")]);
     }
     table
-}
-
-/// Quotes a path for a shell if necessary.
-fn shell_quote(path: &Path) -> String {
-    let text = path.display().to_string();
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@%=".contains(c);
-    if text.chars().all(plain) { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_path_is_quoted_when_a_shell_would_take_it_apart() {
-        assert_eq!(shell_quote(Path::new("/opt/portolan-1.0/bin")), "/opt/portolan-1.0/bin");
-        assert_eq!(shell_quote(Path::new("/tmp/my mesh's")), r"'/tmp/my mesh'\''s'");
-    }
 }

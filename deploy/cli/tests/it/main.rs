@@ -1,4 +1,5 @@
 //! The package's integration tests, in one executable so that they are linked once.
 
 mod commands;
+mod serve;
 mod up;

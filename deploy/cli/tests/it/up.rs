@@ -21,8 +21,10 @@ use serde_json::Value;
 fn a_mesh_starts_reports_a_death_and_leaves_nothing_behind() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("mesh");
-    let mut up = RunningMesh::start(&data, &[]);
-    for expected in ["curl ", "openai", "portolan status --mesh ", "edge-eu", "edge-us", "edge-ap"] {
+    let mut up = RunningMesh::start(&data, &["--upstream", "http://127.0.0.1:1", "--upstream-model", "mine"]);
+    for expected in
+        ["curl ", "openai", "They cost $0", "portolan status --mesh ", "edge-eu", "edge-us", "edge-ap"]
+    {
         assert!(up.output.contains(expected), "{expected} is not in\n{}", up.output);
     }
     let second = portolan(&["up", "--port", "0", "--data"], &data);

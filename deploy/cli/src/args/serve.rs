@@ -1,0 +1,104 @@
+//! Options of `portolan serve` and `portolan init`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use base::RegionName;
+use clap::Args;
+use settings::HostPort;
+
+const SERVE_EXAMPLES: &str = "Examples:
+  portolan serve -f portolan.yaml --data ./data
+  portolan serve -f portolan.yaml --data /var/lib/portolan --listen 0.0.0.0:443 --tls-cert api.pem --tls-key api.key
+  portolan serve -f portolan.yaml --data /var/lib/portolan --advertise 10.0.0.1:7400";
+
+const INIT_EXAMPLES: &str = "Examples:
+  portolan init
+  portolan init /etc/portolan/config.yaml";
+
+#[derive(Debug, Args)]
+#[command(after_help = SERVE_EXAMPLES)]
+pub(crate) struct Serve {
+    /// Configuration file or directory, applied at start and on SIGHUP; can be repeated
+    #[arg(short = 'f', long = "file", value_name = "FILE")]
+    pub(crate) files: Vec<PathBuf>,
+    /// Directory for all state; created if it does not exist
+    #[arg(long, value_name = "DIR", env = "PORTOLAN_DATA")]
+    pub(crate) data: PathBuf,
+    /// Address for clients, IP:PORT; port 0 picks a free one [default: 127.0.0.1:8080]
+    #[arg(long, value_name = "ADDR", env = "PORTOLAN_LISTEN", value_parser = listen_address)]
+    pub(crate) listen: Option<SocketAddr>,
+    /// Certificate chain (PEM) with which --listen serves HTTPS; reloaded when it changes
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// Private key (PEM) of --tls-cert
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub(crate) tls_key: Option<PathBuf>,
+    /// Address that serves only /healthz, /readyz, /metrics and /metrics/central, without authentication
+    #[arg(long, value_name = "ADDR", env = "PORTOLAN_METRICS_LISTEN", value_parser = listen_address)]
+    pub(crate) metrics_listen: Option<SocketAddr>,
+    /// Region of this gateway; fixed at the first start [default: local]
+    #[arg(long)]
+    pub(crate) region: Option<RegionName>,
+    /// Let other nodes join at this address, on UDP PORT and PORT+1; remembered for later starts
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) advertise: Option<HostPort>,
+    /// Address to bind for --advertise [default: the same address, or 0.0.0.0:PORT for a name]
+    #[arg(long, value_name = "ADDR", requires = "advertise", value_parser = listen_address)]
+    pub(crate) mesh_listen: Option<SocketAddr>,
+    /// Address of the admin API, which requires mTLS [default: a free port on 127.0.0.1]
+    #[arg(long, value_name = "ADDR", value_parser = listen_address)]
+    pub(crate) admin_listen: Option<SocketAddr>,
+    /// Further settings of the edge, in the format of edge.toml
+    #[arg(long, value_name = "FILE")]
+    pub(crate) edge_config: Option<PathBuf>,
+    /// Further settings of central, in the format of central.toml
+    #[arg(long, value_name = "FILE")]
+    pub(crate) central_config: Option<PathBuf>,
+    /// Log filter, such as info,mesh=debug
+    #[arg(long, default_value = "info,openraft=error")]
+    pub(crate) log: String,
+    /// Write logs as JSON, one object per line
+    #[arg(long)]
+    pub(crate) log_json: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = INIT_EXAMPLES)]
+pub(crate) struct Init {
+    /// File to create
+    #[arg(default_value = "portolan.yaml")]
+    pub(crate) file: PathBuf,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// Parses `IP:PORT`, and the common spellings `localhost:PORT` and `:PORT` (all IPv4 interfaces).
+fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
+    let spelled_out = match text.split_once(':') {
+        Some(("localhost", port)) => format!("127.0.0.1:{port}"),
+        Some(("", port)) => format!("0.0.0.0:{port}"),
+        Some(_) | None => text.to_owned(),
+    };
+    spelled_out
+        .parse()
+        .map_err(|_invalid| "expected IP:PORT, such as 127.0.0.1:8080, 0.0.0.0:8080 or [::]:8080")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listen_addresses_are_read_in_their_common_spellings() {
+        for (text, address) in
+            [("localhost:80", "127.0.0.1:80"), (":80", "0.0.0.0:80"), ("[::]:80", "[::]:80")]
+        {
+            assert_eq!(listen_address(text).unwrap().to_string(), address);
+        }
+        for text in ["8080", "example.com:80", "::80", "0.0.0.0"] {
+            assert!(listen_address(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! `portolan doctor`: checks a node's file, the directory of `portolan serve` or a running mesh, and gives the fix for
+//! each finding. It changes nothing.
+
+mod cluster;
+mod findings;
+mod machine;
+mod targets;
+
+use crate::args::Doctor;
+use crate::failure::{CliError, CliResult, ExitReason};
+use crate::serve::directory::ServeDirectory;
+use crate::{files, node};
+use findings::Findings;
+
+pub(crate) fn run(arguments: &Doctor) -> CliResult {
+    let findings = node::block_on(Box::pin(examine(arguments)))?;
+    findings.print(arguments.report.json)?;
+    match findings.problems() {
+        0 => Ok(()),
+        1 => Err(CliError::new(ExitReason::CheckFailed, "found 1 problem")),
+        count => Err(CliError::new(ExitReason::CheckFailed, format!("found {count} problems"))),
+    }
+}
+
+async fn examine(arguments: &Doctor) -> Result<Findings, CliError> {
+    let (host, reach, mut findings) =
+        (crate::environment::node_host(), &arguments.report.reach, Findings::default());
+    if let Some(file) = &arguments.config {
+        targets::node_file(&host, file, &mut findings).await;
+    }
+    let served = match (&arguments.data, &reach.mesh) {
+        (Some(data), _) => Some(ServeDirectory::at(data)?),
+        (None, Some(mesh)) => Some(ServeDirectory::at(mesh)?).filter(|dir| files::exists(&dir.state())),
+        (None, None) => None,
+    };
+    if let Some(dir) = served {
+        targets::serve_directory(&host, &dir, arguments.data.is_none(), &mut findings).await;
+    } else if arguments.config.is_none() || reach.mesh.is_some() || !reach.admin.is_empty() {
+        let (admin, credentials) = crate::commands::resolve(reach).map_err(|failure| {
+            failure.hint(
+                "name what to check: --data DIR, --config FILE, --mesh DIR, or --admin and --credentials",
+            )
+        })?;
+        cluster::check(&host, (&admin, &credentials), false, &mut findings).await;
+    }
+    Ok(findings)
+}

@@ -1,0 +1,180 @@
+//! Checks of a running mesh: its nodes, their clocks, and the upstreams in its configuration.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use bytes::Bytes;
+use central::api::{CatalogResponse, ClocksResponse, StatusResponse};
+use egress::{FetchError, Origin, UpstreamTls};
+use futures_util::future::join_all;
+use runtime::Host;
+use serde_json::Value;
+
+use super::findings::{Area, Findings, Severity};
+use super::machine::{self, DIAL_TIMEOUT};
+use crate::client::AdminClient;
+use crate::failure::CliResult;
+
+/// A larger difference between two clocks, in milliseconds, is a warning: records and budget windows disagree.
+const SKEW_WARNING_MS: u64 = 2_000;
+/// A larger difference is a problem: cloud providers begin to reject signed requests at five minutes.
+const SKEW_PROBLEM_MS: u64 = 60_000;
+/// Upstream servers that are dialled.
+const MAX_UPSTREAMS: usize = 64;
+
+/// Checks the mesh at the `admin` addresses. `is_local` is whether this machine is the one that calls upstreams.
+pub(super) async fn check(
+    host: &Host,
+    (admin, credentials): (&[String], &Path),
+    is_local: bool,
+    findings: &mut Findings,
+) {
+    let renew = "issue another with `portolan pki issue --role operator`";
+    let Some(credentials) = machine::credentials(host, (credentials, None), renew, findings).await else {
+        return;
+    };
+    let checked: CliResult = async {
+        let admin = AdminClient::new(host, admin, &credentials)?;
+        let status: StatusResponse = admin.get("/v1/status").await?;
+        nodes(&status, findings);
+        clocks(host, &admin, &status, findings).await;
+        if status.leader.is_some() {
+            let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
+            upstreams(host, &catalog, is_local, findings).await;
+        }
+        Ok(())
+    }
+    .await;
+    if let Err(failure) = checked {
+        let fix =
+            "check that central runs, that its admin port is open, and that the credentials are from its CA";
+        findings.problem(Area::Reachability, failure.message(), fix);
+    }
+}
+
+fn nodes(status: &StatusResponse, findings: &mut Findings) {
+    match &status.leader {
+        Some(leader) => findings.ok(Area::Reachability, format!("central's leader is {leader}")),
+        None => {
+            findings.problem(Area::Reachability, "central has no leader", "start a majority of its members")
+        }
+    }
+    for member in status.members.iter().filter(|member| !member.reachable) {
+        let fix = format!(
+            "start it and open UDP {} to the other nodes, or replace member {}",
+            member.mesh, member.id
+        );
+        findings.problem(Area::Reachability, format!("{} cannot reach {}", status.node, member.name), fix);
+    }
+    let voters = status.members.iter().filter(|member| member.voter).count();
+    if voters.is_multiple_of(2) {
+        let message = format!("central has {voters} voters, which tolerate no more failures than one fewer");
+        findings.warning(Area::Configuration, message, "add a member with `portolan members add`");
+    }
+    let (attached, detached): (Vec<_>, Vec<_>) =
+        status.edges.iter().filter(|edge| !edge.left).partition(|edge| edge.attached_to.is_some());
+    let severity = if attached.is_empty() { Severity::Problem } else { Severity::Ok };
+    findings.add(
+        severity,
+        Area::Reachability,
+        format!("edges attached to central: {}", attached.len()),
+        "start an edge",
+    );
+    for edge in detached {
+        let fix = format!(
+            "run `portolan doctor --config` there; if it is gone for good, `portolan leases lost {}`",
+            edge.name
+        );
+        findings.problem(Area::Reachability, format!("{} is not attached to central", edge.name), fix);
+    }
+    for edge in attached {
+        if edge.epoch.is_some_and(|epoch| epoch < status.epoch) {
+            let message = format!("{} does not have epoch {} yet", edge.name, status.epoch);
+            findings.warning(Area::Configuration, message, "if this lasts, see the edge's log");
+        }
+        for missing in &edge.missing_tokenizers {
+            findings.warning(Area::Configuration, format!("{}: {}", edge.name, missing.why), &missing.mend);
+        }
+    }
+    for key in status.keys.iter().filter(|key| key.suspended_ms.is_some()) {
+        let message = format!("provider {} rejected its key {} at {}", key.provider, key.key, key.node);
+        findings.problem(Area::Configuration, message, "apply the provider with a valid `credential`");
+    }
+}
+
+async fn clocks(host: &Host, admin: &AdminClient, status: &StatusResponse, findings: &mut Findings) {
+    let before = host.wall().as_millis();
+    let Ok(clocks) = admin.get::<ClocksResponse>("/v1/clocks").await else {
+        return findings.warning(Area::Clocks, "central does not report its clocks", "upgrade it");
+    };
+    // Central read its clock at some time during the request.
+    let theirs = clocks.now.as_millis();
+    let own = before.saturating_sub(theirs).max(theirs.saturating_sub(host.wall().as_millis()));
+    let members = clocks.members.iter().map(|member| (member.node.as_str(), member.ahead_ms.unsigned_abs()));
+    for (name, skew_ms) in [("this machine", own)].into_iter().chain(members) {
+        let severity = match skew_ms {
+            ..SKEW_WARNING_MS => Severity::Ok,
+            SKEW_WARNING_MS..SKEW_PROBLEM_MS => Severity::Warning,
+            SKEW_PROBLEM_MS.. => Severity::Problem,
+        };
+        let message = format!("the clocks of {name} and {} differ by {skew_ms} ms", status.node);
+        findings.add(
+            severity,
+            Area::Clocks,
+            message,
+            "synchronize both with NTP, for example `timedatectl set-ntp true`",
+        );
+    }
+}
+
+async fn upstreams(host: &Host, catalog: &Value, is_local: bool, findings: &mut Findings) {
+    let Ok(tls) = UpstreamTls::new(host, &[]) else { return };
+    let servers = servers(catalog);
+    if servers.len() > MAX_UPSTREAMS {
+        let message = format!("only {MAX_UPSTREAMS} of {} upstream servers are dialled", servers.len());
+        findings.warning(Area::Reachability, message, "see `portolan regions` for the health of the others");
+    }
+    let dialled =
+        join_all(servers.values().take(MAX_UPSTREAMS).map(|(_name, origin)| dial(host, &tls, origin))).await;
+    for ((address, (name, _origin)), result) in servers.iter().zip(dialled) {
+        let Err(error) = result else {
+            findings.ok(Area::Reachability, format!("{name} responds at {address}"));
+            continue;
+        };
+        // Nodes may trust further CAs, and may reach networks that an operator's machine does not.
+        let is_certain = is_local && !matches!(error, FetchError::Tls(_));
+        findings.add(
+            if is_certain { Severity::Problem } else { Severity::Warning },
+            Area::Reachability,
+            format!("this machine cannot reach {name} at {address}: {error}"),
+            "check its URL, DNS, firewall, HTTPS_PROXY and CA on the nodes that call it; see docs/networks.md",
+        );
+    }
+}
+
+/// The servers of providers and replicas by `host:port`, except those behind a provider's own proxy.
+fn servers(catalog: &Value) -> BTreeMap<String, (String, Origin)> {
+    fn list<'a>(parent: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+        parent.get(name).and_then(Value::as_array).into_iter().flatten()
+    }
+    let providers = list(catalog, "providers").filter(|provider| provider.get("network").is_none());
+    let replicas = list(catalog, "models").flat_map(|model| list(model, "replicas"));
+    let all =
+        providers.map(|one| ("provider", "base_url", one)).chain(replicas.map(|one| ("replica", "url", one)));
+    all.filter_map(|(kind, field, object)| {
+        let origin: Origin = object.get(field)?.as_str()?.parse().ok()?;
+        let name = format!("{kind} {}", object.get("name")?.as_str()?);
+        Some((format!("{}:{}", origin.host(), origin.port()), (name, origin)))
+    })
+    .collect()
+}
+
+/// Sends `GET /` without credentials. Any reaction after the handshake shows that the server is there.
+async fn dial(host: &Host, tls: &UpstreamTls, origin: &Origin) -> Result<(), FetchError> {
+    let fetch = Box::pin(egress::fetch(host, Some(tls), origin, http::Request::new(Bytes::new()), 0));
+    match host.timeout(DIAL_TIMEOUT, fetch).await {
+        Ok(Err(error @ (FetchError::Connect(_) | FetchError::Tls(_)))) => Err(error),
+        Ok(Ok(_) | Err(_)) => Ok(()),
+        Err(runtime::Elapsed) => Err(FetchError::Connect(std::io::ErrorKind::TimedOut.into())),
+    }
+}

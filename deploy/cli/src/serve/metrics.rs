@@ -1,0 +1,115 @@
+//! The listener of `--metrics-listen`. It forwards probes and scrapes to the two nodes, and gives no access to the API.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::{Request, Response, StatusCode};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use runtime::{AbortOnDrop, Host, StreamListener};
+use tokio::sync::Semaphore;
+
+use super::state::reachable;
+use crate::failure::CliError;
+
+const MAX_CONNECTIONS: usize = 256;
+const MAX_PAGE_BYTES: usize = 256 * 1024 * 1024;
+/// Timeout for a request's headers, which is also the idle timeout, and for a node's response.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay after a failed accept, for example when no file descriptor is free.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Serves at `at` until the task is dropped, and returns the bound address. `edge` and `central` are the nodes' own
+/// cleartext listeners.
+pub(super) async fn start(
+    host: &Host,
+    at: SocketAddr,
+    edge: SocketAddr,
+    central: SocketAddr,
+) -> Result<(SocketAddr, AbortOnDrop<Infallible>), CliError> {
+    let failed =
+        |error| CliError::local(format!("cannot listen at {at}: {error}")).hint("check --metrics-listen");
+    let listener = host.listen(at).await.map_err(failed)?;
+    let bound = listener.local_addr().map_err(failed)?;
+    let nodes = Nodes { host: host.clone(), edge, central: reachable(central) };
+    Ok((bound, host.spawn("metrics", nodes.accept(listener)).abort_on_drop()))
+}
+
+/// The nodes behind the listener.
+#[derive(Clone)]
+struct Nodes {
+    host: Host,
+    edge: SocketAddr,
+    central: SocketAddr,
+}
+
+impl Nodes {
+    async fn accept(self, listener: Box<dyn StreamListener>) -> Infallible {
+        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        loop {
+            let Ok((stream, _peer)) = listener.accept().await else {
+                self.host.sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
+            };
+            let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else { continue };
+            let nodes = self.clone();
+            let service = service_fn(move |request| nodes.clone().respond(request));
+            let mut http = http1::Builder::new();
+            http.timer(TokioTimer::new()).header_read_timeout(TIMEOUT);
+            let connection = http.serve_connection(TokioIo::new(stream), service);
+            drop(self.host.spawn("metrics-connection", async move {
+                if let Err(error) = connection.await {
+                    tracing::debug!(%error, "metrics connection failed");
+                }
+                drop(slot);
+            }));
+        }
+    }
+
+    async fn respond(self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+        let (node, path) = match request.uri().path() {
+            // A draining edge no longer listens, but the process is alive.
+            "/healthz" => return Ok(text(StatusCode::OK, "alive\n")),
+            "/readyz" => (self.edge, "/readyz"),
+            "/metrics" => (self.edge, "/metrics"),
+            "/metrics/central" => (self.central, "/metrics"),
+            _other => {
+                return Ok(text(
+                    StatusCode::NOT_FOUND,
+                    "try /healthz, /readyz, /metrics or /metrics/central\n",
+                ));
+            }
+        };
+        let mut forwarded = Request::get(path);
+        if let Some(accept) = request.headers().get(ACCEPT) {
+            forwarded = forwarded.header(ACCEPT, accept);
+        }
+        let fetch = async {
+            let (origin, forwarded) =
+                (format!("http://{node}").parse().ok()?, forwarded.body(Bytes::new()).ok()?);
+            egress::fetch(&self.host, None, &origin, forwarded, MAX_PAGE_BYTES).await.ok()
+        };
+        let Ok(Some(page)) = self.host.timeout(TIMEOUT, Box::pin(fetch)).await else {
+            return Ok(text(StatusCode::SERVICE_UNAVAILABLE, "not serving\n"));
+        };
+        let (head, body) = page.into_parts();
+        let mut response = text(head.status, body);
+        response
+            .headers_mut()
+            .extend(head.headers.get(CONTENT_TYPE).map(|kind| (CONTENT_TYPE, kind.clone())));
+        Ok(response)
+    }
+}
+
+fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(body.into()));
+    *response.status_mut() = status;
+    response
+}

@@ -1,0 +1,173 @@
+//! Builds the configurations of the two nodes from the arguments and the optional TOML files.
+//!
+//! The settings that `serve` owns are put before a file's text, and the result goes through the nodes' own parsers. So
+//! every other setting of a node works here too.
+
+use std::fmt::Write as _;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+use base::Role;
+use central::config::CentralConfig;
+use runtime::Host;
+use settings::{SettingError, ValueKind};
+
+use super::directory::{ServeDirectory, node_name};
+use super::state::{ANY_LOCAL_PORT, ServeState, reachable};
+use crate::args::Serve;
+use crate::failure::{CliError, CliResult, ExitReason};
+use crate::files;
+
+const DEFAULT_PORT: u16 = 8080;
+
+/// The settings that a TOML file may not have, each with the way to change it.
+const OWNED_SETTINGS: [(&str, &str); 6] = [
+    ("data", "use --data"),
+    ("mesh", "use --advertise and --mesh-listen"),
+    ("admin", "use --admin-listen"),
+    ("central", "the edge finds all central nodes through its own"),
+    ("id", "this gateway is member 1"),
+    ("members", "use `portolan members add`"),
+];
+
+/// The configurations of both nodes.
+pub(super) struct NodeConfigs {
+    /// With `--metrics-listen`, its last listener is a private one for the metrics server.
+    pub(super) edge: edge::config::Config,
+    pub(super) central: CentralConfig,
+}
+
+impl NodeConfigs {
+    pub(super) async fn build(
+        host: &Host,
+        dir: &ServeDirectory,
+        state: &ServeState,
+        arguments: &Serve,
+    ) -> Result<Self, CliError> {
+        let (edge, mut central) =
+            (edge_config(dir, state, arguments)?, central_config(dir, state, arguments)?);
+        central.seal_keys.get_or_insert_with(|| dir.seal_keys());
+        if arguments.metrics_listen.is_some() && central.metrics.is_none() {
+            let free = host.listen(ANY_LOCAL_PORT).await.and_then(|listener| listener.local_addr());
+            central.metrics =
+                Some(free.map_err(|error| CliError::local(format!("cannot find a free port: {error}")))?);
+        }
+        Ok(Self { edge, central })
+    }
+}
+
+fn edge_config(
+    dir: &ServeDirectory,
+    state: &ServeState,
+    arguments: &Serve,
+) -> Result<edge::config::Config, CliError> {
+    let file = SettingsFile::read(arguments.edge_config.as_deref())?;
+    let endpoint = match &state.edge {
+        Some(edge) => format!("listen = \"{}\", advertise = \"{}\"", edge.listen, edge.advertise),
+        None => format!("listen = \"{ANY_LOCAL_PORT}\""),
+    };
+    let mut head = format!(
+        "data = {}\ncentral = [\"{}\"]\nmesh = {{ {endpoint}, credentials = {} }}\n",
+        quoted(&dir.data(Role::Edge))?,
+        reachable(state.central.listen),
+        quoted(&dir.credentials(Role::Edge))?,
+    );
+    let mut tail = String::new();
+    if arguments.listen.is_some() || arguments.tls_cert.is_some() || !file.has("ingress") {
+        let listen =
+            arguments.listen.unwrap_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_PORT)));
+        // Writing to a string cannot fail.
+        let _infallible = writeln!(tail, "[[ingress]]\nlisten = \"{listen}\"");
+        if let Some((certificate, key)) = arguments.tls_cert.as_ref().zip(arguments.tls_key.as_ref()) {
+            let _infallible =
+                writeln!(tail, "tls = {{ certificate = {}, key = {} }}", quoted(certificate)?, quoted(key)?);
+        }
+    }
+    if arguments.metrics_listen.is_some() {
+        let _infallible = writeln!(tail, "[[ingress]]\nlisten = \"{ANY_LOCAL_PORT}\"");
+    }
+    let head_lines = head.lines().count();
+    let _infallible = write!(head, "{}\n{tail}", file.text);
+    edge::config::Config::parse(&file.name, &head).map_err(|error| invalid(error.faults, head_lines))
+}
+
+fn central_config(
+    dir: &ServeDirectory,
+    state: &ServeState,
+    arguments: &Serve,
+) -> Result<CentralConfig, CliError> {
+    let file = SettingsFile::read(arguments.central_config.as_deref())?;
+    let head = format!(
+        "data = {data}\nid = 1\nmesh = {{ listen = \"{listen}\", credentials = {credentials} }}\n\
+         admin = {{ listen = \"{admin}\" }}\n\
+         members = [{{ id = 1, name = \"{name}\", region = \"{region}\", mesh = \"{advertise}\" }}]\n",
+        data = quoted(&dir.data(Role::Central))?,
+        listen = state.central.listen,
+        credentials = quoted(&dir.credentials(Role::Central))?,
+        admin = arguments.admin_listen.unwrap_or(ANY_LOCAL_PORT),
+        name = node_name(Role::Central)?,
+        region = state.region,
+        advertise = state.central.advertise,
+    );
+    CentralConfig::parse(&file.name, &format!("{head}{}", file.text))
+        .map_err(|error| invalid(error.0, head.lines().count()))
+}
+
+/// A TOML file with further settings of one node. It is empty if none was given.
+#[derive(Default)]
+struct SettingsFile {
+    name: String,
+    text: String,
+    /// The top-level keys.
+    keys: Vec<settings::FieldKey>,
+}
+
+impl SettingsFile {
+    fn read(path: Option<&Path>) -> Result<Self, CliError> {
+        let Some(path) = path else { return Ok(Self::default()) };
+        let text = files::read(path)?.trim_start_matches('\u{feff}').to_owned();
+        // The node's parser reports syntax errors.
+        let keys = match settings::toml(&text).map(|root| root.kind) {
+            Ok(ValueKind::Map(fields)) => fields.into_iter().map(|(key, _value)| key).collect(),
+            Ok(_) | Err(_) => Vec::new(),
+        };
+        let file = Self { name: path.display().to_string(), text, keys };
+        file.refuse_owned_settings()?;
+        Ok(file)
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.keys.iter().any(|key| key.name == name)
+    }
+
+    fn refuse_owned_settings(&self) -> CliResult {
+        let fault = |key: &settings::FieldKey| {
+            let (name, instead) = OWNED_SETTINGS.into_iter().find(|(name, _instead)| key.name == *name)?;
+            Some(SettingError {
+                file: self.name.clone(),
+                line: key.at.line,
+                column: key.at.column,
+                field: name.to_owned(),
+                what: format!("is set by `portolan serve`, so remove it; {instead}"),
+            })
+        };
+        let faults: Vec<_> = self.keys.iter().filter_map(fault).collect();
+        if faults.is_empty() { Ok(()) } else { Err(invalid(faults, 0)) }
+    }
+}
+
+/// Reports `faults` at their positions in the user's file, which follows `head_lines` generated lines.
+fn invalid(mut faults: Vec<SettingError>, head_lines: usize) -> CliError {
+    for fault in &mut faults {
+        fault.line = fault.line.saturating_sub(u32::try_from(head_lines).unwrap_or_default()).max(1);
+    }
+    CliError::new(ExitReason::Invalid, settings::list_faults(&faults))
+}
+
+/// A path as an absolute TOML string on one line.
+fn quoted(path: &Path) -> Result<String, CliError> {
+    let failed = |error: &dyn std::fmt::Display| CliError::local(format!("{}: {error}", path.display()));
+    let absolute = std::path::absolute(path).map_err(|error| failed(&error))?;
+    // JSON's escapes are valid in TOML.
+    serde_json::to_string(&absolute).map_err(|error| failed(&error))
+}

@@ -1,0 +1,188 @@
+//! Makes the mesh's configuration follow the files of `portolan serve`.
+//!
+//! The files own the objects that they define. An object that they defined last time and no longer define is removed, so
+//! that deleting a key from a file ends it. Objects that only `portolan apply` made are left alone. Changes and removals
+//! are one epoch.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use base::Epoch;
+use central::api::{ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, PlanResponse};
+use central_core::plan::PlanAction;
+use central_core::yaml::SourceFile;
+use serde_json::Value;
+
+use super::directory::ServeDirectory;
+use super::state::{read_json, write_json};
+use crate::client::AdminClient;
+use crate::commands::catalog;
+use crate::failure::{CliError, CliResult, ExitReason};
+
+/// Attempts while other changes intervene.
+const MAX_ATTEMPTS: usize = 5;
+/// Removed objects that the log names.
+const MAX_LOGGED_NAMES: usize = 20;
+
+/// Objects, named as plans name them: `key ci`, `app acme/chat`.
+type ObjectNames = BTreeSet<String>;
+
+/// The content of the configuration files, with references resolved; `None` without `-f`.
+pub(super) struct ConfigFiles(Option<ApplyRequest>);
+
+impl ConfigFiles {
+    pub(super) fn read(paths: &[PathBuf]) -> Result<Self, CliError> {
+        if paths.is_empty() {
+            return Ok(Self(None));
+        }
+        let files = crate::args::FileArgs { files: paths.to_vec(), prune: false };
+        catalog::request(&files, "portolan serve", None).map(|request| Self(Some(request)))
+    }
+
+    /// Validates the files for a mesh that has no configuration yet.
+    pub(super) fn check_alone(&self) -> CliResult {
+        let Some(request) = &self.0 else { return Ok(()) };
+        let hash = |secret: &[u8]| {
+            base::KeyHash::of_digest(ring::digest::digest(&ring::digest::SHA256, secret).as_ref())
+        };
+        let empty = wire::catalog::Catalog::default();
+        let faults = match central_core::yaml::read(&request.files, &empty, &BTreeSet::new(), &hash) {
+            Ok(parsed) => central_core::plan::resolve(&empty, parsed, false, &Default::default()).faults,
+            Err(faults) => faults,
+        };
+        if faults.is_empty() { Ok(()) } else { Err(invalid(&faults)) }
+    }
+
+    /// Applies the files and returns the epoch that is then in force.
+    pub(super) async fn apply(&self, admin: &AdminClient, dir: &ServeDirectory) -> Result<Epoch, CliError> {
+        let Some(request) = &self.0 else { return current_epoch(admin).await };
+        let owned: ObjectNames = read_json(&dir.applied())?.unwrap_or_default();
+        for _attempt in 0..MAX_ATTEMPTS {
+            let Some(change) = FileChange::plan(admin, request, &owned).await? else { continue };
+            // If the process dies now, the next start must know both the old objects and the new ones.
+            write_json(&dir.applied(), &owned.union(&change.defined).collect::<Vec<_>>())?;
+            match admin.post::<ChangeResponse>("/v1/apply", &change.request).await {
+                Ok(done) => {
+                    write_json(&dir.applied(), &change.defined)?;
+                    change.log(&done);
+                    return Ok(done.epoch);
+                }
+                Err(failure) if failure.has_reason(ExitReason::Invalid) => {
+                    return write_json(&dir.applied(), &owned).and(Err(failure));
+                }
+                Err(failure) => {
+                    let now = current_epoch(admin).await?;
+                    if change.request.base.is_none_or(|base| base == now) {
+                        return Err(failure);
+                    }
+                }
+            }
+        }
+        Err(CliError::new(ExitReason::Refused, "other changes of the configuration kept intervening")
+            .hint("try again"))
+    }
+}
+
+fn invalid(faults: &[settings::SettingError]) -> CliError {
+    CliError::new(
+        ExitReason::Invalid,
+        format!("the configuration is invalid:\n{}", settings::list_faults(faults)),
+    )
+}
+
+/// The epoch in force; 0 in a mesh that was never configured.
+pub(super) async fn current_epoch(admin: &AdminClient) -> Result<Epoch, CliError> {
+    let epochs: Vec<EpochRow> = admin.get("/v1/epochs").await?;
+    Ok(epochs.first().map_or(Epoch(0), |newest| newest.epoch))
+}
+
+/// One attempt to apply the files.
+struct FileChange {
+    request: ApplyRequest,
+    /// The objects that the files define.
+    defined: ObjectNames,
+    removed: ObjectNames,
+}
+
+impl FileChange {
+    /// Returns `None` if the configuration changed meanwhile.
+    async fn plan(
+        admin: &AdminClient,
+        files: &ApplyRequest,
+        owned: &ObjectNames,
+    ) -> Result<Option<Self>, CliError> {
+        let CatalogResponse { epoch, mut catalog, .. } = admin.get("/v1/catalog").await?;
+        // A pruning plan names exactly the objects that the files do not define.
+        let mut request = ApplyRequest { prune: true, ..files.clone() };
+        let planned: PlanResponse = admin.post("/v1/plan", &request).await?;
+        if planned.text.is_empty() {
+            return Err(invalid(&planned.faults));
+        }
+        if planned.plan.base != epoch {
+            return Ok(None);
+        }
+        let named = |action: PlanAction| -> ObjectNames {
+            planned
+                .plan
+                .steps
+                .iter()
+                .filter(|step| step.action == action)
+                .map(|step| step.object.clone())
+                .collect()
+        };
+        let (undefined, mut defined, mut removed) =
+            (named(PlanAction::Remove), named(PlanAction::Add), ObjectNames::new());
+        retain(&mut catalog, |name| {
+            let names = match (undefined.contains(&name), owned.contains(&name)) {
+                (true, false) => return true,
+                (true, true) => &mut removed,
+                (false, _) => &mut defined,
+            };
+            names.insert(name);
+            false
+        });
+        if defined.is_empty() {
+            return Err(CliError::new(ExitReason::Invalid, "the configuration files define nothing")
+                .hint("check that they are complete; to run without files, omit -f"));
+        }
+        if removed.is_empty() {
+            request.prune = false;
+        } else {
+            request.base = Some(epoch);
+            if catalog.as_object().is_some_and(|lists| !lists.is_empty()) {
+                let text = serde_saphyr::to_string(&catalog).map_err(CliError::local)?;
+                request
+                    .files
+                    .push(SourceFile { name: "(objects made with `portolan apply`)".to_owned(), text });
+            }
+        }
+        Ok(Some(Self { request, defined, removed }))
+    }
+
+    fn log(&self, done: &ChangeResponse) {
+        if !self.removed.is_empty() {
+            let names: Vec<_> = self.removed.iter().take(MAX_LOGGED_NAMES).map(String::as_str).collect();
+            let (count, names) = (self.removed.len(), names.join(", "));
+            tracing::info!(count, names, "removed the objects that the files no longer define");
+        }
+        tracing::info!(epoch = %done.epoch, changed = done.changed, "the configuration files are in force");
+    }
+}
+
+/// Keeps the objects of an exported configuration whose names `keep` accepts, and the lists that then have any.
+fn retain(catalog: &mut Value, mut keep: impl FnMut(String) -> bool) {
+    let Some(lists) = catalog.as_object_mut() else { return };
+    lists.retain(|list, objects| {
+        let (kind, Some(objects)) = (list.strip_suffix('s').unwrap_or(list), objects.as_array_mut()) else {
+            return true;
+        };
+        objects.retain(|object| {
+            let field = |name: &str| object.get(name).and_then(Value::as_str).unwrap_or_default();
+            keep(match kind {
+                "app" => format!("app {}/{}", field("tenant"), field("name")),
+                _other => format!("{kind} {}", field("name")),
+            })
+        });
+        !objects.is_empty()
+    });
+}

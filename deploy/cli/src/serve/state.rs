@@ -1,0 +1,222 @@
+//! The choices that `portolan serve` remembers between starts (`serve.json`), and its description while it runs
+//! (`mesh.json`).
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use base::RegionName;
+use runtime::Host;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use settings::HostPort;
+
+use super::directory::ServeDirectory;
+use crate::args::Serve;
+use crate::failure::{CliError, CliResult, ExitReason};
+use crate::files::{self, ReadAccess};
+
+/// A free port on loopback.
+pub(super) const ANY_LOCAL_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+const DEFAULT_REGION: &str = "local";
+
+/// The content of `serve.json`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ServeState {
+    pub(crate) region: RegionName,
+    pub(crate) central: MeshAddress,
+    /// `None` until `--advertise` lets other nodes in; the edge then takes any loopback port.
+    pub(crate) edge: Option<MeshAddress>,
+    /// The client listeners of the last start, for `portolan doctor`.
+    #[serde(default)]
+    pub(crate) listeners: Vec<ListenerSummary>,
+}
+
+/// The mesh endpoint of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MeshAddress {
+    pub(crate) listen: SocketAddr,
+    /// `HOST:PORT` that other nodes dial.
+    pub(crate) advertise: String,
+}
+
+/// The ports and the certificate file of a client listener.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ListenerSummary {
+    pub(crate) listen: SocketAddr,
+    pub(crate) http3: bool,
+    pub(crate) certificate: Option<PathBuf>,
+}
+
+impl ListenerSummary {
+    pub(crate) fn of(ingress: &edge::config::IngressConfig) -> Self {
+        let certificate = ingress.tls.as_ref().and_then(|tls| std::path::absolute(&tls.certificate).ok());
+        Self { listen: ingress.listen, http3: ingress.http3, certificate }
+    }
+}
+
+/// The content of `mesh.json`, which `--mesh` reads.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RunningInfo {
+    pub(crate) admin: Vec<String>,
+    /// Directory of the operator's credentials.
+    pub(crate) operator: PathBuf,
+    /// Root URL of the first client listener.
+    pub(crate) url: String,
+    /// Root URL of `--metrics-listen`.
+    pub(crate) metrics: Option<String>,
+    pub(crate) pid: u32,
+    /// Set if the last reload failed.
+    pub(crate) reload_error: Option<String>,
+}
+
+impl ServeState {
+    pub(crate) fn load(dir: &ServeDirectory) -> Result<Option<Self>, CliError> {
+        read_json(&dir.state())
+    }
+
+    /// Combines the saved choices with the arguments.
+    pub(super) fn choose(host: &Host, dir: &ServeDirectory, arguments: &Serve) -> Result<Self, CliError> {
+        let saved = Self::load(dir)?;
+        let region = match (&saved, &arguments.region) {
+            (Some(saved), Some(region)) if saved.region != *region => {
+                let message = format!(
+                    "this gateway is in region {}, and a node cannot change its region",
+                    saved.region
+                );
+                return Err(CliError::new(ExitReason::Invalid, message).hint("omit --region"));
+            }
+            (Some(Self { region, .. }), _) | (None, Some(region)) => region.clone(),
+            (None, None) => DEFAULT_REGION.parse().map_err(CliError::local)?,
+        };
+        let (central, edge) = match (&arguments.advertise, saved) {
+            (Some(advertise), _) => {
+                let [central, edge] = advertised(host, advertise, arguments.mesh_listen)?;
+                (central, Some(edge))
+            }
+            // Other nodes know an advertised address. A private one is given up if another program has taken it.
+            (None, Some(Self { central, edge, .. }))
+                if edge.is_some() || host.datagram(central.listen).is_ok() =>
+            {
+                (central, edge)
+            }
+            (None, _) => {
+                let [listen, _spare] = free_ports(host, ANY_LOCAL_PORT)?;
+                (MeshAddress { listen, advertise: listen.to_string() }, None)
+            }
+        };
+        Ok(Self { region, central, edge, listeners: Vec::new() })
+    }
+
+    pub(super) fn describe_listeners(&mut self, edge: &edge::config::Config) {
+        self.listeners = edge.ingress.iter().map(ListenerSummary::of).collect();
+    }
+
+    pub(super) fn save(&self, dir: &ServeDirectory) -> CliResult {
+        write_json(&dir.state(), self)
+    }
+}
+
+impl RunningInfo {
+    pub(crate) fn load(dir: &ServeDirectory) -> Result<Option<Self>, CliError> {
+        read_json(&dir.running_info())
+    }
+
+    pub(super) fn save(&self, dir: &ServeDirectory) -> CliResult {
+        write_json(&dir.running_info(), self)
+    }
+}
+
+/// The endpoints of central and the edge for `--advertise` and `--mesh-listen`.
+fn advertised(
+    host: &Host,
+    advertise: &HostPort,
+    listen: Option<SocketAddr>,
+) -> Result<[MeshAddress; 2], CliError> {
+    let invalid = |message: &str| CliError::new(ExitReason::Usage, message);
+    if advertise.address().is_some_and(|at| at.ip().is_unspecified()) {
+        return Err(invalid("--advertise needs an address that other nodes can dial")
+            .hint("give this machine's name or IP address, and the address to bind in --mesh-listen"));
+    }
+    let everywhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, advertise.port));
+    let listen = listen.or_else(|| advertise.address()).unwrap_or(everywhere);
+    let at = |listen: SocketAddr, port: u16| MeshAddress {
+        listen,
+        advertise: HostPort { host: advertise.host.clone(), port }.to_string(),
+    };
+    match (listen.port(), advertise.port) {
+        (0, 0) => Ok(free_ports(host, listen)?.map(|free| at(free, free.port()))),
+        (bound @ 1..=65_534, dialled @ 1..=65_534) => {
+            Ok([at(listen, dialled), at(SocketAddr::new(listen.ip(), bound + 1), dialled + 1)])
+        }
+        _other => Err(invalid("the ports of --advertise and --mesh-listen must be from 1 to 65534")),
+    }
+}
+
+/// Two different UDP ports that are free at the address `at`, whose port is 0.
+fn free_ports(host: &Host, at: SocketAddr) -> Result<[SocketAddr; 2], CliError> {
+    let find = || -> std::io::Result<_> {
+        let (first, second) = (host.datagram(at)?, host.datagram(at)?);
+        Ok([first.local_addr()?, second.local_addr()?])
+    };
+    find().map_err(|error| CliError::local(format!("cannot find a free UDP port on {}: {error}", at.ip())))
+}
+
+/// The address at which this machine reaches a socket that is bound to `bound`.
+pub(crate) const fn reachable(bound: SocketAddr) -> SocketAddr {
+    match bound.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => {
+            SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), bound.port())
+        }
+        IpAddr::V6(ip) if ip.is_unspecified() => {
+            SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), bound.port())
+        }
+        IpAddr::V4(_) | IpAddr::V6(_) => bound,
+    }
+}
+
+/// Reads one of the directory's JSON files; `None` if it does not exist.
+pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CliError> {
+    if !files::exists(path) {
+        return Ok(None);
+    }
+    serde_json::from_str(&files::read(path)?).map(Some).map_err(|error| {
+        CliError::local(format!("{} is damaged: {error}", path.display()))
+            .hint("restore the file, or remove it and start with the same --region and --advertise as before")
+    })
+}
+
+pub(super) fn write_json(path: &Path, value: &impl Serialize) -> CliResult {
+    let text = format!("{}\n", serde_json::to_string_pretty(value).map_err(CliError::local)?);
+    if files::read(path).is_ok_and(|before| before == text) {
+        return Ok(());
+    }
+    files::write(path, &text, ReadAccess::Owner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_edge_takes_the_port_after_centrals_both_inside_and_outside() {
+        let endpoints = |advertise: &str, listen: Option<&str>| {
+            let found =
+                advertised(&Host::real(), &advertise.parse().unwrap(), listen.map(|at| at.parse().unwrap()));
+            found.ok().map(|both| both.map(|one| format!("{} {}", one.listen, one.advertise)).join(", "))
+        };
+        assert_eq!(
+            endpoints("10.0.0.1:7400", None).unwrap(),
+            "10.0.0.1:7400 10.0.0.1:7400, 10.0.0.1:7401 10.0.0.1:7401"
+        );
+        assert_eq!(
+            endpoints("eu.test:7400", None).unwrap(),
+            "0.0.0.0:7400 eu.test:7400, 0.0.0.0:7401 eu.test:7401"
+        );
+        assert_eq!(
+            endpoints("eu.test:80", Some("[::]:90")).unwrap(),
+            "[::]:90 eu.test:80, [::]:91 eu.test:81"
+        );
+        assert_eq!(endpoints("0.0.0.0:7400", None), None);
+        assert_eq!(endpoints("eu.test:65535", None), None);
+    }
+}

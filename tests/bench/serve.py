@@ -1,0 +1,102 @@
+#!/usr/bin/env python3
+"""Measures how soon `portolan serve` answers through a provider, and how much memory it then idles in.
+
+tests/bench/serve.py target/release/portolan
+"""
+
+import argparse
+import json
+import signal
+import socket
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from harness import catalog
+from harness.cluster import Node, Verdicts, request, wait_for
+from harness.model_server import ModelServer
+
+READY_S = 1.0
+IDLE_MIB = 80
+IDLE_S = 10
+ROUNDS = 5
+KEY = "sk-bench-0123456789abcdef"
+
+
+def write_config(path: Path, provider: str) -> None:
+    """One key, one hosted model and one budget."""
+    model = {"name": "m", "provider": "p", "context": 8192, "output_cap": 64, "price": {"input": 1, "output": 2}}
+    config = {
+        "tenants": [{"name": "t"}],
+        "apps": [{"tenant": "t", "name": "a"}],
+        "keys": [{"name": "k", "tenant": "t", "app": "a", "secret": KEY}],
+        "providers": [{"name": "p", "base_url": provider, "credential": "the-providers-key"}],
+        "models": [model],
+        "budgets": [{"name": "b", "tenant": "t", "unit": "usd", "window": "month", "limit": 100}],
+    }
+    path.write_text(json.dumps(config))
+
+
+def free_address() -> str:
+    """A loopback address that nothing listens on."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return f"127.0.0.1:{listener.getsockname()[1]}"
+
+
+@contextmanager
+def gateway(portolan: str, config: Path, data: Path, stop: signal.Signals) -> Iterator[tuple[Node, float]]:
+    """Runs a gateway. Yields it with the seconds from its start until it was ready and had answered one request."""
+    address, log = free_address(), data.with_suffix(".log")
+    command = [portolan, "serve", "-f", str(config), "--data", str(data), "--listen", address]
+    with log.open("ab") as output:
+        began = time.monotonic()
+        process = subprocess.Popen(command, stdout=output, stderr=output, env={})
+    try:
+        node = Node("serve", "edge", process.pid, str(config), str(log), f"http://{address}")
+        wait_for(
+            "readiness", lambda: process.poll() is not None or request(node, KEY, "/readyz")[0] == 200, poll_s=0.005
+        )
+        status, body = request(node, KEY, "/v1/chat/completions", catalog.chat("m", "serve"))
+        if status != 200:
+            raise SystemExit(f"the first request got {status} {body!r}\n{log.read_text()}")
+        yield node, time.monotonic() - began
+    finally:
+        process.send_signal(stop)
+        process.wait()
+
+
+def main() -> None:
+    """Starts gateways in new directories, after SIGTERM and after SIGKILL."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("portolan", help="a release build")
+    portolan, verdicts = parser.parse_args().portolan, Verdicts()
+    starts = {
+        "first start": signal.SIGTERM,
+        "start after SIGTERM": signal.SIGKILL,
+        "start after SIGKILL": signal.SIGTERM,
+    }
+    times: dict[str, list[float]] = {name: [] for name in starts}
+    with tempfile.TemporaryDirectory() as home:
+        config = Path(home, "config.yaml")
+        write_config(config, ModelServer(output_tokens=8, tokens_per_s=100_000).url)
+        for number in range(ROUNDS):
+            for name, stop in starts.items():
+                with gateway(portolan, config, Path(home, f"data-{number}"), stop) as (_node, took):
+                    times[name].append(took)
+        for name, samples in times.items():
+            measured = f"median {statistics.median(samples):.2f} s, slowest of {ROUNDS} {max(samples):.2f} s"
+            verdicts.check(f"{name}: first answer within {READY_S} s", max(samples) <= READY_S, measured)
+        with gateway(portolan, config, Path(home, "idle"), signal.SIGTERM) as (node, _took):
+            before = node.cpu_s()
+            time.sleep(IDLE_S)
+            memory, share = node.memory_mib(), (node.cpu_s() - before) / IDLE_S
+            verdicts.check(f"idle in under {IDLE_MIB} MiB", memory < IDLE_MIB, f"{memory} MiB, {share:.1%} of a core")
+    verdicts.finish()
+
+
+if __name__ == "__main__":
+    main()
