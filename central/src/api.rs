@@ -1,6 +1,7 @@
 //! The admin API's JSON request and response types, shared with clients. Fields may be added, but never changed or
 //! removed.
 
+mod acme;
 mod credit;
 mod diagnostics;
 mod identities;
@@ -8,6 +9,7 @@ mod refusal;
 mod regions;
 mod usage;
 
+pub use acme::CertificateRow;
 pub use credit::{
     BudgetAccount, BudgetHolder, BudgetsResponse, CorrectionRequest, CrashRefundRequest, CrashRow,
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
@@ -241,6 +243,9 @@ pub struct StatusResponse {
     /// Provider key state per central node. Each node learns a key's state from its own calls.
     #[serde(default)]
     pub keys: Vec<KeyRow>,
+    /// Listener certificates that central orders by ACME.
+    #[serde(default)]
+    pub certificates: Vec<CertificateRow>,
 }
 
 /// The state of a provider key at one central node. It never includes the credential.

@@ -17,6 +17,7 @@ use settings::{
 };
 use wire::control::NodeAddr;
 
+use crate::acme::config::AcmeConfig;
 use crate::consensus::timing::MAX_RTT_MS;
 use crate::usage::{ClickHouseConfig, UsageRetention};
 
@@ -61,6 +62,8 @@ pub struct CentralConfig {
     pub retention: UsageRetention,
     /// An optional additional sink for receipts.
     pub clickhouse: Option<ClickHouseConfig>,
+    /// Listener certificates from an ACME CA; `None` disables ordering on this node.
+    pub acme: Option<AcmeConfig>,
 }
 
 /// This node's mesh listener and credentials.
@@ -138,6 +141,10 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     let round_trip_ms = fields.or("round_trip_ms", whole::<u32>, DEFAULT_RTT_MS);
     let drain_s = fields.or("drain_s", whole::<u32>, 30);
     let usage = fields.mapping("usage", usage);
+    let acme = fields.mapping("acme", crate::acme::config::read);
+    if seal_keys == Some(None) && acme != Some(None) {
+        fields.invalid("acme", "needs `seal_keys` to encrypt its private keys; see `portolan pki seal-key`");
+    }
     if let Some(members) = &members {
         check_members(fields, members);
     }
@@ -158,6 +165,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         drain: Duration::from_secs(drain_s?.into()),
         retention,
         clickhouse,
+        acme: acme?,
     })
 }
 

@@ -5,6 +5,7 @@
 //! relay ([`relay`]), the sessions of attached edges ([`sessions`]), the publisher of committed changes ([`publish`]),
 //! and the admin API ([`admin`]).
 
+pub mod acme;
 pub mod admin;
 pub mod api;
 pub mod config;

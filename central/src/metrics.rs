@@ -72,6 +72,10 @@ impl NodeMetrics {
         self.handles.plan.clone()
     }
 
+    pub(crate) fn acme(&self) -> telemetry::metrics::AcmeMetrics {
+        self.handles.acme.clone()
+    }
+
     /// The metrics of provider keys.
     pub(crate) fn keys(&self) -> KeyMetrics {
         self.handles.keys.clone()

@@ -22,6 +22,7 @@ use tokio::sync::mpsc;
 use wal::WalError;
 use wire::control::NodeAddr;
 
+use crate::acme::{AcmeDelivery, CertificateIssuer};
 use crate::config::CentralConfig;
 use crate::consensus::{
     ApplyEvent, Consensus, ConsensusOptions, ConsensusStartError, LogStoreError, MemberChange,
@@ -134,6 +135,9 @@ pub struct CentralNode {
     consensus: Consensus,
     events: mpsc::Receiver<ApplyEvent>,
     relay: ProviderRelay,
+    acme: AcmeDelivery,
+    /// Present if this node has an `[acme]` table.
+    acme_issuer: Option<Box<CertificateIssuer>>,
     keys: Option<Arc<SealKeys>>,
     admin: Box<dyn StreamListener>,
     probes: Option<Box<dyn StreamListener>>,
@@ -186,6 +190,8 @@ impl CentralNode {
         let serving = egress_options(&credentials, &config, host).await?;
         let egress = Egress::new(host, egress::EgressOptions { tracer, keys: metrics.keys(), ..serving });
         let relay = ProviderRelay::new(&consensus, &egress, keys.clone());
+        let acme = AcmeDelivery::new(host, &consensus, keys.clone(), metrics.acme());
+        let acme_issuer = acme_issuer(&config, &acme).await?;
         let sink = sink(host, config.clickhouse.as_ref()).await?;
         let host = host.clone();
         Ok(Self {
@@ -196,6 +202,8 @@ impl CentralNode {
             consensus,
             events,
             relay,
+            acme,
+            acme_issuer,
             keys,
             admin,
             probes,
@@ -325,6 +333,16 @@ async fn tls_with_cas(host: &Host, authorities: Option<&Path>) -> Result<Upstrea
         None => bytes::Bytes::new(),
     };
     UpstreamTls::new(host, &extra).map_err(|error| CentralNodeError::Tls(error.to_string()))
+}
+
+/// The ACME client, if one is configured.
+async fn acme_issuer(
+    config: &CentralConfig,
+    delivery: &AcmeDelivery,
+) -> Result<Option<Box<CertificateIssuer>>, CentralNodeError> {
+    let Some(acme) = &config.acme else { return Ok(None) };
+    let tls = tls_with_cas(delivery.host(), acme.authorities.as_deref()).await?;
+    Ok(CertificateIssuer::new(acme.clone(), tls, delivery.clone()).map(Box::new))
 }
 
 /// The ClickHouse sink's configuration, with its TLS configuration if it uses TLS.

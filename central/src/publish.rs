@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use wire::catalog::{CatalogObject, Change, ObjectId};
 use wire::control::ToEdge;
 
+use crate::acme::AcmeDelivery;
 use crate::consensus::{ApplyEvent, Consensus};
 use crate::metrics::NodeMetrics;
 use crate::relay::ProviderRelay;
@@ -35,6 +36,7 @@ pub(crate) struct EffectPublisher {
     pub(crate) consensus: Consensus,
     pub(crate) sessions: EdgeSessions,
     pub(crate) relay: ProviderRelay,
+    pub(crate) acme: AcmeDelivery,
     pub(crate) metrics: Arc<NodeMetrics>,
     /// Publishes the format level in force.
     pub(crate) level: watch::Sender<u16>,
@@ -45,6 +47,7 @@ impl EffectPublisher {
     pub(crate) async fn run(self, mut events: mpsc::Receiver<ApplyEvent>, published: watch::Sender<Stamp>) {
         self.sessions.level_raised(self.consensus.read(central_core::ReplicatedState::level));
         self.relay.refresh();
+        self.acme.refresh();
         published.send_replace(self.consensus.read(central_core::ReplicatedState::newest_stamp));
         while let Some(event) = events.recv().await {
             match event {
@@ -61,6 +64,7 @@ impl EffectPublisher {
                     self.sessions.level_raised(level);
                     tracing::info!(%revision, "this node's state was replaced by a snapshot");
                     self.sessions.resync();
+                    self.acme.refresh();
                     self.relay.refresh();
                     published.send_replace(self.consensus.read(central_core::ReplicatedState::newest_stamp));
                 }
@@ -105,6 +109,7 @@ impl EffectPublisher {
                 return Some(stamp);
             }
             StateEffect::CredentialsChanged => self.relay.refresh(),
+            StateEffect::AcmeChanged => self.acme.refresh(),
             StateEffect::Lost { edge, boot } => self.sessions.end_lost_session(&edge, boot),
             StateEffect::LevelRaised(level) => {
                 tracing::info!(level, "the mesh uses a new level");

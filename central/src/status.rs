@@ -19,6 +19,7 @@ use wire::catalog::{Budget, BudgetScope, Catalog, Model};
 use wire::control::{EdgeHealth, MissingTokenizer, NodeAddr, StreamPurpose};
 use wire::frame::FrameKind;
 
+use crate::acme;
 use crate::api;
 use crate::consensus::{Consensus, MemberStatus, RaftStatus};
 use crate::ledger_scan;
@@ -202,6 +203,8 @@ impl StatusCollector {
         }
         let identity = self.links.endpoint().identity();
         let rows = ledger_scan::rows(&self.consensus).await;
+        let certificates =
+            acme::status_rows(&self.consensus.read(ReplicatedState::acme), self.consensus.wall());
         let (catalog, status) = self.consensus.read(|state| {
             let edges = state.registry().edges.iter();
             let status = api::StatusResponse {
@@ -217,6 +220,7 @@ impl StatusCollector {
                 models: Vec::new(),
                 budgets: Vec::new(),
                 keys,
+                certificates,
             };
             (state.shared_catalog(), status)
         });

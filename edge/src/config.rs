@@ -84,17 +84,28 @@ pub struct MeshConfig {
 pub struct IngressConfig {
     /// Address to bind, for TCP and, with HTTP/3, for UDP.
     pub listen: SocketAddr,
-    /// Certificate chain and key; `None`: cleartext.
-    pub tls: Option<TlsFiles>,
+    /// The source of the certificate; `None`: cleartext.
+    pub tls: Option<TlsSource>,
     /// Whether HTTP/3 is served too.
     pub http3: bool,
     /// The port advertised in `Alt-Svc`; defaults to the bound port.
     pub public_port: Option<u16>,
     /// Whether `/metrics` is served here, without authentication. By default only on a loopback address.
     pub metrics: bool,
+    /// Whether the listener answers ACME HTTP-01 challenges instead of the API.
+    pub challenges_only: bool,
 }
 
-/// A listener's certificate.
+/// The source of a listener's certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TlsSource {
+    /// Files that the operator provides.
+    Files(TlsFiles),
+    /// The certificate of this name that central obtains by ACME.
+    Acme(base::Name),
+}
+
+/// The files of a listener's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
     /// PEM file of the chain.

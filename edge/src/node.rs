@@ -2,10 +2,12 @@
 //! is stopped. It then shuts down gracefully: it accepts no new calls, finishes those in progress, and returns unused
 //! credit.
 
+mod acme;
 mod credentials;
 mod dns;
 pub(crate) mod peers;
 mod placement;
+mod sealed_file;
 mod start_gate;
 pub(crate) mod upstreams;
 
@@ -50,6 +52,7 @@ use crate::regions::{self, LocalEdge};
 use crate::rng::Rng;
 use crate::snapshot::SnapshotStore;
 use crate::tokenize::TokenCounter;
+use acme::AcmeResponder;
 use peers::PeerServer;
 use start_gate::StartGate;
 
@@ -261,8 +264,9 @@ impl BoundEdge {
             draining: drain.clone(),
         });
         let objects = Arc::new(StoredObjects::new(&edge, &config));
+        let acme = AcmeResponder::of(&listeners, geo.as_ref());
         start_background_tasks(&edge, &objects, &config, geo, &view, background).await?;
-        start_watchers(&edge, credentials, &config, view, background).await;
+        start_watchers(&edge, credentials, &config, view, acme, background).await;
         let serving = PeerServer::new(&edge, &objects, &calls);
         drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving.clone())));
         let (leaving, leave) = StopHandle::new();
@@ -358,9 +362,11 @@ async fn start_watchers(
     credentials: NodeCredentials,
     config: &Config,
     view: LinkView,
+    acme: Arc<AcmeResponder>,
     background: &StopToken,
 ) {
     let (host, egress, links) = (&edge.host, edge.dispatcher.egress(), edge.dispatcher.mesh().clone());
+    acme.start(edge, credentials.clone(), &config.data, background.clone()).await;
     let secrets = credentials::start(edge, credentials.clone(), &config.data, background.clone()).await;
     let stop = background.clone();
     drop(host.spawn("credentials", async move { credentials.watch(stop).await }));
@@ -374,7 +380,7 @@ async fn start_watchers(
     );
     drop(host.spawn("links", following));
     drop(host.spawn("apply", apply_snapshots(Arc::clone(edge), egress.clone(), secrets, background.clone())));
-    drop(host.spawn("warm", warm_up(Arc::clone(edge), egress.clone(), view, background.clone())));
+    drop(host.spawn("warm", warm_up(Arc::clone(edge), egress.clone(), view, acme, background.clone())));
 }
 
 /// Reads the tokenizers that models name, from files in `dir`.
@@ -464,8 +470,8 @@ async fn apply_snapshots(
     }
 }
 
-/// Marks the node warm once it has a configuration and its links and pools are connected or have timed out.
-async fn warm_up(edge: Arc<Edge>, egress: Egress, view: LinkView, stop: StopToken) {
+/// Marks the node warm once it has a configuration and its links, pools and certificates are there or have timed out.
+async fn warm_up(edge: Arc<Edge>, egress: Egress, view: LinkView, acme: Arc<AcmeResponder>, stop: StopToken) {
     let host = &edge.host;
     while edge.snapshots.age(host.now()) == Duration::MAX && !stop.is_requested() {
         host.sleep(WARM_UP_POLL_INTERVAL).await;
@@ -477,6 +483,7 @@ async fn warm_up(edge: Arc<Edge>, egress: Egress, view: LinkView, stop: StopToke
         // Before the first refresh the list of links is empty, which would pass the check.
         linked
             && !links.central().is_empty()
+            && acme.is_complete()
             && egress.instances().iter().all(|instance| instance.idle > 0 || !instance.serving)
     };
     while !is_connected() && host.now() < deadline && !stop.is_requested() {

@@ -29,7 +29,7 @@ pub enum CommandReply {
     Done,
     /// One reply per command of a batch, in order.
     Batch(Vec<Self>),
-    /// A newer process has already registered as this edge.
+    /// A newer process has already registered as this edge, or another leader has changed the ACME state.
     Superseded,
     /// The edge is registered. Its session gets the details through [`StateEffect::Welcome`].
     Registered(Incarnation),
@@ -159,4 +159,6 @@ pub enum StateEffect {
         /// Boot ID of the process.
         boot: u64,
     },
+    /// An ACME challenge or a listener certificate changed.
+    AcmeChanged,
 }

@@ -87,6 +87,8 @@ pub enum Command {
     Staged(Only<2, StagedChange>),
     /// A change of join tokens, node names, revocations or members' hosts.
     Identity(Only<2, IdentityCommand>),
+    /// A step of the leader's ACME client.
+    Acme(Only<2, Box<crate::acme::AcmeCommand>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

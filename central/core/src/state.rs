@@ -1,5 +1,6 @@
 //! The replicated state and [`ReplicatedState::apply`], the only way to change it.
 
+mod acme;
 mod catalog;
 mod crash;
 mod identities;
@@ -53,6 +54,7 @@ pub struct ReplicatedState {
     /// Large changes of configuration whose parts are arriving.
     uploads: Since<2, Vec<staged::StagedUpload>>,
     identities: Since<2, Identities>,
+    acme: Since<2, Arc<crate::acme::AcmeState>>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -117,6 +119,7 @@ impl ReplicatedState {
             Command::Leave { edge, boot } => self.leave(now, edge, *boot, effects),
             Command::ChangeCatalog(change) => self.change_catalog(now, [], change, effects),
             Command::Staged(staged) => self.stage(now, staged, effects),
+            Command::Acme(command) => self.change_acme(command, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),
             Command::RaiseLevel { to } => self.raise_level(*to, effects),
             Command::SetMembers(members) => self.set_members(now, members, effects),

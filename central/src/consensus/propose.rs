@@ -289,6 +289,8 @@ const fn is_idempotent(command: &Command) -> bool {
         ),
         // A repeated change conflicts, and a repeated rollback creates another epoch.
         Command::Batch(_) | Command::ChangeCatalog(_) | Command::Rollback { .. } => false,
+        // The ACME client reads the state again after an unknown outcome.
+        Command::Acme(_) => false,
         Command::Staged(staged) => matches!(staged.0, StagedChange::Part { .. }),
     }
 }

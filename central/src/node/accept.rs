@@ -10,6 +10,7 @@ use runtime::{Host, StopToken};
 use tokio::sync::watch;
 use wire::control::StreamPurpose;
 
+use crate::acme::AcmeDelivery;
 use crate::consensus::Consensus;
 use crate::identities::NodeIssuer;
 use crate::regions::RegionScheduler;
@@ -64,6 +65,7 @@ pub(super) struct MeshAcceptor {
     pub(super) consensus: Consensus,
     pub(super) sessions: EdgeSessions,
     pub(super) relay: ProviderRelay,
+    pub(super) acme: AcmeDelivery,
     pub(super) overview: StatusCollector,
     pub(super) usage: UsageService,
     pub(super) regions: Arc<RegionScheduler>,
@@ -122,6 +124,9 @@ impl MeshAcceptor {
             StreamPurpose::Regions => self.regions.serve(peer, sender, receiver).await,
             StreamPurpose::Credentials(_) => {
                 self.relay.deliver(&self.host, || self.sessions.has_quorum(), peer, sender).await
+            }
+            StreamPurpose::Acme(_) => {
+                self.acme.serve(|| self.sessions.has_quorum(), peer, (sender, receiver)).await
             }
             StreamPurpose::KeyPauses(_) => self.relay.exchange_pauses(peer, (sender, receiver)).await,
             StreamPurpose::Detour(_) => self.detour(connection, sender, receiver).await,
@@ -185,6 +190,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Claims
         | StreamPurpose::Regions
         | StreamPurpose::Credentials(_)
+        | StreamPurpose::Acme(_)
         | StreamPurpose::Identity(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
         StreamPurpose::KeyPauses(_)

@@ -57,6 +57,7 @@ impl NodeTasks {
             sessions: sessions.clone(),
             relay: relay.clone(),
             metrics: Arc::clone(&metrics),
+            acme: node.acme.clone(),
             level: raised,
         };
         let calls = RelayedCalls::default();
@@ -73,6 +74,7 @@ impl NodeTasks {
             usage: usage.clone(),
             regions: Arc::clone(&regions),
             issuer,
+            acme: node.acme,
             calls: calls.clone(),
             draining: stop.clone(),
         };
@@ -101,6 +103,7 @@ impl NodeTasks {
             host.spawn("key-pauses", relay.clone().share_pauses(host.clone(), links.clone())).abort_on_drop(),
             node.usage_writer,
         ];
+        others.extend(node.acme_issuer.map(|issuer| host.spawn("acme", issuer.run()).abort_on_drop()));
         others.extend(regions.tasks(&node.config.data));
         others.extend(identity_tasks);
         others.extend(usage.tasks(&consensus, &links));

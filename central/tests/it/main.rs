@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
+mod acme;
 mod configuration;
 mod levels;
 mod world;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use base::{Epoch, NodeId, Role, Stamp};
 use bytes::Bytes;
+use central::acme::config::AcmeConfig;
 use central::api::ErrorResponse;
 use central::config::{CentralConfig, CentralMeshConfig, InitialMember};
 use central::node::{CentralNode, CentralNodeError};
@@ -85,9 +86,18 @@ impl TestMesh {
     }
 
     async fn run(host: Host, dir: TempDir, authority: IssuedCertificate) -> Self {
+        Self::run_with_acme(host, dir, authority, None).await
+    }
+
+    async fn run_with_acme(
+        host: Host,
+        dir: TempDir,
+        authority: IssuedCertificate,
+        acme: Option<AcmeConfig>,
+    ) -> Self {
         let starting = Box::pin(async {
             loop {
-                match CentralNode::start(&host, config(&dir)).await {
+                match CentralNode::start(&host, CentralConfig { acme: acme.clone(), ..config(&dir) }).await {
                     // The previous node's tasks release its log asynchronously.
                     Err(CentralNodeError::Log(_)) => host.sleep(Duration::from_millis(10)).await,
                     started => return started.unwrap(),
@@ -106,6 +116,21 @@ impl TestMesh {
         stopper.stop();
         running.await.unwrap().unwrap();
         Self::run(host, dir, authority).await
+    }
+
+    pub(crate) async fn restart_with_acme(self, acme: AcmeConfig) -> Self {
+        let Self { host, dir, authority, stopper, running, .. } = self;
+        stopper.stop();
+        running.await.unwrap().unwrap();
+        Self::run_with_acme(host, dir, authority, Some(acme)).await
+    }
+
+    /// Connects to the node as `who`, such as `edge/eu/e1`.
+    pub(crate) async fn connect(&self, who: &str) -> (MeshEndpoint, MeshConnection) {
+        let endpoint = MeshEndpoint::bind(&self.host, LOOPBACK, self.credentials(who)).unwrap();
+        let expect = ExpectedPeer::role(Role::Central);
+        let connection = endpoint.connect(self.mesh, &expect, ConnectionPurpose::Calls).await.unwrap();
+        (endpoint, connection)
     }
 
     /// Restarts the node with its file of sealing keys edited.
@@ -146,10 +171,7 @@ impl TestMesh {
         have: Option<(Stamp, Epoch)>,
         level: u16,
     ) -> EdgeSession {
-        let credentials = self.credentials(&format!("edge/eu/{name}"));
-        let endpoint = MeshEndpoint::bind(&self.host, LOOPBACK, credentials).unwrap();
-        let expect = ExpectedPeer::role(Role::Central);
-        let connection = endpoint.connect(self.mesh, &expect, ConnectionPurpose::Calls).await.unwrap();
+        let (endpoint, connection) = self.connect(&format!("edge/eu/{name}")).await;
         let (mut sender, receiver) = connection.open(StreamPurpose::Control).await.unwrap();
         let hello = Hello {
             level,
@@ -260,6 +282,7 @@ fn config(dir: &TempDir) -> CentralConfig {
     CentralConfig {
         retention: central::usage::UsageRetention::default(),
         clickhouse: None,
+        acme: None,
         data: dir.path().join("data"),
         id: NodeId(1),
         mesh: CentralMeshConfig { listen: LOOPBACK, advertise: None, credentials: dir.path().to_owned() },

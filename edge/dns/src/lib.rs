@@ -5,6 +5,7 @@
 
 mod files;
 mod health_board;
+mod live_zone;
 mod maps;
 mod responder;
 mod service;
@@ -13,6 +14,7 @@ mod udp;
 
 pub use files::GeoFileError;
 pub use health_board::HealthBoard;
+pub use live_zone::LiveZone;
 pub use maps::GeoLocator;
 pub use service::{GeoService, GeoStartError};
 

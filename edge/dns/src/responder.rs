@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use prometheus_client::metrics::counter::Counter;
 use telemetry::metrics::GeoMetrics;
-use zone::{DnsZone, QueryOutcome, QuerySource};
+use zone::{QueryOutcome, QuerySource};
 
-use crate::{GeoLocator, HealthBoard};
+use crate::{GeoLocator, HealthBoard, LiveZone};
 
 /// Query handler shared by all sockets.
 #[derive(Debug)]
 pub(crate) struct DnsResponder {
-    zone: DnsZone,
+    zone: LiveZone,
     locator: GeoLocator,
     board: Arc<HealthBoard>,
     outcomes: [Counter; QueryOutcome::LABELS.len()],
@@ -20,7 +20,7 @@ pub(crate) struct DnsResponder {
 
 impl DnsResponder {
     pub(crate) fn new(
-        zone: DnsZone,
+        zone: LiveZone,
         locator: GeoLocator,
         board: Arc<HealthBoard>,
         metrics: &GeoMetrics,
@@ -36,7 +36,7 @@ impl DnsResponder {
         source: QuerySource,
         out: &'o mut Vec<u8>,
     ) -> Option<&'o [u8]> {
-        let outcome = self.zone.answer(
+        let outcome = self.zone.current.load().answer(
             query,
             source,
             &self.locator.0.load().proximity,

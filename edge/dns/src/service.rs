@@ -10,13 +10,12 @@ use base::RegionName;
 use quinn::AsyncUdpSocket;
 use runtime::{Host, StopToken, StreamListener};
 use telemetry::metrics::GeoMetrics;
-use zone::DnsZone;
 use zone::config::DnsConfig;
 
 use crate::files::Fingerprint;
 use crate::maps::GeoSources;
 use crate::responder::DnsResponder;
-use crate::{GeoFileError, GeoLocator, HealthBoard, tcp, udp};
+use crate::{GeoFileError, GeoLocator, HealthBoard, LiveZone, tcp, udp};
 
 /// Attempts to find a port that is free for both TCP and UDP.
 const PORT_TRIES: u32 = 16;
@@ -38,7 +37,7 @@ pub struct GeoService {
     sources: GeoSources,
     fingerprints: Vec<Fingerprint>,
     locator: GeoLocator,
-    zone: Option<(DnsConfig, Arc<HealthBoard>)>,
+    zone: Option<(LiveZone, Arc<HealthBoard>)>,
     listeners: Vec<DnsListener>,
 }
 
@@ -74,7 +73,7 @@ impl GeoService {
             listeners
                 .push(DnsListener::bind(host, at).await.map_err(|source| GeoStartError::Bind(at, source))?);
         }
-        let zone = dns.map(|dns| (dns.clone(), Arc::new(HealthBoard::new(host, dns, home.clone()))));
+        let zone = dns.map(|dns| (LiveZone::new(dns), Arc::new(HealthBoard::new(host, dns, home.clone()))));
         Ok(Self { sources, fingerprints, locator, zone, listeners })
     }
 
@@ -96,6 +95,12 @@ impl GeoService {
         self.zone.as_ref().map(|(_, board)| Arc::clone(board))
     }
 
+    /// The zone, if a DNS server is configured.
+    #[must_use]
+    pub fn zone(&self) -> Option<LiveZone> {
+        self.zone.as_ref().map(|(zone, _)| zone.clone())
+    }
+
     /// Serves queries and reloads changed files until `stop`.
     pub async fn run(self, metrics: GeoMetrics, stop: StopToken) {
         let Self { sources, fingerprints, locator, zone, listeners } = self;
@@ -104,9 +109,9 @@ impl GeoService {
             host.spawn("places", sources.watch(fingerprints, locator.clone(), metrics.clone()))
                 .abort_on_drop(),
         ];
-        if let Some((config, board)) = zone {
-            let responder =
-                Arc::new(DnsResponder::new(DnsZone::new(&config), locator, Arc::clone(&board), &metrics));
+        if let Some((zone, board)) = zone {
+            let config = Arc::clone(&zone.config);
+            let responder = Arc::new(DnsResponder::new(zone, locator, Arc::clone(&board), &metrics));
             tasks.push(host.spawn("dns-board", board.run(metrics)).abort_on_drop());
             for DnsListener { at, tcp, udp } in listeners {
                 tracing::info!(zone = %config.zone, dns = %at, "the edge answers DNS queries");

@@ -12,6 +12,7 @@ use runtime::{ByteStream, Host, StopHandle};
 use telemetry::metrics::GeoMetrics;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use wire::acme::{ChallengeLocation, ChallengeResponse};
 use zone::EdgeDnsState;
 use zone::config::DnsConfig;
 use zone::testing::{self, ParsedDnsResponse, query};
@@ -79,11 +80,36 @@ async fn a_connection_takes_many_queries_until_it_gives_way_to_newer_ones() {
     assert!(exchange(&mut oldest).await.is_none());
 }
 
+#[tokio::test]
+async fn challenges_are_txt_records_until_they_are_replaced() {
+    const NAME: &str = "_acme-challenge.new.mesh.test";
+    let server = Server::start().await;
+    let txt = async |name: &str| ask(&mut server.connect().await, name, 16).await.unwrap();
+    let challenge = |name: &str, value: &str| ChallengeResponse {
+        location: ChallengeLocation::Dns(name.to_owned()),
+        token: String::new(),
+        value: value.to_owned(),
+    };
+    server.zone.set_challenges(&[
+        challenge(NAME, "a"),
+        challenge(NAME, "b"),
+        challenge("elsewhere.test", "c"),
+    ]);
+    let records: Vec<_> = txt(NAME).await.records.into_iter().map(|(_kind, ttl, data)| (ttl, data)).collect();
+    assert_eq!(records, [(1, b"\x01a".to_vec()), (1, b"\x01b".to_vec())]);
+    assert_eq!(txt("new.mesh.test").await.flags, 0x8400, "NXDOMAIN here would hide the names below");
+    assert_eq!(txt("elsewhere.test").await.flags, 0x8005);
+    assert_eq!(server.nearest().await, "192.0.2.3");
+    server.zone.set_challenges(&[]);
+    assert_eq!(txt(NAME).await.flags, 0x8403);
+}
+
 struct Server {
     host: Host,
     dir: TempDir,
     at: SocketAddr,
     places: GeoLocator,
+    zone: LiveZone,
     metrics: GeoMetrics,
     _stopper: StopHandle,
 }
@@ -95,9 +121,9 @@ impl Server {
         put(dir.path(), "places", database(&[("11.0.0.0/8", country("JP"))])).await;
         put(dir.path(), "trips", Vec::new()).await;
         let (service, (_stopper, stop)) = (bind(dir.path()).await.unwrap(), StopHandle::new());
-        let (at, places) = (service.addresses()[0], service.locator());
+        let (at, places, zone) = (service.addresses()[0], service.locator(), service.zone().unwrap());
         drop(host.spawn("dns", service.run(metrics.clone(), stop)));
-        Self { host, dir, at, places, metrics, _stopper }
+        Self { host, dir, at, places, zone, metrics, _stopper }
     }
 
     async fn connect(&self) -> ByteStream {
@@ -130,7 +156,11 @@ async fn put(dir: &Path, name: &str, bytes: Vec<u8>) {
 }
 
 async fn exchange(stream: &mut ByteStream) -> Option<ParsedDnsResponse> {
-    let query = query("api.mesh.test", 1, "11.0.0.0");
+    ask(stream, "api.mesh.test", 1).await
+}
+
+async fn ask(stream: &mut ByteStream, name: &str, kind: u16) -> Option<ParsedDnsResponse> {
+    let query = query(name, kind, "11.0.0.0");
     stream.write_u16(query.len().try_into().ok()?).await.ok()?;
     stream.write_all(&query).await.ok()?;
     let mut answer = vec![0; stream.read_u16().await.ok()?.into()];

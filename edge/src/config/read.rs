@@ -8,7 +8,7 @@ use wire::catalog::Limits;
 
 use super::{
     Config, ConfigError, FilesConfig, IngressConfig, MeshConfig, NodeLimits, RecordConfig, ResponsesConfig,
-    TlsFiles, TracesConfig,
+    TlsFiles, TlsSource, TracesConfig,
 };
 
 /// Long enough for most responses, and shorter than orchestrators' grace periods (30 s by default in Kubernetes).
@@ -145,6 +145,13 @@ fn ingress(fields: &mut FieldReader<'_, '_>) -> Option<IngressConfig> {
     // Metrics name tenants and spend, so they are off by default on public addresses.
     let private = listen.is_some_and(|at| at.ip().is_loopback());
     let metrics = fields.or("metrics", flag, private);
+    let challenges_only = fields.or("challenges_only", flag, false);
+    if challenges_only == Some(true) && tls != Some(None) {
+        fields.invalid(
+            "challenges_only",
+            "excludes `tls`: a CA asks for HTTP-01 challenges in cleartext on port 80",
+        );
+    }
     let tls = tls?;
     Some(IngressConfig {
         listen: listen?,
@@ -152,13 +159,22 @@ fn ingress(fields: &mut FieldReader<'_, '_>) -> Option<IngressConfig> {
         tls,
         public_port: public_port?,
         metrics: metrics?,
+        challenges_only: challenges_only?,
     })
 }
 
-fn tls(fields: &mut FieldReader<'_, '_>) -> Option<TlsFiles> {
+fn tls(fields: &mut FieldReader<'_, '_>) -> Option<TlsSource> {
+    if let acme @ (None | Some(Some(_))) = fields.optional("acme", settings::word) {
+        for file in ["certificate", "key"] {
+            if fields.optional(file, path) != Some(None) {
+                fields.invalid(file, "and `acme` exclude each other; remove one");
+            }
+        }
+        return acme?.map(TlsSource::Acme);
+    }
     let certificate = fields.required("certificate", path);
     let key = fields.required("key", path);
-    Some(TlsFiles { certificate: certificate?, key: key? })
+    Some(TlsSource::Files(TlsFiles { certificate: certificate?, key: key? }))
 }
 
 fn guard(fields: &mut FieldReader<'_, '_>) -> Option<NodeLimits> {

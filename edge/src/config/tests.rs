@@ -59,6 +59,18 @@ fn every_fault_is_told_at_once_with_its_place_and_mend() {
 }
 
 #[test]
+fn a_listener_has_one_source_of_certificates_and_challenges_are_in_cleartext() {
+    let parse = |more: &str| Config::parse("edge.toml", &format!("{LEAST}{more}"));
+    let listener = parse("tls = { acme = 'api' }").unwrap().ingress.remove(0);
+    assert_eq!((listener.tls, listener.http3), (Some(TlsSource::Acme("api".parse().unwrap())), true));
+    assert!(parse("challenges_only = true").unwrap().ingress[0].challenges_only);
+    let told =
+        parse("challenges_only = true\ntls = { acme = 'api', key = 'k.pem' }").unwrap_err().to_string();
+    assert!(told.contains("ingress[0].tls.key: and `acme` exclude each other"), "{told}");
+    assert!(told.contains("ingress[0].challenges_only: excludes `tls`"), "{told}");
+}
+
+#[test]
 fn what_is_no_toml_is_told_by_line() {
     let error = Config::parse("edge.toml", "data = \n").unwrap_err();
     assert_eq!(error.faults[0].line, 1);

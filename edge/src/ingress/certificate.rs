@@ -1,11 +1,11 @@
-//! A listener's TLS certificate, reloaded without a restart when its files change.
+//! A listener's TLS certificate, replaced without a restart when its files change or central sends a new one.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use runtime::{Host, StopToken};
 use rustls::crypto::CryptoProvider;
@@ -44,31 +44,37 @@ pub enum TlsError {
     },
 }
 
-/// The current certificate. All clones see a reload.
-#[derive(Clone, Debug)]
-pub(crate) struct ListenerCertificate {
+/// The current certificate. All clones see a change. While there is none, handshakes fail.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ListenerCertificate(Arc<ArcSwapOption<CertifiedKey>>);
+
+/// Keeps a certificate equal to its files.
+#[derive(Debug)]
+pub(crate) struct CertificateReloader {
     files: TlsFiles,
-    current: Arc<ArcSwap<CertifiedKey>>,
-    read: Arc<ArcSwap<(Bytes, Bytes)>>,
+    pub(super) certificate: ListenerCertificate,
+    read: (Bytes, Bytes),
 }
 
-impl ListenerCertificate {
+impl CertificateReloader {
     pub(crate) async fn load(host: &Host, files: TlsFiles) -> Result<Self, TlsError> {
         let read = read(host, &files).await?;
-        let current = Arc::new(ArcSwap::from_pointee(certified(&files, &read)?));
-        Ok(Self { files, current, read: Arc::new(ArcSwap::from_pointee(read)) })
+        let certificate =
+            ListenerCertificate(Arc::new(ArcSwapOption::from_pointee(certified(&files, &read)?)));
+        Ok(Self { files, certificate, read })
     }
 
     /// Reloads the files until `stop`. Invalid files are logged once, and the current certificate stays in use.
-    pub(crate) async fn watch(&self, host: &Host, stop: &StopToken) {
+    pub(crate) async fn watch(mut self, host: &Host, stop: &StopToken) {
         while !stop.is_requested() {
             tokio::select! {
                 biased;
                 () = stop.requested() => return,
                 () = host.sleep(RELOAD_INTERVAL) => {}
             }
+            let reloaded = self.reload(host).await;
             let files = self.files.certificate.display();
-            match self.reload(host).await {
+            match reloaded {
                 Ok(true) => tracing::info!(%files, "the listener's certificate was renewed"),
                 Ok(false) => {}
                 Err(error) => {
@@ -79,18 +85,32 @@ impl ListenerCertificate {
         }
     }
 
-    async fn reload(&self, host: &Host) -> Result<bool, TlsError> {
+    async fn reload(&mut self, host: &Host) -> Result<bool, TlsError> {
         let read = match read(host, &self.files).await {
             Ok(read) => read,
             // A renewal may be replacing the files right now; the next check will see them.
             Err(_absent_for_now) => return Ok(false),
         };
-        if **self.read.load() == read {
+        if self.read == read {
             return Ok(false);
         }
-        self.read.store(Arc::new(read.clone()));
-        self.current.store(Arc::new(certified(&self.files, &read)?));
+        self.read = read;
+        self.certificate.0.store(Some(Arc::new(certified(&self.files, &self.read)?)));
         Ok(true)
+    }
+}
+
+impl ListenerCertificate {
+    pub(super) fn is_missing(&self) -> bool {
+        self.0.load().is_none()
+    }
+
+    /// Replaces the certificate with a PEM chain and key. Returns false, and keeps the old one, if they are unusable.
+    pub(super) fn replace(&self, chain: &str, key: &str) -> bool {
+        let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>().ok();
+        let pair = chain.zip(PrivateKeyDer::from_pem_slice(key.as_bytes()).ok());
+        let certified = pair.and_then(|(chain, key)| CertifiedKey::from_der(chain, key, &provider()).ok());
+        certified.map(|certified| self.0.store(Some(Arc::new(certified)))).is_some()
     }
 
     /// TLS over TCP: HTTP/2 or HTTP/1.1, chosen by ALPN.
@@ -116,7 +136,7 @@ impl ListenerCertificate {
 
 impl ResolvesServerCert for ListenerCertificate {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.current.load_full())
+        self.0.load_full()
     }
 }
 

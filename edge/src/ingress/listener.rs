@@ -13,10 +13,10 @@ use telemetry::metrics::{EdgeMetrics, GeoMetrics};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
-use super::certificate::{ListenerCertificate, TlsError};
+use super::certificate::{CertificateReloader, ListenerCertificate, TlsError};
 use super::shares::TenantShares;
-use super::{ClientLocation, ConnectionInfo, RequestHandler, http, http3};
-use crate::config::{IngressConfig, NodeLimits, TlsFiles};
+use super::{AcmeSlots, ClientLocation, ConnectionInfo, RequestHandler, http, http3};
+use crate::config::{IngressConfig, NodeLimits, TlsFiles, TlsSource};
 
 /// Attempts to find an ephemeral port that is free for both TCP and UDP.
 const PORT_TRIES: u32 = 16;
@@ -82,6 +82,7 @@ pub(crate) struct Listeners {
     bound: Vec<BoundListener>,
     connection_slots: Arc<Semaphore>,
     geo: Option<GeoLocator>,
+    acme: AcmeSlots,
 }
 
 /// The sockets and TLS settings of one client listener, bound before serving starts.
@@ -90,10 +91,11 @@ struct BoundListener {
     tcp: Box<dyn StreamListener>,
     udp: Option<quinn::Endpoint>,
     at: SocketAddr,
-    certificate: Option<ListenerCertificate>,
+    reloader: Option<CertificateReloader>,
     tls: Option<Arc<ServerConfig>>,
     public_port: u16,
     metrics: bool,
+    challenges_only: bool,
 }
 
 impl Listeners {
@@ -107,12 +109,16 @@ impl Listeners {
         limits: NodeLimits,
         geo: Option<GeoLocator>,
     ) -> Result<Self, BindError> {
-        let mut bound = Vec::with_capacity(configs.len());
+        let (mut bound, acme) = (Vec::with_capacity(configs.len()), AcmeSlots::new(configs));
         for ingress in configs {
-            bound.push(bind(host, ingress, &limits).await?);
+            bound.push(bind(host, ingress, &limits, &acme).await?);
         }
         let connection_slots = Arc::new(Semaphore::new(limits.connections as usize));
-        Ok(Self { host: host.clone(), limits, bound, connection_slots, geo })
+        Ok(Self { host: host.clone(), limits, bound, connection_slots, geo, acme })
+    }
+
+    pub(crate) const fn acme(&self) -> &AcmeSlots {
+        &self.acme
     }
 
     /// The addresses bound, in the configuration's order.
@@ -123,17 +129,18 @@ impl Listeners {
     /// Serves until `stop`, then waits until every connection has finished its requests.
     pub(crate) async fn run(self, handler: &RequestHandler, metrics: &EdgeMetrics, stop: StopToken) {
         let (mut tasks, shares) = (Vec::new(), TenantShares::new(&self.limits));
-        for bound in self.bound {
+        for mut bound in self.bound {
+            let challenges = bound.challenges_only.then(|| self.acme.challenge_handler());
             let context = Arc::new(bound.context(
                 &self.host,
                 (self.limits, shares.clone()),
-                handler,
+                challenges.as_ref().unwrap_or(handler),
                 metrics,
                 self.geo.clone(),
             ));
-            if let Some(certificate) = bound.certificate.clone() {
+            if let Some(reloader) = bound.reloader.take() {
                 let (host, stop) = (self.host.clone(), stop.clone());
-                let watch = async move { certificate.watch(&host, &stop).await };
+                let watch = async move { reloader.watch(&host, &stop).await };
                 tasks.push(self.host.spawn("certificate", watch));
             }
             if let Some(udp) = bound.udp.clone() {
@@ -152,11 +159,20 @@ impl Listeners {
     }
 }
 
-async fn bind(host: &Host, ingress: &IngressConfig, limits: &NodeLimits) -> Result<BoundListener, BindError> {
+async fn bind(
+    host: &Host,
+    ingress: &IngressConfig,
+    limits: &NodeLimits,
+    acme: &AcmeSlots,
+) -> Result<BoundListener, BindError> {
     let at = ingress.listen;
-    let certificate = match &ingress.tls {
-        Some(files) => Some(load(host, files, at).await?),
-        None => None,
+    let (certificate, reloader) = match &ingress.tls {
+        Some(TlsSource::Files(files)) => {
+            let reloader = load(host, files, at).await?;
+            (Some(reloader.certificate.clone()), Some(reloader))
+        }
+        Some(TlsSource::Acme(name)) => (Some(acme.certificate(name)), None),
+        None => (None, None),
     };
     let quic = certificate.as_ref().filter(|_| ingress.http3);
     let mut tries = if at.port() == 0 && quic.is_some() { PORT_TRIES } else { 1 };
@@ -170,11 +186,12 @@ async fn bind(host: &Host, ingress: &IngressConfig, limits: &NodeLimits) -> Resu
     let tls = certificate.as_ref().map(ListenerCertificate::tcp_config).transpose()?;
     let tls = tls.map(Arc::new);
     let public_port = ingress.public_port.unwrap_or_else(|| at.port());
-    Ok(BoundListener { tcp, udp, at, certificate, tls, public_port, metrics: ingress.metrics })
+    let (metrics, challenges_only) = (ingress.metrics, ingress.challenges_only);
+    Ok(BoundListener { tcp, udp, at, reloader, tls, public_port, metrics, challenges_only })
 }
 
-async fn load(host: &Host, files: &TlsFiles, at: SocketAddr) -> Result<ListenerCertificate, BindError> {
-    let loaded = ListenerCertificate::load(host, files.clone()).await;
+async fn load(host: &Host, files: &TlsFiles, at: SocketAddr) -> Result<CertificateReloader, BindError> {
+    let loaded = CertificateReloader::load(host, files.clone()).await;
     loaded.map_err(|source| BindError::Tls { at, source: Box::new(source) })
 }
 

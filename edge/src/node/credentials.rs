@@ -1,9 +1,7 @@
 //! Credentials of the providers and replicas that this edge calls itself.
 //!
-//! Every central node sends the region's whole set, and the newest wins. The set is stored encrypted (`file`), so that
+//! Every central node sends the region's whole set, and the newest wins. The set is stored encrypted, so that
 //! an edge restarted while central is down can still use it.
-
-mod file;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,9 +17,9 @@ use wire::control::StreamPurpose;
 use wire::credentials::CredentialSet;
 use wire::frame::FrameKind;
 
+use super::sealed_file::{SealedContent, SealedFile};
 use crate::pipeline::services::Edge;
 use crate::snapshot::SnapshotStore;
-use file::SealedFile;
 
 /// The format level from which central sends credentials.
 const MIN_LEVEL: u16 = 2;
@@ -32,6 +30,14 @@ const RESEAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The credentials in force.
 pub(crate) type CurrentCredentials = watch::Receiver<Arc<CredentialSet>>;
+
+impl SealedContent for CredentialSet {
+    const PURPOSE: &'static [u8] = b"portolan upstream credentials 1";
+
+    fn is_same(&self, other: &Self) -> bool {
+        self.upstreams == other.upstreams
+    }
+}
 
 /// Reads the stored credentials in `data` and keeps them up to date until `stop`.
 pub(crate) async fn start(
@@ -64,7 +70,7 @@ struct CredentialSubscriber {
 
 impl CredentialSubscriber {
     /// Keeps one subscription at each central node, and the file equal to the set in force.
-    async fn run(self, snapshots: SnapshotStore, mut file: SealedFile, stop: StopToken) {
+    async fn run(self, snapshots: SnapshotStore, mut file: SealedFile<CredentialSet>, stop: StopToken) {
         let (mut changes, mut held) = (snapshots.watch(), self.held.subscribe());
         let mut subscriptions: BTreeMap<Name, [AbortOnDrop<()>; 2]> = BTreeMap::new();
         loop {

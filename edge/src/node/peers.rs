@@ -150,6 +150,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Usage
             | StreamPurpose::Claims
             | StreamPurpose::Credentials(_)
+            | StreamPurpose::Acme(_)
             | StreamPurpose::KeyPauses(_)
             | StreamPurpose::Identity(_)
             | StreamPurpose::Detour(_)

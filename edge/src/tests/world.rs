@@ -19,7 +19,9 @@ use wire::control::{NodeAddr, Welcome};
 use wire::ledger::Receipt;
 
 use super::caller::TestClient;
-use crate::config::{Config, FilesConfig, IngressConfig, MeshConfig, NodeLimits, RecordConfig, TlsFiles};
+use crate::config::{
+    Config, FilesConfig, IngressConfig, MeshConfig, NodeLimits, RecordConfig, TlsFiles, TlsSource,
+};
 use crate::node::{BoundEdge, RunningEdge};
 use crate::pipeline::services::Edge;
 use crate::tests::fixtures;
@@ -201,8 +203,16 @@ impl TestEdge {
 
 fn config(dir: &Path) -> Config {
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
-    let plain = IngressConfig { listen, tls: None, http3: false, public_port: None, metrics: true };
-    let tls = TlsFiles { certificate: dir.join("listener.pem"), key: dir.join("listener.key") };
+    let plain = IngressConfig {
+        listen,
+        tls: None,
+        http3: false,
+        public_port: None,
+        metrics: true,
+        challenges_only: false,
+    };
+    let tls =
+        TlsSource::Files(TlsFiles { certificate: dir.join("listener.pem"), key: dir.join("listener.key") });
     Config {
         data: dir.join("data"),
         central: vec![SocketAddr::from(([127, 0, 0, 1], 1)).into()],

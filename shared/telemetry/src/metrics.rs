@@ -3,6 +3,7 @@
 //! Label values come only from the configuration (models, tenants, budgets, nodes) or from closed enums, never from
 //! client input. The configuration therefore bounds cardinality.
 
+mod acme;
 mod central;
 mod edge;
 mod geo;
@@ -13,6 +14,7 @@ mod regions;
 mod runtime;
 mod store;
 
+pub use acme::AcmeMetrics;
 pub use central::{BudgetLevels, CentralMetrics};
 pub use edge::{AttemptPath, BudgetGauges, EdgeMetrics, ModelMetrics, TenantMetrics};
 pub use geo::GeoMetrics;

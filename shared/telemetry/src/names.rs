@@ -76,6 +76,8 @@ metrics! {
     DNS_LIMITED = "portolan_dns_limited", "DNS queries over their network's rate limit, which were redirected to TCP or dropped";
     DNS_EDGE_UP = "portolan_dns_edge_up", "1 while this name server considers an edge up, 0 otherwise, by edge";
     DNS_EDGE_SHED = "portolan_dns_edge_shed_ratio", "Share of an edge's prefixes that this name server sends to a neighbour if one is near, by edge";
+    ACME_EXPIRY = "portolan_acme_expiry_timestamp_seconds", "Expiry of an ACME certificate as Unix time in seconds, or 0 while this node has none, by certificate; an edge reports the one that it serves";
+    ACME_FAILING = "portolan_acme_failing", "1 at every central node while the last attempt to order an ACME certificate has failed or cannot start, 0 otherwise, by certificate";
     RAFT_TERM = "portolan_raft_term", "Raft term";
     RAFT_LEADER = "portolan_raft_is_leader", "1 on the leader, 0 elsewhere";
     RAFT_COMMITTED = "portolan_raft_committed_index", "Index of the last committed log entry";

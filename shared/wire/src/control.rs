@@ -46,6 +46,8 @@ pub enum StreamPurpose {
     Responses(Only<2, ()>),
     /// An edge sends a central node an [`crate::identity::IdentityRequest`].
     Identity(Only<2, ()>),
+    /// An edge subscribes to ACME challenges and listener certificates; see [`crate::acme`].
+    Acme(Only<2, ()>),
 }
 
 /// A provider's request not to use a key for a while.

@@ -4,6 +4,7 @@
 //! variant goes last with its content in a [`base::Only`] (`docs/upgrades.md`). [`codec`] alone names the encoder, so
 //! that it can be replaced in one file. Nothing here does I/O.
 
+pub mod acme;
 pub mod calendar;
 pub mod call;
 pub mod catalog;

@@ -51,6 +51,7 @@ fn every_field_that_is_read_is_documented() {
         "edge/src/config",
         "edge/src/config.rs",
         "edge/zone/src/config",
+        "central/src/acme/config.rs",
         "central/src/config.rs",
         "central/core/src/yaml",
     ];

@@ -28,7 +28,7 @@ const CENTRAL: Layers = &[
     &["node"],
     &["admin", "publish"],
     &["status", "regions", "metrics", "config"],
-    &["sessions", "usage", "relay", "ledger_scan", "identities"],
+    &["sessions", "acme", "usage", "relay", "ledger_scan", "identities"],
     &["consensus"],
     &["api", "receipt_feed", "http_server", "seal"],
 ];

@@ -1,5 +1,6 @@
 //! `portolan status`: nodes and links, epochs, models, budgets.
 
+mod certificates;
 mod summary;
 
 use base::{Name, Unit, WindowId};
@@ -30,6 +31,7 @@ pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool) -> CliRe
     if !summary.omits_links {
         section("links", &links_table(&status));
     }
+    section("listener certificates", &certificates::table(&status.certificates));
     section("models", &models_table(&status.models));
     section("budgets", &budgets_table(&status.budgets));
     section("provider keys", &keys_table(&status.keys));

@@ -35,6 +35,8 @@ pub struct CentralMetrics {
     pub plan: PlanMetrics,
     /// Provider keys.
     pub keys: KeyMetrics,
+    /// Listener certificates.
+    pub acme: super::AcmeMetrics,
     /// Raft term.
     pub term: Gauge,
     /// 1 on the leader.
@@ -97,6 +99,7 @@ impl CentralMetrics {
             recalls: RecallMetrics::default(),
             plan: PlanMetrics::default(),
             keys: KeyMetrics::default(),
+            acme: super::AcmeMetrics::default(),
             term: Gauge::default(),
             is_leader: Gauge::default(),
             committed: Gauge::default(),
@@ -127,6 +130,7 @@ impl CentralMetrics {
         metrics.recalls.register(&mut registry);
         metrics.plan.register(&mut registry);
         metrics.keys.register(&mut registry);
+        metrics.acme.register(&mut registry);
         register(&mut registry, names::PROPOSAL_SECONDS, &metrics.proposal);
         register(&mut registry, names::RAFT_TERM, &metrics.term);
         register(&mut registry, names::RAFT_LEADER, &metrics.is_leader);

@@ -94,6 +94,8 @@ pub struct EdgeMetrics {
     pub geo: GeoMetrics,
     /// Keys of providers that the edge calls directly.
     pub keys: super::KeyMetrics,
+    /// Listener certificates.
+    pub acme: super::AcmeMetrics,
     /// Stored responses and provider ids.
     pub store: super::StoreMetrics,
     /// Region selection.
@@ -144,6 +146,7 @@ impl EdgeMetrics {
             rejections: by_code.collect(),
             refusals: Family::default(),
             idempotency: Family::default(),
+            acme: super::AcmeMetrics::default(),
             store: super::StoreMetrics::default(),
             call_seconds: Family::new_with_constructor(SECONDS),
             first_byte: Family::new_with_constructor(SECONDS),
@@ -214,6 +217,7 @@ impl EdgeMetrics {
         self.steering.register(registry);
         self.keys.register(registry);
         self.store.register(registry);
+        self.acme.register(registry);
         register(registry, names::LINK_RTT_SECONDS, &self.link_rtt);
         register(registry, names::CONNECTIONS, &self.connections);
         register(registry, names::QUEUE_DEPTH, &self.queue_depth);

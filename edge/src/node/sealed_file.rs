@@ -1,4 +1,4 @@
-//! Upstream credentials on the edge's disk, encrypted with AES-256-GCM under a key derived from the node's private key.
+//! Credentials on the edge's disk, encrypted with AES-256-GCM under a key derived from the node's private key.
 //!
 //! The file holds a random 12-byte nonce, the ciphertext and its tag. It does not exist while there are no credentials.
 
@@ -9,33 +9,44 @@ use std::sync::Arc;
 use mesh::NodeCredentials;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use runtime::Host;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use wire::codec;
-use wire::credentials::CredentialSet;
 
-/// The label of the key derivation. It is part of the file's format.
-const PURPOSE: &[u8] = b"portolan upstream credentials 1";
+/// A set of credentials with its own file. The default value is the empty set.
+pub(super) trait SealedContent: Clone + Default + Serialize + DeserializeOwned {
+    /// The label of the key derivation. It is part of the file's format.
+    const PURPOSE: &'static [u8];
+
+    /// Whether both have the same credentials.
+    fn is_same(&self, other: &Self) -> bool;
+
+    fn has_none(&self) -> bool {
+        self.is_same(&Self::default())
+    }
+}
 
 type Key = [u8; 32];
 
-/// The credential file of one edge.
-pub(super) struct SealedFile {
+/// One credential file of an edge.
+pub(super) struct SealedFile<T> {
     host: Host,
     node: NodeCredentials,
     path: PathBuf,
     /// The set that was last read or written, and its key.
-    stored: (Arc<CredentialSet>, Key),
+    stored: (Arc<T>, Key),
     /// Whether the last write failed, so that a series of failures is logged once.
     failing: bool,
 }
 
-impl SealedFile {
+impl<T: SealedContent> SealedFile<T> {
     pub(super) fn new(host: &Host, node: NodeCredentials, path: PathBuf) -> Self {
-        let stored = (Arc::default(), node.derive_key(PURPOSE));
+        let stored = (Arc::default(), node.derive_key(T::PURPOSE));
         Self { host: host.clone(), node, path, stored, failing: false }
     }
 
     /// The stored set; an empty one when the file is absent or cannot be decrypted.
-    pub(super) async fn load(&mut self) -> CredentialSet {
+    pub(super) async fn load(&mut self) -> T {
         let path = self.path.display();
         match self.host.disk().read(&self.path).await.map(|bytes| decrypt(&self.stored.1, &bytes)) {
             Ok(Some(set)) => self.stored.0 = Arc::new(set),
@@ -49,15 +60,15 @@ impl SealedFile {
                 tracing::warn!(%error, %path, "cannot read stored credentials; waiting for central");
             }
         }
-        CredentialSet::clone(&self.stored.0)
+        T::clone(&self.stored.0)
     }
 
     /// Writes `set`, unless the file already holds it under the node's present key.
-    pub(super) async fn save(&mut self, set: &Arc<CredentialSet>) {
+    pub(super) async fn save(&mut self, set: &Arc<T>) {
         let (stored, stored_key) = &self.stored;
-        let key = self.node.derive_key(PURPOSE);
-        let is_same = Arc::ptr_eq(stored, set) || stored.upstreams == set.upstreams;
-        let written = match is_same && (key == *stored_key || set.upstreams.is_empty()) {
+        let key = self.node.derive_key(T::PURPOSE);
+        let is_same = Arc::ptr_eq(stored, set) || stored.is_same(set);
+        let written = match is_same && (key == *stored_key || set.has_none()) {
             true => Ok(()),
             false => self.write(&key, set).await,
         };
@@ -71,9 +82,9 @@ impl SealedFile {
         self.failing = written.is_err();
     }
 
-    async fn write(&self, key: &Key, set: &CredentialSet) -> io::Result<()> {
+    async fn write(&self, key: &Key, set: &T) -> io::Result<()> {
         let disk = self.host.disk();
-        if set.upstreams.is_empty() {
+        if set.has_none() {
             return match disk.remove(&self.path).await {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
                 Ok(()) | Err(_) => disk.sync_dir(self.path.parent().unwrap_or(&self.path)).await,
@@ -90,7 +101,7 @@ fn cipher(key: &Key) -> Option<LessSafeKey> {
     UnboundKey::new(&AES_256_GCM, key).ok().map(LessSafeKey::new)
 }
 
-fn encrypt(key: &Key, nonce: [u8; NONCE_LEN], set: &CredentialSet) -> Option<Vec<u8>> {
+fn encrypt(key: &Key, nonce: [u8; NONCE_LEN], set: &impl Serialize) -> Option<Vec<u8>> {
     let mut text = codec::encode(set).ok()?;
     cipher(key)?
         .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut text)
@@ -98,7 +109,7 @@ fn encrypt(key: &Key, nonce: [u8; NONCE_LEN], set: &CredentialSet) -> Option<Vec
     Some([nonce.as_slice(), &text].concat())
 }
 
-fn decrypt(key: &Key, bytes: &[u8]) -> Option<CredentialSet> {
+fn decrypt<T: DeserializeOwned>(key: &Key, bytes: &[u8]) -> Option<T> {
     let (nonce, text) = bytes.split_first_chunk::<NONCE_LEN>()?;
     let mut text = text.to_vec();
     let opened =
@@ -113,7 +124,7 @@ mod tests {
 
     use mesh::pki;
     use wire::catalog::Auth;
-    use wire::credentials::{KeySecret, UpstreamCredentials, UpstreamId};
+    use wire::credentials::{CredentialSet, KeySecret, UpstreamCredentials, UpstreamId};
 
     use super::*;
 
@@ -135,8 +146,9 @@ mod tests {
             NodeCredentials::load(&host, dir.path()).await.unwrap()
         };
         let (path, set) = (dir.path().join("sealed"), Arc::new(set()));
-        let load =
-            async |node: &NodeCredentials| SealedFile::new(&host, node.clone(), path.clone()).load().await;
+        let load = async |node: &NodeCredentials| {
+            SealedFile::<CredentialSet>::new(&host, node.clone(), path.clone()).load().await
+        };
         let node = issue().await;
         let mut file = SealedFile::new(&host, node.clone(), path.clone());
 
@@ -146,7 +158,7 @@ mod tests {
         assert_eq!(load(&node).await, *set);
 
         let renewed = issue().await;
-        assert_eq!(decrypt(&renewed.derive_key(PURPOSE), &bytes), None);
+        assert_eq!(decrypt::<CredentialSet>(&renewed.derive_key(CredentialSet::PURPOSE), &bytes), None);
         assert!(node.reload().await.unwrap());
         file.save(&set).await;
         assert_eq!(load(&renewed).await, *set);
@@ -162,7 +174,11 @@ mod tests {
         for at in 0..good.len() {
             let mut bad = good.clone();
             bad[at] ^= 1;
-            assert_eq!((decrypt(&[7; 32], &bad), decrypt(&[7; 32], &good[..at])), (None, None), "byte {at}");
+            assert_eq!(
+                (decrypt::<CredentialSet>(&[7; 32], &bad), decrypt::<CredentialSet>(&[7; 32], &good[..at])),
+                (None, None),
+                "byte {at}"
+            );
         }
     }
 

@@ -1,0 +1,215 @@
+//! The `[acme]` table of `central.toml`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use base::{Name, RegionName};
+use central_core::acme::{CertificateRequest, CertificateSpec, ValidationMethod};
+use settings::{FieldReader, SettingValue, flag, path, text, whole, word};
+
+use super::client::ca_origin;
+
+const MAX_CERTIFICATES: usize = 32;
+
+/// The limit of Let's Encrypt.
+const MAX_DOMAINS: usize = 100;
+
+/// With `_acme-challenge.` before it, a domain must fit the 253 characters of a DNS name.
+const MAX_DOMAIN_LEN: usize = 237;
+
+/// The CA, the account and the certificates to keep valid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AcmeConfig {
+    /// URL of the CA's directory.
+    pub directory: String,
+    /// `mailto:` URLs.
+    pub contacts: Vec<String>,
+    /// PEM file of CAs to trust for the directory, in addition to the public ones.
+    pub authorities: Option<PathBuf>,
+    /// The binding to an existing account, which some CAs require.
+    pub external_account: Option<ExternalAccount>,
+    /// The certificates, by the name that listeners use.
+    pub certificates: BTreeMap<Name, CertificateSpec>,
+}
+
+/// An external account binding (RFC 8555, 7.3.4).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExternalAccount {
+    /// The key's ID at the CA.
+    pub key_id: String,
+    /// File with the HMAC key in Base64.
+    pub key_file: PathBuf,
+}
+
+/// Reads the `[acme]` table. Errors are recorded in `fields`.
+pub(crate) fn read(fields: &mut FieldReader<'_, '_>) -> Option<AcmeConfig> {
+    let directory = fields.required("directory", directory);
+    match fields.optional("accept_terms", flag) {
+        Some(None) => fields.missing("accept_terms", "is required; read the CA's terms, then set it to true"),
+        Some(Some(false)) => fields.invalid("accept_terms", "must be true; a CA issues only under its terms"),
+        Some(Some(true)) | None => {}
+    }
+    let contact = fields.optional("contact", contact);
+    let authorities = fields.optional("authorities", path);
+    let external_account = fields.mapping("external_account", |fields| {
+        let (key_id, key_file) = (fields.required("key_id", text), fields.required("key_file", path));
+        Some(ExternalAccount { key_id: key_id?, key_file: key_file? })
+    });
+    let listed = fields
+        .mappings("certificates", |fields| certificate(fields, directory.as_deref().unwrap_or_default()))?;
+    if listed.len() > MAX_CERTIFICATES {
+        fields.invalid("certificates", format!("may have at most {MAX_CERTIFICATES} entries"));
+    }
+    let mut certificates = BTreeMap::new();
+    for (at, (name, spec)) in listed.into_iter().enumerate() {
+        if certificates.insert(name, spec).is_some() {
+            fields.invalid(&format!("certificates[{at}].name"), "is already used by another certificate");
+        }
+    }
+    Some(AcmeConfig {
+        directory: directory?,
+        contacts: contact?.into_iter().collect(),
+        authorities: authorities?,
+        external_account: external_account?,
+        certificates,
+    })
+}
+
+fn certificate(fields: &mut FieldReader<'_, '_>, directory: &str) -> Option<(Name, CertificateSpec)> {
+    let name = fields.required("name", word);
+    let domains = fields.list("domains", domain);
+    let is_http = fields.or("challenge", is_http_challenge, false);
+    let alias = fields.optional("dns_alias", domain);
+    let regions = fields.list("regions", word::<RegionName>);
+    let profile = fields.optional("profile", text);
+    let generation = fields.or("generation", whole, 0);
+    let domains: BTreeSet<String> = domains?.into_iter().flatten().collect();
+    let (is_http, alias, regions) = (is_http?, alias?, regions?);
+    if !(1..=MAX_DOMAINS).contains(&domains.len()) {
+        fields
+            .invalid("domains", format!("must list 1 to {MAX_DOMAINS} names, such as [\"api.example.com\"]"));
+    }
+    if is_http && domains.iter().any(|domain| domain.starts_with('*')) {
+        fields.invalid("challenge", "must be \"dns-01\" for a wildcard");
+    }
+    if alias.as_ref().is_some_and(|alias| is_http || alias.starts_with('*')) {
+        fields.invalid("dns_alias", "needs `challenge = \"dns-01\"`, and may not be a wildcard");
+    }
+    if regions.as_ref().is_some_and(Vec::is_empty) {
+        fields.invalid("regions", "would give the certificate to no edge; leave it out for all regions");
+    }
+    let request = CertificateRequest {
+        directory: directory.to_owned(),
+        domains,
+        profile: profile?,
+        generation: generation?,
+    };
+    let validation = if is_http { ValidationMethod::Http } else { ValidationMethod::Dns { alias } };
+    Some((name?, CertificateSpec { request, validation, regions: regions.map(BTreeSet::from_iter) }))
+}
+
+fn directory(value: &SettingValue) -> Result<String, String> {
+    let url = text(value)?;
+    ca_origin(&url, true).map(|_origin| url).ok_or_else(|| {
+        "must be the https URL of an ACME directory, such as \"https://ca.example/directory\"".to_owned()
+    })
+}
+
+fn contact(value: &SettingValue) -> Result<String, String> {
+    let given = text(value)?;
+    let address = given.strip_prefix("mailto:").unwrap_or(&given);
+    let is_plain = address.bytes().all(|byte| byte.is_ascii_graphic() && !b",?<>".contains(&byte));
+    match address.split_once('@') {
+        Some((user, host)) if is_plain && !user.is_empty() && !host.is_empty() => {
+            Ok(format!("mailto:{address}"))
+        }
+        Some(_) | None => Err("must be one e-mail address, such as \"ops@example.com\"".to_owned()),
+    }
+}
+
+fn is_http_challenge(value: &SettingValue) -> Result<bool, String> {
+    match text(value)?.to_ascii_lowercase().as_str() {
+        "dns-01" => Ok(false),
+        "http-01" => Ok(true),
+        _other => Err("must be \"dns-01\" or \"http-01\"".to_owned()),
+    }
+}
+
+fn domain(value: &SettingValue) -> Result<String, String> {
+    parse_domain(&text(value)?)
+}
+
+/// Validates a domain of a certificate, and returns it in lower case and without a final dot.
+///
+/// # Errors
+/// A message with the problem and a hint.
+pub fn parse_domain(given: &str) -> Result<String, String> {
+    let name = given.strip_suffix('.').unwrap_or(given).to_ascii_lowercase();
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            && label.trim_matches('-') == label
+    };
+    let hint = if name.parse::<IpAddr>().is_ok() {
+        "IP addresses are not supported"
+    } else if !name.is_ascii() {
+        "write it in Punycode (xn--…)"
+    } else if name.len() > MAX_DOMAIN_LEN {
+        "it is too long"
+    } else if name.strip_prefix("*.").unwrap_or(&name).split('.').all(is_label) {
+        return Ok(name);
+    } else {
+        "write it as \"api.example.com\" or \"*.example.com\", without a scheme or port"
+    };
+    Err(format!("{given:?} is not a domain name for a certificate; {hint}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::CentralConfig;
+
+    const NODE: &str = "data = 'd'\nid = 1\n[mesh]\nlisten = '127.0.0.1:1'\ncredentials = 'c'\n\
+                        [admin]\nlisten = '127.0.0.1:2'\n[acme]\n";
+
+    #[test]
+    fn the_spelling_and_order_of_domains_do_not_change_the_request() {
+        let text = format!(
+            "seal_keys = 's'\n{NODE}directory = 'https://ca.test/dir'\naccept_terms = true\ncontact = 'a@b.test'\n\
+             [[acme.certificates]]\nname = 'api'\ndomains = ['B.test.', '*.a.test', 'b.test']\n"
+        );
+        let acme = CentralConfig::parse("central.toml", &text).unwrap().acme.unwrap();
+        let spec = &acme.certificates["api"];
+        assert_eq!(Vec::from_iter(&spec.request.domains), ["*.a.test", "b.test"]);
+        assert_eq!((&spec.validation, &spec.regions), (&ValidationMethod::Dns { alias: None }, &None));
+        assert_eq!(acme.contacts, ["mailto:a@b.test"]);
+    }
+
+    #[test]
+    fn every_mistake_has_its_place_and_fix() {
+        let text = format!(
+            "{NODE}directory = 'http://ca.test/dir'\ncontact = 'ops'\n\
+             [[acme.certificates]]\nname = 'a'\ndomains = ['https://a.test', '10.0.0.1', 'bü.test', 'a.*.test']\n\
+             [[acme.certificates]]\nname = 'b'\ndomains = ['*.a.test']\nchallenge = 'http-01'\nregions = []\n\
+             [[acme.certificates]]\nname = 'c'\n"
+        );
+        let error = CentralConfig::parse("central.toml", &text).unwrap_err();
+        for expected in [
+            "central.toml:9:13: acme.directory: must be the https URL",
+            "acme.accept_terms: is required",
+            "acme.contact: must be one e-mail address",
+            "without a scheme or port",
+            "IP addresses are not supported",
+            "Punycode",
+            "acme.certificates[0].domains[3]:",
+            "acme.certificates[1].challenge: must be \"dns-01\" for a wildcard",
+            "acme.certificates[1].regions: would give",
+            "acme.certificates[2].domains: must list 1 to 100",
+            "acme: needs `seal_keys`",
+        ] {
+            assert!(error.to_string().contains(expected), "{expected} is not in\n{error}");
+        }
+        assert_eq!(error.0.len(), 11, "{error}");
+    }
+}

@@ -1,0 +1,234 @@
+//! The edge's part in ACME: it answers challenges, and serves the listener certificates that central obtains.
+//!
+//! The edge subscribes at every central node, so a change of leader interrupts nothing. It answers the challenges of
+//! all of them, serves the newest certificate of any, and stores it encrypted for a restart without central.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Name, Only, Role};
+use geodns::{GeoService, LiveZone};
+use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
+use runtime::{AbortOnDrop, Host, Lock, StopToken};
+use telemetry::metrics::AcmeMetrics;
+use tokio::sync::watch;
+use wire::acme::{AcmeAck, AcmeSubscription, AcmeUpdate, ChallengeResponse, ListenerKeyPair};
+use wire::control::StreamPurpose;
+use wire::frame::FrameKind;
+
+use super::sealed_file::{SealedContent, SealedFile};
+use crate::ingress::{AcmeSlots, Listeners};
+use crate::pipeline::services::Edge;
+
+/// The format level from which central serves subscriptions.
+const MIN_LEVEL: u16 = 2;
+/// Interval between attempts to subscribe at a central node.
+const RESUBSCRIBE_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between checks for a renewed node key, and between retries of a failed write.
+const RESEAL_INTERVAL: Duration = Duration::from_secs(1);
+/// A certificate that is still missing this long after startup causes a warning.
+const MISSING_WARNING_DELAY: Duration = Duration::from_secs(30);
+
+type Certificates = BTreeMap<Name, ListenerKeyPair>;
+
+impl SealedContent for Certificates {
+    const PURPOSE: &'static [u8] = b"portolan listener certificates 1";
+
+    fn is_same(&self, other: &Self) -> bool {
+        self == other
+    }
+}
+
+/// The listeners and the name server of this edge, with what central has sent for them.
+#[derive(Debug)]
+pub(super) struct AcmeResponder {
+    listeners: AcmeSlots,
+    zone: Option<LiveZone>,
+    certificates: watch::Sender<Arc<Certificates>>,
+    /// The last challenges from each central node. They outlast its stream, which may fail during a validation.
+    challenges: Lock<BTreeMap<Name, Vec<ChallengeResponse>>>,
+}
+
+impl AcmeResponder {
+    pub(super) fn of(listeners: &Listeners, geo: Option<&GeoService>) -> Arc<Self> {
+        Arc::new(Self::new(listeners.acme().clone(), geo.and_then(GeoService::zone)))
+    }
+
+    fn new(listeners: AcmeSlots, zone: Option<LiveZone>) -> Self {
+        Self { listeners, zone, certificates: watch::Sender::default(), challenges: Lock::default() }
+    }
+
+    /// Whether every listener has its certificate.
+    pub(super) fn is_complete(&self) -> bool {
+        self.listeners.missing().next().is_none()
+    }
+
+    /// Installs the certificates stored in `data`, and follows central until `stop`. It does nothing on an edge that
+    /// needs no certificate and can answer no challenge.
+    pub(super) async fn start(
+        self: &Arc<Self>,
+        edge: &Edge,
+        node: NodeCredentials,
+        data: &Path,
+        stop: StopToken,
+    ) {
+        if self.subscription() == AcmeSubscription::default() {
+            return;
+        }
+        let mut file = SealedFile::new(&edge.host, node, data.join("certificates.sealed"));
+        self.offer(file.load().await);
+        let (host, links) = (edge.host.clone(), edge.dispatcher.mesh().clone());
+        let (snapshots, metrics, responder) =
+            (edge.snapshots.clone(), edge.metrics.edge().acme.clone(), Arc::clone(self));
+        drop(edge.host.spawn("acme", async move {
+            let (mut changes, mut held) = (snapshots.watch(), responder.certificates.subscribe());
+            let mut subscriptions: BTreeMap<Name, AbortOnDrop<()>> = BTreeMap::new();
+            let mut warn_at = Some(host.now() + MISSING_WARNING_DELAY);
+            loop {
+                let nodes = snapshots.nodes();
+                let centrals: BTreeSet<&Name> =
+                    nodes.iter().filter(|node| node.role == Role::Central).map(|node| &node.name).collect();
+                subscriptions.retain(|name, _task| centrals.contains(name));
+                responder.edit_challenges(|all| all.retain(|name, _| centrals.contains(name)));
+                for central in centrals {
+                    subscriptions.entry(central.clone()).or_insert_with(|| {
+                        let updates =
+                            Arc::clone(&responder).subscribe(host.clone(), links.clone(), central.clone());
+                        host.spawn("acme-updates", updates).abort_on_drop()
+                    });
+                }
+                let certificates = Arc::clone(&held.borrow_and_update());
+                file.save(&certificates).await;
+                responder.report(&certificates, &metrics, warn_at.take_if(|at| *at <= host.now()).is_some());
+                tokio::select! {
+                    biased;
+                    () = stop.requested() => return,
+                    Ok(()) = held.changed() => {}
+                    () = changes.next() => {}
+                    () = host.sleep(RESEAL_INTERVAL) => {}
+                }
+            }
+        }));
+    }
+
+    fn subscription(&self) -> AcmeSubscription {
+        AcmeSubscription {
+            certificates: self.listeners.names().cloned().collect(),
+            zone: self.zone.as_ref().map(LiveZone::apex),
+            answers_http: self.listeners.answers_http(),
+        }
+    }
+
+    fn report(&self, certificates: &Certificates, metrics: &AcmeMetrics, warns: bool) {
+        for name in self.listeners.names() {
+            metrics.set_expiry(name, certificates.get(name).map(|pair| pair.expires));
+        }
+        for name in self.listeners.missing().filter(|_name| warns) {
+            tracing::warn!(
+                certificate = %name,
+                "a listener has no certificate yet and fails TLS handshakes; check that `portolan status` lists it as valid, and that its `regions` include this edge's"
+            );
+        }
+    }
+
+    async fn subscribe(self: Arc<Self>, host: Host, links: PeerLinks, central: Name) {
+        loop {
+            if host.formats().in_force() >= MIN_LEVEL
+                && let Some(connection) = links.live(&central)
+                && let Err(error) = self.receive(&connection).await
+            {
+                tracing::debug!(%central, %error, "an ACME subscription ended");
+            }
+            host.sleep(RESUBSCRIBE_INTERVAL).await;
+        }
+    }
+
+    async fn receive(&self, connection: &MeshConnection) -> Result<(), MeshError> {
+        let (mut sender, mut receiver) = connection.open(StreamPurpose::Acme(Only(()))).await?;
+        sender.send(FrameKind::RPC_REQUEST, &self.subscription()).await?;
+        loop {
+            let AcmeUpdate { version, challenges, certificates } =
+                receiver.expect(FrameKind::RPC_REPLY).await?;
+            self.edit_challenges(|all| drop(all.insert(connection.peer().node.clone(), challenges)));
+            self.offer(certificates);
+            sender.send(FrameKind::RPC_REQUEST, &AcmeAck { version }).await?;
+        }
+    }
+
+    /// When this returns, the edited challenges are being answered.
+    fn edit_challenges(&self, edit: impl FnOnce(&mut BTreeMap<Name, Vec<ChallengeResponse>>)) {
+        let mut all = self.challenges.lock();
+        let before: BTreeSet<_> = all.values().flatten().cloned().collect();
+        edit(&mut all);
+        let after: BTreeSet<_> = all.values().flatten().cloned().collect();
+        if after != before {
+            self.listeners.set_challenges(&after);
+            if let Some(zone) = &self.zone {
+                zone.set_challenges(&after);
+            }
+        }
+    }
+
+    /// Installs those of `offered` that a listener names and that are newer than the ones in use.
+    fn offer(&self, offered: Certificates) {
+        self.certificates.send_if_modified(|held| {
+            let mut changed = false;
+            for (name, pair) in offered {
+                let is_newer = held.get(&name).is_none_or(|held| held.obtained < pair.obtained);
+                if is_newer && self.listeners.install(&name, &pair) {
+                    tracing::info!(certificate = %name, "the listeners use a new certificate");
+                    Arc::make_mut(held).insert(name, pair);
+                    changed = true;
+                }
+            }
+            changed
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::WallMs;
+    use mesh::pki;
+
+    use super::*;
+    use crate::config::{IngressConfig, TlsSource};
+
+    #[test]
+    fn a_certificate_is_replaced_only_by_a_newer_usable_one() {
+        let (host, hour) = (Host::real(), Duration::from_secs(3_600));
+        let authority = pki::create_listener_authority(&host, &"ca".parse().unwrap(), hour).unwrap();
+        let pair = |obtained| {
+            let issued = pki::issue_listener(&host, &authority, &["a.test".to_owned()], hour).unwrap();
+            let obtained = WallMs::from_millis(obtained);
+            ListenerKeyPair { obtained, expires: host.wall(), chain: issued.certificate, key: issued.key }
+        };
+        let named =
+            |name: &str, pair: &ListenerKeyPair| Certificates::from([(name.parse().unwrap(), pair.clone())]);
+        let listener = IngressConfig {
+            listen: ([127, 0, 0, 1], 0).into(),
+            tls: Some(TlsSource::Acme("api".parse().unwrap())),
+            http3: true,
+            public_port: None,
+            metrics: false,
+            challenges_only: false,
+        };
+        let responder = AcmeResponder::new(AcmeSlots::new(&[listener]), None);
+        let (old, current, renewed) = (pair(1), pair(2), pair(3));
+
+        responder.offer(named("other", &current));
+        assert!(!responder.is_complete());
+        responder.offer(named("api", &current));
+        assert!(responder.is_complete());
+
+        let mismatched = ListenerKeyPair { key: old.key.clone(), ..renewed.clone() };
+        for ignored in [named("api", &old), named("api", &mismatched), Certificates::new()] {
+            responder.offer(ignored);
+            assert_eq!(**responder.certificates.borrow(), named("api", &current));
+        }
+        responder.offer(named("api", &renewed));
+        assert_eq!(**responder.certificates.borrow(), named("api", &renewed));
+    }
+}
