@@ -105,6 +105,17 @@ pub enum TlsSource {
     Acme(base::Name),
 }
 
+impl TlsSource {
+    /// The files, unless the certificate comes from central.
+    #[must_use]
+    pub const fn files(&self) -> Option<&TlsFiles> {
+        match self {
+            Self::Files(files) => Some(files),
+            Self::Acme(_) => None,
+        }
+    }
+}
+
 /// The files of a listener's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {

@@ -144,8 +144,11 @@ TOML
 edge plain <<<'ingress = [{ listen = "127.0.0.1:0" }]'
 
 is_ready() { http_ok --cacert pki/listeners-ca.pem "https://127.0.0.1:$ca/dir"; }
-launch pebble "$ca" PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 "$pebble" -config pebble.json -dnsserver "127.0.0.1:$dns" -strict
-isolated curl -fsS --cacert pki/listeners-ca.pem -o root.pem "https://127.0.0.1:$ca_admin/roots/0"
+start_pebble() {
+    launch pebble "$ca" PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 "$pebble" -config pebble.json -dnsserver "127.0.0.1:$dns" -strict
+    isolated curl -fsS --cacert pki/listeners-ca.pem -o root.pem "https://127.0.0.1:$ca_admin/roots/0"
+}
+start_pebble
 for node in c1 c2 c3; do start central $node; done
 start edge plain
 await grep -q "attached to central" plain.log
@@ -188,4 +191,14 @@ start edge api
 await get api.mesh.test "$api"
 same "the edge serves its stored certificate" "$(serial "$api")" "$renewed"
 same "no key is stored or logged in the clear" "$(grep -rlaE "PRIVATE KEY|key_pkcs8" data ./*.log | wc -l)" 0
+
+echo "-- portolan serve"
+sed -i 's/Required": true/Required": false/' pebble.json
+# The edge that is still running answers the CA's query for the address.
+start_pebble
+env -i SSL_CERT_FILE=pki/listeners-ca.pem "$portolan" serve --data served --listen "127.0.0.1:$web" --acme-listen "127.0.0.1:$http" \
+    --acme-domain ns.mesh.test --acme-directory "https://127.0.0.1:$ca/dir" --acme-accept-terms >serve.log 2>&1 &
+pids[serve]=$!
+await get ns.mesh.test "$web"
+same "serve has its certificate" "$("$portolan" status --mesh served --json | jq -r '.certificates[0].state')" valid
 exit "$failed"

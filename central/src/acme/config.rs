@@ -110,8 +110,15 @@ fn certificate(fields: &mut FieldReader<'_, '_>, directory: &str) -> Option<(Nam
 }
 
 fn directory(value: &SettingValue) -> Result<String, String> {
-    let url = text(value)?;
-    ca_origin(&url, true).map(|_origin| url).ok_or_else(|| {
+    parse_directory(&text(value)?)
+}
+
+/// Validates the URL of a CA's directory.
+///
+/// # Errors
+/// A message with a hint.
+pub fn parse_directory(url: &str) -> Result<String, String> {
+    ca_origin(url, true).map(|_origin| url.to_owned()).ok_or_else(|| {
         "must be the https URL of an ACME directory, such as \"https://ca.example/directory\"".to_owned()
     })
 }

@@ -1,5 +1,6 @@
 //! Command-line arguments. Doc comments in this module are the `--help` text.
 
+mod acme;
 mod admin;
 mod bills;
 mod budgets;

@@ -57,13 +57,18 @@ pub(crate) fn check(role: Role, file: &Path) -> CliResult {
     let (credentials, data, referenced) = match role {
         Role::Edge => {
             let config = edge_config(file)?;
-            let tls = config.ingress.into_iter().filter_map(|ingress| ingress.tls);
+            let tls = config.ingress.into_iter().filter_map(|ingress| ingress.tls?.files().cloned());
             let tls = tls.flat_map(|tls| [tls.certificate, tls.key]);
             (config.mesh.credentials, config.data, tls.chain(config.upstream_ca_file).collect::<Vec<_>>())
         }
         Role::Central => {
             let config = central_config(file)?;
-            let referenced = config.seal_keys.into_iter().chain(config.upstream_authorities);
+            let acme = config
+                .acme
+                .into_iter()
+                .flat_map(|acme| [acme.authorities, acme.external_account.map(|account| account.key_file)]);
+            let referenced =
+                config.seal_keys.into_iter().chain(config.upstream_authorities).chain(acme.flatten());
             (config.mesh.credentials, config.data, referenced.collect())
         }
         Role::Operator => {

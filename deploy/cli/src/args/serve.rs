@@ -61,6 +61,8 @@ pub(crate) struct Serve {
     /// Write logs as JSON, one object per line
     #[arg(long)]
     pub(crate) log_json: bool,
+    #[command(flatten)]
+    pub(crate) acme: super::acme::AcmeArgs,
 }
 
 #[derive(Debug, Args)]
@@ -75,7 +77,7 @@ pub(crate) struct Init {
 }
 
 /// Parses `IP:PORT`, and the common spellings `localhost:PORT` and `:PORT` (all IPv4 interfaces).
-fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
+pub(super) fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
     let spelled_out = match text.split_once(':') {
         Some(("localhost", port)) => format!("127.0.0.1:{port}"),
         Some(("", port)) => format!("0.0.0.0:{port}"),

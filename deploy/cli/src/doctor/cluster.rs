@@ -37,6 +37,7 @@ pub(super) async fn check(
         let admin = AdminClient::new(host, admin, &credentials)?;
         let status: StatusResponse = admin.get("/v1/status").await?;
         nodes(&status, findings);
+        listener_certificates(&status, findings);
         clocks(host, &admin, &status, findings).await;
         if status.leader.is_some() {
             let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
@@ -49,6 +50,19 @@ pub(super) async fn check(
         let fix =
             "check that central runs, that its admin port is open, and that the credentials are from its CA";
         findings.problem(Area::Reachability, failure.message(), fix);
+    }
+}
+
+fn listener_certificates(status: &StatusResponse, findings: &mut Findings) {
+    for row in &status.certificates {
+        let severity = match row.state.as_str() {
+            "valid" | "ordering" => Severity::Ok,
+            "failing" | "overdue" if row.expires.is_some() => Severity::Warning,
+            _unusable => Severity::Problem,
+        };
+        let cause = row.error.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+        let message = format!("listener certificate {} is {}{cause}", row.name, row.state);
+        findings.add(severity, Area::Certificates, message, "see docs/acme.md, \"Renewal and failures\"");
     }
 }
 

@@ -82,6 +82,7 @@ fn edge_config(
             let _infallible =
                 writeln!(tail, "tls = {{ certificate = {}, key = {} }}", quoted(certificate)?, quoted(key)?);
         }
+        tail.push_str(&arguments.acme.edge_settings());
     }
     if arguments.metrics_listen.is_some() {
         let _infallible = writeln!(tail, "[[ingress]]\nlisten = \"{ANY_LOCAL_PORT}\"");
@@ -97,8 +98,13 @@ fn central_config(
     arguments: &Serve,
 ) -> Result<CentralConfig, CliError> {
     let file = SettingsFile::read(arguments.central_config.as_deref())?;
+    let acme = arguments.acme.central_settings();
+    if !acme.is_empty() && file.has("acme") {
+        let message = format!("{} has an [acme] table; remove it or the --acme options", file.name);
+        return Err(CliError::new(ExitReason::Invalid, message));
+    }
     let head = format!(
-        "data = {data}\nid = 1\nmesh = {{ listen = \"{listen}\", credentials = {credentials} }}\n\
+        "{acme}data = {data}\nid = 1\nmesh = {{ listen = \"{listen}\", credentials = {credentials} }}\n\
          admin = {{ listen = \"{admin}\" }}\n\
          members = [{{ id = 1, name = \"{name}\", region = \"{region}\", mesh = \"{advertise}\" }}]\n",
         data = quoted(&dir.data(Role::Central))?,

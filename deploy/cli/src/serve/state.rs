@@ -49,7 +49,11 @@ pub(crate) struct ListenerSummary {
 
 impl ListenerSummary {
     pub(crate) fn of(ingress: &edge::config::IngressConfig) -> Self {
-        let certificate = ingress.tls.as_ref().and_then(|tls| std::path::absolute(&tls.certificate).ok());
+        let certificate = ingress
+            .tls
+            .as_ref()
+            .and_then(edge::config::TlsSource::files)
+            .and_then(|tls| std::path::absolute(&tls.certificate).ok());
         Self { listen: ingress.listen, http3: ingress.http3, certificate }
     }
 }

@@ -1,0 +1,105 @@
+//! The ACME options of `portolan serve`.
+
+use std::fmt::Write as _;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use clap::Args;
+use serde_json::json;
+
+/// The name of the certificate in the nodes' settings and in the status.
+const CERTIFICATE: &str = "serve";
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Certificate by ACME")]
+pub(crate) struct AcmeArgs {
+    /// Serve HTTPS on --listen with a certificate for this domain, obtained and renewed by HTTP-01; can be repeated
+    #[arg(long, value_name = "DOMAIN", value_parser = domain, value_delimiter = ',', conflicts_with = "tls_cert")]
+    #[arg(requires_all = ["listen", "acme_directory", "acme_accept_terms"])]
+    acme_domain: Vec<String>,
+    #[arg(long, value_name = "URL", value_parser = central::acme::config::parse_directory, requires = "acme_domain")]
+    #[arg(help = "Directory of the CA, such as https://acme-v02.api.letsencrypt.org/directory")]
+    acme_directory: Option<String>,
+    /// Accept the CA's terms of service
+    #[arg(long, requires = "acme_domain")]
+    acme_accept_terms: bool,
+    /// Address that answers only the CA's challenges; the domain's port 80 must reach it [default: 0.0.0.0:80]
+    #[arg(long, value_name = "ADDR", value_parser = super::serve::listen_address, requires = "acme_domain")]
+    acme_listen: Option<SocketAddr>,
+}
+
+impl AcmeArgs {
+    /// The lines of `edge.toml` that follow the client listener's address; empty without ACME.
+    pub(crate) fn edge_settings(&self) -> String {
+        if self.acme_domain.is_empty() {
+            return String::new();
+        }
+        let listen = self.acme_listen.unwrap_or_else(|| (Ipv4Addr::UNSPECIFIED, 80).into());
+        format!(
+            "tls = {{ acme = \"{CERTIFICATE}\" }}\n[[ingress]]\nlisten = \"{listen}\"\nchallenges_only = true\n"
+        )
+    }
+
+    /// The `acme` table of `central.toml` on one line; empty without ACME.
+    pub(crate) fn central_settings(&self) -> String {
+        let mut line = String::new();
+        if let Some(directory) = &self.acme_directory {
+            // JSON's strings and lists are valid in TOML.
+            let (directory, domains, accepted) =
+                (json!(directory), json!(self.acme_domain), self.acme_accept_terms);
+            let _infallible = writeln!(
+                line,
+                "acme = {{ directory = {directory}, accept_terms = {accepted}, certificates = [\
+                 {{ name = \"{CERTIFICATE}\", domains = {domains}, challenge = \"http-01\" }}] }}"
+            );
+        }
+        line
+    }
+}
+
+fn domain(text: &str) -> Result<String, String> {
+    if text.starts_with('*') {
+        return Err("a wildcard needs DNS-01 and GeoDNS; see docs/acme.md".to_owned());
+    }
+    central::acme::config::parse_domain(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::super::Serve;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        serve: Serve,
+    }
+
+    #[test]
+    fn the_options_become_settings_of_both_nodes_and_have_no_default_ca() {
+        let parse = |more: &str| {
+            Line::try_parse_from(format!("serve --data d --listen :443 {more}").split_whitespace())
+        };
+        let complete = "--acme-directory https://ca.test/dir --acme-accept-terms --acme-domain A.test,b.test";
+        let acme = parse(complete).unwrap().serve.acme;
+
+        let node = "data = 'd'\nmesh = { listen = '127.0.0.1:1', credentials = 'c' }\n";
+        let text = format!(
+            "{node}id = 1\nseal_keys = 's'\nadmin.listen = '127.0.0.1:2'\n{}",
+            acme.central_settings()
+        );
+        let central = central::config::CentralConfig::parse("", &text).unwrap().acme.unwrap();
+        assert_eq!(Vec::from_iter(&central.certificates["serve"].request.domains), ["a.test", "b.test"]);
+        let text =
+            format!("{node}central = ['a:1']\n[[ingress]]\nlisten = '0.0.0.0:443'\n{}", acme.edge_settings());
+        let ingress = edge::config::Config::parse("", &text).unwrap().ingress;
+        assert_eq!(ingress[0].tls, Some(edge::config::TlsSource::Acme("serve".parse().unwrap())));
+        assert_eq!((ingress[1].listen.port(), ingress[1].challenges_only), (80, true));
+
+        let off = parse("").unwrap().serve.acme;
+        assert_eq!(off.central_settings() + &off.edge_settings(), "");
+        for wrong in ["--acme-domain a.test --acme-accept-terms", &complete.replace("A.test", "*.a.test")] {
+            assert!(parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}
