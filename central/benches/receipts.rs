@@ -152,6 +152,7 @@ async fn register(consensus: &Consensus, edge: &Name) -> Incarnation {
         resume: None,
         last: None,
         have: None,
+        progress: base::Since(None),
     };
     let who = Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello };
     match consensus.propose(Command::Register(who)).await.unwrap() {

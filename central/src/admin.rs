@@ -4,6 +4,7 @@
 //! the operator, the action and the outcome. Reads of configuration and budgets include every acknowledged write. The
 //! status shows this node's own view, even without a quorum. This module holds no state.
 
+mod backup;
 mod catalog;
 mod credit;
 mod error;
@@ -60,6 +61,8 @@ pub(crate) struct AdminState {
     pub(crate) regions: Arc<RegionScheduler>,
     /// Held while large files are parsed, which takes about thirty times their size in memory.
     pub(crate) large_files: tokio::sync::Mutex<()>,
+    /// Held while a backup is sent, which keeps the encoded state in memory.
+    pub(crate) backup_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The name of the requesting operator, from the client certificate.
@@ -92,6 +95,7 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .route("/v1/apply", post(catalog::apply).layer(DefaultBodyLimit::max(MAX_FILES_BODY_BYTES)))
         .route("/v1/rollback", post(catalog::roll_back))
         .route("/v1/keys/{name}/revoke", post(catalog::revoke))
+        .route("/v1/backup", get(backup::download))
         .route("/v1/level", post(catalog::raise_level))
         .route("/v1/members", get(members::list).post(members::add))
         .route("/v1/members/{id}", delete(members::remove))

@@ -226,8 +226,11 @@ pub struct StatusResponse {
     pub mesh: Name,
     /// The responding node.
     pub node: Name,
-    /// Incremented by each restore.
+    /// Raised by each restore.
     pub era: Era,
+    /// Edges that must attach, or be declared lost, before strict budgets grant credit again after a restore.
+    #[serde(default)]
+    pub awaited_edges: Vec<Name>,
     /// The protocol and storage version in use.
     pub level: u16,
     /// The configuration version.

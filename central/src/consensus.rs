@@ -19,6 +19,7 @@ mod network;
 mod propose;
 mod protocol;
 mod raft_runtime;
+pub(crate) mod restore;
 mod rtt;
 mod serve;
 mod snapshot;
@@ -184,7 +185,7 @@ impl Consensus {
         );
         let config =
             timing.config("central").map_err(|error| ConsensusStartError::Timing(error.to_string()))?;
-        let store = LogStore::open(&host, &options.dir.join("log"), options.id).await?;
+        let store = LogStore::open(&host, &options.dir.join(restore::LOG_DIR), options.id).await?;
         let (pristine, storage) = (store.is_pristine(), store.watch());
         let (events, read_events) = mpsc::channel(MAX_EVENTS);
         let (applied, read_applied) = channel::channel(Revision(0));

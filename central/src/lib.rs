@@ -8,6 +8,7 @@
 pub mod acme;
 pub mod admin;
 pub mod api;
+pub mod backup;
 pub mod config;
 pub mod consensus;
 mod http_server;

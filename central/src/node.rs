@@ -72,6 +72,9 @@ pub enum CentralNodeError {
     /// The data directory cannot be created.
     #[error("cannot create the data directory {path}")]
     Data { path: String, source: io::Error },
+    /// The data directory has neither its old data nor all of a backup's.
+    #[error("a restore into {0} was interrupted; run `portolan restore` again")]
+    Restoring(String),
     /// An address cannot be bound.
     #[error("cannot listen at {at} for {what}")]
     Listen {
@@ -106,7 +109,7 @@ impl CentralNodeError {
                 ConsensusStartError::Log(LogStoreError::Wal(WalError::Corrupt { .. }))
                 | ConsensusStartError::Snapshot { .. },
             ) => Some(
-                "once the disk is repaired, replace this member with a new one: `portolan members add … --replaces ID`",
+                "once the disk is repaired, replace this member with a new one: `portolan members add … --replaces ID`; without a majority of other members, run `portolan restore`",
             ),
             _other => None,
         }
@@ -163,6 +166,9 @@ impl CentralNode {
             Some(path) => Some(Arc::new(SealKeys::load(host, path).await?)),
             None => None,
         };
+        if crate::backup::is_interrupted(host, &config.data).await {
+            return Err(CentralNodeError::Restoring(config.data.display().to_string()));
+        }
         let made = host.disk().create_dir_all(&config.data).await;
         made.map_err(|source| CentralNodeError::Data { path: config.data.display().to_string(), source })?;
         host.disk().restrict(&config.data).await;

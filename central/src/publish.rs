@@ -63,6 +63,7 @@ impl EffectPublisher {
                     self.level.send_replace(level);
                     self.sessions.level_raised(level);
                     tracing::info!(%revision, "this node's state was replaced by a snapshot");
+                    self.sessions.end_unreported();
                     self.sessions.resync();
                     self.acme.refresh();
                     self.relay.refresh();
@@ -106,6 +107,12 @@ impl EffectPublisher {
             }
             StateEffect::NodesChanged(stamp) => {
                 self.sessions.nodes_changed();
+                return Some(stamp);
+            }
+            StateEffect::EraRaised(stamp) => {
+                tracing::warn!(era = %stamp.era, "a new era has begun; strict budgets wait until every edge has reported");
+                self.sessions.end_unreported();
+                self.relay.refresh();
                 return Some(stamp);
             }
             StateEffect::CredentialsChanged => self.relay.refresh(),

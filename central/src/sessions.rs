@@ -5,6 +5,7 @@
 //! never from its messages. Every ledger change is proposed to the log, and an edge is sent only what is committed.
 
 pub(crate) mod claims;
+mod recovery;
 mod reports;
 mod serve;
 mod table;
@@ -49,6 +50,8 @@ struct SessionsInner {
     reports: ReportBatcher,
     /// Whether this node is in contact with a quorum. It may serve sessions only then.
     has_quorum: watch::Sender<bool>,
+    /// When an edge that knows more than central was last logged as refused.
+    refusal_logged: Lock<Option<base::Mono>>,
     stop: StopToken,
 }
 
@@ -65,6 +68,7 @@ impl EdgeSessions {
                 table: Lock::default(),
                 reports,
                 has_quorum,
+                refusal_logged: Lock::default(),
                 stop,
             }),
         }

@@ -211,6 +211,7 @@ impl StatusCollector {
                 mesh: identity.mesh,
                 node: identity.node,
                 era: state.era(),
+                awaited_edges: state.ledger().awaited_edges().iter().cloned().collect(),
                 level: state.level(),
                 epoch: state.epoch(),
                 leader: leader.map(|member| member.node.name.clone()),

@@ -29,7 +29,7 @@ use crate::receipt_feed::{
 use writer::UsageWriter;
 
 /// The store's file in the data directory. SQLite keeps two more beside it.
-const FILE: &str = "usage.db";
+pub(crate) const FILE: &str = "usage.db";
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// Interval between pruning runs.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
@@ -193,7 +193,8 @@ impl UsageService {
         self.query_now(query).await
     }
 
-    async fn query_now<T: Send + 'static>(
+    /// Runs a query on whatever the store holds now.
+    pub(crate) async fn query_now<T: Send + 'static>(
         &self,
         query: impl FnOnce(&UsageReader) -> Result<T, UsageStoreError> + Send + 'static,
     ) -> Result<T, UsageError> {

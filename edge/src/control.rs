@@ -9,6 +9,7 @@ mod identity;
 mod level;
 pub(crate) mod persist;
 mod pump;
+mod records;
 mod session;
 
 use std::net::SocketAddr;

@@ -15,6 +15,7 @@ mod crowded;
 mod current;
 mod ended;
 mod epochs;
+mod era;
 mod expect;
 mod features;
 mod fresh;
@@ -80,6 +81,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("standing", standing::judge),
     ("upstream", upstream::judge),
     ("epochs", epochs::judge),
+    ("era", era::judge),
     ("healed", healed::judge),
     ("fresh", fresh::judge),
     ("balanced", balanced::judge),

@@ -170,6 +170,14 @@ impl SimOperator {
         self.ask(node, Method::POST, "/v1/level", &LevelRequest { to }).await
     }
 
+    /// Downloads a backup from the node called `node`.
+    ///
+    /// # Errors
+    /// As [`SimOperator::apply`].
+    pub async fn backup(&self, node: &str) -> Result<Bytes, ExchangeError> {
+        self.ask_for_bytes(node, Method::GET, "/v1/backup", &()).await
+    }
+
     /// Sends any request to the node called `node`.
     ///
     /// # Errors
@@ -181,6 +189,17 @@ impl SimOperator {
         path: &str,
         body: &(impl Serialize + Sync),
     ) -> Result<T, ExchangeError> {
+        let answer = self.ask_for_bytes(node, method, path, body).await?;
+        serde_json::from_slice(&answer).map_err(ExchangeError::broken("reading the answer"))
+    }
+
+    async fn ask_for_bytes(
+        &self,
+        node: &str,
+        method: Method,
+        path: &str,
+        body: &(impl Serialize + Sync),
+    ) -> Result<Bytes, ExchangeError> {
         let body = if method == Method::GET {
             Bytes::new()
         } else {
@@ -197,7 +216,7 @@ impl SimOperator {
         let asked = self.host.spawn("ask", async move { asking.exchange(&node, request).await });
         let answer = asked.await??;
         if answer.status().is_success() {
-            serde_json::from_slice(answer.body()).map_err(ExchangeError::broken("reading the answer"))
+            Ok(answer.into_body())
         } else {
             let said = format!("{}: {}", answer.status(), String::from_utf8_lossy(answer.body()));
             Err(ExchangeError::Broken { doing: "refused", source: said.into() })

@@ -99,6 +99,9 @@ pub enum CommandRejection {
     /// A token, a join or a revocation conflicts with the current state.
     #[error("{}", .0.0)]
     Identity(Only<2, IdentityRejection>),
+    /// An edge must report its records before it may register.
+    #[error("central has begun a new era; attach again")]
+    Unreported(Only<2, ()>),
 }
 
 /// An action that central nodes must take because of a log entry.
@@ -161,4 +164,6 @@ pub enum StateEffect {
     },
     /// An ACME challenge or a listener certificate changed.
     AcmeChanged,
+    /// A new era began at this stamp, so attached edges must attach again and report.
+    EraRaised(Stamp),
 }

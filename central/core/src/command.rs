@@ -15,6 +15,7 @@ use wire::ledger::{CreditReport, FinalReport, ReceiptBatch};
 use crate::Shipment;
 use crate::identities::IdentityCommand;
 use crate::ledger::Decision;
+use crate::recovery::{RecoveryCommand, RecoveryStep};
 use crate::regions::SteerCommand;
 
 /// A command with its timestamps, as stored in the Raft log.
@@ -89,6 +90,8 @@ pub enum Command {
     Identity(Only<2, IdentityCommand>),
     /// A step of the leader's ACME client.
     Acme(Only<2, Box<crate::acme::AcmeCommand>>),
+    /// A step of recovery after central has lost log entries.
+    Recover(Only<2, RecoveryCommand>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.
@@ -102,6 +105,7 @@ impl Command {
             return commands.iter().any(Self::is_slow);
         }
         matches!(self, Self::Rollback { .. } | Self::Staged(Only(StagedChange::Commit { .. })))
+            || matches!(self, Self::Recover(command) if matches!(command.step, RecoveryStep::Revoke(_) | RecoveryStep::Incarnations { .. }))
             || matches!(self, Self::ChangeCatalog(change) if change.changes.len() > MAX_INLINE_CHANGES)
     }
 }

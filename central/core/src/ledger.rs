@@ -45,6 +45,7 @@ mod crashes;
 mod decisions;
 mod edges;
 mod leases;
+mod recovery;
 mod report;
 mod rolling;
 mod rows;
@@ -90,6 +91,7 @@ pub struct Ledger {
     decisions: VecDeque<DecisionRecord>,
     /// Crashes that were charged, oldest first.
     crashes: base::Since<2, VecDeque<CrashRecord>>,
+    recovery: base::Since<2, recovery::LedgerRecovery>,
 }
 
 /// A budget with its accounts.

@@ -15,6 +15,7 @@ mod history;
 pub mod identities;
 pub mod ledger;
 pub mod plan;
+pub mod recovery;
 pub mod regions;
 mod registry;
 mod shipping;

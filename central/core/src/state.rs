@@ -5,6 +5,7 @@ mod catalog;
 mod crash;
 mod identities;
 mod nodes;
+mod recovery;
 mod revoked;
 mod staged;
 
@@ -97,6 +98,8 @@ impl ReplicatedState {
         command: &Command,
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
+        // An earlier command of the entry may have begun an era.
+        let now = ApplyTime { stamp: Stamp { era: self.era, ..now.stamp }, ..now };
         match command {
             Command::Batch(_nested) => CommandReply::Refused(CommandRejection::NestedBatch),
             Command::Register(registration) => {
@@ -126,6 +129,7 @@ impl ReplicatedState {
             Command::Identity(command) => self.change_identities(now, command, effects),
             Command::Joined(members) => self.joined(members),
             Command::Decide(decision) => self.decide(now, decision, effects),
+            Command::Recover(command) => self.recover(now, command, effects),
             Command::Ship(next) => self.shipment.advance(next),
             Command::Claims { edge, request } => {
                 let boot = |edge: &Name| {
@@ -217,7 +221,7 @@ impl ReplicatedState {
         self.registry.nodes()
     }
 
-    /// The era, which each restore from a backup increments.
+    /// The era, which rises with each restore from a backup.
     #[must_use]
     pub const fn era(&self) -> Era {
         self.era

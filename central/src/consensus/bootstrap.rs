@@ -108,11 +108,11 @@ impl Consensus {
         self.shared.participation.send_replace(Participation::Refused(why));
     }
 
-    /// Asks the other members whether this one was removed, if it has no leader. A removed member is not notified; the
-    /// others just stop contacting it.
+    /// Asks the other members whether this one was removed, if it hears from no leader. A removed member is not
+    /// notified; the others just stop contacting it.
     pub(super) async fn check_if_removed(&self) {
         let status = self.status();
-        if status.leader.is_some() && !self.is_leaving() {
+        if self.leader().is_some() && !self.is_leaving() {
             return;
         }
         let other_members: Vec<_> = self.other_members();

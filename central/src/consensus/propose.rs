@@ -276,6 +276,7 @@ const fn is_idempotent(command: &Command) -> bool {
         | Command::Joined(_)
         | Command::Claims { .. }
         | Command::Decide(_)
+        | Command::Recover(_)
         | Command::Identity(_)
         | Command::SetPlacedReplicas(..)
         | Command::Ship(_) => true,

@@ -95,6 +95,9 @@ async fn serve_appends(
 ) -> Result<(), MeshError> {
     let requests = stream::unfold((receiver, member.clone()), |(mut receiver, member)| async {
         let request = receiver.expect::<AppendEntriesRequest<Types>>(FrameKind::RPC_REQUEST).await.ok()?;
+        if member.predates_restore(&request.vote) {
+            return None;
+        }
         // Record the leader's message on arrival, because the response waits for the disk.
         member.on_leader_message(&request.vote);
         Some((request, (receiver, member)))
@@ -141,6 +144,9 @@ impl Consensus {
         let me = self.shared.options.id;
         if envelope.to != me {
             return Err(format!("this is member {me}, not {}", envelope.to));
+        }
+        if envelope.request.vote().is_some_and(|vote| self.predates_restore(vote)) {
+            return Err(format!("member {me} was restored from a backup, and has left your cluster"));
         }
         if envelope.joined && self.shared.log.is_pristine() {
             self.refuse_participation();

@@ -92,7 +92,7 @@ impl CentralStateMachine {
         outputs: ApplyOutputs,
     ) -> io::Result<Self> {
         let current = Arc::new(Lock::new(AppliedState { state, ..AppliedState::default() }));
-        let file = dir.join("state.snapshot");
+        let file = dir.join(super::restore::SNAPSHOT_FILE);
         let clock = LogClock::new(host.now());
         let mut machine = Self { host, file, clock, current, saved: None, pacing: Arc::default(), outputs };
         if let Some(bytes) = machine.read_snapshot().await? {

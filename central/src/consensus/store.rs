@@ -134,6 +134,17 @@ impl LogStore {
     }
 }
 
+/// Creates the log of member `id` in an empty directory: it has cast `vote`, and a snapshot covers everything up to `last`.
+pub(super) async fn create(host: &Host, dir: &Path, id: NodeId, vote: Vote, last: LogId) -> io::Result<()> {
+    let changes = [LogChange::Owner(id), LogChange::Vote(vote), LogChange::Purge(last)];
+    let records =
+        changes.iter().map(LogChange::encode).collect::<Result<_, _>>().map_err(io::Error::other)?;
+    let (wal, _empty) = Wal::open(host, dir, WAL_OPTIONS).await.map_err(io::Error::other)?;
+    let written = async { wal.append_all(records)?.await }.await;
+    wal.close().await;
+    written.map(drop).map_err(io::Error::other)
+}
+
 fn closed() -> io::Error {
     io::Error::other("the Raft log is closed")
 }

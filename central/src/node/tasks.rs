@@ -94,6 +94,7 @@ impl NodeTasks {
             usage: usage.clone(),
             regions: Arc::clone(&regions),
             large_files: tokio::sync::Mutex::default(),
+            backup_turn: Arc::default(),
         };
         let mut others = vec![
             host.spawn("publish", effect_publisher.run(node.events, publisher)).abort_on_drop(),

@@ -75,6 +75,11 @@ impl EdgeSessions {
             return refuse(&mut sender, &super::too_old(level)).await;
         }
         sender.set_priority(1);
+        if let Err(why) = self.reconcile(&edge, &hello, &mut sender, &mut receiver).await {
+            tracing::debug!(%edge, %why, "cannot reconcile central with an edge");
+            return refuse(&mut sender, &why).await;
+        }
+        let hello = Hello { progress: base::Since(None), ..hello };
         let (session, outgoing) = self.attach(connection, &hello);
         let writer = self
             .shared

@@ -14,7 +14,7 @@ mod tests;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use base::Era;
+use base::{Era, Revision};
 use central_core::{Command, CommandReply, ReplicatedState, Shipment};
 use egress::{Origin, UpstreamTls};
 use runtime::{AbortOnDrop, Host, StopToken};
@@ -173,8 +173,9 @@ impl ClickHouseExporter {
     }
 
     async fn step(&mut self) -> Result<ExportStep, ExportError> {
-        let (shipment, era) = self.consensus.read(|state: &ReplicatedState| (state.shipment(), state.era()));
-        let batch = self.next_batch(&shipment).await?;
+        let shipment = self.consensus.read(ReplicatedState::shipment);
+        let mut batch = self.next_batch(&shipment).await?;
+        let era = self.consensus.read(|state| keep_one_era(&mut batch, |entry| state.ledger().era_of(entry)));
         if self.skip_pruned(&shipment, &batch).await? {
             return Ok(ExportStep::Exported { full: true });
         }
@@ -248,4 +249,17 @@ impl ClickHouseExporter {
             Err(error) => tracing::debug!(%error, "failed to count the ClickHouse export backlog"),
         }
     }
+}
+
+/// Ends a batch before the first receipt of another era, and returns its era. A receipt is exported under the era in which
+/// it was applied, so one that is sent again after a restore replaces its own row.
+fn keep_one_era(batch: &mut ExportBatch, era_of: impl Fn(Revision) -> Era) -> Era {
+    let era_at = |place| era_of(usage_store::entry(place));
+    let era = era_at(batch.receipts.first().map_or(batch.upto, |first| first.place));
+    let count = batch.receipts.partition_point(|receipt| era_at(receipt.place) == era);
+    if count < batch.receipts.len() {
+        batch.receipts.truncate(count);
+        batch.upto = batch.receipts.last().map_or(batch.after, |last| last.place);
+    }
+    era
 }

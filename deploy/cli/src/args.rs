@@ -2,6 +2,7 @@
 
 mod acme;
 mod admin;
+pub(crate) mod backup;
 mod bills;
 mod budgets;
 mod catalog;
@@ -147,6 +148,10 @@ pub(crate) enum Command {
         #[command(flatten)]
         report: ReportArgs,
     },
+    /// Write central's state and receipts to one verified file, while the mesh keeps serving
+    Backup(backup::BackupArgs),
+    /// Restore a backup into a stopped central node, which becomes the only member
+    Restore(backup::RestoreArgs),
     /// Finalize an upgrade of all nodes: enable the newer protocol and storage version (level)
     Level {
         /// Level to enable; `portolan status` shows the current level

@@ -2,6 +2,8 @@
 //!
 //! Any central node can serve a request. Nodes are tried in the given order until one is reachable and available.
 
+mod download;
+
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
@@ -134,18 +136,7 @@ impl AdminClient {
                 }
             }
         }
-        if certificates > 0 && certificates == tried.len() {
-            let message = format!(
-                "central and this command do not accept each other's certificates\n  {}",
-                tried.join("\n  ")
-            );
-            return Err(CliError::new(ExitReason::Refused, message).hint(
-                "inspect the certificate with `portolan pki show`; issue an operator certificate for this mesh with `portolan pki issue --role operator`",
-            ));
-        }
-        let message = format!("no central node is available\n  {}", tried.join("\n  "));
-        Err(CliError::new(ExitReason::Unreachable, message)
-            .hint("check that central is running, and list its nodes with --admin HOST:PORT,…"))
+        Err(no_node_error(&tried, certificates))
     }
 
     async fn exchange(
@@ -191,6 +182,22 @@ impl AdminClient {
         let name = ServerName::try_from(tls::SERVER_NAME).map_err(|error| NodeRequestError::from(&error))?;
         self.tls.connect(name, stream).await.map_err(|error| NodeRequestError::from(&error))
     }
+}
+
+/// The error after every node was `tried`, of which `certificates` failed on a certificate.
+fn no_node_error(tried: &[String], certificates: usize) -> CliError {
+    if certificates > 0 && certificates == tried.len() {
+        let message = format!(
+            "central and this command do not accept each other's certificates\n  {}",
+            tried.join("\n  ")
+        );
+        return CliError::new(ExitReason::Refused, message).hint(
+                "inspect the certificate with `portolan pki show`; issue an operator certificate for this mesh with `portolan pki issue --role operator`",
+            );
+    }
+    let message = format!("no central node is available\n  {}", tried.join("\n  "));
+    CliError::new(ExitReason::Unreachable, message)
+        .hint("check that central is running, and list its nodes with --admin HOST:PORT,…")
 }
 
 fn timed_out(_elapsed: runtime::Elapsed) -> NodeRequestError {

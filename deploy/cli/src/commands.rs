@@ -1,5 +1,6 @@
 //! Operator commands, which call central's admin API.
 
+pub(crate) mod backup;
 mod bills;
 mod budgets;
 pub(crate) mod catalog;

@@ -70,6 +70,8 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Receipts(options) => commands::receipts(&options),
         Command::Explain(arguments) => commands::explain::run(&arguments),
         Command::ExplainRefusal { request, report } => commands::explain_refusal(request, &report),
+        Command::Backup(arguments) => commands::backup::run(&arguments),
+        Command::Restore(arguments) => commands::backup::restore::run(&arguments),
         Command::Level { to, reach } => commands::level(to, &reach),
         Command::Members { command } => commands::members(command),
         Command::Tokens { command } => commands::identities::tokens(&command),

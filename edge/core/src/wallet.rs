@@ -54,6 +54,7 @@ mod hold;
 mod journal;
 mod mutants;
 mod recalls;
+mod records;
 mod renewal;
 mod serve;
 mod terms;

@@ -6,6 +6,7 @@ use base::{Amount, BudgetId, Incarnation};
 use edge_core::wallet::RecallStats;
 use wire::control::Welcome;
 use wire::ledger::{CreditGrants, CreditReport, FinalReport, ReceiptBatch};
+use wire::recovery::LeaseRecord;
 
 use super::Budgets;
 
@@ -80,6 +81,20 @@ impl Budgets {
     /// Incarnations with receipts, and the first position of each that central has not acknowledged.
     pub(crate) fn unsent(&self) -> Vec<(Incarnation, u64)> {
         self.shared.state.lock().spool.incarnations().collect()
+    }
+
+    /// The leases of all incarnations that central has not closed, and each one's acknowledged receipts, at one instant.
+    pub(crate) fn lease_records(&self) -> (Vec<LeaseRecord>, Vec<(Incarnation, u64)>) {
+        let state = self.shared.state.lock();
+        let (mut leases, spooled) = (state.wallet.lease_records(), state.spool.unacknowledged_charges());
+        let mut acked: BTreeMap<_, _> = state.wallet.open_incarnations().map(|open| (open, 0)).collect();
+        acked.extend(state.spool.incarnations());
+        drop(state);
+        for lease in &mut leases {
+            let unacknowledged = spooled.get(&(lease.incarnation, lease.budget, lease.window));
+            lease.receipted = lease.spent.saturating_sub(unacknowledged.copied().unwrap_or_default());
+        }
+        (leases, acked.into_iter().collect())
     }
 
     pub(crate) fn batch(&self, incarnation: Incarnation, from: u64, limit: usize) -> Option<ReceiptBatch> {

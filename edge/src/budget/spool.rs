@@ -11,7 +11,7 @@ pub(crate) mod intents;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use base::Incarnation;
+use base::{Amount, BudgetId, Incarnation, WindowId};
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Receipt, ReceiptBatch};
 
@@ -149,6 +149,18 @@ impl ReceiptSpool {
     pub(crate) fn incarnations(&self) -> impl Iterator<Item = (Incarnation, u64)> {
         let sending = self.tracks.iter().filter(|(incarnation, _track)| **incarnation != UNASSIGNED);
         sending.map(|(incarnation, track)| (*incarnation, track.acked))
+    }
+
+    /// The charges of the receipts that central has not acknowledged, summed per lease.
+    pub(crate) fn unacknowledged_charges(&self) -> BTreeMap<(Incarnation, BudgetId, WindowId), Amount> {
+        let mut sums = BTreeMap::new();
+        for (incarnation, track) in &self.tracks {
+            for charge in track.items.iter().flat_map(|item| &item.receipt.charges) {
+                let sum: &mut Amount = sums.entry((*incarnation, charge.budget, charge.window)).or_default();
+                *sum = sum.saturating_add(charge.amount);
+            }
+        }
+        sums
     }
 
     /// Receipts ever written under an incarnation, once all of them are durable.

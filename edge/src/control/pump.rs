@@ -1,6 +1,7 @@
 //! Runs one session over one mesh stream. Reads and writes are concurrent, so that neither end can block the other by
 //! not reading.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
@@ -28,17 +29,23 @@ pub(super) async fn run(host: &Host, session: &ControlSession, connection: &Mesh
         Ok(Err(error)) => return SessionEnd::Lost(error.to_string()),
         Err(runtime::Elapsed) => return SessionEnd::Lost("timed out opening the control stream".to_owned()),
     };
+    let records_wanted = AtomicBool::new(false);
     tokio::select! {
         biased;
-        ended = read(host, session, &mut receiver) => ended,
-        written = write(host, session, &mut sender) => match written {
+        ended = read(host, session, &mut receiver, &records_wanted) => ended,
+        written = write(host, session, &mut sender, &records_wanted) => match written {
             Ok(()) => SessionEnd::Left,
             Err(error) => SessionEnd::Lost(error.to_string()),
         },
     }
 }
 
-async fn read(host: &Host, session: &ControlSession, receiver: &mut FrameReceiver) -> SessionEnd {
+async fn read(
+    host: &Host,
+    session: &ControlSession,
+    receiver: &mut FrameReceiver,
+    records_wanted: &AtomicBool,
+) -> SessionEnd {
     loop {
         let timeout = if session.is_welcomed() { SILENCE_TIMEOUT } else { WELCOME_TIMEOUT };
         let frame = match host.timeout(timeout, receiver.recv()).await {
@@ -50,6 +57,9 @@ async fn read(host: &Host, session: &ControlSession, receiver: &mut FrameReceive
                 return SessionEnd::Lost("timed out waiting for a message from central".to_owned());
             }
         };
+        if frame.kind == FrameKind::RPC_REQUEST {
+            records_wanted.store(true, Ordering::Relaxed);
+        }
         if frame.kind != FrameKind::TO_EDGE {
             continue;
         }
@@ -69,9 +79,21 @@ async fn read(host: &Host, session: &ControlSession, receiver: &mut FrameReceive
     }
 }
 
-async fn write(host: &Host, session: &ControlSession, sender: &mut FrameSender) -> Result<(), MeshError> {
+async fn write(
+    host: &Host,
+    session: &ControlSession,
+    sender: &mut FrameSender,
+    records_wanted: &AtomicBool,
+) -> Result<(), MeshError> {
     sender.send(FrameKind::TO_CENTRAL, &ToCentral::Hello(session.hello())).await?;
     loop {
+        if records_wanted.swap(false, Ordering::Relaxed) {
+            tracing::warn!("central has lost part of its state; reporting this edge's keys and leases");
+            // The work is interrupted only when the process ends.
+            for part in host.compute(session.records()).await.unwrap_or_default() {
+                sender.send(FrameKind::RPC_REPLY, &part).await?;
+            }
+        }
         if session.is_welcomed() {
             for message in session.outgoing() {
                 sender.send(FrameKind::TO_CENTRAL, &message).await?;

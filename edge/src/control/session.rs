@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, Incarnation, Mono, Stamp};
+use base::{Epoch, Incarnation, Mono, Since, Stamp};
 use runtime::{Host, Lock, StopToken};
 use tokio::sync::{Notify, watch};
 use wire::catalog::{Catalog, Change};
 use wire::control::{EdgeHealth, Hello, MissingTokenizer, NodeAddr, ToCentral, ToEdge};
 use wire::identity::NodeDirectory;
+use wire::recovery::{EdgeProgress, RecordsPart, keys_digest};
 
 use super::NodeRtts;
 use super::assembly::{ConfigAssembler, ConfigInstaller};
@@ -123,7 +124,17 @@ impl ControlSession {
             last,
             mesh: *self.advertise.borrow(),
             have,
+            progress: Since(Some(EdgeProgress {
+                keys: keys_digest(snapshot.catalog()),
+                receipts: self.budgets.unsent(),
+            })),
         }
+    }
+
+    /// The job that collects this edge's records for central. It can be slow.
+    pub(super) fn records(&self) -> impl FnOnce() -> Vec<RecordsPart> + Send + use<> {
+        let (snapshots, budgets, now) = (self.snapshots.clone(), self.budgets.clone(), self.host.now());
+        move || super::records::collect(&snapshots, &budgets, now)
     }
 
     pub(super) const fn boot(&self) -> u64 {

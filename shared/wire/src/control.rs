@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{CatalogObject, Change};
 use crate::identity::NodeDirectory;
 use crate::ledger::{CreditGrants, CreditReport, FinalReport, ReceiptBatch};
+use crate::recovery::EdgeProgress;
 
 /// The purpose of a mesh stream, sent as its first frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -175,6 +176,8 @@ pub struct Hello {
     pub mesh: SocketAddr,
     /// The version of the configuration that it has.
     pub have: Option<(Stamp, Epoch)>,
+    /// Further facts that central must know too. They are removed before the registration is logged.
+    pub progress: Since<2, Option<EdgeProgress>>,
 }
 
 /// The parameters of an accepted session.

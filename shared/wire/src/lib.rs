@@ -16,6 +16,7 @@ pub mod health;
 pub mod idempotency;
 pub mod identity;
 pub mod ledger;
+pub mod recovery;
 pub mod refusal;
 pub mod regions;
 pub mod responses;

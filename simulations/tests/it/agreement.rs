@@ -633,6 +633,7 @@ fn registration(number: u64, size: usize) -> Command {
         last: None,
         mesh: "10.9.9.9:7000".parse().unwrap(),
         have: None,
+        progress: base::Since(None),
     };
     Command::Register(Registration { edge, region: "eu".parse().unwrap(), hello })
 }

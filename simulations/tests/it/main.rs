@@ -9,6 +9,7 @@ mod engine;
 mod leaving;
 mod mesh;
 mod nodes;
+mod restore;
 mod stranding;
 mod streams;
 mod upgrade;

@@ -27,7 +27,7 @@ const EDGE: Layers = &[
 const CENTRAL: Layers = &[
     &["node"],
     &["admin", "publish"],
-    &["status", "regions", "metrics", "config"],
+    &["status", "regions", "metrics", "config", "backup"],
     &["sessions", "acme", "usage", "relay", "ledger_scan", "identities"],
     &["consensus"],
     &["api", "receipt_feed", "http_server", "seal"],

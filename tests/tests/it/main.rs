@@ -1,5 +1,6 @@
 //! The package's integration tests, in one executable so that they are linked once.
 
+mod backup;
 mod budget;
 mod changes;
 mod compat;

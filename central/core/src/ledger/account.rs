@@ -147,6 +147,14 @@ impl LedgerAccount {
         self.bucket = Some(RollingBucket::next(self.bucket, RollingLimit { limit, seconds }, spent, clock));
     }
 
+    /// Treats a rolling budget's recovered spending as past: it empties the bucket, but takes no future credit.
+    pub(super) fn cover_past_spending(&mut self) {
+        let spent = self.totals.settled(&self.holders);
+        if let Some(bucket) = &mut self.bucket {
+            bucket.total = bucket.total.max(spent);
+        }
+    }
+
     /// Credit that may be granted under `limit`.
     pub(super) fn pool(&self, limit: u128) -> Amount {
         saturating_amount(limit.saturating_sub(self.committed()))

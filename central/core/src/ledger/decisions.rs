@@ -188,6 +188,9 @@ impl Ledger {
         if let Some(none) = life.filter(|_named| incarnations.is_empty()) {
             return Err(DecisionError::NoIncarnation(edge.clone(), none));
         }
+        if life.is_none() {
+            self.recovery.give_up(edge);
+        }
         let mut rows = Vec::new();
         for incarnation in incarnations {
             let holder_id = HolderId::new(edge, incarnation);
@@ -269,7 +272,7 @@ impl BudgetAccounts {
 impl LedgerAccount {
     /// Marks a holder as lost, and writes off or refunds its unspent credit. Returns that amount, excluding what
     /// earlier decisions covered.
-    fn write_off(&mut self, holder_id: &HolderId, refund: bool) -> Amount {
+    pub(super) fn write_off(&mut self, holder_id: &HolderId, refund: bool) -> Amount {
         let Some(holder) = self.holders.get_mut(holder_id) else { return Amount::ZERO };
         let before = std::mem::replace(&mut holder.lost, true);
         let unspent = holder.unspent();

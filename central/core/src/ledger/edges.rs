@@ -106,6 +106,34 @@ impl EdgeIncarnations {
         self.open.values().all(|spool| spool.lost)
     }
 
+    /// Whether the edge has a later incarnation, or more acknowledged receipts, than this record.
+    pub(super) fn is_behind(&self, last: Option<Incarnation>, receipts: &[(Incarnation, u64)]) -> bool {
+        let lacks =
+            |(of, acked): &(Incarnation, u64)| self.open.get(of).is_some_and(|spool| spool.next < *acked);
+        last > Some(self.current) || receipts.iter().any(lacks)
+    }
+
+    /// Opens and fences the incarnations that the edge reports, each after its acknowledged receipts. Returns the open
+    /// ones that the edge no longer has.
+    pub(super) fn adopt(
+        &mut self,
+        last: Option<Incarnation>,
+        open: &[(Incarnation, u64)],
+    ) -> Vec<Incarnation> {
+        let known = self.current;
+        for (incarnation, acked) in open {
+            if *incarnation > known || self.is_open(*incarnation) {
+                let spool = self.open.entry(*incarnation).or_default();
+                spool.next = spool.next.max(*acked);
+                self.current = self.current.max(*incarnation);
+            }
+        }
+        self.current = self.current.max(last.unwrap_or_default());
+        let mut fenced = self.mark_lost(None);
+        fenced.retain(|incarnation| open.iter().all(|(reported, _acked)| reported != incarnation));
+        fenced
+    }
+
     pub(super) fn is_open(&self, incarnation: Incarnation) -> bool {
         self.open.contains_key(&incarnation)
     }

@@ -41,7 +41,9 @@ impl Ledger {
             self.merge_report(edge, report, &mut responses, &mut requested);
         }
         for budget in requested {
-            if let Some(budget_accounts) = self.budgets.get_mut(&budget.budget()) {
+            if let Some(budget_accounts) = self.budgets.get_mut(&budget.budget())
+                && !self.recovery.blocks(&budget_accounts.budget.mode)
+            {
                 budget_accounts.distribute(budget, self.now, self.clock, &self.edges, &mut responses);
             }
         }

@@ -23,6 +23,10 @@ impl ReplicatedState {
         if let Err(why) = self.admit_edge(edge) {
             return CommandReply::Refused(CommandRejection::Identity(Only(why)));
         }
+        let is_of_later_era = hello.have.is_some_and(|(stamp, _epoch)| stamp.era > self.era);
+        if self.needs_report(edge, hello) || (is_of_later_era && self.can_recover()) {
+            return CommandReply::Refused(CommandRejection::Unreported(Only(())));
+        }
         match self.ledger.register(edge, hello.boot, hello.resume, hello.last) {
             RegisterOutcome::Superseded => {
                 effects.push(StateEffect::Superseded { edge: edge.clone(), boot: hello.boot });

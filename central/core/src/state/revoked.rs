@@ -9,7 +9,7 @@ use crate::catalog::IndexedCatalog;
 use crate::yaml::RevokedSecrets;
 
 /// Maximum number of hashes of removed keys: 2 MiB of state. Beyond that, revoked keys must stay configured.
-const MAX_REMEMBERED: usize = 65_536;
+pub(super) const MAX_REMEMBERED: usize = 65_536;
 
 /// A set of hashes, encoded like a `BTreeSet`.
 pub(super) type RevokedHashes = SharedMap<KeyHash, ()>;

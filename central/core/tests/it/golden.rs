@@ -67,6 +67,7 @@ fn commands() -> Vec<Command> {
         last: Some(Incarnation(3)),
         mesh,
         have: None,
+        progress: base::Since(None),
     };
     let region = "eu".parse().unwrap();
     let node = NodeAddr { name: "c1".parse().unwrap(), role: Role::Central, region, mesh };

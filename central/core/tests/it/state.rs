@@ -4,6 +4,7 @@
 
 mod crashes;
 mod identities;
+mod recovery;
 
 use std::net::SocketAddr;
 
@@ -103,7 +104,16 @@ fn base_objects() -> Vec<Change> {
 
 fn registration(boot: u64) -> Command {
     let mesh: SocketAddr = "127.0.0.1:4000".parse().unwrap();
-    let hello = Hello { level: 1, build: "test".into(), boot, resume: None, last: None, mesh, have: None };
+    let hello = Hello {
+        level: 1,
+        build: "test".into(),
+        boot,
+        resume: None,
+        last: None,
+        mesh,
+        have: None,
+        progress: base::Since(None),
+    };
     Command::Register(Registration { edge: "e1".parse().unwrap(), region: "eu".parse().unwrap(), hello })
 }
 

@@ -337,3 +337,27 @@ async fn what_was_forgotten_first_is_told_and_passed_over() {
     assert_eq!(server.once().len(), 40);
     assert!(told.borrow().lost >= 3, "{:?}", told.borrow());
 }
+
+#[test]
+fn a_batch_ends_with_the_era_of_its_first_receipt() {
+    use wire::ledger::{Receipt, ReceiptKind};
+    let taken = base::WallMs::default();
+    let receipt = Receipt::blank(ReceiptKind::Call, base::RequestId(1), taken, "eu".parse().unwrap());
+    let placed = |entry: u64| usage_store::PositionedReceipt {
+        place: entry << 20,
+        taken,
+        edge: "e".parse().unwrap(),
+        receipt: receipt.clone(),
+    };
+    let batch = |entries: &[u64], upto: u64| ExportBatch {
+        upto: upto << 20,
+        receipts: entries.iter().copied().map(placed).collect(),
+        ..ExportBatch::default()
+    };
+    for (mut sent, era, kept) in
+        [(batch(&[3, 4, 6], 7), 0, batch(&[3, 4], 4)), (batch(&[6], 7), 9, batch(&[6], 7))]
+    {
+        assert_eq!(keep_one_era(&mut sent, |entry| Era(if entry.0 < 5 { 0 } else { 9 })), Era(era));
+        assert_eq!(sent, kept);
+    }
+}

@@ -21,6 +21,14 @@ pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool) -> CliRe
         "mesh {}: epoch {}, leader {leader}, term {}, level {} (reported by {})",
         status.mesh, status.epoch, status.term, status.level, status.node
     ));
+    if !status.awaited_edges.is_empty() {
+        let names: Vec<&str> = status.awaited_edges.iter().map(Name::as_str).collect();
+        out::line(format_args!(
+            "era {}: strict budgets grant no credit until these edges attach or are declared lost (`portolan leases lost`): {}",
+            status.era,
+            names.join(", ")
+        ));
+    }
     let summary = if all { OmittedRows::default() } else { OmittedRows::shorten(&mut status) };
     section("central", &members_table(&status.members, status.leader.as_ref()));
     section("edges", &edges_table(&status.edges));

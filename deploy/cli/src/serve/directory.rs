@@ -174,6 +174,6 @@ impl ServeDirectory {
 }
 
 /// The name in the process's certificate for `role`.
-pub(super) fn node_name(role: Role) -> Result<Name, CliError> {
+pub(crate) fn node_name(role: Role) -> Result<Name, CliError> {
     format!("serve-{}", role.as_str()).parse().map_err(CliError::local)
 }

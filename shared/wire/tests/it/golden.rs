@@ -310,6 +310,7 @@ fn to_central() -> Vec<ToCentral> {
         last: Some(Incarnation(4)),
         mesh: "127.0.0.1:7000".parse().unwrap(),
         have: Some((stamp(), Epoch(9))),
+        progress: base::Since(None),
     };
     vec![
         ToCentral::Hello(hello),

@@ -1,0 +1,105 @@
+//! Recovery after central has lost log entries: a restore from a backup, or a data directory that was put back.
+//!
+//! Either begins a new era. Every incarnation is then fenced, and strict budgets grant nothing until each edge has
+//! reported or was declared lost. An edge reports before it may register or get the new era's configuration: first the
+//! keys that it knows to be revoked, then its leases. Every step is idempotent, so a report can be repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::{Era, Incarnation, KeyHash, Name, Stamp, WallMs};
+use serde::{Deserialize, Serialize};
+use wire::catalog::Catalog;
+use wire::recovery::LeaseRecord;
+
+use crate::yaml::RevokedSecrets as _;
+use crate::{EpochHistory, RevocationList};
+
+/// One step of recovery, taken on the evidence of an edge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct RecoveryCommand {
+    pub edge: Name,
+    /// The era that the step was planned in. It has no effect in any other.
+    pub era: Era,
+    pub step: RecoveryStep,
+}
+
+/// The steps of recovery, in the order in which they are proposed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RecoveryStep {
+    /// Begins an era above the edge's, because the edge knows more than the state.
+    RaiseEra(Era),
+    /// Revokes these secrets, whether or not a key has them.
+    Revoke(Vec<KeyHash>),
+    /// Adopts the edge's incarnations.
+    Incarnations {
+        /// The highest incarnation in the edge's journal.
+        last: Option<Incarnation>,
+        /// The incarnations that it has not seen closed, each with the number of its acknowledged receipts.
+        open: Vec<(Incarnation, u64)>,
+        /// The other edges that it knows, which may hold credit too.
+        peers: Vec<Name>,
+    },
+    /// Adopts leases of those incarnations.
+    Leases(Vec<LeaseRecord>),
+    /// The edge has reported everything.
+    Reported,
+}
+
+/// The evidence that central's state lacks something that it once told an edge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LostState {
+    /// The edge's era is above central's.
+    #[error("the edge has a configuration of a later era")]
+    Era,
+    /// The edge's configuration is none of central's.
+    #[error("the edge has a configuration that central does not know")]
+    Configuration,
+    /// The edge has an incarnation or acknowledged receipts that the ledger lacks.
+    #[error("central acknowledged receipts or a restart of the edge that its ledger lacks")]
+    Ledger,
+}
+
+/// The keys of an edge's configuration.
+#[derive(Clone, Debug, Default)]
+pub struct EdgeKeys {
+    /// The configuration's stamp.
+    pub stamp: Stamp,
+    /// When central last confirmed the configuration to the edge, on central's clock.
+    pub confirmed: WallMs,
+    /// Whether each key is revoked.
+    pub keys: BTreeMap<KeyHash, bool>,
+}
+
+impl EdgeKeys {
+    /// The secrets that must be revoked and are not in `known`: those that the edge has as revoked, and those that lost
+    /// changes removed or replaced. The edge cannot tell whether such a secret was revoked first.
+    #[must_use]
+    pub fn lost_revocations(
+        &self,
+        history: &EpochHistory,
+        catalog: &Catalog,
+        known: &RevocationList,
+    ) -> Vec<KeyHash> {
+        let revoked = self.keys.iter().filter(|(_hash, revoked)| **revoked).map(|(hash, _revoked)| *hash);
+        let mut lost: BTreeSet<KeyHash> = revoked.collect();
+        if let Some(ancestor) = self.ancestor(history, catalog) {
+            let inherited = ancestor.keys.values().map(|key| key.hash);
+            let dropped: BTreeSet<KeyHash> = inherited.filter(|hash| !self.keys.contains_key(hash)).collect();
+            lost.extend(catalog.keys.values().map(|key| key.hash).filter(|hash| dropped.contains(hash)));
+        }
+        lost.into_iter().filter(|hash| !known.is_revoked(hash)).collect()
+    }
+
+    /// The retained epoch that the edge's configuration was derived from by lost changes. An epoch made after the edge's
+    /// last contact is not one, whatever its stamp. Nor is an epoch of another era, which may have keys that the edge
+    /// never had.
+    fn ancestor(&self, history: &EpochHistory, catalog: &Catalog) -> Option<Catalog> {
+        let record = history
+            .records()
+            .rev()
+            .find(|record| record.stamp <= self.stamp && record.at <= self.confirmed)?;
+        let is_ancestor = record.stamp.era == self.stamp.era && record.stamp < self.stamp;
+        is_ancestor.then(|| history.content(catalog, record.epoch)).flatten()
+    }
+}

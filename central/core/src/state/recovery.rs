@@ -1,0 +1,146 @@
+//! Begins eras, compares the state with an edge's knowledge, and applies the steps of [`crate::recovery`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use base::{Epoch, Era, KeyHash, Name, NodeId, Revision, Stamp, WallMs};
+use wire::catalog::{Catalog, CatalogObject, Change, Key};
+use wire::control::{Hello, NodeAddr};
+
+use super::revoked::MAX_REMEMBERED;
+use super::{ApplyTime, ReplicatedState};
+use crate::recovery::{LostState, RecoveryCommand, RecoveryStep};
+use crate::{CatalogChange, CommandRejection, CommandReply, EpochRecord, StateEffect};
+
+/// The lowest format level that can hold the state of a recovery.
+const RECOVERY_LEVEL: u16 = 2;
+
+/// Raft terms and budget IDs of an era start at the era times 2²⁰, above any that the lost entries used. The product stays
+/// below 2⁵³, so it is exact in JSON.
+const ERA_SHIFT: u32 = 20;
+
+impl ReplicatedState {
+    /// Turns the state of a backup into that of a new era, which begins at `revision` with `member` as its only member.
+    pub fn restore(&mut self, revision: Revision, at: WallMs, member: (NodeId, NodeAddr), note: String) {
+        self.level = self.level.max(RECOVERY_LEVEL);
+        let stamp = self.begin_era(revision, at, self.era, ("restore", note));
+        self.ledger.set_restored(stamp.era);
+        // Former members must not rejoin under their IDs.
+        self.registry.joined.extend(self.registry.members.keys().chain([&member.0]));
+        let now = ApplyTime { at, clock: self.clock(), stamp };
+        self.set_members(now, &BTreeMap::from([member]), &mut Vec::new());
+    }
+
+    /// The lowest Raft term since the last restore; 0 if there was none.
+    #[must_use]
+    pub fn first_term(&self) -> u64 {
+        u64::from(self.ledger.restored().0) << ERA_SHIFT
+    }
+
+    /// Whether the mesh's format level allows a new era without a restore.
+    #[must_use]
+    pub fn can_recover(&self) -> bool {
+        self.level() >= RECOVERY_LEVEL
+    }
+
+    /// Whether an edge must report its records before it may register.
+    #[must_use]
+    pub fn needs_report(&self, edge: &Name, hello: &Hello) -> bool {
+        if self.era == Era(0) || self.ledger.has_reported(edge) {
+            return false;
+        }
+        self.ledger.awaited_edges().contains(edge)
+            || hello.have.map_or_else(
+                || self.ledger.is_behind(edge, hello.last, &[]),
+                |(stamp, _epoch)| stamp.era < self.era,
+            )
+    }
+
+    /// The evidence in a `Hello` that this state lacks log entries. It is conclusive only after a linearizable read.
+    #[must_use]
+    pub fn lost_state(&self, edge: &Name, hello: &Hello) -> Option<LostState> {
+        let (stamp, epoch) = hello.have.filter(|(stamp, _epoch)| stamp.era >= self.era)?;
+        let is_other = |record: &EpochRecord| record.epoch == epoch && record.stamp != stamp;
+        let receipts = hello.progress.as_ref().map(|progress| progress.receipts.as_slice());
+        if stamp.era > self.era {
+            Some(LostState::Era)
+        } else if stamp > self.catalog_stamp || epoch > self.epoch() || self.history.records().any(is_other) {
+            Some(LostState::Configuration)
+        } else {
+            self.ledger.is_behind(edge, hello.last, receipts.unwrap_or_default()).then_some(LostState::Ledger)
+        }
+    }
+
+    pub(super) fn recover(
+        &mut self,
+        now: ApplyTime,
+        command: &RecoveryCommand,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let RecoveryCommand { edge, era, step } = command;
+        if *era != self.era {
+            return CommandReply::Done;
+        }
+        match step {
+            RecoveryStep::RaiseEra(above) => {
+                let note = format!("central's data was older than the state of {edge}");
+                let stamp = self.begin_era(now.stamp.revision, now.at, *above, ("recovery", note));
+                effects.push(StateEffect::EraRaised(stamp));
+            }
+            RecoveryStep::Revoke(hashes) => return self.revoke_secrets(now, edge, hashes, effects),
+            // A delayed step must not touch the incarnation that the edge got after its report.
+            _late if self.ledger.has_reported(edge) => {}
+            RecoveryStep::Incarnations { last, open, peers } => {
+                self.ledger.await_peers(edge, peers);
+                self.ledger.adopt_incarnations(edge, *last, open);
+            }
+            RecoveryStep::Leases(leases) => self.ledger.adopt_leases(edge, leases),
+            RecoveryStep::Reported => self.ledger.set_reported(edge),
+        }
+        CommandReply::Done
+    }
+
+    /// Begins an era above `above` with an epoch that changes no object, and returns its stamp. The era is the Unix time
+    /// in seconds where that is higher, so that two restores of one backup get different eras.
+    fn begin_era(&mut self, revision: Revision, at: WallMs, above: Era, (by, note): (&str, String)) -> Stamp {
+        let seconds = u32::try_from(at.as_millis() / 1_000).unwrap_or_default();
+        self.era = Era(self.era.max(above).0.saturating_add(1).max(seconds));
+        let stamp = Stamp { era: self.era, revision };
+        let present = self.registry.edges.iter().filter(|(_name, edge)| !edge.left);
+        self.ledger.begin_era(stamp, present.map(|(name, _edge)| name.clone()).collect());
+        self.budgets.next = self.budgets.next.max(u64::from(self.era.0) << ERA_SHIFT);
+
+        let epoch = Epoch(self.epoch().0.saturating_add(1));
+        self.catalog = self.catalog.successor(Catalog { epoch, ..Catalog::clone(&self.catalog) });
+        let (by, forward, back) = (by.to_owned(), Arc::default(), Vec::new());
+        self.history.push(EpochRecord { epoch, stamp, at, by, note, forward, back });
+        self.uploads.clear();
+        (self.catalog_stamp, self.nodes_stamp) = (stamp, stamp);
+        Arc::make_mut(&mut self.regions).stamp = stamp;
+        stamp
+    }
+
+    fn revoke_secrets(
+        &mut self,
+        now: ApplyTime,
+        edge: &Name,
+        hashes: &[KeyHash],
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let base = self.epoch();
+        // An attached edge takes only one change per stamp.
+        if self.catalog_stamp == now.stamp {
+            return CommandReply::Refused(CommandRejection::Conflict { base, now: base });
+        }
+        let mut unmatched: BTreeSet<KeyHash> = hashes.iter().copied().collect();
+        let matched = self.catalog.keys.values().filter(|key| unmatched.remove(&key.hash) && !key.revoked);
+        let revoke = |key: &Key| Change::Put(CatalogObject::Key(Key { revoked: true, ..key.clone() }));
+        let changes: Vec<Change> = matched.map(revoke).collect();
+        let room = MAX_REMEMBERED.saturating_sub(self.revoked.len());
+        self.revoked.extend(unmatched.into_iter().take(room).map(|hash| (hash, ())));
+        let note = format!("revoke {} keys that were revoked, removed or replaced at {edge}", changes.len());
+        let change =
+            CatalogChange { base, changes, credentials: Vec::new(), by: "recovery".to_owned(), note };
+        self.change_catalog(now, [], &change, effects)
+    }
+}

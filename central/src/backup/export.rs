@@ -1,0 +1,157 @@
+//! Streams a backup from a running node.
+//!
+//! The state is copied under its lock, as for a snapshot. All encoding and hashing runs on the compute pool, so heartbeats
+//! are not delayed. The usage store is read one page at a time through a connection of its own. Memory holds the encoded
+//! state, then a few pages.
+
+use std::time::Duration;
+
+use base::Revision;
+use bytes::Bytes;
+use central_core::ReplicatedState;
+use mesh::NodeIdentity;
+use runtime::Host;
+use tokio::sync::mpsc;
+use usage_store::{BackfillPage, RevisionRange, UsageStoreError};
+use wire::codec;
+
+use super::BackupManifest;
+use super::format::{END, MANIFEST, RecordWriter, STATE, USAGE};
+use crate::consensus::{Consensus, ReadError};
+use crate::usage::{UsageError, UsageService, missing_entries};
+
+/// Bytes handed to the connection at once.
+const CHUNK_BYTES: usize = 256 * 1024;
+/// A client that takes no chunk for this long loses its backup.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A node cannot write a backup.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExportError {
+    #[error("{0}; to back up this node's state without a majority, use --local")]
+    Read(#[from] ReadError),
+    #[error("{0}; use another central node, or back up the receipts that this one has with --local")]
+    Incomplete(UsageError),
+    #[error(transparent)]
+    Usage(#[from] UsageError),
+    #[error("this node has no state yet")]
+    Empty,
+    #[error("cannot encode the backup: {0}")]
+    Encode(String),
+    #[error("the client stopped reading")]
+    ClientGone,
+    #[error("the node is stopping")]
+    Stopping,
+}
+
+/// A backup whose log index is fixed.
+pub(crate) struct BackupExport {
+    host: Host,
+    usage: UsageService,
+    pub(crate) manifest: BackupManifest,
+    state: ReplicatedState,
+}
+
+impl BackupExport {
+    /// Fixes the backup's log index. Unless `local`, it covers every acknowledged change and every receipt.
+    pub(crate) async fn begin(
+        host: &Host,
+        identity: NodeIdentity,
+        (consensus, usage): (&Consensus, &UsageService),
+        local: bool,
+    ) -> Result<Self, ExportError> {
+        if !local {
+            consensus.read_index().await?;
+        }
+        let (revision, state) = consensus.copy_state().await.ok_or(ExportError::Stopping)?;
+        if state.registry().members.is_empty() {
+            return Err(ExportError::Empty);
+        }
+        let flushed = usage.flush(Some(revision)).await;
+        match (flushed, missing_entries(&usage.status())) {
+            (Ok(()), 0) => {}
+            _incomplete if local => {}
+            (Ok(()), entries) => return Err(ExportError::Incomplete(UsageError::Incomplete(entries))),
+            (Err(error), _entries) => return Err(ExportError::Incomplete(error)),
+        }
+        let manifest = BackupManifest {
+            mesh: identity.mesh,
+            node: identity.node,
+            build: env!("CARGO_PKG_VERSION").to_owned(),
+            created: consensus.wall(),
+            level: state.level(),
+            era: state.era(),
+            revision,
+            epoch: state.epoch(),
+            confirmed: !local,
+        };
+        Ok(Self { host: host.clone(), usage: usage.clone(), manifest, state })
+    }
+
+    /// Sends the whole file to `out`.
+    pub(crate) async fn send(self, out: mpsc::Sender<Bytes>) -> Result<(), ExportError> {
+        let Self { host, usage, manifest, state } = self;
+        let (writer, header) = RecordWriter::new();
+        let (sink, upto) = (ChunkSink { host, out }, manifest.revision);
+        sink.send(header).await?;
+        let manifest = move || serde_json::to_vec(&manifest).map_err(|error| error.to_string());
+        let writer = sink.record(writer, MANIFEST, manifest).await?;
+        let mut writer = sink.record(writer, STATE, move || encode(&state)).await?;
+        let (mut after, mut cursor) = (Revision(0), None);
+        while after < upto {
+            let span = RevisionRange::new(after, upto);
+            let page = match usage.query_now(move |view| view.export(span, cursor)).await {
+                Err(UsageError::Store(UsageStoreError::Missing(_))) => {
+                    let gap = usage.status().missing.into_iter().find(|gap| gap.upto > after);
+                    after = gap.map_or(upto, |gap| gap.upto);
+                    continue;
+                }
+                page => page?,
+            };
+            (after, cursor) = match &page {
+                BackfillPage::Receipts { span, .. } => (span.upto, None),
+                BackfillPage::Hours { pruned, next: None, .. } => (*pruned, None),
+                BackfillPage::Hours { next, .. } => (after, *next),
+            };
+            writer = sink.record(writer, USAGE, move || encode(&page)).await?;
+        }
+        sink.record(writer, END, || Ok(Vec::new())).await.map(drop)
+    }
+}
+
+fn encode(value: &impl serde::Serialize) -> Result<Vec<u8>, String> {
+    codec::encode_state(value).map_err(|error| error.to_string())
+}
+
+/// The bounded queue to the client's connection.
+struct ChunkSink {
+    host: Host,
+    out: mpsc::Sender<Bytes>,
+}
+
+impl ChunkSink {
+    /// Encodes and frames a record on the compute pool, then sends it.
+    async fn record(
+        &self,
+        mut writer: RecordWriter,
+        kind: u8,
+        payload: impl FnOnce() -> Result<Vec<u8>, String> + Send + 'static,
+    ) -> Result<RecordWriter, ExportError> {
+        let framed = self.host.compute(move || (payload().map(|bytes| writer.record(kind, bytes)), writer));
+        let (pieces, writer) = framed.await.map_err(|_gone| ExportError::Stopping)?;
+        for piece in pieces.map_err(ExportError::Encode)? {
+            self.send(piece).await?;
+        }
+        Ok(writer)
+    }
+
+    async fn send(&self, mut bytes: Bytes) -> Result<(), ExportError> {
+        while !bytes.is_empty() {
+            let chunk = bytes.split_to(bytes.len().min(CHUNK_BYTES));
+            let Ok(Ok(())) = self.host.timeout(STALL_TIMEOUT, self.out.send(chunk)).await else {
+                return Err(ExportError::ClientGone);
+            };
+        }
+        Ok(())
+    }
+}

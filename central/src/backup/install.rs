@@ -1,0 +1,204 @@
+//! Writes a verified backup into the data directory of a stopped node.
+//!
+//! The usage store is built under another name first, so a full disk changes nothing. Existing data is then moved into a
+//! subdirectory and never deleted. While files are exchanged, a marker file keeps the node from starting.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use base::{Epoch, Era, Name, NodeId, Revision};
+use bytes::Bytes;
+use runtime::{Disk, Host, OpenMode};
+use serde::Serialize;
+use usage_store::{RevisionRange, StoreLocation, UsageStore, UsageStoreError};
+use wire::control::NodeAddr;
+
+use super::format::{RecordReader, STATE};
+use super::verification::{next_page, read_manifest};
+use super::{BackupError, BackupSummary, Progress, VerifiedBackup};
+use crate::consensus::restore::{LOG_DIR, SNAPSHOT_FILE, write_restored};
+use crate::usage::FILE as USAGE_FILE;
+
+/// Exists while the directory has neither its old data nor all of the new.
+const MARKER_FILE: &str = "restoring";
+/// The usage store while it is being built.
+const STAGED_USAGE_FILE: &str = "restoring.db";
+/// The file in the log's directory that a running node locks.
+const LOCK_FILE: &str = "lock";
+/// The suffixes of a SQLite database's files.
+const SQLITE_SUFFIXES: [&str; 3] = ["", "-wal", "-shm"];
+
+/// The node that a backup is restored to.
+#[derive(Clone, Debug)]
+pub struct RestoreTarget {
+    /// The node's data directory, which is created if needed.
+    pub data: PathBuf,
+    /// The node's member id.
+    pub id: NodeId,
+    /// The node's name, region and address.
+    pub node: NodeAddr,
+}
+
+/// The result of a restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct RestoreReport {
+    /// The backup that was restored.
+    pub backup: BackupSummary,
+    /// The new era.
+    pub era: Era,
+    /// The first epoch of the new era.
+    pub epoch: Epoch,
+    /// The mesh's format level.
+    pub level: u16,
+    /// The only member of central.
+    pub member: NodeId,
+    /// The edges that must report, or be declared lost, before strict budgets grant credit.
+    pub awaited_edges: Vec<Name>,
+    /// The directory that the node's former data was moved to, if it had any.
+    pub replaced: Option<PathBuf>,
+}
+
+/// Whether a data directory has a log, a snapshot or a usage store.
+pub async fn has_data(host: &Host, data: &Path) -> bool {
+    data_files(host.disk().as_ref(), data).await.is_ok_and(|files| !files.is_empty())
+}
+
+/// Whether a restore into this data directory began and did not finish.
+pub(crate) async fn is_interrupted(host: &Host, data: &Path) -> bool {
+    host.disk().read(&data.join(MARKER_FILE)).await.is_ok()
+}
+
+/// Restores a backup as a new era, with the target as the only member of central.
+///
+/// # Errors
+/// [`BackupError`]. The node's data is then unchanged, or the node refuses to start until a restore succeeds.
+pub async fn restore(
+    host: &Host,
+    backup: VerifiedBackup,
+    target: &RestoreTarget,
+    progress: Progress<'_>,
+) -> Result<RestoreReport, BackupError> {
+    let (disk, data) = (host.disk().as_ref(), target.data.as_path());
+    let failed = BackupError::io("write to", data);
+    disk.create_dir_all(&data.join(LOG_DIR)).await.map_err(&failed)?;
+    let lock = disk.lock(&data.join(LOG_DIR).join(LOCK_FILE)).await.map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => BackupError::InUse(data.to_owned()),
+        _other => failed(error),
+    })?;
+    let revision = Revision(backup.summary.manifest.revision.0.saturating_add(1));
+    remove_staged(disk, data).await.map_err(&failed)?;
+    let staged = stage_usage(host, &backup, (data, revision), progress).await;
+    if staged.is_err() {
+        drop(remove_staged(disk, data).await);
+    }
+    let has_usage = staged?;
+
+    let VerifiedBackup { mut state, summary, .. } = backup;
+    let note = format!("restore a backup of epoch {} from {}", summary.manifest.epoch, summary.manifest.node);
+    state.restore(revision, host.wall(), (target.id, target.node.clone()), note);
+    let aside = data.join(format!("replaced-{}", host.wall().as_millis()));
+    let exchange = async {
+        runtime::write_atomic(disk, &data.join(MARKER_FILE), Bytes::new()).await?;
+        let moved = set_aside(disk, data, &aside).await?;
+        if has_usage {
+            disk.rename(&data.join(STAGED_USAGE_FILE), &data.join(USAGE_FILE)).await?;
+        }
+        // The new log takes this lock itself.
+        drop(lock);
+        write_restored(host, data, target.id, (revision, &state)).await?;
+        disk.remove(&data.join(MARKER_FILE)).await?;
+        disk.sync_dir(data).await.map(|()| moved)
+    };
+    let moved = exchange.await.map_err(&failed)?;
+    Ok(RestoreReport {
+        backup: summary,
+        era: state.era(),
+        epoch: state.epoch(),
+        level: state.level(),
+        member: target.id,
+        awaited_edges: state.ledger().awaited_edges().iter().cloned().collect(),
+        replaced: moved.then_some(aside),
+    })
+}
+
+/// Builds the usage store of a log that continues after `revision`. Returns false on a disk that SQLite cannot use, where
+/// a node keeps its store in memory.
+async fn stage_usage(
+    host: &Host,
+    backup: &VerifiedBackup,
+    (data, revision): (&Path, Revision),
+    progress: Progress<'_>,
+) -> Result<bool, BackupError> {
+    let path = data.join(STAGED_USAGE_FILE);
+    let Some(native) = host.disk().native(&path) else { return Ok(false) };
+    let failed = BackupError::io("write", &path);
+    let store_failed = |error: UsageStoreError| failed(io::Error::other(error));
+    let interrupted = |_gone: runtime::JoinError| failed(io::ErrorKind::Interrupted.into());
+    // SQLite would create the file world-readable, but keeps the mode of an existing one.
+    drop(host.disk().open(&path, OpenMode::Create).await.map_err(&failed)?);
+    let opened = host.compute(move || UsageStore::open(&StoreLocation::File(native))).await;
+    let mut store = opened.map_err(interrupted)?.map_err(store_failed)?;
+
+    let mut reader = RecordReader::open(host, &backup.path).await?;
+    if read_manifest(host, &mut reader).await? != backup.summary.manifest {
+        return Err(BackupError::Damaged {
+            at: 0,
+            why: "the file was replaced during the restore".to_owned(),
+        });
+    }
+    drop(reader.expect(STATE).await?);
+    while let Some(page) = next_page(&mut reader).await? {
+        let imported = host.compute(move || store.import(&page).map(|_cursor| store)).await;
+        store = imported.map_err(interrupted)?.map_err(store_failed)?;
+        progress(reader.offset, reader.size);
+    }
+    // The entry that begins the era has no receipts. Closing the store moves its write-ahead log into the file.
+    let span = RevisionRange::new(backup.summary.manifest.revision, revision);
+    host.compute(move || store.append(span, &[])).await.map_err(interrupted)?.map_err(store_failed)?;
+    // A checkpoint that fails on closing reports no error, but leaves the write-ahead log.
+    let names = host.disk().list(data).await.map_err(&failed)?;
+    if names.contains(&format!("{STAGED_USAGE_FILE}-wal")) {
+        return Err(failed(io::Error::other("the database could not be completed; the disk may be full")));
+    }
+    Ok(true)
+}
+
+async fn remove_staged(disk: &dyn Disk, data: &Path) -> io::Result<()> {
+    for suffix in SQLITE_SUFFIXES {
+        match disk.remove(&data.join(format!("{STAGED_USAGE_FILE}{suffix}"))).await {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// The files of the log, the snapshot and the usage store, relative to `data`.
+async fn data_files(disk: &dyn Disk, data: &Path) -> io::Result<Vec<PathBuf>> {
+    let is_usage =
+        |name: &str| name.strip_prefix(USAGE_FILE).is_some_and(|rest| SQLITE_SUFFIXES.contains(&rest));
+    let names = disk.list(data).await?;
+    let log = match names.iter().any(|name| name == LOG_DIR) {
+        true => disk.list(&data.join(LOG_DIR)).await?,
+        false => Vec::new(),
+    };
+    let log = log.into_iter().filter(|name| name != LOCK_FILE).map(|name| Path::new(LOG_DIR).join(name));
+    let others = names.into_iter().filter(|name| name == SNAPSHOT_FILE || is_usage(name));
+    Ok(log.chain(others.map(PathBuf::from)).collect())
+}
+
+/// Moves the node's data to `aside`. Returns whether there was any.
+async fn set_aside(disk: &dyn Disk, data: &Path, aside: &Path) -> io::Result<bool> {
+    let files = data_files(disk, data).await?;
+    if files.is_empty() {
+        return Ok(false);
+    }
+    disk.create_dir_all(&aside.join(LOG_DIR)).await?;
+    for file in files {
+        disk.rename(&data.join(&file), &aside.join(&file)).await?;
+    }
+    for dir in [aside.join(LOG_DIR), aside.to_owned(), data.join(LOG_DIR), data.to_owned()] {
+        disk.sync_dir(&dir).await?;
+    }
+    Ok(true)
+}

@@ -1,0 +1,67 @@
+//! Arguments of `portolan backup` and `portolan restore`.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args, Subcommand};
+
+use super::ReportArgs;
+
+#[derive(Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    after_help = "Examples:\n  portolan backup portolan.backup --mesh data\n  portolan backup verify portolan.backup --seal-keys seal.keys"
+)]
+pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<BackupCommand>,
+    /// File to write; an existing one is replaced only by a complete, verified backup
+    #[arg(required = true)]
+    pub(crate) file: Option<PathBuf>,
+    /// Back up the node's own state, even without a majority or with gaps in its usage store
+    #[arg(long)]
+    pub(crate) local: bool,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Check that a backup is complete and unaltered, and show its contents (works offline)
+    #[command(after_help = "Examples:\n  portolan backup verify portolan.backup --seal-keys seal.keys")]
+    Verify {
+        /// The backup
+        file: PathBuf,
+        /// Also check that the sealing keys in this file open the backup's credentials
+        #[arg(long, value_name = "FILE")]
+        seal_keys: Option<PathBuf>,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+#[command(
+    group(ArgGroup::new("target").required(true).args(["config", "data"])),
+    after_help = "Examples:\n  portolan restore portolan.backup --config central.toml\n  portolan restore portolan.backup --data data"
+)]
+pub(crate) struct RestoreArgs {
+    /// A file written by `portolan backup`
+    pub(crate) file: PathBuf,
+    /// Configuration file of the stopped central node to restore to
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Data directory of the stopped `portolan serve` to restore to
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: Option<PathBuf>,
+    /// Restore although the sealing keys are lost; provider credentials must then be applied again
+    #[arg(long)]
+    pub(crate) without_seal_keys: bool,
+    /// Do not ask before replacing existing data
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}

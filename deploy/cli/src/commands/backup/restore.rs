@@ -1,0 +1,177 @@
+//! `portolan restore`: writes a backup into the data directory of a stopped central node or `portolan serve`.
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use base::{Name, NodeId, Role};
+use central::backup::{RestoreReport, RestoreTarget, VerifiedBackup};
+use mesh::NodeCredentials;
+use runtime::{DiskLock, Host};
+use wire::control::NodeAddr;
+
+use super::progress::ProgressLine;
+use super::{describe, failure, verified};
+use crate::args::backup::RestoreArgs;
+use crate::confirm::confirm;
+use crate::failure::{CliError, CliResult, ExitReason};
+use crate::serve::directory::{ServeDirectory, node_name};
+use crate::{files, node, out};
+
+/// Awaited edges that are listed by name.
+const MAX_LISTED_EDGES: usize = 20;
+
+/// The node to restore to.
+struct Destination {
+    target: RestoreTarget,
+    seal_keys: Option<PathBuf>,
+    /// Set for `portolan serve`.
+    serve: Option<ServeDirectory>,
+}
+
+pub(crate) fn run(arguments: &RestoreArgs) -> CliResult {
+    let report = node::block_on(Box::pin(restore(&Host::real(), arguments)))?;
+    if arguments.json {
+        return crate::commands::print_json(&report);
+    }
+    show(&report, arguments);
+    Ok(())
+}
+
+async fn restore(host: &Host, arguments: &RestoreArgs) -> Result<RestoreReport, CliError> {
+    let file = &arguments.file;
+    let backup = verified(host, file).await?;
+    let Destination { target, seal_keys, serve } = match (&arguments.config, &arguments.data) {
+        (Some(config), _data) => central_node(host, config, &backup).await?,
+        (None, Some(data)) => serve_directory(host, data, &backup).await?,
+        (None, None) => return Err(CliError::new(ExitReason::Usage, "give --config or --data")),
+    };
+    if !arguments.without_seal_keys {
+        check_seal_keys(host, (file, &backup), seal_keys.as_deref()).await?;
+    }
+    if central::backup::has_data(host, &target.data).await {
+        let manifest = &backup.summary.manifest;
+        let (data, taken) = (target.data.display(), out::utc(manifest.created.as_millis()));
+        let question =
+            format!("Replace the data in {data} with the state of mesh {} at {taken}?", manifest.mesh);
+        confirm(&question, arguments.yes)?;
+    }
+    let _lock = match &serve {
+        Some(directory) => Some(lock(host, directory).await?),
+        None => None,
+    };
+    let mut line = ProgressLine::new(host, "restoring");
+    let mut progress = |done, size| line.update(done, Some(size));
+    central::backup::restore(host, backup, &target, &mut progress)
+        .await
+        .map_err(|error| failure(file, &error))
+}
+
+async fn central_node(host: &Host, file: &Path, backup: &VerifiedBackup) -> Result<Destination, CliError> {
+    let config = node::central_config(file)?;
+    let node = match config.members.iter().find(|member| member.id == config.id) {
+        Some(member) => member.addr.clone(),
+        None => {
+            let credentials = NodeCredentials::load(host, &config.mesh.credentials).await;
+            let identity = credentials.map_err(CliError::local)?.identity();
+            let known =
+                backup.member(&identity.node).filter(|_known| config.mesh.listen.ip().is_unspecified());
+            let mesh = known.map_or(config.mesh.listen, |known| known.mesh);
+            NodeAddr { name: identity.node, role: Role::Central, region: identity.region, mesh }
+        }
+    };
+    let target = RestoreTarget { data: config.data, id: config.id, node };
+    Ok(Destination { target, seal_keys: config.seal_keys, serve: None })
+}
+
+/// `portolan serve` is member 1, and records its own address when it starts.
+async fn serve_directory(host: &Host, data: &Path, backup: &VerifiedBackup) -> Result<Destination, CliError> {
+    if central::backup::has_data(host, data).await {
+        let message =
+            format!("{} is the data directory of a central node, not of `portolan serve`", data.display());
+        return Err(
+            CliError::new(ExitReason::Usage, message).hint("restore to it with --config central.toml")
+        );
+    }
+    let (directory, name) = (ServeDirectory::at(data)?, node_name(Role::Central)?);
+    let region = match NodeCredentials::load(host, &directory.credentials(Role::Central)).await {
+        Ok(credentials) => credentials.identity().region,
+        Err(_new_directory) => match backup.member(&name) {
+            Some(member) => member.region.clone(),
+            None => "local".parse().map_err(CliError::local)?,
+        },
+    };
+    let mesh =
+        backup.member(&name).map_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), |member| member.mesh);
+    let node = NodeAddr { name, role: Role::Central, region, mesh };
+    let target = RestoreTarget { data: directory.data(Role::Central), id: NodeId(1), node };
+    Ok(Destination { target, seal_keys: Some(directory.seal_keys()), serve: Some(directory) })
+}
+
+async fn check_seal_keys(
+    host: &Host,
+    (file, backup): (&Path, &VerifiedBackup),
+    keys: Option<&Path>,
+) -> CliResult {
+    let lost = "If they are lost, add --without-seal-keys and apply every provider credential again";
+    match keys {
+        Some(keys) => backup.check_seal_keys(host, keys).await.map_err(|error| {
+            let hint = format!("put the sealing keys of the backed-up mesh into {}. {lost}", keys.display());
+            failure(file, &error).hint(hint)
+        }),
+        None if backup.summary.seal_keys.is_empty() => Ok(()),
+        None => {
+            let message =
+                format!("{} has sealed credentials, but this node has no `seal_keys`", file.display());
+            let hint = format!("set `seal_keys` to the sealing keys of the backed-up mesh. {lost}");
+            Err(CliError::new(ExitReason::Invalid, message).hint(hint))
+        }
+    }
+}
+
+async fn lock(host: &Host, directory: &ServeDirectory) -> Result<Box<dyn DiskLock>, CliError> {
+    let shown = directory.path().display();
+    files::make_private_dir(directory.path())?;
+    host.disk().lock(&directory.lock()).await.map_err(|error| match error.kind() {
+        ErrorKind::WouldBlock => CliError::local(format!("`portolan serve` is running in {shown}"))
+            .hint("stop it first; nothing was changed"),
+        _other => CliError::local(format!("cannot write to {shown}: {error}")),
+    })
+}
+
+fn show(report: &RestoreReport, arguments: &RestoreArgs) {
+    out::line(format_args!("restored {}", arguments.file.display()));
+    describe(&report.backup);
+    out::line(format_args!(
+        "The mesh is now in era {} at epoch {} and level {}. This node is member {}, the only one.",
+        report.era, report.epoch, report.level, report.member
+    ));
+    if let Some(dir) = &report.replaced {
+        out::line(format_args!("Its former data is in {}; delete that when the mesh works.", dir.display()));
+    }
+    let taken = out::utc(report.backup.manifest.created.as_millis());
+    out::line(format_args!("\nThe backup does not know what happened after {taken}:"));
+    for line in [
+        "  - Revoked keys work again, except those that an edge reports when it attaches. Revoke the others again.",
+        "  - Spending is recovered as far as edges remember it. The receipts that central accepted since are lost.",
+        "  - New keys, budgets, provider credentials and other changes are lost. Apply your files again.",
+        "  - Node certificates and join tokens that were revoked since are valid again. Revoke them again.",
+    ] {
+        out::line(line);
+    }
+    if !report.awaited_edges.is_empty() {
+        let mut names: Vec<&str> =
+            report.awaited_edges.iter().take(MAX_LISTED_EDGES).map(Name::as_str).collect();
+        names.extend(
+            (report.awaited_edges.len() > MAX_LISTED_EDGES).then_some("more (see `portolan status`)"),
+        );
+        out::line(format_args!(
+            "\nStrict budgets grant no credit until these edges attach: {}.",
+            names.join(", ")
+        ));
+        out::line("For one that is gone, run `portolan leases lost EDGE --reason WHY`.");
+    }
+    out::line(
+        "\nNext: keep the former members stopped and start this node. Add other central nodes with empty data directories and new ids.",
+    );
+}

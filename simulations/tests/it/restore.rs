@@ -1,0 +1,254 @@
+//! Central loses its log under load, and is restored from a backup or from a copy of its data directory.
+//!
+//! Invariants of every run: no revoked key is ever served, clients get no more than the strict budget, the ledger
+//! balances and counts every served call, and the budget can still be spent.
+
+#![cfg(test)]
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Era, NodeId};
+use bytes::Bytes;
+use central::backup::{RestoreTarget, restore, verify};
+use runtime::{Host, Lock, write_atomic};
+use simulations::caller::SimClient;
+use simulations::deployment::{Deployment, MODELS, MeshLayout};
+use simulations::engine::{CutMode, EngineOptions, Link, Machine, PowerLoss, World, run};
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+const CENTRALS: [&str; 3] = ["central-eu", "central-us", "central-ap"];
+const EDGES: [&str; 2] = ["edge-eu", "edge-us"];
+/// The price of a call, in nano-dollars.
+const CENT: u64 = 10_000_000;
+/// The budget, in calls.
+const LIMIT: u64 = 120;
+
+/// The complication of a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Twist {
+    /// An edge cannot reach the restored node for a while, and a former member returns.
+    EdgeCutOff,
+    /// An edge restarts after the backup, and so forgets what it spent.
+    EdgeRestarted,
+}
+
+#[test]
+fn a_restore_revives_no_key_and_overspends_nothing_while_an_edge_is_cut_off() {
+    run(&EngineOptions::seed(1), |world| Box::pin(restored(world, Twist::EdgeCutOff))).unwrap();
+}
+
+#[test]
+fn a_data_directory_that_was_put_back_begins_a_new_era() {
+    run(&EngineOptions::seed(2), |world| Box::pin(put_back(world))).unwrap();
+}
+
+#[test]
+#[ignore = "long; `.ci/full slow` runs it"]
+fn restores_hold_their_invariants_for_many_seeds() {
+    for seed in 10..18 {
+        for twist in [Twist::EdgeCutOff, Twist::EdgeRestarted] {
+            run(&EngineOptions::seed(seed), move |world| Box::pin(restored(world, twist))).unwrap();
+        }
+        run(&EngineOptions::seed(seed), |world| Box::pin(put_back(world))).unwrap();
+    }
+}
+
+async fn restored(world: World, twist: Twist) {
+    let drill = Drill::start(&world, vec!["eu", "us", "ap"]).await;
+    let backup = drill.mesh.operator().backup("central-us").await.unwrap();
+    world.sleep(SECOND).await;
+    if twist == Twist::EdgeRestarted {
+        drill.machine("edge-us").crash();
+        drill.mesh.start("edge-us");
+    }
+    drill.revoke_more().await;
+    for name in CENTRALS {
+        drill.machine(name).power_off(PowerLoss::Torn);
+    }
+    let (first, far) = (drill.machine("central-eu"), drill.machine("edge-us"));
+    if twist == Twist::EdgeCutOff {
+        world.partition(std::slice::from_ref(&first), &[far], CutMode::Drop);
+    }
+    first.run("restore", restore_from(first.start(), backup)).await.unwrap();
+    drill.mesh.start("central-eu");
+    if twist == Twist::EdgeCutOff {
+        drill.mesh.start("central-us");
+        world.sleep(7 * SECOND).await;
+        let status = drill.mesh.operator().status("central-eu").await.unwrap();
+        assert_eq!(status.awaited_edges, ["edge-us".parse().unwrap()]);
+        assert_eq!(status.members.len(), 1);
+        world.heal();
+    }
+    drill.finish(twist == Twist::EdgeCutOff).await;
+    let ended = drill.mesh.ended();
+    assert_eq!(ended.len(), usize::from(twist == Twist::EdgeCutOff), "{ended:?}");
+    assert!(
+        ended.iter().all(|why| why.starts_with("central-us") && why.contains("was removed")),
+        "{ended:?}"
+    );
+}
+
+async fn put_back(world: World) {
+    let drill = Drill::start(&world, vec!["eu"]).await;
+    let central = drill.machine("central-eu");
+    let copy = central.run("copy", read_log(central.start())).await.unwrap();
+    drill.mesh.start("central-eu");
+    world.sleep(3 * SECOND).await;
+    drill.revoke_more().await;
+
+    let host = central.start();
+    let putting = async move {
+        for (path, _bytes) in read_log(host.clone()).await {
+            host.disk().remove(&path).await.unwrap();
+        }
+        for (path, bytes) in copy {
+            write_atomic(host.disk().as_ref(), &path, bytes).await.unwrap();
+        }
+    };
+    central.run("put back", putting).await.unwrap();
+    drill.mesh.start("central-eu");
+    drill.finish(true).await;
+    assert!(world.log().iter().any(|line| line.text.starts_with("central's data is older than an edge's")));
+    assert_eq!(drill.mesh.ended(), [] as [&str; 0]);
+}
+
+async fn restore_from(host: Host, backup: Bytes) {
+    let path = Path::new("/data/backup");
+    write_atomic(host.disk().as_ref(), path, backup).await.unwrap();
+    let backup = verify(&host, path, &mut |_done, _size| {}).await.unwrap();
+    let node = backup.member(&"central-eu".parse().unwrap()).unwrap().clone();
+    let target = RestoreTarget { data: "/data".into(), id: NodeId(1), node };
+    let report = Box::pin(restore(&host, backup, &target, &mut |_done, _size| {})).await.unwrap();
+    assert_eq!(report.awaited_edges, EDGES.map(|name| name.parse::<base::Name>().unwrap()));
+}
+
+/// The segments of the Raft log. The run is too short for a snapshot.
+async fn read_log(host: Host) -> Vec<(PathBuf, Bytes)> {
+    let (dir, mut files) = (Path::new("/data/log"), Vec::new());
+    for name in host.disk().list(dir).await.unwrap().iter().filter(|name| *name != "lock") {
+        files.push((dir.join(name), host.disk().read(&dir.join(name)).await.unwrap()));
+    }
+    files
+}
+
+/// A mesh under load, with one key revoked.
+struct Drill {
+    world: World,
+    mesh: Deployment,
+    clients: Host,
+    /// Calls that were served: with the valid key, and with revoked ones.
+    served: Arc<Lock<(u64, u64)>>,
+}
+
+impl Drill {
+    async fn start(world: &World, centrals: Vec<&'static str>) -> Self {
+        world.default_link(Link { delay: 15 * MS, jitter: 2 * MS, ..Link::default() });
+        let (edges, models) = (vec!["eu", "us"], vec!["eu", "us"]);
+        let layout = MeshLayout { centrals, edges, models, round_trip: 40 * MS, ..MeshLayout::default() };
+        let mesh = Deployment::new(world, &layout).await.unwrap();
+        mesh.apply("central-eu", &catalog()).await.unwrap();
+        mesh.apply("central-eu", &keys(&[key("before", "before", true)])).await.unwrap();
+        let clients = world.machine("clients").start();
+        let drill = Self { world: world.clone(), mesh, clients, served: Arc::default() };
+        drill.call_steadily("valid", 200 * MS, |served| served.0 += 1);
+        drill.until("the first calls", async || drill.served.lock().0 >= 10).await;
+        drill
+    }
+
+    fn machine(&self, name: &str) -> Machine {
+        self.mesh.machine(name).unwrap().clone()
+    }
+
+    fn call_steadily(&self, name: &str, pause: Duration, count: fn(&mut (u64, u64))) {
+        for edge in EDGES {
+            let (client, served) =
+                (SimClient::new(self.clients.clone(), &secret(name)), Arc::clone(&self.served));
+            drop(self.clients.spawn("steady", async move {
+                loop {
+                    if client.chat(edge, "cent", false).await.is_ok_and(|answer| answer.status == 200) {
+                        count(&mut served.lock());
+                    }
+                    client.host().sleep(pause).await;
+                }
+            }));
+        }
+    }
+
+    /// Revokes a key and replaces a secret, then keeps trying every dead secret.
+    async fn revoke_more(&self) {
+        let changes = keys(&[key("after", "after", true), key("rotated", "successor", false)]);
+        let epoch = self.mesh.apply("central-eu", &changes).await.unwrap().epoch;
+        self.until("the revocations", async || self.edges_have(|at| at >= epoch.0).await).await;
+        self.world.sleep(SECOND).await;
+        for name in ["before", "after", "rotated"] {
+            self.call_steadily(name, 400 * MS, |served| served.1 += 1);
+        }
+    }
+
+    async fn edges_have(&self, is_wanted: impl Fn(u64) -> bool) -> bool {
+        let Ok(status) = self.mesh.operator().status("central-eu").await else { return false };
+        status
+            .edges
+            .iter()
+            .all(|edge| edge.attached_to.is_some() && edge.epoch.is_some_and(|at| is_wanted(at.0)))
+    }
+
+    /// Lets the clients use up the budget, and checks the invariants. Without an edge's crash the ledger is `exact`.
+    async fn finish(&self, exact: bool) {
+        let operator = self.mesh.operator();
+        let is_spent = async || {
+            let Ok(ledger) = operator.ledger("central-eu").await else { return false };
+            let row = &ledger.rows[0];
+            row.left.0 + row.outstanding.0 + row.orphaned.0 < CENT
+        };
+        self.until("the budget is spent", is_spent).await;
+        self.world.sleep(2 * SECOND).await;
+        let status = operator.status("central-eu").await.unwrap();
+        assert!(status.era > Era(0) && status.awaited_edges.is_empty(), "{status:?}");
+        assert!(self.edges_have(|at| at == status.epoch.0).await, "{status:?}");
+        let ((served, revoked), ledger) = (*self.served.lock(), operator.ledger("central-eu").await.unwrap());
+        assert_eq!(revoked, 0, "revoked keys were served");
+        assert!(ledger.balanced && served <= LIMIT, "{served} calls: {ledger:?}");
+        if exact {
+            assert_eq!((served, ledger.rows[0].receipts.0), (LIMIT, LIMIT * CENT), "{ledger:?}");
+        }
+    }
+
+    async fn until(&self, what: &str, is_done: impl AsyncFn() -> bool) {
+        let began = self.world.now();
+        while !is_done().await {
+            assert!(self.world.now().since(began) < 60 * SECOND, "never: {what}");
+            self.world.sleep(500 * MS).await;
+        }
+    }
+}
+
+fn secret(name: &str) -> String {
+    format!("sk-{name:-<48}")
+}
+
+fn key(name: &str, secret_of: &str, revoked: bool) -> String {
+    format!("{{name: {name}, tenant: acme, app: web, secret: {}, revoked: {revoked}}}", secret(secret_of))
+}
+
+fn keys(keys: &[String]) -> String {
+    format!("keys: [{}]\n", keys.join(", "))
+}
+
+fn catalog() -> String {
+    let replica =
+        |region| format!("{{name: {region}, region: {region}, url: \"http://model-{region}:{MODELS}\"}}");
+    format!(
+        "tenants: [{{name: acme}}]\napps: [{{tenant: acme, name: web}}]\n{}\
+         budgets: [{{name: all, tenant: acme, unit: usd, window: total, limit: {}.{:02}}}]\n\
+         models: [{{name: cent, price: {{input: 0, output: 0, call: 0.01}}, context: 8192, output_cap: 8, replicas: [{}, {}]}}]\n",
+        keys(&["valid", "before", "after", "rotated"].map(|name| key(name, name, false))),
+        LIMIT / 100,
+        LIMIT % 100,
+        replica("eu"),
+        replica("us"),
+    )
+}
