@@ -1,0 +1,140 @@
+#!/usr/bin/env python3
+"""Measures a backup under load and its restore, with 100,000 keys and a million receipts by default.
+
+tests/bench/backup.py target/release/portolan [--keys N] [--receipts N]
+"""
+
+import argparse
+import json
+import os
+import shutil
+import sqlite3
+import subprocess
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+from harness import catalog
+from harness.cluster import Cluster, Json, Node, Verdicts, request, wait_for
+from harness.model_server import ModelServer
+
+LIMIT_S = 60
+ACTIVE_SHARE = 20
+"""One key in this many makes a request first, so that it has credit and a receipt."""
+PLACE_BITS = 20
+"""A receipt's position is its log index, shifted by this many bits, plus its order in the entry."""
+
+
+def call(edge: Node, key: int) -> int:
+    """Status of one chat request with a numbered key."""
+    return request(edge, catalog.secret(key), "/v1/chat/completions", catalog.chat("model", "backup"))[0]
+
+
+def copy_receipts(store: Path, total: int) -> None:
+    """Fills a stopped node's usage store up to `total` with copies of its receipts, spread over its log entries."""
+    with closing(sqlite3.connect(store)) as database, database:
+        (entries,) = database.execute("SELECT head FROM meta").fetchone()
+        cursor = database.execute("SELECT * FROM receipts")
+        columns, real = [column[0] for column in cursor.description], cursor.fetchall()
+        place, identifier, count = columns.index("place"), columns.index("request"), total - len(real)
+
+        def copy(number: int) -> list[object]:
+            row = list(real[number % len(real)])
+            entry = 1 + number * entries // count
+            row[place] = (entry << PLACE_BITS) + (1 << (PLACE_BITS - 1)) + number % (1 << (PLACE_BITS - 1))
+            row[identifier] = row[identifier][:6] + os.urandom(10)
+            return row
+
+        insert = f"INSERT INTO receipts VALUES ({', '.join('?' * len(columns))})"
+        database.executemany(insert, map(copy, range(count)))
+
+
+def back_up(mesh: Cluster, file: Path, verdicts: Verdicts) -> Json:
+    """Takes a backup while requests are made, and returns its summary."""
+    edge, central = mesh.nodes["edge-eu"], mesh.nodes["central-eu"]
+
+    def lost_sessions() -> int:
+        return sum(Path(node.log).read_text().count("session with central ended") for node in mesh.with_role("edge"))
+
+    term, sessions, memory = mesh.query("status")["term"], lost_sessions(), central.memory_mib()
+    statuses: Counter[int] = Counter()
+    peak, began = memory, time.monotonic()
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(mesh.query, "backup", str(file))
+        while not running.done():
+            statuses[call(edge, 0)] += 1
+            peak = max(peak, central.memory_mib())
+        summary: Json = running.result()
+    took = time.monotonic() - began
+    verdicts.check(f"backup ≤ {LIMIT_S} s", took <= LIMIT_S, f"{took:.1f} s, {summary['bytes'] / 2**20:.0f} MiB")
+    verdicts.check("every request is served meanwhile", set(statuses) == {200}, dict(statuses))
+    interruptions = (mesh.query("status")["term"] - term, lost_sessions() - sessions)
+    verdicts.check("no election and no lost session", interruptions == (0, 0), interruptions)
+    print(f"memory of the node: {memory} MiB before, at most {peak} MiB during the backup")
+    return summary
+
+
+def restore(mesh: Cluster, file: Path, verdicts: Verdicts) -> None:
+    """Destroys all of central, restores one node and waits for the edges."""
+    for node in mesh.with_role("central"):
+        mesh.stop(node)
+        shutil.rmtree(mesh.data / "data" / node.name)
+    central, began = mesh.nodes["central-eu"], time.monotonic()
+    command = [mesh.binary, "restore", str(file), "--config", central.config, "--json"]
+    era = json.loads(subprocess.run(command, stdout=subprocess.PIPE, timeout=600, check=True).stdout)["era"]
+    took = time.monotonic() - began
+    verdicts.check(f"restore ≤ {LIMIT_S} s", took <= LIMIT_S, f"{took:.1f} s")
+
+    def is_recovered() -> bool:
+        done = mesh.run("status", "--json")
+        status = json.loads(done.stdout) if done.returncode == 0 else {}
+        return status.get("era") == era and all(edge["epoch"] == status["epoch"] for edge in status["edges"])
+
+    began = time.monotonic()
+    mesh.start(central)
+    wait_for("the edges", is_recovered, 300, 0.5)
+    print(f"every edge has reported and has the configuration {time.monotonic() - began:.1f} s after the start")
+
+
+def measure(binary: str, keys: int, receipts: int, verdicts: Verdicts) -> None:
+    """Builds a mesh of the given size, backs it up and restores it."""
+    size, server = catalog.Size(1, max(1, keys // 10), keys), ModelServer(output_tokens=8, tokens_per_s=8000)
+    with Cluster(binary) as mesh:
+        edge, central, file = mesh.nodes["edge-eu"], mesh.nodes["central-eu"], mesh.home / "portolan.backup"
+        models = [catalog.model("model", replicas=catalog.replicas(server.url, "eu"))]
+        mesh.apply({"models": models, **catalog.tenants(size), **catalog.keys(size, range(keys))})
+        wait_for("the catalog", lambda: call(edge, keys - 1) == 200)
+        with ThreadPoolExecutor(32) as pool:
+            list(pool.map(lambda key: call(edge, key), range(0, keys, ACTIVE_SHARE)))
+        wait_for("a receipt", lambda: mesh.query("receipts", "--limit", "1")["receipts"])
+        mesh.stop(central)
+        copy_receipts(mesh.data / "data" / central.name / "usage.db", receipts)
+        mesh.start(central)
+        wait_for("the node", lambda: all(member["reachable"] for member in mesh.query("status")["members"]), 120, 0.5)
+        time.sleep(5)
+
+        summary = back_up(mesh, file, verdicts)
+        found = (summary["keys"], summary["receipts"])
+        verdicts.check("the backup has every key and receipt", found[0] >= keys and found[1] >= receipts, found)
+        mesh.operate("keys", "revoke", "key-1")
+        wait_for("the revocation", lambda: call(edge, 1) == 401)
+        restore(mesh, file, verdicts)
+        statuses = (call(edge, 0), call(edge, 1))
+        verdicts.check("a key works, and one revoked after the backup does not", statuses == (200, 401), statuses)
+
+
+def main() -> None:
+    """Runs the chosen size."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("portolan", help="a release build")
+    parser.add_argument("--keys", type=int, default=100_000, help="keys, each with a budget; at least 2")
+    parser.add_argument("--receipts", type=int, default=1_000_000)
+    arguments, verdicts = parser.parse_args(), Verdicts()
+    measure(arguments.portolan, arguments.keys, arguments.receipts, verdicts)
+    verdicts.finish()
+
+
+if __name__ == "__main__":
+    main()
