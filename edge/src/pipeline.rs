@@ -157,6 +157,7 @@ impl AdmissionGuard<'_> {
             let reading = pin!(body::read_call(edge, arrival, caller, body, details));
             shares::read_under_limits(edge, caller, arrival.target.form.api, reading).await?
         };
+        arrival.attribution.default_user(details.body_user);
         // Idempotency comes before limits and budgets, which the first call may have used up.
         if let Some((hash, fingerprint)) = arrival.idempotency_key.zip(details.fingerprint) {
             let principal = caller.principal();

@@ -30,6 +30,9 @@ pub(crate) const BUDGET: HeaderName = HeaderName::from_static("x-portolan-budget
 /// `counted`, or `estimated` if the tokenizer is unknown or media have no exact size.
 pub(crate) const COUNT: HeaderName = HeaderName::from_static("x-portolan-count");
 
+/// In a response, the charge in dollars. In a request, `true` asks a stream to end with it.
+pub(crate) const COST: HeaderName = HeaderName::from_static("x-portolan-cost");
+
 pub(crate) const ERROR: &str = "x-portolan-error";
 
 /// Names the fallback that produced the response.
@@ -67,6 +70,11 @@ impl Attribution {
     pub(crate) fn named_user(&self) -> Option<UserHash> {
         (self.user != ANONYMOUS_USER).then_some(UserHash(self.user))
     }
+
+    /// Uses the end user of the request's body, unless the header named one.
+    pub(crate) fn default_user(&mut self, user: Option<UserHash>) {
+        self.user = self.named_user().or(user).map_or(ANONYMOUS_USER, |user| user.0);
+    }
 }
 
 /// Parses the attribution headers.
@@ -90,7 +98,13 @@ fn user(headers: &HeaderMap) -> Result<u64, InvalidHeaderError> {
     if name.is_empty() || name.len() > UserHash::MAX_NAME_BYTES || values.next().is_some() {
         return Err(InvalidHeaderError(USER));
     }
-    Ok(UserHash::of_digest(digest::digest(&digest::SHA256, name).as_ref()).0)
+    Ok(user_hash(name).map_or(ANONYMOUS_USER, |user| user.0))
+}
+
+/// Hashes an end user's name without surrounding whitespace; `None` if nothing is left.
+pub(crate) fn user_hash(name: &[u8]) -> Option<UserHash> {
+    let name = Some(name.trim_ascii()).filter(|name| !name.is_empty())?;
+    Some(UserHash::of_digest(digest::digest(&digest::SHA256, name).as_ref()))
 }
 
 /// Parses the scenario header.

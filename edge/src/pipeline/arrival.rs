@@ -48,6 +48,8 @@ pub(crate) struct Arrival {
     pub(crate) recorder: Option<Arc<ResponseRecorder>>,
     /// Whether the client requested debug output.
     pub(crate) debug: bool,
+    /// Whether the client asked for the cost at the end of a stream.
+    pub(crate) wants_cost: bool,
     /// Whether upstreams of the Responses dialect answer in their own format. Nodes of the first release cannot pass
     /// that on, so it needs format level 2.
     pub(crate) native_responses: bool,
@@ -85,6 +87,7 @@ pub(crate) fn arrive(
     let connection = Arc::clone(connection);
     let attribution = headers::parse_attribution(&headers)?;
     let idempotency_key = idempotency::key(&headers)?;
+    let wants_cost = headers.get(headers::COST).is_some_and(|value| value == "true");
     Ok(Arrival {
         request,
         started,
@@ -101,6 +104,7 @@ pub(crate) fn arrive(
         stale_slot: None,
         recorder: None,
         debug: false,
+        wants_cost,
         native_responses: edge.host.formats().in_force() >= 2,
         trace,
         parent,

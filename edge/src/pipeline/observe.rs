@@ -81,6 +81,8 @@ pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
 /// Details collected before admission, for recording a call that is not admitted.
 #[derive(Debug, Default)]
 pub(crate) struct RequestDetails {
+    /// The end user that the body names.
+    pub(crate) body_user: Option<base::UserHash>,
     /// The time at which the client was authenticated.
     pub(crate) identified: Option<Mono>,
     pub(crate) requested_model: Option<ModelName>,

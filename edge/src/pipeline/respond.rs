@@ -104,7 +104,9 @@ fn settle_buffered(mut state: CallState, tail: CallTail, body: Bytes, headers: &
         other => other.is_capped(),
     });
     state.count_buffered(&body, &tail);
-    let Some(usage) = state.settle(tail) else { return body };
+    let charge = state.settle(tail);
+    headers.extend(charge.header().map(|cost| (headers::COST, cost)));
+    let Some(usage) = charge.estimate else { return body };
     headers.extend(usage_header(&usage).map(|value| (headers::USAGE_HEADER, value)));
     has_usage.then(|| estimated::response_with_usage(api, &body, &usage)).flatten().unwrap_or(body)
 }
@@ -198,8 +200,8 @@ async fn send_buffered_events(
 ) -> BodyEnd {
     state.on_chunk_sent(events.len(), edge.host.now());
     let debug_info = debug::comment(edge, &state, Some(&tail));
-    state.settle(tail);
-    for chunk in [events].into_iter().chain(debug_info) {
+    let cost = state.settle(tail).comment();
+    for chunk in [events].into_iter().chain(debug_info).chain(cost) {
         sender.send(chunk).await;
     }
     BodyEnd::Complete
@@ -326,10 +328,11 @@ impl ResponseRelay {
             self.state.on_chunk_sent(rest.len(), self.last_activity);
         }
         let translated = debug::comment(edge, &self.state, Some(&tail));
-        let estimate = self.state.settle(tail).filter(|_| last.is_none());
+        let charge = self.state.settle(tail);
+        let (estimate, cost) = (charge.estimate.filter(|_| last.is_none()), charge.comment());
         let [end_mark, rest] = [end_mark, self.closing.finish(rest, estimate)]
             .map(|chunk| Some(chunk).filter(|chunk| !chunk.is_empty()));
-        for chunk in [end_mark, rest, translated, last].into_iter().flatten() {
+        for chunk in [end_mark, rest, translated, cost, last].into_iter().flatten() {
             sender.send(chunk).await;
         }
         BodyEnd::Complete
@@ -392,11 +395,11 @@ impl ResponseRelay {
         tail: CallTail,
     ) -> BodyEnd {
         let debug_info = debug::comment(edge, &self.state, Some(&tail));
-        self.state.settle(tail);
+        let cost = self.state.settle(tail).comment();
         let events = self.closing.flush(events);
         drop(self);
         let events = Some(events).filter(|events| !events.is_empty());
-        for chunk in [events, debug_info, Some(last)].into_iter().flatten() {
+        for chunk in [events, debug_info, cost, Some(last)].into_iter().flatten() {
             sender.send(chunk).await;
         }
         BodyEnd::Complete

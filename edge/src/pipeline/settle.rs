@@ -17,6 +17,7 @@
 
 mod attempt;
 mod bill;
+mod charge;
 mod disconnect;
 mod estimate;
 mod intent;
@@ -55,6 +56,7 @@ use crate::regions::InFlightGuard;
 use crate::snapshot::budgets::PayingBudget;
 use attempt::AttemptTimer;
 use bill::CallBill;
+use charge::CallCharge;
 pub(crate) use metered::BudgetStop;
 use metered::CostMeter;
 use output::OutputText;
@@ -366,9 +368,9 @@ impl CallState {
             dialect::estimated::for_each_response_text(body, |text| output.add(text)).then_some(output);
     }
 
-    /// Settles a call whose response ended with `tail`. Returns the charged usage if it is an estimate.
-    pub(crate) fn settle(&mut self, tail: CallTail) -> Option<Usage> {
-        let open = self.0.take()?;
+    /// Settles a call whose response ended with `tail`.
+    pub(crate) fn settle(&mut self, tail: CallTail) -> CallCharge {
+        let Some(open) = self.0.take() else { return CallCharge::default() };
         let ended = open.edge.host.now();
         open.settle(tail, ended)
     }
@@ -411,9 +413,8 @@ impl OpenCall {
         self.output = Some(output);
     }
 
-    /// Bills the call, writes its receipt and releases its limits and holds. Returns the charged usage if it is an
-    /// estimate.
-    fn settle(mut self: Box<Self>, tail: CallTail, ended: Mono) -> Option<Usage> {
+    /// Bills the call, writes its receipt and releases its limits and holds.
+    fn settle(mut self: Box<Self>, tail: CallTail, ended: Mono) -> CallCharge {
         let mut bill = CallBill::of(&self, &tail, ended);
         let risk = self.remaining_risk(&bill, &tail, ended);
         self.calibrate(&tail, ended);
@@ -427,14 +428,14 @@ impl OpenCall {
         // Limits count overhead, too: they bound what one tenant's failing calls take from a provider's budgets.
         let used = bill.usage.input.saturating_add(bill.usage.output).saturating_add(paid.tokens);
         permit.settle(overhead.iter().fold(used, |sum, attempt| sum.saturating_add(attempt.tokens)));
-        let hold = permit.hold.take()?;
+        let Some(hold) = permit.hold.take() else { return CallCharge::default() };
         let receipt = hold.settle(receipt, &bill.actual);
         let settled = SettledCall { open: &self, receipt: &receipt, ended };
         self.notify_observers(&receipt);
         self.edge.metrics.closed(&settled);
         observe::record_settled(&self.edge, &settled);
         spans::call(&self.edge, &settled);
-        bill.estimated.then_some(bill.usage)
+        CallCharge::of(&self, &bill)
     }
 
     /// Reports the outcome to the idempotency claim, the stale cache, the overbilling audit and the model scores.

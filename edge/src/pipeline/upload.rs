@@ -2,6 +2,7 @@
 //! the size, and each attempt reads the form again (decision 0018).
 
 pub(crate) mod body;
+mod end_user;
 pub(crate) mod temp_file;
 
 use std::ops::Range;

@@ -120,6 +120,37 @@ async fn an_answer_without_usage_is_counted_and_its_client_is_told_in_its_own_ap
 }
 
 #[tokio::test]
+async fn a_client_is_told_the_cost_and_its_body_names_the_end_user() {
+    let server = MockServer::start(&Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, catalog| large(catalog)).await;
+    let (caller, mut made) = (world.caller(), 0);
+    let (chat, messages) = ("/v1/chat/completions", "/v1/messages");
+    for (path, fields, header, user) in [
+        (chat, r#""user":"ann""#, None, "ann"),
+        (chat, r#""user":"ann""#, Some(("x-portolan-user", "bob")), "bob"),
+        (messages, r#""max_tokens":9,"metadata":{"user_id":"cy"}"#, None, "cy"),
+        (chat, r#""stream":true,"user":"ann""#, Some(("x-portolan-cost", "true")), "ann"),
+    ] {
+        let mut request = caller.post(path, format!(r#"{{"model":"tiny",{fields},{HI}}}"#));
+        if let Some((name, value)) = header {
+            request.headers_mut().insert(name, value.parse().unwrap());
+        }
+        let answer = caller.over(Transport::Plain1, request).await;
+        made += 1;
+        let record = world.records(made).await.pop().unwrap();
+        let hash = crate::ingress::headers::user_hash(user.as_bytes()).unwrap();
+        assert_eq!(record["user"], hash.to_string(), "{fields}");
+        let cost = settings::decimal::text(NanoUsd(record["cost"].as_u64().unwrap()));
+        assert_ne!(cost, "0");
+        if fields.contains("stream") {
+            assert!(answer.text().ends_with(&format!(": x-portolan-cost: {cost}\n\n")), "{}", answer.text());
+        } else {
+            assert_eq!(answer.headers["x-portolan-cost"], cost.as_str());
+        }
+    }
+}
+
+#[tokio::test]
 async fn estimates_follow_what_the_model_reported_for_other_requests() {
     // The server counts 7 for the input and 2 for four words.
     let server = MockServer::start(&Host::real(), Behaviour::Words(&["a", " b", " c", " d"])).await;

@@ -5,6 +5,7 @@ use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
 
 use crate::identity;
+use crate::ingress::headers::user_hash;
 use crate::ingress::{BodyError, BodyLimits, ContentCoding, RequestBody};
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::{self, ParsedCall};
@@ -12,7 +13,7 @@ use crate::pipeline::idempotency;
 use crate::pipeline::observe::RequestDetails;
 use crate::pipeline::references::{self, References};
 use crate::pipeline::services::Edge;
-use crate::pipeline::upload::MultipartForm;
+use crate::pipeline::upload::{MultipartForm, end_user};
 use crate::rejection::Rejection;
 
 /// Reads the complete request body within its limits and parses it.
@@ -30,12 +31,14 @@ pub(crate) async fn read_call(
             form.set_text("model", deployment);
         }
         details.bytes_in = form.size();
+        details.body_user = form.text("user").ok().flatten().and_then(|name| user_hash(name.as_bytes()));
         let content = Bytes::copy_from_slice(form.digest());
         ((Box::pin(convert::read_multipart(target, form)).await?, References::default()), content)
     } else {
         convert::check_json_headers(headers)?;
         let mut body = read_body(edge, caller, headers, body).await?;
         details.bytes_in = body.len() as u64;
+        details.body_user = end_user::from_json(target.form.api, &body);
         if let Some(deployment) = target.deployment() {
             body = with_model(edge, caller, body, deployment)?;
         }
