@@ -7,6 +7,7 @@
 mod backup;
 mod catalog;
 mod credit;
+mod edit;
 mod error;
 mod extract;
 mod identities;
@@ -59,7 +60,8 @@ pub(crate) struct AdminState {
     pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) usage: UsageService,
     pub(crate) regions: Arc<RegionScheduler>,
-    /// Held while large files are parsed, which takes about thirty times their size in memory.
+    /// Held while large files are parsed, which takes about thirty times their size in memory, and during
+    /// `delete` and `set`.
     pub(crate) large_files: tokio::sync::Mutex<()>,
     /// Held while a backup is sent, which keeps the encoded state in memory.
     pub(crate) backup_turn: Arc<tokio::sync::Mutex<()>>,
@@ -93,6 +95,8 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .route("/v1/receipts", get(usage::receipts))
         .route("/v1/plan", post(catalog::plan).layer(DefaultBodyLimit::max(MAX_FILES_BODY_BYTES)))
         .route("/v1/apply", post(catalog::apply).layer(DefaultBodyLimit::max(MAX_FILES_BODY_BYTES)))
+        .route("/v1/delete", post(edit::delete))
+        .route("/v1/set", post(edit::set))
         .route("/v1/rollback", post(catalog::roll_back))
         .route("/v1/keys/{name}/revoke", post(catalog::revoke))
         .route("/v1/backup", get(backup::download))

@@ -4,6 +4,7 @@
 mod acme;
 mod credit;
 mod diagnostics;
+mod edit;
 mod identities;
 mod refusal;
 mod regions;
@@ -15,6 +16,7 @@ pub use credit::{
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
 };
 pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse};
+pub use edit::EditRequest;
 pub use identities::{
     CreatedToken, IssuerRequest, IssuerResponse, NodeRow, RevokeNodeRequest, TokenRequest, TokenRow,
 };
@@ -23,7 +25,7 @@ pub use regions::{
     AutoPlacementRequest, FlowRow, LatchRow, PlacementResponse, PoolRow, ProposalResponse, RegionsResponse,
     SiteLatchRequest, SiteOrderRequest, SiteReturnRequest, SiteRow, SupplyRow, TrafficPlanResponse,
 };
-pub use usage::{ChargeRow, ReceiptRow, ReceiptsResponse, UsageGroup, UsageReport, UsageRow};
+pub use usage::{ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageRow};
 
 use std::net::SocketAddr;
 

@@ -1,6 +1,7 @@
 //! The plan of a configuration change: a diff by object and field, with warnings.
 
 pub mod credentials;
+pub mod edit;
 mod holds;
 mod warnings;
 
@@ -10,7 +11,7 @@ use std::fmt;
 use base::{Epoch, RegionName};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use settings::SettingError;
+use settings::{SettingError, escape_controls};
 use wire::catalog::{Catalog, CatalogObject, Change, ObjectId};
 
 use crate::CredentialId;
@@ -306,13 +307,14 @@ impl fmt::Display for PlanStep {
         };
         writeln!(f, "{sign} {}", self.object)?;
         for FieldChange { field, before, after } in &self.fields {
-            match (before, after) {
+            let field = escape_controls(field);
+            match (before.as_deref().map(escape_controls), after.as_deref().map(escape_controls)) {
                 (Some(before), Some(after)) => writeln!(f, "    {field}: {before} -> {after}")?,
                 (None, Some(after)) => writeln!(f, "    {field}: {after}")?,
                 (Some(before), None) => writeln!(f, "    {field}: {before} -> (none)")?,
                 (None, None) => {}
             }
         }
-        self.warnings.iter().try_for_each(|warning| writeln!(f, "    ! {warning}"))
+        self.warnings.iter().try_for_each(|warning| writeln!(f, "    ! {}", escape_controls(warning)))
     }
 }

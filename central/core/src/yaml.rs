@@ -41,6 +41,7 @@ use wire::catalog::{Budget, Catalog, CatalogObject, ObjectId};
 use crate::CredentialId;
 use crate::catalog::CatalogProblem;
 pub use export::{export, object as export_object};
+pub(crate) use export::{item as export_item, list_of};
 pub use presets::PRESETS;
 pub use values::json;
 

@@ -128,7 +128,7 @@ impl AdminState {
     }
 
     /// Parses and resolves files on the compute pool, because they may be large.
-    async fn resolved(
+    pub(super) async fn resolved(
         &self,
         request: &Arc<api::ApplyRequest>,
         current: &Arc<Catalog>,
@@ -273,7 +273,7 @@ impl AdminState {
     }
 }
 
-fn known(state: &central_core::ReplicatedState) -> PlanContext {
+pub(super) fn known(state: &central_core::ReplicatedState) -> PlanContext {
     let edges = state.registry().edges.values().filter(|edge| !edge.left);
     PlanContext {
         regions: edges.map(|edge| edge.region.clone()).collect(),

@@ -3,6 +3,8 @@
 //! All parameters are parsed before the store is queried, and the first invalid one is reported. Without parameters,
 //! `GET /v1/usage` returns the totals since the mesh was created, from the replicated state.
 
+mod filters;
+
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
@@ -52,7 +54,7 @@ pub(super) async fn totals(
     let after = params.cursor.map(|cursor| serde_json::from_str(&cursor)).transpose();
     let after =
         after.map_err(|_bad| AdminError::bad_request("invalid cursor; use `next` of the last response"))?;
-    let (by, filter) = (params.by.clone(), params.filter.clone());
+    let (by, filter, is_first) = (params.by.clone(), params.filter.clone(), after.is_none());
     let query = UsageQuery {
         by: params.by,
         filter: params.filter,
@@ -61,6 +63,8 @@ pub(super) async fn totals(
     };
     let querying = admin.usage.query(&admin.consensus, params.partial, move |view| view.totals(&query));
     let totals = querying.await?;
+    let suspects = if is_first && totals.groups.is_empty() { filter.equal } else { Vec::new() };
+    let unknown = filters::unknown(&admin, suspects).await?;
     let last = totals.groups.last().filter(|_group| totals.more);
     let next = last.and_then(|group| serde_json::to_string(&group.values).ok());
     let hour_start = |ms: u64| WallMs::from_millis(ms.saturating_mul(HOUR_MS));
@@ -72,6 +76,7 @@ pub(super) async fn totals(
         rows: totals.groups.into_iter().map(|group| row(&by, group)).collect(),
         next,
         by,
+        unknown,
     };
     Ok(Json(report).into_response())
 }
@@ -106,13 +111,15 @@ pub(super) async fn receipts(
     let after = params.cursor.as_deref().map(parse_cursor).transpose()?;
     let listing =
         ReceiptQuery { filter: params.filter, after, limit: page_limit(params.limit, RECEIPT_LIMITS)? };
-    let request = params.request;
+    let (request, equal) = (params.request, listing.filter.equal.clone());
     let querying = admin.usage.query(&admin.consensus, params.partial, move |view| match request {
         Some(request) => Ok((view.receipts_of(request, listing.limit)?, None)),
         None => view.list(&listing).map(|listed| (listed.receipts, listed.next)),
     });
     let (receipts, next) = querying.await?;
+    let suspects = if after.is_none() && receipts.is_empty() { equal } else { Vec::new() };
     Ok(Json(api::ReceiptsResponse {
+        unknown: filters::unknown(&admin, suspects).await?,
         missing_entries: missing_entries(&admin.usage.status()),
         receipts: receipts.into_iter().map(|(edge, receipt)| receipt_row(edge, receipt)).collect(),
         next: next.map(|cursor| format!("{}.{}", cursor.at.as_millis(), cursor.place)),
@@ -145,9 +152,13 @@ impl UsageParams {
             "limit" => self.limit = Some(value.parse().map_err(|_bad| "must be a whole number")?),
             "cursor" => self.cursor = Some(value.to_owned()),
             "user" => self.filter.user = Some(user(value)?),
+            "user_hash" => {
+                let hash = u64::from_str_radix(value, 16).ok().filter(|_hash| value.len() == 16);
+                self.filter.user = Some(UserHash(hash.ok_or("must be 16 hexadecimal digits")?));
+            }
             "partial" => self.partial = value.parse().map_err(|_bad| "must be true or false")?,
             dimension => match dimension.parse() {
-                Ok(Dimension::Hour | Dimension::Day) => {
+                Ok(period) if Dimension::is_time(period) => {
                     return Err("filter by time with since and until".to_owned());
                 }
                 Ok(dimension) => self.filter.equal.push((dimension, value.to_owned())),
@@ -167,16 +178,19 @@ pub(super) fn user(name: &str) -> Result<UserHash, String> {
     Ok(UserHash::of_digest(digest::digest(&digest::SHA256, name).as_ref()))
 }
 
-/// Parses an RFC 3339 timestamp, or an age such as `30m`, `24h` or `7d`.
+/// Parses an RFC 3339 timestamp, a day (its start in UTC), or an age such as `30m`, `24h` or `7d`.
 fn parse_time(text: &str, now: WallMs) -> Result<WallMs, String> {
-    const EXPECTED: &str = "must be a timestamp such as 2026-01-31T12:00:00Z, or an age: 30m, 24h, 7d";
+    const EXPECTED: &str =
+        "must be a day such as 2026-01-31, a timestamp such as 2026-01-31T12:00:00Z, or an age: 30m, 24h, 7d";
     let unit = text.chars().last().unwrap_or_default();
     let ms = match unit {
         'm' => 60_000,
         'h' => HOUR_MS,
         'd' => DAY_MS,
         _other => {
-            let parsed = OffsetDateTime::parse(text, &Rfc3339).map_err(|_bad| EXPECTED)?;
+            let parsed = OffsetDateTime::parse(text, &Rfc3339)
+                .or_else(|_no_timestamp| OffsetDateTime::parse(&format!("{text}T00:00:00Z"), &Rfc3339))
+                .map_err(|_bad| EXPECTED)?;
             let ms = parsed.unix_timestamp_nanos().div_euclid(1_000_000);
             return Ok(WallMs::from_millis(u64::try_from(ms).unwrap_or_default()));
         }
@@ -204,7 +218,7 @@ fn row(by: &[Dimension], group: GroupTotal) -> api::UsageGroup {
     let value = |(by, value): (&Dimension, String)| {
         let value = match by {
             Dimension::Hour => start(&value, HOUR_MS),
-            Dimension::Day => start(&value, DAY_MS),
+            Dimension::Day | Dimension::Week | Dimension::Month => start(&value, DAY_MS),
             _other => value,
         };
         (*by, non_empty(&value))
@@ -227,7 +241,7 @@ fn receipt_row(edge: Name, receipt: Receipt) -> api::ReceiptRow {
     let dimensions = Dimensions::of(&receipt);
     let timeless = Dimension::ALL
         .iter()
-        .filter(|one| !matches!(one, Dimension::Hour | Dimension::Day | Dimension::RequestedModel));
+        .filter(|one| !one.is_time() && !matches!(one, Dimension::RequestedModel | Dimension::User));
     api::ReceiptRow {
         request: receipt.request.to_string(),
         at: receipt.at,
@@ -278,7 +292,8 @@ mod tests {
         assert_eq!(read("90m"), Ok(1_700_000_000_000 - 5_400_000));
         assert_eq!(read("2023-11-14T22:13:20Z"), Ok(1_700_000_000_000));
         assert_eq!(read("2023-11-15T00:13:20.5+02:00"), Ok(1_700_000_000_500));
-        for bad in ["", "h", "yesterday", "-1h", "2023-11-14", "1w"] {
+        assert_eq!(read("2023-11-14"), Ok(1_699_920_000_000));
+        for bad in ["", "h", "yesterday", "-1h", "2023-02-30", "1w"] {
             assert!(read(bad).is_err(), "{bad}");
         }
         assert_eq!(start("0000472222", HOUR_MS), "2023-11-14T22:00:00Z");

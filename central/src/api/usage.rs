@@ -42,12 +42,25 @@ pub struct UsageReport {
     pub rows: Vec<UsageGroup>,
     /// The `cursor` for the next page; `None` on the last page.
     pub next: Option<String>,
+    /// If nothing matched: the filters whose values are neither configured nor recorded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unknown: Vec<UnknownFilter>,
+}
+
+/// A filter whose value is probably mistyped.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct UnknownFilter {
+    pub dimension: Dimension,
+    pub value: String,
+    /// A known value that is similar.
+    pub suggestion: Option<String>,
 }
 
 /// The total of one combination of values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageGroup {
-    /// The value of each requested dimension; `None` if the calls have none, for example no provider. Hours and days
+    /// The value of each requested dimension; `None` if the calls have none, for example no provider. Periods
     /// are RFC 3339 timestamps of their start.
     pub values: BTreeMap<Dimension, Option<String>>,
     /// The total; `cost` is in nano-dollars.
@@ -64,6 +77,9 @@ pub struct ReceiptsResponse {
     pub receipts: Vec<ReceiptRow>,
     /// The `cursor` for the next page; `None` on the last page.
     pub next: Option<String>,
+    /// If nothing matched: the filters whose values are neither configured nor recorded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unknown: Vec<UnknownFilter>,
 }
 
 /// One receipt.

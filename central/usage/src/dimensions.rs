@@ -47,6 +47,12 @@ pub enum Dimension {
     Day,
     /// The name that the client requested: a model, a group or a route.
     RequestedModel,
+    /// The week, from Monday in UTC, in which the call ended.
+    Week,
+    /// The month, UTC, in which the call ended.
+    Month,
+    /// The hash of the end user. Only receipts have it; hourly totals do not.
+    User,
 }
 
 impl Dimension {
@@ -68,7 +74,26 @@ impl Dimension {
         Self::Kind,
         Self::Hour,
         Self::Day,
+        Self::Week,
+        Self::Month,
+        Self::User,
     ];
+
+    /// Whether the dimension is a period of time.
+    #[must_use]
+    pub const fn is_time(self) -> bool {
+        matches!(self, Self::Hour | Self::Day | Self::Week | Self::Month)
+    }
+
+    /// All values of a dimension that has a fixed set of them.
+    #[must_use]
+    pub fn fixed_values(self) -> Option<Vec<&'static str>> {
+        match self {
+            Self::Kind => Some(KINDS.map(kind).into()),
+            Self::Outcome => Some(OUTCOMES.map(outcome).into()),
+            _open => None,
+        }
+    }
 
     /// The dimension's name in the admin API.
     #[must_use]
@@ -90,6 +115,9 @@ impl Dimension {
             Self::Kind => "kind",
             Self::Hour => "hour",
             Self::Day => "day",
+            Self::Week => "week",
+            Self::Month => "month",
+            Self::User => "user",
         }
     }
 }
@@ -112,7 +140,7 @@ impl FromStr for Dimension {
     }
 }
 
-/// A receipt's values for all dimensions except time.
+/// A receipt's values for all dimensions except time and the end user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Dimensions {
     pub(crate) kind: ReceiptKind,
@@ -201,7 +229,7 @@ impl Dimensions {
         })
     }
 
-    /// The dimension's value. Empty if it is absent, and for the time dimensions, which are not stored here.
+    /// The dimension's value. Empty if it is absent, and for time and the end user, which are not stored here.
     #[must_use]
     pub fn text(&self, dimension: Dimension) -> &str {
         match dimension {
@@ -219,7 +247,7 @@ impl Dimensions {
             Dimension::Outcome => outcome(self.outcome),
             Dimension::Code => self.code.map_or("", Code::as_str),
             Dimension::Kind => kind(self.kind),
-            Dimension::Hour | Dimension::Day => "",
+            Dimension::Hour | Dimension::Day | Dimension::Week | Dimension::Month | Dimension::User => "",
         }
     }
 }

@@ -1,10 +1,12 @@
 //! Queries totals, grouped by any dimensions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::{UserHash, WallMs};
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::Window;
 
 use crate::dimensions::{self, Dimensions};
 use crate::store::user_number;
@@ -65,7 +67,7 @@ pub struct TotalsPage {
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct GroupTotal {
     /// The group's value for each requested dimension, empty if absent. An hour or day is its index since the Unix
-    /// epoch, padded to ten digits.
+    /// epoch, padded to ten digits. A week or month is the index of its first day.
     pub values: Vec<String>,
     pub total: ReceiptTotal,
 }
@@ -82,38 +84,51 @@ impl UsageReader {
         let end =
             query.filter.until.map_or(i64::MAX, |until| to_sql_int(until.as_millis().div_ceil(HOUR_MS)));
         let user = query.filter.user.map(user_number);
-        let unit = user.map_or(1, |_user| to_sql_int(HOUR_MS));
+        let of_receipts = user.is_some() || query.by.contains(&Dimension::User);
+        let (unit, what) = if of_receipts { (to_sql_int(HOUR_MS), "receipts") } else { (1, "hourly totals") };
         let (first, end) = (first.saturating_mul(unit), end.saturating_mul(unit));
-        let mut select = self.0.prepare(&match user {
-            None => format!(
-                "SELECT hour, dims, {} FROM hours WHERE hour >= ?1 AND hour < ?2 AND ?4 IS NULL LIMIT ?3",
-                sums::COLUMNS
-            ),
-            Some(_user) => format!(
-                "SELECT at / {HOUR_MS}, dims, {} FROM receipts JOIN dims ON dims.id = receipts.dims
-                 WHERE user = ?4 AND at >= ?1 AND at < ?2 LIMIT ?3",
+        let of_user = user.map_or("?4 IS NULL", |_user| "user = ?4");
+        let mut select = self.0.prepare(&if of_receipts {
+            format!(
+                "SELECT at / {HOUR_MS}, dims, user, {} FROM receipts JOIN dims ON dims.id = receipts.dims
+                 WHERE {of_user} AND at >= ?1 AND at < ?2 LIMIT ?3",
                 sums::OF_RECEIPT
-            ),
+            )
+        } else {
+            format!(
+                "SELECT hour, dims, NULL, {} FROM hours WHERE hour >= ?1 AND hour < ?2 AND {of_user} LIMIT ?3",
+                sums::COLUMNS
+            )
         })?;
         let (mut rows, mut seen) = (select.query((first, end, to_sql_int(MAX_SUMS as u64 + 1), user))?, 0);
         while let Some(row) = rows.next()? {
             seen += 1;
-            let Some(dims) = dims.get(&row.get(1)?) else { continue };
-            let hour: i64 = row.get(0)?;
-            let values = query.by.iter().map(|by| value(*by, dims, hour)).collect();
-            groups.entry(values).or_default().add(&ReceiptTotal::read(row, 2)?);
             if seen > MAX_SUMS {
-                return Err(UsageStoreError::QueryTooLarge { what: "hourly totals", most: MAX_SUMS });
+                return Err(UsageStoreError::QueryTooLarge { what, most: MAX_SUMS });
             }
+            let Some(dims) = dims.get(&row.get(1)?) else { continue };
+            let (hour, user): (i64, Option<i64>) = (row.get(0)?, row.get(2)?);
+            let values = query.by.iter().map(|by| value(*by, dims, hour, user)).collect();
+            groups.entry(values).or_default().add(&ReceiptTotal::read(row, 3)?);
             if groups.len() > MAX_GROUPS {
                 return Err(UsageStoreError::QueryTooLarge { what: "groups", most: MAX_GROUPS });
             }
         }
         let mut totals = page(groups, query);
-        if user.is_some() {
+        if of_receipts {
             totals.kept_from = kept_from(&self.0)?;
         }
         Ok(totals)
+    }
+
+    /// The values that a dimension has in the retained usage.
+    ///
+    /// # Errors
+    /// If the database fails.
+    pub fn values(&self, dimension: Dimension) -> Result<BTreeSet<String>, UsageStoreError> {
+        let all = matching_dims(&self.0, &UsageFilter::default())?;
+        let values = all.values().map(|dims| dims.text(dimension));
+        Ok(values.filter(|value| !value.is_empty()).map(str::to_owned).collect())
     }
 }
 
@@ -138,10 +153,19 @@ fn page(groups: BTreeMap<Vec<String>, ReceiptTotal>, query: &UsageQuery) -> Tota
     TotalsPage { groups, more, kept_from: None }
 }
 
-fn value(by: Dimension, dims: &Dimensions, hour: i64) -> String {
+fn value(by: Dimension, dims: &Dimensions, hour: i64, user: Option<i64>) -> String {
+    let day = hour.div_euclid(HOURS_PER_DAY);
     match by {
         Dimension::Hour => format!("{hour:010}"),
-        Dimension::Day => format!("{:010}", hour.div_euclid(HOURS_PER_DAY)),
+        Dimension::Day => format!("{day:010}"),
+        // Day 0 was a Thursday.
+        Dimension::Week => format!("{:010}", day - (day + 3).rem_euclid(7)),
+        Dimension::Month => {
+            let at = WallMs::from_millis(hour.unsigned_abs().saturating_mul(HOUR_MS));
+            let start = Window::Month.at(at, &BudgetTimeZone::default());
+            format!("{:010}", start.0 / HOUR_MS / HOURS_PER_DAY.unsigned_abs())
+        }
+        Dimension::User => user.map(|user| UserHash(user.cast_unsigned()).to_string()).unwrap_or_default(),
         other => dims.text(other).to_owned(),
     }
 }

@@ -223,6 +223,11 @@ mod tests {
             view.totals(&crate::UsageQuery { by, limit: 9, ..crate::UsageQuery::default() }).unwrap();
         assert_eq!(totals.groups[0].values, ["two", "m", ""]);
         assert_eq!(totals.groups[0].total.cost, 6);
+        let by = vec![crate::Dimension::User, crate::Dimension::Month];
+        let totals =
+            view.totals(&crate::UsageQuery { by, limit: 9, ..crate::UsageQuery::default() }).unwrap();
+        assert_eq!(totals.groups[0].values, ["0000000000000008", "0000000000"]);
+        assert_eq!(totals.groups[0].total.cost, 6);
     }
 
     #[test]

@@ -88,9 +88,9 @@ fn span(after: u64, upto: u64) -> RevisionRange {
     RevisionRange::new(Revision(after), Revision(upto))
 }
 
-/// A query over all hours and dimensions.
+/// A query over all hours and all dimensions that hourly totals have.
 fn everything() -> UsageQuery {
-    let by = Dimension::ALL.to_vec();
+    let by = Dimension::ALL.iter().copied().filter(|by| *by != Dimension::User).collect();
     UsageQuery { by, filter: UsageFilter::default(), after: None, limit: usize::MAX }
 }
 

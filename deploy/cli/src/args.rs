@@ -6,7 +6,9 @@ pub(crate) mod backup;
 mod bills;
 mod budgets;
 mod catalog;
+mod context;
 mod diagnostics;
+mod edit;
 pub(crate) mod identities;
 mod ledger;
 mod members;
@@ -17,14 +19,18 @@ pub(crate) mod regions;
 mod serve;
 mod usage;
 
-use base::RequestId;
-use clap::{Parser, Subcommand};
+use std::path::PathBuf;
 
-pub(crate) use admin::{AdminArgs, ReportArgs};
+use base::RequestId;
+use clap::{ColorChoice, Parser, Subcommand};
+
+pub(crate) use admin::{AdminArgs, ConfirmArgs, ReportArgs};
 pub(crate) use bills::{BillsCheckArgs, BillsCommand};
 pub(crate) use budgets::{Budgets, BudgetsCommand, CorrectArgs, Leases, LeasesCommand};
 pub(crate) use catalog::{FileArgs, Keys};
+pub(crate) use context::{ContextArgs, ContextCommand};
 pub(crate) use diagnostics::{Doctor, Explain};
+pub(crate) use edit::{DeleteArgs, EditArgs, SetArgs};
 pub(crate) use ledger::{LedgerCommand, RefundCrashArgs};
 pub(crate) use members::Members;
 pub(crate) use models::ModelsCommand;
@@ -35,15 +41,25 @@ pub(crate) use usage::{OutputFormat, Receipts, Usage, UsageFilterArgs};
 
 /// A multi-region AI gateway.
 #[derive(Debug, Parser)]
-#[command(name = "portolan", version, about, propagate_version = true, after_help = EXIT_CODES)]
+#[command(name = "portolan", version, about, propagate_version = true, after_help = NOTES)]
 pub(crate) struct CliArgs {
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// When to use colour; auto means on a terminal, unless `NO_COLOR` is set
+    #[arg(long, global = true, value_name = "WHEN", default_value = "auto", display_order = 900)]
+    pub(crate) color: ColorChoice,
+    /// Lets `--context` stand before the command; the parser passes the value on to the command's own option
+    #[arg(long = "context", id = "context", global = true, hide = true)]
+    _context: Option<String>,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 success; 1 local error; 2 invalid arguments; 3 invalid files or configuration \
-                          (nothing was changed); 4 no central node is reachable; 5 the mesh rejected the request; 6 a check found \
-                          a problem.";
+const NOTES: &str = "\
+Commands find the mesh by their flags (--mesh, --admin, --credentials, --context), then by PORTOLAN_MESH,
+PORTOLAN_ADMIN, PORTOLAN_CREDENTIALS and PORTOLAN_CONTEXT, then by the current context.
+`portolan COMMAND --help` shows a command's options and examples.
+
+Exit codes: 0 success; 1 local error; 2 invalid arguments; 3 invalid files or configuration (nothing was changed);
+4 no central node is reachable; 5 the mesh rejected the request; 6 a check found a problem.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -51,6 +67,9 @@ pub(crate) enum Command {
     Pki {
         #[command(subcommand)]
         command: Pki,
+        /// Print JSON
+        #[arg(long, global = true)]
+        json: bool,
     },
     /// Write a starter configuration file with a new client key
     Init(Init),
@@ -75,7 +94,7 @@ pub(crate) enum Command {
         report: ReportArgs,
     },
     /// Show the traffic plan; with -f, validate configuration files and preview their changes
-    #[command(mut_arg("files", |files| files.required(false)), mut_arg("json", |json| json.conflicts_with("files")))]
+    #[command(mut_arg("files", |files| files.required(false)))]
     Plan {
         #[command(flatten)]
         files: FileArgs,
@@ -95,7 +114,9 @@ pub(crate) enum Command {
         #[arg(long)]
         base: Option<u64>,
         #[command(flatten)]
-        reach: AdminArgs,
+        confirm: ConfirmArgs,
+        #[command(flatten)]
+        report: ReportArgs,
     },
     /// Print the current configuration in the format that `apply` reads
     Get {
@@ -107,6 +128,10 @@ pub(crate) enum Command {
         #[command(flatten)]
         report: ReportArgs,
     },
+    /// Change single fields of one object, keeping the others and its secrets
+    Set(SetArgs),
+    /// Delete objects; refused while another object refers to them
+    Delete(DeleteArgs),
     /// List epochs (configuration versions), newest first
     Epochs(ReportArgs),
     /// Restore the configuration of an earlier epoch, as a new epoch
@@ -114,7 +139,9 @@ pub(crate) enum Command {
         /// Epoch to restore, from `portolan epochs`
         epoch: u64,
         #[command(flatten)]
-        reach: AdminArgs,
+        confirm: ConfirmArgs,
+        #[command(flatten)]
+        report: ReportArgs,
     },
     /// Manage client API keys
     Keys {
@@ -157,7 +184,7 @@ pub(crate) enum Command {
         /// Level to enable; `portolan status` shows the current level
         to: u16,
         #[command(flatten)]
-        reach: AdminArgs,
+        report: ReportArgs,
     },
     /// Manage the members of the central Raft cluster
     Members {
@@ -177,15 +204,38 @@ pub(crate) enum Command {
         command: identities::NodesCommand,
     },
     /// Show which fields survive translation between APIs
-    Dialects,
+    Dialects {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// List presets and test API mappings for models (works offline)
     Models {
         #[command(subcommand)]
         command: ModelsCommand,
+        /// Print JSON
+        #[arg(long, global = true)]
+        json: bool,
     },
     /// Validate node configuration files and tokenizer files
     Config {
         #[command(subcommand)]
         command: Config,
+        /// Print JSON
+        #[arg(long, global = true)]
+        json: bool,
+    },
+    /// Save and switch between the meshes that commands talk to
+    Context(ContextArgs),
+    /// Print a completion script for a shell
+    Completions {
+        /// Shell to complete in
+        shell: clap_complete::Shell,
+    },
+    /// Write a man page for every command
+    Man {
+        /// Directory for the pages; created if it does not exist
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
     },
 }

@@ -95,6 +95,11 @@ impl AdminClient {
         })
     }
 
+    /// The first admin address, by which a question names the mesh.
+    pub(crate) fn address(&self) -> &str {
+        self.nodes.first().map_or("", String::as_str)
+    }
+
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         self.request(Method::GET, path, Bytes::new()).await
     }
@@ -217,7 +222,7 @@ fn error_message(status: StatusCode, response: &[u8]) -> String {
     match serde_json::from_slice::<ErrorResponse>(response) {
         Ok(problem) => {
             let faults = problem.faults.iter().map(|fault| format!("\n  {fault}"));
-            format!("{}{}", problem.message, faults.collect::<String>())
+            format!("{}{}", settings::escape_controls(&problem.message), faults.collect::<String>())
         }
         Err(_something_else) => format!("HTTP {status}"),
     }

@@ -5,6 +5,7 @@ mod bills;
 mod budgets;
 pub(crate) mod catalog;
 mod decisions;
+pub(crate) mod edit;
 pub(crate) mod explain;
 pub(crate) mod identities;
 mod leases;
@@ -23,31 +24,33 @@ use std::path::Path;
 use base::RequestId;
 use mesh::NodeCredentials;
 use runtime::Host;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::args::{self, AdminArgs, BillsCommand, Keys, LedgerCommand, ReportArgs};
 use crate::client::AdminClient;
+use crate::confirm::confirm;
+use crate::context::resolve;
 use crate::failure::{CliError, CliResult, ExitReason};
-use crate::files::MESH_INFO_FILE;
-use crate::{files, node, out};
-
-/// The fields of `mesh.json` that are needed to reach the admin API.
-#[derive(Deserialize)]
-struct MeshInfo {
-    admin: Vec<String>,
-    operator: std::path::PathBuf,
-}
+use crate::{node, out};
 
 pub(crate) fn status(report: &ReportArgs, all: bool) -> CliResult {
     with_admin(&report.reach, |admin| async move { status::show(&admin, report.json, all).await })
 }
 
-pub(crate) fn plan(files: &args::FileArgs, reach: &AdminArgs) -> CliResult {
-    with_admin(reach, |admin| async move { catalog::plan(&admin, files).await })
+pub(crate) fn plan(files: &args::FileArgs, report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move { catalog::plan(&admin, files, report.json).await })
 }
 
-pub(crate) fn apply(files: &args::FileArgs, note: &str, base: Option<u64>, reach: &AdminArgs) -> CliResult {
-    with_admin(reach, |admin| async move { catalog::apply(&admin, files, note, base).await })
+pub(crate) fn apply(
+    files: &args::FileArgs,
+    note: &str,
+    base: Option<u64>,
+    yes: bool,
+    report: &ReportArgs,
+) -> CliResult {
+    with_admin(&report.reach, |admin| async move {
+        catalog::apply(&admin, files, note, base, yes, report.json).await
+    })
 }
 
 pub(crate) fn get(kind: Option<&str>, name: Option<&str>, report: &ReportArgs) -> CliResult {
@@ -58,13 +61,25 @@ pub(crate) fn epochs(report: &ReportArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move { catalog::epochs(&admin, report.json).await })
 }
 
-pub(crate) fn rollback(epoch: u64, reach: &AdminArgs) -> CliResult {
-    with_admin(reach, |admin| async move { catalog::rollback(&admin, epoch).await })
+pub(crate) fn rollback(epoch: u64, yes: bool, report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move {
+        confirm(
+            &format!(
+                "Replace the configuration of the mesh at {} with that of epoch {epoch}?",
+                admin.address()
+            ),
+            yes,
+        )?;
+        catalog::rollback(&admin, epoch, report.json).await
+    })
 }
 
 pub(crate) fn keys(command: &Keys) -> CliResult {
-    let Keys::Revoke { name, reach } = command;
-    with_admin(reach, |admin| async move { catalog::revoke(&admin, name).await })
+    let Keys::Revoke { name, confirm: ask, report } = command;
+    with_admin(&report.reach, |admin| async move {
+        confirm(&format!("Permanently revoke key {name} in the mesh at {}?", admin.address()), ask.yes)?;
+        catalog::revoke(&admin, name, report.json).await
+    })
 }
 
 pub(crate) fn ledger(command: &LedgerCommand) -> CliResult {
@@ -76,7 +91,7 @@ pub(crate) fn ledger(command: &LedgerCommand) -> CliResult {
             with_admin(&report.reach, |admin| async move { decisions::crashes(&admin, report.json).await })
         }
         LedgerCommand::Refund(options) => {
-            with_admin(&options.reach, |admin| async move { decisions::refund(&admin, options).await })
+            with_admin(&options.report.reach, |admin| async move { decisions::refund(&admin, options).await })
         }
         LedgerCommand::Decisions(report) => {
             with_admin(&report.reach, |admin| async move { decisions::list(&admin, report.json).await })
@@ -85,16 +100,28 @@ pub(crate) fn ledger(command: &LedgerCommand) -> CliResult {
 }
 
 pub(crate) fn leases(options: &args::Leases) -> CliResult {
-    if let Some(args::LeasesCommand::Lost { edge, refund, life, reason, id, reach }) = &options.command {
+    if let Some(args::LeasesCommand::Lost { edge, refund, life, reason, id, confirm: ask, report }) =
+        &options.command
+    {
         let lost = decisions::request(reason, *refund, *life, id.clone());
-        return with_admin(reach, |admin| async move { decisions::lost(&admin, edge, &lost).await });
+        return with_admin(&report.reach, |admin| async move {
+            let effect = if *refund { "release its credit" } else { "count its credit as spent" };
+            confirm(
+                &format!("Declare {edge} permanently lost in the mesh at {}, and {effect}?", admin.address()),
+                ask.yes,
+            )?;
+            decisions::lost(&admin, edge, &lost, report.json).await
+        });
     }
     with_admin(&options.report.reach, |admin| async move { leases::leases(&admin, options).await })
 }
 
 pub(crate) fn budgets(options: &args::Budgets) -> CliResult {
     if let Some(args::BudgetsCommand::Correct(correct)) = &options.command {
-        return with_admin(&correct.reach, |admin| async move { budgets::correct(&admin, correct).await });
+        return with_admin(
+            &correct.report.reach,
+            |admin| async move { budgets::correct(&admin, correct).await },
+        );
     }
     let (only, report) = (options.budget.as_ref(), &options.report);
     with_admin(&report.reach, |admin| async move { budgets::show(&admin, only, report.json).await })
@@ -117,8 +144,8 @@ pub(crate) fn explain_refusal(request: RequestId, report: &ReportArgs) -> CliRes
     with_admin(&report.reach, |admin| async move { refusal::explain(&admin, request, report.json).await })
 }
 
-pub(crate) fn level(to: u16, reach: &AdminArgs) -> CliResult {
-    with_admin(reach, |admin| async move { catalog::raise_level(&admin, to).await })
+pub(crate) fn level(to: u16, report: &ReportArgs) -> CliResult {
+    with_admin(&report.reach, |admin| async move { catalog::raise_level(&admin, to, report.json).await })
 }
 
 pub(crate) fn members(command: args::Members) -> CliResult {
@@ -126,15 +153,19 @@ pub(crate) fn members(command: args::Members) -> CliResult {
         args::Members::List(report) => {
             with_admin(&report.reach, |admin| async move { members::list(&admin, report.json).await })
         }
-        args::Members::Add { id, name, region, mesh_address, replaces, reach } => {
+        args::Members::Add { id, name, region, mesh_address, replaces, report } => {
             let new = members::add_request(id, name, region, mesh_address, replaces);
-            with_admin(&reach, |admin| async move { members::add(&admin, &new).await })
+            with_admin(&report.reach, |admin| async move { members::add(&admin, &new, report.json).await })
         }
-        args::Members::Remove { id, reach } => {
-            with_admin(&reach, |admin| async move { members::remove(&admin, id).await })
-        }
-        args::Members::Transfer { to, reach } => {
-            with_admin(&reach, |admin| async move { members::transfer(&admin, to).await })
+        args::Members::Remove { id, confirm: ask, report } => with_admin(&report.reach, |admin| async move {
+            confirm(
+                &format!("Permanently remove member {id} from the mesh at {}?", admin.address()),
+                ask.yes,
+            )?;
+            members::remove(&admin, id, report.json).await
+        }),
+        args::Members::Transfer { to, report } => {
+            with_admin(&report.reach, |admin| async move { members::transfer(&admin, to, report.json).await })
         }
     }
 }
@@ -150,24 +181,6 @@ fn with_admin<F: Future<Output = CliResult>>(
         let credentials = load_credentials(&host, &credentials).await?;
         work(AdminClient::new(&host, &nodes, &credentials)?).await
     })
-}
-
-pub(crate) fn resolve(reach: &AdminArgs) -> Result<(Vec<String>, std::path::PathBuf), CliError> {
-    if let Some(dir) = &reach.mesh {
-        let path = dir.join(MESH_INFO_FILE);
-        let text = files::read(&path).map_err(|failure| {
-            failure.hint("pass the data directory of a running `portolan up` to --mesh")
-        })?;
-        let info: MeshInfo = serde_json::from_str(&text)
-            .map_err(|error| CliError::new(ExitReason::Invalid, format!("{}: {error}", path.display())))?;
-        return Ok((info.admin, info.operator));
-    }
-    match &reach.credentials {
-        Some(credentials) if !reach.admin.is_empty() => Ok((reach.admin.clone(), credentials.clone())),
-        Some(_) | None => Err(CliError::local("no mesh was specified").hint(
-            "add --mesh DIR for a mesh started with `portolan up`, or --admin HOST:PORT,… and --credentials DIR",
-        )),
-    }
 }
 
 async fn load_credentials(host: &Host, dir: &Path) -> Result<NodeCredentials, CliError> {

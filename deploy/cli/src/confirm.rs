@@ -1,6 +1,6 @@
 //! Confirmation of destructive commands. Only a person at a terminal is asked, so scripts never block.
 
-use std::io::{self, BufRead, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, BufRead, IsTerminal as _, Write as _};
 
 use crate::failure::{CliError, CliResult};
 
@@ -17,7 +17,7 @@ pub(crate) fn confirm(question: &str, yes: bool) -> CliResult {
     if !will_ask(yes) {
         return Ok(());
     }
-    write!(io::stderr().lock(), "{question} [y/N] ").map_err(CliError::local)?;
+    write!(io::stderr().lock(), "{} [y/N] ", crate::out::sanitize(question)).map_err(CliError::local)?;
     read_answer(io::stdin().lock())
 }
 

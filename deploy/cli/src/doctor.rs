@@ -28,15 +28,19 @@ async fn examine(arguments: &Doctor) -> Result<Findings, CliError> {
     if let Some(file) = &arguments.config {
         targets::node_file(&host, file, &mut findings).await;
     }
-    let served = match (&arguments.data, &reach.mesh) {
+    // With --config, only a flag adds a mesh to the check.
+    let has_flag = reach.mesh.is_some() || !reach.admin.is_empty() || reach.context.is_some();
+    let checks_mesh = arguments.data.is_none() && (arguments.config.is_none() || has_flag);
+    let mesh = if checks_mesh { crate::context::mesh_directory(reach)? } else { None };
+    let served = match (&arguments.data, &mesh) {
         (Some(data), _) => Some(ServeDirectory::at(data)?),
         (None, Some(mesh)) => Some(ServeDirectory::at(mesh)?).filter(|dir| files::exists(&dir.state())),
         (None, None) => None,
     };
     if let Some(dir) = served {
         targets::serve_directory(&host, &dir, arguments.data.is_none(), &mut findings).await;
-    } else if arguments.config.is_none() || reach.mesh.is_some() || !reach.admin.is_empty() {
-        let (admin, credentials) = crate::commands::resolve(reach).map_err(|failure| {
+    } else if checks_mesh {
+        let (admin, credentials) = crate::context::resolve(reach).map_err(|failure| {
             failure.hint(
                 "name what to check: --data DIR, --config FILE, --mesh DIR, or --admin and --credentials",
             )

@@ -1,7 +1,15 @@
-//! Reads the process's environment variables and the system's CA store for a node.
+//! Reads the process's environment variables and the system's CA store.
+
+use std::ffi::OsString;
 
 use bytes::Bytes;
 use runtime::{Environment, Host};
+
+/// The value of a variable; `None` if it is unset or empty.
+#[expect(clippy::disallowed_methods, reason = "the executable reads the environment here")]
+pub(crate) fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
 
 /// Returns the host of a node, and logs the settings that cannot be used.
 pub(crate) fn node_host() -> Host {

@@ -8,10 +8,12 @@ mod bills;
 mod client;
 mod commands;
 mod confirm;
+mod context;
 mod doctor;
 mod environment;
 mod failure;
 mod files;
+mod help;
 mod init;
 mod join;
 mod models;
@@ -24,15 +26,16 @@ mod up;
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
-
 use args::{CliArgs, Command, Config};
 use failure::CliResult;
 
 /// Runs the executable with this process's arguments.
 #[must_use]
 pub fn main() -> ExitCode {
-    match run(CliArgs::parse()) {
+    let arguments =
+        help::parse(&std::env::args_os().collect::<Vec<_>>()).unwrap_or_else(|error| error.exit());
+    out::style::init(arguments.color);
+    match run(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.is_reported() {
@@ -45,7 +48,7 @@ pub fn main() -> ExitCode {
 
 fn run(arguments: CliArgs) -> CliResult {
     match arguments.command {
-        Command::Pki { command } => pki::run(command),
+        Command::Pki { command, json } => pki::run(command, json),
         Command::Init(arguments) => init::run(&arguments),
         Command::Serve(arguments) => serve::run(&arguments),
         Command::Doctor(arguments) => doctor::run(&arguments),
@@ -55,12 +58,16 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Demo(arguments) => node::demo(arguments),
         Command::Status { all, report } => commands::status(&report, all),
         Command::Plan { files, report } if files.files.is_empty() => commands::regions::plan(&report),
-        Command::Plan { files, report } => commands::plan(&files, &report.reach),
+        Command::Plan { files, report } => commands::plan(&files, &report),
         Command::Regions(command) => commands::regions::run(command),
-        Command::Apply { files, note, base, reach } => commands::apply(&files, &note, base, &reach),
+        Command::Apply { files, note, base, confirm, report } => {
+            commands::apply(&files, &note, base, confirm.yes, &report)
+        }
         Command::Get { kind, name, report } => commands::get(kind.as_deref(), name.as_deref(), &report),
+        Command::Set(options) => commands::edit::set(&options),
+        Command::Delete(options) => commands::edit::delete(&options),
         Command::Epochs(report) => commands::epochs(&report),
-        Command::Rollback { epoch, reach } => commands::rollback(epoch, &reach),
+        Command::Rollback { epoch, confirm, report } => commands::rollback(epoch, confirm.yes, &report),
         Command::Keys { command } => commands::keys(&command),
         Command::Ledger { command } => commands::ledger(&command),
         Command::Budgets(options) => commands::budgets(&options),
@@ -72,19 +79,25 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::ExplainRefusal { request, report } => commands::explain_refusal(request, &report),
         Command::Backup(arguments) => commands::backup::run(&arguments),
         Command::Restore(arguments) => commands::backup::restore::run(&arguments),
-        Command::Level { to, reach } => commands::level(to, &reach),
+        Command::Level { to, report } => commands::level(to, &report),
         Command::Members { command } => commands::members(command),
         Command::Tokens { command } => commands::identities::tokens(&command),
         Command::Join(options) => join::run(&options),
         Command::Nodes { command } => commands::identities::nodes(&command),
-        Command::Models { command } => models::run(&command),
-        Command::Dialects => {
-            out::raw(&dialect::support_table());
+        Command::Models { command, json } => models::run(&command, json),
+        Command::Dialects { json } => {
+            models::dialects(json);
             Ok(())
         }
-        Command::Config { command: Config::Check { role, file } } => node::check(role, &file),
-        Command::Config { command: Config::Tokenizer { file, count } } => {
-            tokenizer::check(&file, count.as_deref())
+        Command::Config { command: Config::Check { role, file }, json } => node::check(role, &file, json),
+        Command::Config { command: Config::Tokenizer { file, count }, json } => {
+            tokenizer::check(&file, count.as_deref(), json)
         }
+        Command::Context(options) => context::run(options),
+        Command::Completions { shell } => {
+            help::completions(shell);
+            Ok(())
+        }
+        Command::Man { out } => help::man(&out),
     }
 }

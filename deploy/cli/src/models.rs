@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 use base::KeyHash;
 use central_core::yaml::{self as config, SourceFile};
-use settings::{FieldReader, SettingError, SettingNode};
+use serde_json::{Value, json};
+use settings::{FieldReader, SettingError, SettingNode, escape_controls};
 use wire::catalog::traits::TraitKind;
 use wire::catalog::{Catalog, Change};
 
@@ -17,8 +18,17 @@ use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, out};
 use fixture::MappingFixture;
 
-pub(crate) fn run(command: &ModelsCommand) -> CliResult {
+pub(crate) fn run(command: &ModelsCommand, as_json: bool) -> CliResult {
     match command {
+        ModelsCommand::Presets if as_json => {
+            let presets = settings::yaml(config::PRESETS).map_err(|error| CliError::local(error.message))?;
+            out::json(&config::json(&presets).map_err(CliError::local)?);
+            Ok(())
+        }
+        ModelsCommand::Traits { files } if as_json => {
+            out::json(&traits_json(&catalog(files)?));
+            Ok(())
+        }
         ModelsCommand::Presets => {
             out::raw(config::PRESETS);
             Ok(())
@@ -27,7 +37,7 @@ pub(crate) fn run(command: &ModelsCommand) -> CliResult {
             print_traits(&catalog(files)?);
             Ok(())
         }
-        ModelsCommand::Test { files, fixtures: file } => test(&fixtures(file, &catalog(files)?)?),
+        ModelsCommand::Test { files, fixtures: file } => test(&fixtures(file, &catalog(files)?)?, as_json),
     }
 }
 
@@ -47,14 +57,53 @@ fn print_traits(catalog: &Catalog) {
     }
 }
 
-fn test(fixtures: &[MappingFixture]) -> CliResult {
-    let mut failed = 0;
-    for fixture in fixtures {
-        let differences = fixture.differences();
-        out::line(format_args!("{} {}", if differences.is_empty() { "PASS" } else { "FAIL" }, fixture.name));
-        differences.iter().for_each(|difference| out::line(format_args!("  {difference}")));
-        failed += usize::from(!differences.is_empty());
+/// Each model's traits, with values as a file would give them.
+fn traits_json(catalog: &Catalog) -> Value {
+    let of_model = |model: &wire::catalog::Model| {
+        let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
+        let known = model.resolved_traits(provider);
+        let (mut traits, mut converted_only) = (serde_json::Map::new(), Vec::new());
+        for (name, kind, value) in known.for_dialect(model.dialect).entries() {
+            let text = if kind == TraitKind::List { format!("[{value}]") } else { value };
+            let typed = settings::yaml(&text).ok().and_then(|parsed| config::json(&parsed).ok());
+            traits.insert(name.to_owned(), typed.unwrap_or(Value::String(text)));
+            if known.entries().all(|(other, _kind, _value)| other != name) {
+                converted_only.push(name.to_owned());
+            }
+        }
+        json!({"model": model.name, "traits": traits, "converted_only": converted_only})
+    };
+    catalog.models.values().map(of_model).collect()
+}
+
+/// `portolan dialects`. In JSON, each row of the table is an object with the column headings as keys.
+pub(crate) fn dialects(as_json: bool) {
+    let table = dialect::support_table();
+    if !as_json {
+        return out::raw(&table);
     }
+    let mut rows = table.lines().map(|line| line.trim_matches('|').split(" | ").map(str::trim));
+    let heading: Vec<_> = rows.next().into_iter().flatten().collect();
+    // The second line separates the heading from the rows.
+    out::json(&rows.skip(1).map(|cells| heading.iter().copied().zip(cells).collect::<Value>()).collect());
+}
+
+fn test(fixtures: &[MappingFixture], as_json: bool) -> CliResult {
+    let results: Vec<_> = fixtures.iter().map(|fixture| (&fixture.name, fixture.differences())).collect();
+    if as_json {
+        let rows = results.iter().map(|(name, differences)| {
+            json!({"name": name, "passed": differences.is_empty(), "differences": differences})
+        });
+        out::json(&rows.collect());
+    } else {
+        for (name, differences) in &results {
+            let (verdict, style) =
+                if differences.is_empty() { ("PASS", out::style::GOOD) } else { ("FAIL", out::style::BAD) };
+            out::styled_line(style, &format!("{verdict} {}", escape_controls(name)));
+            differences.iter().for_each(|one| out::line(format_args!("  {}", escape_controls(one))));
+        }
+    }
+    let failed = results.iter().filter(|(_name, differences)| !differences.is_empty()).count();
     if failed == 0 {
         Ok(())
     } else {

@@ -53,7 +53,7 @@ pub(crate) fn central(arguments: &Node) -> CliResult {
 }
 
 /// Validates a node's configuration file and the files that it references, and reports all errors.
-pub(crate) fn check(role: Role, file: &Path) -> CliResult {
+pub(crate) fn check(role: Role, file: &Path, as_json: bool) -> CliResult {
     let (credentials, data, referenced) = match role {
         Role::Edge => {
             let config = edge_config(file)?;
@@ -101,7 +101,11 @@ pub(crate) fn check(role: Role, file: &Path) -> CliResult {
         let hint = "create certificates with `portolan pki issue` and `portolan pki listener`, and seal keys with `portolan pki seal-key`";
         return Err(CliError::new(ExitReason::Invalid, message).hint(hint));
     }
-    out::line(format_args!("{} and the files that it references are valid", file.display()));
+    if as_json {
+        out::json(&serde_json::json!({"file": file.to_string_lossy(), "valid": true}));
+    } else {
+        out::line(format_args!("{} and the files that it references are valid", file.display()));
+    }
     Ok(())
 }
 

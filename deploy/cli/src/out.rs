@@ -1,81 +1,88 @@
 //! All terminal output. Results go to standard output, everything else to standard error.
 //!
-//! A closed pipe (`portolan get | head`) is not an error.
+//! Control characters are escaped here, so no caller can pass them on. A closed pipe (`portolan get | head`) is not an
+//! error.
 
-use std::fmt::{Display, Write as _};
-use std::io::{self, Write as _};
+pub(crate) mod style;
+mod table;
 
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::sync::LazyLock;
+
+use clap::builder::styling::Style;
+use settings::escape_controls;
 use time::OffsetDateTime;
+
+pub(crate) use table::Table;
+
+/// The argument values that contain a line break. In a message, their line breaks are not the message's own.
+static MULTILINE_ARGUMENTS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let value = |argument: String| match argument.split_once('=') {
+        Some((flag, value)) if flag.starts_with("--") => value.to_owned(),
+        _other => argument,
+    };
+    let arguments = std::env::args_os().map(|argument| value(argument.to_string_lossy().into_owned()));
+    arguments.filter(|value| value.contains('\n') && !value.trim().is_empty()).collect()
+});
 
 /// Prints a result followed by a newline.
 pub(crate) fn line(text: impl Display) {
     raw(&format!("{text}\n"));
 }
 
+/// Prints a result as JSON.
+pub(crate) fn json(value: &serde_json::Value) {
+    line(format_args!("{value:#}"));
+}
+
+/// Like [`line()`], in a style if colours are on.
+pub(crate) fn styled_line(style: Style, text: &str) {
+    write_stdout(&format!("{}\n", style::for_stdout(style, &sanitize(text))));
+}
+
 /// Prints a result without adding a newline.
 pub(crate) fn raw(text: &str) {
+    write_stdout(&sanitize(text));
+}
+
+/// Prints a file's content: unchanged to a pipe or a file, and escaped to a terminal.
+pub(crate) fn document(text: &str) {
+    if io::stdout().is_terminal() { raw(text) } else { write_stdout(text) }
+}
+
+/// Prints a line to standard error, highlighting the labels `error:`, `warning:` and `hint:`.
+pub(crate) fn stderr_line(text: impl Display) {
+    let labels = [("error:", style::BAD), ("warning:", style::WARNING), ("hint:", style::HINT)];
+    let highlight = |line: &str| {
+        let labelled = labels.iter().find_map(|(label, color)| {
+            let rest = line.strip_prefix(label)?;
+            Some(format!("{}{rest}", style::for_stderr(color.bold(), label)))
+        });
+        labelled.unwrap_or_else(|| line.to_owned())
+    };
+    let lines: Vec<_> = sanitize(&text.to_string()).split('\n').map(highlight).collect();
+    drop(writeln!(io::stderr().lock(), "{}", lines.join("\n")));
+}
+
+fn write_stdout(text: &str) {
     let mut out = io::stdout().lock();
     // There is nowhere to report a failed write.
     drop(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
 }
 
-/// Prints a line to standard error.
-pub(crate) fn stderr_line(text: impl Display) {
-    drop(writeln!(io::stderr().lock(), "{text}"));
+/// Escapes all control characters except the text's own line breaks.
+pub(crate) fn sanitize(text: &str) -> String {
+    sanitize_quoting(text, &MULTILINE_ARGUMENTS)
 }
 
-/// A table with aligned columns. The first row is the header.
-#[derive(Debug, Default)]
-pub(crate) struct Table {
-    rows: Vec<Vec<String>>,
-}
-
-impl Table {
-    pub(crate) fn new(heading: &[&str]) -> Self {
-        Self { rows: vec![heading.iter().map(|&cell| cell.to_owned()).collect()] }
+fn sanitize_quoting(text: &str, quoted: &[String]) -> String {
+    let mut text = Cow::Borrowed(text);
+    for value in quoted {
+        text = Cow::Owned(text.replace(value.as_str(), &escape_controls(value)));
     }
-
-    pub(crate) fn row(&mut self, cells: Vec<String>) {
-        self.rows.push(cells);
-    }
-
-    /// Formats the table as CSV (RFC 4180, but with LF line endings).
-    pub(crate) fn csv(&self) -> String {
-        let cell = |cell: &String| match cell.contains([',', '"', '\n', '\r']) {
-            true => format!("\"{}\"", cell.replace('"', "\"\"")),
-            false => cell.clone(),
-        };
-        let line = |row: &Vec<String>| format!("{}\n", row.iter().map(cell).collect::<Vec<_>>().join(","));
-        self.rows.iter().map(line).collect()
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.rows.len() <= 1
-    }
-
-    /// Formats the table with each line indented by `indent` spaces.
-    pub(crate) fn text(&self, indent: usize) -> String {
-        let mut widths = Vec::new();
-        for (at, cell) in self.rows.iter().flat_map(|row| row.iter().enumerate()) {
-            if at == widths.len() {
-                widths.push(0);
-            }
-            if let Some(width) = widths.get_mut(at) {
-                *width = cell.chars().count().max(*width);
-            }
-        }
-        let mut text = String::new();
-        for row in &self.rows {
-            let mut line = " ".repeat(indent);
-            for (cell, width) in row.iter().zip(&widths) {
-                // Writing to a string cannot fail.
-                let _infallible = write!(line, "{cell:width$}  ");
-            }
-            text.push_str(line.trim_end());
-            text.push('\n');
-        }
-        text
-    }
+    text.split('\n').map(escape_controls).collect::<Vec<_>>().join("\n")
 }
 
 /// Quotes a path for a shell if necessary.
@@ -109,11 +116,19 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_as_wide_as_their_widest_cell() {
-        let mut table = Table::new(&["region", "rtt"]);
-        assert!(table.is_empty());
-        table.row(vec!["eu".to_owned(), "12 ms".to_owned()]);
-        table.row(vec!["ap-southeast".to_owned(), "7 ms".to_owned()]);
-        assert_eq!(table.text(1), " region        rtt\n eu            12 ms\n ap-southeast  7 ms\n");
+    fn a_message_keeps_its_own_line_breaks_and_no_others() {
+        let message = "cannot read a\nhint: b: \u{1b}[2J\r\nhint: check it\n";
+        assert_eq!(
+            sanitize_quoting(message, &["a\nhint: b".to_owned()]),
+            "cannot read a\\nhint: b: \\u001b[2J\\r\nhint: check it\n"
+        );
+    }
+
+    #[test]
+    fn escaped_json_has_the_same_value() {
+        let value = serde_json::json!({"note": "a\u{1b}\n\u{7f}\u{9b}\u{202e}\\"});
+        let printed = sanitize(&format!("{value:#}"));
+        assert!(printed.is_ascii() && !printed.contains('\u{7f}'), "{printed}");
+        assert_eq!(printed.parse::<serde_json::Value>().unwrap(), value);
     }
 }

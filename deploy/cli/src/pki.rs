@@ -3,7 +3,7 @@
 //! A CA directory holds `ca.pem` (all trusted node CAs, with the signing CA first), `ca.key`, `listeners-ca.pem` and
 //! `listeners-ca.key`. A node's directory holds the files that `mesh::NodeCredentials` reads.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::Name;
@@ -12,6 +12,7 @@ use mesh::{CA_FILE, CERTIFICATE_FILE, KEY_FILE, NodeIdentity};
 use runtime::Host;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
+use serde_json::{Value, json};
 
 use crate::args::Pki;
 use crate::failure::{CliError, CliResult, ExitReason};
@@ -25,14 +26,37 @@ const LISTENERS_CA_KEY: &str = "listeners-ca.key";
 pub(crate) const LISTENER: &str = "listener.pem";
 pub(crate) const LISTENER_KEY: &str = "listener.key";
 
-pub(crate) fn run(command: Pki) -> CliResult {
+pub(crate) fn run(command: Pki, as_json: bool) -> CliResult {
     if let Pki::Delegate(options) = &command {
         return crate::commands::identities::run_delegate(options);
     }
-    node::block_on(async { perform(&Host::real(), command) })
+    let written = written_files(&command).filter(|_files| as_json);
+    node::block_on(async { perform(&Host::real(), command, as_json) })?;
+    if let Some(files) = written {
+        out::json(&json!({ "files": files.iter().map(|file| file.to_string_lossy()).collect::<Vec<_>>() }));
+    }
+    Ok(())
 }
 
-fn perform(host: &Host, command: Pki) -> CliResult {
+/// The certificates and keys that a command writes; `None` if it writes none.
+fn written_files(command: &Pki) -> Option<Vec<PathBuf>> {
+    let within = |dir: &Path, names: &[&str]| names.iter().map(|name| dir.join(name)).collect::<Vec<_>>();
+    let node_files = [CERTIFICATE_FILE, KEY_FILE, CA_FILE];
+    Some(match command {
+        Pki::Init { dir, .. } => within(dir, &[CA_FILE, CA_KEY, LISTENERS_CA, LISTENERS_CA_KEY]),
+        Pki::Issue { out, .. } => within(out, &node_files),
+        Pki::Listener { out, .. } => within(out, &[LISTENER, LISTENER_KEY]),
+        Pki::Rotate { dir, authority: true, .. } => within(dir, &[CA_FILE, CA_KEY]),
+        Pki::Rotate { credentials, trust_only, .. } => {
+            let names: &[&str] = if *trust_only { &[CA_FILE] } else { &node_files };
+            credentials.iter().flat_map(|dir| within(dir, names)).collect()
+        }
+        Pki::SealKey { out } => vec![out.clone()],
+        Pki::Delegate(_) | Pki::Show { .. } => return None,
+    })
+}
+
+fn perform(host: &Host, command: Pki, as_json: bool) -> CliResult {
     match command {
         Pki::Init { dir, mesh, days } => init(host, &dir, &mesh, days_to_duration(days)),
         Pki::Issue { dir, role, region, node, out, days } => {
@@ -51,7 +75,7 @@ fn perform(host: &Host, command: Pki) -> CliResult {
         // Handled by `run`, because it starts a runtime of its own.
         Pki::Delegate(_) => Ok(()),
         Pki::SealKey { out } => seal_key(host, &out),
-        Pki::Show { paths } => paths.iter().try_for_each(|path| show(host, path)),
+        Pki::Show { paths } => show(host, &paths, as_json),
     }
 }
 
@@ -133,7 +157,7 @@ pub(crate) fn random_hex(host: &Host) -> String {
 }
 
 /// Path of the listener CA certificate, which clients must trust.
-pub(crate) fn listener_ca_path(dir: &Path) -> std::path::PathBuf {
+pub(crate) fn listener_ca_path(dir: &Path) -> PathBuf {
     dir.join(LISTENERS_CA)
 }
 
@@ -199,26 +223,47 @@ fn rotate_ca(host: &Host, dir: &Path) -> CliResult {
     Ok(())
 }
 
-fn show(host: &Host, path: &Path) -> CliResult {
-    if !files::is_dir(path) {
-        return show_file(host, path);
+fn show(host: &Host, paths: &[PathBuf], as_json: bool) -> CliResult {
+    let mut rows = as_json.then(Vec::new);
+    for path in paths {
+        if !files::is_dir(path) {
+            show_file(host, path, &mut rows)?;
+            continue;
+        }
+        let mut names = files::list(path)?;
+        names.retain(|name| Path::new(name).extension().is_some_and(|extension| extension == "pem"));
+        names.sort_unstable();
+        names.iter().try_for_each(|name| show_file(host, &path.join(name), &mut rows))?;
     }
-    let mut names = files::list(path)?;
-    names.retain(|name| Path::new(name).extension().is_some_and(|extension| extension == "pem"));
-    names.sort_unstable();
-    names.iter().try_for_each(|name| show_file(host, &path.join(name)))
+    if let Some(rows) = rows {
+        out::json(&rows.into());
+    }
+    Ok(())
 }
 
-fn show_file(host: &Host, path: &Path) -> CliResult {
+/// Prints a file's certificates, or adds them to `json_rows` if there are such.
+fn show_file(host: &Host, path: &Path, json_rows: &mut Option<Vec<Value>>) -> CliResult {
     for leaf in certificates(path)? {
         let info = pki::describe(&leaf)
             .map_err(|error| CliError::new(ExitReason::Invalid, format!("{}: {error}", path.display())))?;
+        if let Some(rows) = json_rows {
+            rows.push(json!({
+                "file": path.to_string_lossy(),
+                "subject": info.subject,
+                "issuer": info.issuer,
+                "begins": info.begins,
+                "expires": info.expires,
+                "expired": info.expires <= host.wall(),
+                "sha256": info.fingerprint,
+            }));
+            continue;
+        }
         let left = info.expires.since(host.wall()).as_secs() / 86_400;
         let validity = match info.expires <= host.wall() {
             true => "expired".to_owned(),
             false => format!("valid for {left} days"),
         };
-        out::line(format_args!(
+        let line = format!(
             "{}: {}, {validity} ({} to {}), signed by {}, sha256 {}",
             path.display(),
             info.subject,
@@ -226,7 +271,8 @@ fn show_file(host: &Host, path: &Path) -> CliResult {
             utc(info.expires.as_millis()),
             info.issuer,
             info.fingerprint
-        ));
+        );
+        out::line(settings::escape_controls(&line));
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use tokens::{ContentDigest, FileTokenizer};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, out};
 
-pub(crate) fn check(file: &Path, count: Option<&Path>) -> CliResult {
+pub(crate) fn check(file: &Path, count: Option<&Path>, as_json: bool) -> CliResult {
     let invalid =
         |message: String| CliError::new(ExitReason::Invalid, format!("{}: {message}", file.display()));
     let json = files::read(file)?;
@@ -21,11 +21,19 @@ pub(crate) fn check(file: &Path, count: Option<&Path>) -> CliResult {
         invalid("invalid tokenizer file name".to_owned()).hint(hint)
     })?;
     let vocabulary = FileTokenizer::read(json.as_bytes(), digest).map_err(|why| invalid(why.to_string()))?;
+    let count_file = |text: &Path| {
+        let counted = vocabulary.count(&files::read(text)?);
+        counted.ok_or_else(|| invalid(format!("failed to tokenize {}", text.display())))
+    };
+    let tokens = count.map(count_file).transpose()?.map(|counted| counted.0);
+    if as_json {
+        out::json(&serde_json::json!({"tokenizer": name, "tokens": tokens}));
+        return Ok(());
+    }
     out::line(format_args!("tokenizer: {name}"));
-    let Some(text) = count else { return Ok(()) };
-    let counted = vocabulary.count(&files::read(text)?);
-    let counted = counted.ok_or_else(|| invalid(format!("failed to tokenize {}", text.display())))?;
-    out::line(format_args!("tokens: {}", counted.0));
+    if let Some(tokens) = tokens {
+        out::line(format_args!("tokens: {tokens}"));
+    }
     Ok(())
 }
 

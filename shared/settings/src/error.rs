@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::escape_controls;
+
 /// An error in a configuration file, with its position.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SettingError {
@@ -20,14 +22,15 @@ pub struct SettingError {
 }
 
 impl fmt::Display for SettingError {
+    /// One line, whatever input the error quotes.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.file.is_empty() {
-            write!(f, "{}:{}:{}: ", self.file, self.line, self.column)?;
+            write!(f, "{}:{}:{}: ", escape_controls(&self.file), self.line, self.column)?;
         }
         if !self.field.is_empty() {
-            write!(f, "{}: ", self.field)?;
+            write!(f, "{}: ", escape_controls(&self.field))?;
         }
-        f.write_str(&self.what)
+        f.write_str(&escape_controls(&self.what))
     }
 }
 

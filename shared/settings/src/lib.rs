@@ -5,20 +5,24 @@
 
 pub mod decimal;
 mod error;
+mod escape;
 mod fields;
 mod host;
 mod redact;
+mod suggest;
 mod toml_file;
 mod value;
 mod yaml;
 
 pub use error::{SettingError, list as list_faults};
+pub use escape::escape_controls;
 pub use fields::{
     FieldReader, SettingNode, ValueParser, address, collector, dollars, flag, number, path, positive, text,
     whole, word,
 };
 pub use host::{HostPort, host_port};
 pub use redact::redact;
+pub use suggest::nearest;
 pub use toml_file::toml;
 pub use value::{FieldKey, SettingValue, SourcePosition, SyntaxError, ValueKind};
 pub use yaml::yaml;

@@ -86,9 +86,27 @@ async fn every_node_tells_what_the_ledger_says_whatever_it_lost() {
     }
     let csv = mesh.operate(&["usage", "--by", "tenant", "--tenant", "billed", "--format", "csv"]).unwrap();
     assert!(
-        csv.starts_with("tenant,calls,attempts,estimated,input,cached_input,output,cost\nbilled,"),
+        csv.starts_with("tenant,calls,attempts,estimated,input,cached_input,output,cost,cost_usd\nbilled,"),
         "{csv}"
     );
+    let dollars = format!("{}.{:09}", spent / 1_000_000_000, spent % 1_000_000_000);
+    assert!(
+        csv.ends_with(&format!(",{spent},{}\n", dollars.trim_end_matches('0').trim_end_matches('.'))),
+        "{csv}"
+    );
+    let by_user = ["usage", "--by", "user,month", "--tenant", "billed", "--since", "2020-01-01"];
+    let by_user = ask(&mesh, &mesh.facts.admin[0], &by_user).unwrap();
+    let rows = by_user["rows"].as_array().unwrap();
+    assert_eq!(rows.iter().map(|row| row["cost"].as_u64().unwrap()).sum::<u64>(), spent);
+    let last = &rows.last().unwrap()["values"];
+    assert!(last["month"].as_str().unwrap().ends_with("-01T00:00:00Z"), "{by_user}");
+    let receipts = |filter: &[&str]| mesh.operate(&[&["receipts"], filter].concat());
+    assert_eq!(receipts(&["--user-hash", last["user"].as_str().unwrap()]), receipts(&["--user", "ann"]));
+    for command in ["usage", "receipts"] {
+        let mistyped = mesh.operate(&[command, "--tenant", "biled"]).unwrap_err();
+        assert!(mistyped.contains("did you mean \"billed\"?"), "{mistyped}");
+    }
+    assert_eq!(receipts(&["--tenant", "demo"]).unwrap().trim(), "no receipts");
     let refused = mesh.operate(&["usage", "--by", "colour"]).unwrap_err();
     assert!(refused.contains("there is no dimension \"colour\""), "{refused}");
 }

@@ -53,7 +53,7 @@ pub(super) fn is_reserved(name: &Name) -> bool {
 }
 
 /// Whether the object is a budget that implements a provider's limit.
-pub(super) fn is_limit(object: &CatalogObject) -> bool {
+pub(crate) fn is_limit(object: &CatalogObject) -> bool {
     match object {
         CatalogObject::Budget(Budget { scope: BudgetScope::Provider(provider), name: given, .. }) => {
             RATES.into_iter().any(|(field, _unit)| name(provider, field).as_ref() == Some(given))

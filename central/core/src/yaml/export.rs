@@ -22,13 +22,18 @@ pub fn export(catalog: &Catalog) -> Value {
     for one in catalog.objects().filter(|one| !accounts::is_limit(one)) {
         let list = file.entry(list_of(&one)).or_insert_with(|| Value::Array(Vec::new()));
         if let Value::Array(items) = list {
-            items.push(match &one {
-                CatalogObject::Provider(provider) => with_limits(catalog, provider, object(&one)),
-                _other => object(&one),
-            });
+            items.push(item(catalog, &one));
         }
     }
     Value::Object(file)
+}
+
+/// Like [`object`], with the fields that `catalog` stores as other objects.
+pub(crate) fn item(catalog: &Catalog, one: &CatalogObject) -> Value {
+    match one {
+        CatalogObject::Provider(provider) => with_limits(catalog, provider, object(one)),
+        _other => object(one),
+    }
 }
 
 /// One object, as an item of its list.
@@ -48,7 +53,7 @@ pub fn object(object: &CatalogObject) -> Value {
     })
 }
 
-const fn list_of(object: &CatalogObject) -> &'static str {
+pub(crate) const fn list_of(object: &CatalogObject) -> &'static str {
     match object {
         CatalogObject::Tenant(_) => "tenants",
         CatalogObject::App(_) => "apps",

@@ -3,6 +3,7 @@
 mod changes;
 mod credentials;
 mod credit;
+mod edits;
 mod error_patterns;
 mod files;
 mod golden;

@@ -150,9 +150,12 @@ fn expected_totals(entries: impl Iterator<Item = u64>) -> Vec<GroupTotal> {
             let value = |by: &Dimension| match by {
                 Dimension::Hour => format!("{hour:010}"),
                 Dimension::Day => format!("{:010}", hour / 24),
+                // All receipts are from the week of Monday 2023-11-13.
+                Dimension::Week => "0000019674".to_owned(),
+                Dimension::Month => "0000019662".to_owned(),
                 other => dims.text(*other).to_owned(),
             };
-            let values = Dimension::ALL.iter().map(value).collect();
+            let values = everything().by.iter().map(value).collect();
             groups.entry(values).or_default().add(&ReceiptTotal::of(receipt));
         }
     }

@@ -122,6 +122,33 @@ fn a_users_calls_are_listed_and_summed_from_receipts_as_long_as_these_are_kept()
 }
 
 #[test]
+fn weeks_start_on_monday_months_on_the_first_and_users_are_hashes() {
+    let mut store = UsageStore::open(&StoreLocation::Memory).unwrap();
+    // Monday 2024-04-01 is day 19,814. The receipts end just before it, at its start, and on the next Sunday.
+    let start = 19_814 * 24 * HOUR_MS;
+    let ended = |(seed, at)| (word("edge"), Receipt { at: WallMs::from_millis(at), ..receipt(seed) });
+    let receipts = [(1, start - 1), (5, start), (7, start + 167 * HOUR_MS)].map(ended).to_vec();
+    let entry = EntryReceipts {
+        revision: Revision(1),
+        taken: WallMs::from_millis(start),
+        receipts: Arc::new(receipts),
+    };
+    store.append(span(0, 1), &[entry]).unwrap();
+    let calls = |by| {
+        let groups = store
+            .view()
+            .totals(&UsageQuery { by: vec![by], limit: 9, ..UsageQuery::default() })
+            .unwrap()
+            .groups;
+        groups.iter().map(|group| format!("{}={}", group.values[0], group.total.calls)).collect::<Vec<_>>()
+    };
+    assert_eq!(calls(Dimension::Week), ["0000019807=1", "0000019814=2"]);
+    assert_eq!(calls(Dimension::Month), ["0000019783=1", "0000019814=2"]);
+    assert_eq!(calls(Dimension::User), ["=1", "8000000000000001=2"]);
+    assert_eq!(store.view().values(Dimension::Scenario).unwrap(), ["support".to_owned()].into());
+}
+
+#[test]
 fn sums_stop_at_the_largest_number_instead_of_becoming_inexact() {
     let mut store = UsageStore::open(&StoreLocation::Memory).unwrap();
     let mut large = receipt(2);

@@ -4,18 +4,47 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-/// Options for connecting to the admin API.
-#[derive(Debug, Args)]
+/// Options for connecting to the admin API. `crate::context` completes them from the environment and the context.
+#[derive(Debug, Default, Args)]
 pub(crate) struct AdminArgs {
-    /// Data directory of a mesh started with `portolan up`
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["admin", "credentials"])]
+    #[arg(
+        long,
+        value_name = "DIR",
+        conflicts_with_all = ["admin", "credentials"],
+        help_heading = CONNECTION,
+        help = "Data directory of `portolan serve` or `portolan up` [env: PORTOLAN_MESH]"
+    )]
     pub(crate) mesh: Option<PathBuf>,
-    /// Admin addresses of central nodes, HOST:PORT, tried in order
-    #[arg(long, value_delimiter = ',', requires = "credentials")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        help_heading = CONNECTION,
+        help = "Admin addresses of central nodes, HOST:PORT, tried in order [env: PORTOLAN_ADMIN]"
+    )]
     pub(crate) admin: Vec<String>,
-    /// Directory with the operator's credentials: node.pem, node.key and ca.pem
-    #[arg(long, value_name = "DIR", requires = "admin")]
+    #[arg(
+        long,
+        value_name = "DIR",
+        help_heading = CONNECTION,
+        help = "Directory with the operator's node.pem, node.key and ca.pem [env: PORTOLAN_CREDENTIALS]"
+    )]
     pub(crate) credentials: Option<PathBuf>,
+    #[arg(
+        long,
+        value_name = "NAME",
+        help_heading = CONNECTION,
+        help = "Context to use instead of the current one [env: PORTOLAN_CONTEXT]"
+    )]
+    pub(crate) context: Option<String>,
+}
+
+const CONNECTION: &str = "Connection";
+
+#[derive(Debug, Args)]
+pub(crate) struct ConfirmArgs {
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub(crate) yes: bool,
 }
 
 #[derive(Debug, Args)]

@@ -3,7 +3,7 @@
 use base::Name;
 use clap::{Args, Subcommand};
 
-use super::{AdminArgs, ReportArgs};
+use super::{ConfirmArgs, ReportArgs};
 
 /// Options of `portolan budgets`.
 #[derive(Debug, Args)]
@@ -48,7 +48,7 @@ pub(crate) struct CorrectArgs {
     #[arg(long)]
     pub(crate) id: Option<String>,
     #[command(flatten)]
-    pub(crate) reach: AdminArgs,
+    pub(crate) report: ReportArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -70,7 +70,9 @@ pub(crate) enum LeasesCommand {
         #[arg(long)]
         id: Option<String>,
         #[command(flatten)]
-        reach: AdminArgs,
+        confirm: ConfirmArgs,
+        #[command(flatten)]
+        report: ReportArgs,
     },
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use base::Name;
 use clap::{Args, Subcommand};
 
-use super::AdminArgs;
+use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Args)]
 pub(crate) struct FileArgs {
@@ -24,6 +24,8 @@ pub(crate) enum Keys {
         /// Name of the key
         name: Name,
         #[command(flatten)]
-        reach: AdminArgs,
+        confirm: ConfirmArgs,
+        #[command(flatten)]
+        report: ReportArgs,
     },
 }

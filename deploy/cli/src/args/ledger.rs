@@ -3,7 +3,7 @@
 use base::Name;
 use clap::{Args, Subcommand};
 
-use super::{AdminArgs, ReportArgs};
+use super::ReportArgs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LedgerCommand {
@@ -31,5 +31,5 @@ pub(crate) struct RefundCrashArgs {
     #[arg(long)]
     pub(crate) id: Option<String>,
     #[command(flatten)]
-    pub(crate) reach: AdminArgs,
+    pub(crate) report: ReportArgs,
 }

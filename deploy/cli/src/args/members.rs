@@ -4,7 +4,7 @@ use base::{Name, RegionName};
 use clap::Subcommand;
 use settings::HostPort;
 
-use super::{AdminArgs, ReportArgs};
+use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Members {
@@ -28,20 +28,22 @@ pub(crate) enum Members {
         #[arg(long)]
         replaces: Option<u64>,
         #[command(flatten)]
-        reach: AdminArgs,
+        report: ReportArgs,
     },
     /// Permanently remove a central node
     Remove {
         /// Member ID
         id: u64,
         #[command(flatten)]
-        reach: AdminArgs,
+        confirm: ConfirmArgs,
+        #[command(flatten)]
+        report: ReportArgs,
     },
     /// Transfer leadership to another voter
     Transfer {
         /// Member ID of the new leader
         to: u64,
         #[command(flatten)]
-        reach: AdminArgs,
+        report: ReportArgs,
     },
 }

@@ -1,6 +1,5 @@
 //! Options of `portolan usage` and `portolan receipts`.
 
-use base::RequestId;
 use clap::Args;
 
 use super::ReportArgs;
@@ -11,7 +10,7 @@ pub(crate) enum OutputFormat {
     /// Aligned table
     #[default]
     Table,
-    /// CSV, with money in nano-dollars
+    /// CSV, with money in nano-dollars and in dollars
     Csv,
     /// JSON, with money in nano-dollars
     Json,
@@ -27,7 +26,7 @@ impl UsageFilterArgs {
 #[derive(Debug, Args)]
 pub(crate) struct Usage {
     /// Group by these dimensions: tenant, app, key, scenario, model, `requested_model`, provider, `provider_key`,
-    /// region, `served_by`, operation, outcome, code, kind, hour, day
+    /// region, `served_by`, operation, outcome, code, kind, user, hour, day, week, month
     #[arg(long, value_name = "DIMENSION", value_delimiter = ',')]
     pub(crate) by: Vec<String>,
     #[command(flatten)]
@@ -45,7 +44,7 @@ pub(crate) struct Receipts {
 /// Filters and output options shared by `usage` and `receipts`.
 #[derive(Debug, Args)]
 pub(crate) struct UsageFilterArgs {
-    /// Only calls that ended since this time: a timestamp (2026-01-31T12:00:00Z) or an age (30m, 24h, 7d)
+    /// Only calls that ended since this time: a day in UTC (2026-01-31), a timestamp (2026-01-31T12:00:00Z) or an age (30m, 24h, 7d)
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
     /// Only calls that ended before this time
@@ -66,6 +65,9 @@ pub(crate) struct UsageFilterArgs {
     /// Only calls for this end user, as named by the application; totals cover retained receipts only
     #[arg(long)]
     pub(crate) user: Option<String>,
+    /// Only calls for the end user with this hash, as `--by user` shows it
+    #[arg(long, value_name = "HASH", conflicts_with = "user")]
+    pub(crate) user_hash: Option<String>,
     /// Only calls served by this model
     #[arg(long)]
     pub(crate) model: Option<String>,

@@ -32,7 +32,7 @@ pub(super) async fn show(admin: &AdminClient, only: Option<&Name>, as_json: bool
     if table.is_empty() {
         out::line("no budgets");
     } else {
-        out::raw(&table.text(0));
+        table.print(0);
     }
     Ok(())
 }
@@ -70,8 +70,7 @@ pub(super) async fn correct(admin: &AdminClient, options: &CorrectArgs) -> CliRe
     };
     let path = format!("/v1/budgets/{}/corrections", options.budget);
     let decided: DecisionResponse = admin.post(&path, &correction).await?;
-    print_decision(&decided);
-    Ok(())
+    print_decision(&decided, options.report.json)
 }
 
 fn no_budget(name: &Name) -> CliError {

@@ -10,17 +10,21 @@ use central::api::{
 use central_core::yaml::SourceFile;
 use serde_json::{Value, json};
 
+use super::edit::{confirm_prune, print_change, print_plan};
 use crate::args;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::utc;
 use crate::{files, out};
 
-pub(super) async fn plan(admin: &AdminClient, options: &args::FileArgs) -> CliResult {
+pub(super) async fn plan(admin: &AdminClient, options: &args::FileArgs, as_json: bool) -> CliResult {
     let planned: PlanResponse = admin.post("/v1/plan", &request(options, "", None)?).await?;
-    let text = planned.text.trim_end();
+    if as_json {
+        super::print_json(&planned)?;
+    }
+    let text = if as_json { "" } else { planned.text.trim_end() };
     if planned.faults.is_empty() {
-        out::line(text);
+        print_plan(text);
         return Ok(());
     }
     let faults: Vec<_> = planned.faults.iter().map(|fault| format!("\n  {fault}")).collect();
@@ -33,7 +37,7 @@ pub(super) async fn plan(admin: &AdminClient, options: &args::FileArgs) -> CliRe
     }
     // Print the errors first, because the list of changes may be long.
     out::stderr_line(&failure);
-    out::line(text);
+    print_plan(text);
     Err(failure.reported())
 }
 
@@ -42,10 +46,13 @@ pub(super) async fn apply(
     options: &args::FileArgs,
     note: &str,
     base: Option<u64>,
+    yes: bool,
+    as_json: bool,
 ) -> CliResult {
-    let changed: ChangeResponse = admin.post("/v1/apply", &request(options, note, base)?).await?;
-    print_change(&changed);
-    Ok(())
+    let mut request = request(options, note, base)?;
+    confirm_prune(admin, &mut request, yes).await?;
+    let changed: ChangeResponse = admin.post("/v1/apply", &request).await?;
+    print_change(&changed, as_json)
 }
 
 /// Applies generated configuration. Does nothing if it is already in effect.
@@ -69,7 +76,7 @@ pub(super) async fn get(
         return super::print_json(&catalog);
     }
     let text = serde_saphyr::to_string(&catalog).map_err(CliError::local)?;
-    out::raw(&text);
+    out::document(&text);
     Ok(())
 }
 
@@ -101,26 +108,27 @@ pub(super) async fn epochs(admin: &AdminClient, as_json: bool) -> CliResult {
         let at = utc(row.at.as_millis());
         table.row(vec![row.epoch.to_string(), at, row.changes.to_string(), row.by, row.note]);
     }
-    out::raw(&table.text(0));
+    table.print(0);
     Ok(())
 }
 
-pub(super) async fn rollback(admin: &AdminClient, epoch: u64) -> CliResult {
+pub(super) async fn rollback(admin: &AdminClient, epoch: u64, as_json: bool) -> CliResult {
     let changed: ChangeResponse = admin.post("/v1/rollback", &RollbackRequest { to: Epoch(epoch) }).await?;
-    print_change(&changed);
-    Ok(())
+    print_change(&changed, as_json)
 }
 
 /// Revokes a key. Central retries if a concurrent change intervenes.
-pub(super) async fn revoke(admin: &AdminClient, name: &Name) -> CliResult {
+pub(super) async fn revoke(admin: &AdminClient, name: &Name, as_json: bool) -> CliResult {
     let changed: ChangeResponse = admin.post(&format!("/v1/keys/{name}/revoke"), &()).await?;
-    print_change(&changed);
-    Ok(())
+    print_change(&changed, as_json)
 }
 
 /// Raises the protocol and storage level.
-pub(super) async fn raise_level(admin: &AdminClient, to: u16) -> CliResult {
+pub(super) async fn raise_level(admin: &AdminClient, to: u16, as_json: bool) -> CliResult {
     let changed: ChangeResponse = admin.post("/v1/level", &LevelRequest { to }).await?;
+    if as_json {
+        return super::print_json(&changed);
+    }
     out::line(changed.text);
     Ok(())
 }
@@ -148,16 +156,4 @@ fn source(path: &Path) -> Result<SourceFile, CliError> {
         .read_to_string(&mut text)
         .map_err(|error| CliError::local(format!("cannot read standard input: {error}")))?;
     Ok(SourceFile { name: "standard input".to_owned(), text })
-}
-
-fn print_change(changed: &ChangeResponse) {
-    let text = changed.text.trim_end();
-    if !text.is_empty() {
-        out::line(text);
-    }
-    if changed.changed {
-        out::line(format_args!("epoch {} is now active", changed.epoch));
-    } else if text.is_empty() {
-        out::line(format_args!("nothing to change; epoch {} remains active", changed.epoch));
-    }
 }

@@ -13,10 +13,14 @@ use crate::failure::CliResult;
 use crate::out;
 use crate::out::utc;
 
-pub(super) async fn lost(admin: &AdminClient, edge: &Name, request: &LostEdgeRequest) -> CliResult {
+pub(super) async fn lost(
+    admin: &AdminClient,
+    edge: &Name,
+    request: &LostEdgeRequest,
+    as_json: bool,
+) -> CliResult {
     let decided: DecisionResponse = admin.post(&format!("/v1/edges/{edge}/lost"), request).await?;
-    print_decision(&decided);
-    Ok(())
+    print_decision(&decided, as_json)
 }
 
 pub(super) fn request(reason: &str, refund: bool, life: Option<u32>, id: Option<String>) -> LostEdgeRequest {
@@ -42,7 +46,7 @@ pub(super) async fn crashes(admin: &AdminClient, as_json: bool) -> CliResult {
     if table.is_empty() {
         out::line("no crashes have been charged");
     } else {
-        out::raw(&table.text(0));
+        table.print(0);
     }
     Ok(())
 }
@@ -50,8 +54,7 @@ pub(super) async fn crashes(admin: &AdminClient, as_json: bool) -> CliResult {
 pub(super) async fn refund(admin: &AdminClient, request: &RefundCrashArgs) -> CliResult {
     let refund = CrashRefundRequest { reason: request.reason.clone(), id: request.id.clone() };
     let path = format!("/v1/edges/{}/crashes/{}/refund", request.edge, request.life);
-    print_decision(&admin.post(&path, &refund).await?);
-    Ok(())
+    print_decision(&admin.post(&path, &refund).await?, request.report.json)
 }
 
 pub(super) async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
@@ -74,13 +77,16 @@ pub(super) async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
     if table.is_empty() {
         out::line("no decisions have been recorded");
     } else {
-        out::raw(&table.text(0));
+        table.print(0);
     }
     Ok(())
 }
 
 /// Prints a decision and the accounts that it changed.
-pub(super) fn print_decision(decided: &DecisionResponse) {
+pub(super) fn print_decision(decided: &DecisionResponse, as_json: bool) -> CliResult {
+    if as_json {
+        return super::print_json(decided);
+    }
     out::line(format_args!("{} (decision {})", action_label(decided), decided.id));
     if decided.rows.is_empty() {
         out::line("no account changed");
@@ -89,6 +95,7 @@ pub(super) fn print_decision(decided: &DecisionResponse) {
         let [budget, window, amount] = account_cells(row);
         out::line(format_args!("  {amount} of {budget}, {window}"));
     }
+    Ok(())
 }
 
 fn action_label(decided: &DecisionResponse) -> String {

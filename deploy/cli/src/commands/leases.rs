@@ -30,7 +30,7 @@ pub(super) async fn leases(admin: &AdminClient, options: &args::Leases) -> CliRe
     if table.is_empty() {
         out::line("no edge holds credit, and none is waiting for credit");
     } else {
-        out::raw(&table.text(0));
+        table.print(0);
     }
     Ok(())
 }

@@ -68,7 +68,7 @@ fn show(ledger: &LedgerResponse) {
     if table.is_empty() {
         return out::line("no credit has been granted from any budget yet");
     }
-    out::raw(&table.text(0));
+    table.print(0);
 }
 
 fn signed(unit: Unit, value: i128) -> String {

@@ -7,15 +7,9 @@ use settings::HostPort;
 use super::status::members_table;
 use crate::client::AdminClient;
 use crate::failure::CliResult;
-use crate::out;
 
 pub(super) async fn list(admin: &AdminClient, as_json: bool) -> CliResult {
-    let members: MembersResponse = admin.get("/v1/members").await?;
-    if as_json {
-        return super::print_json(&members);
-    }
-    show(&members);
-    Ok(())
+    show(&admin.get("/v1/members").await?, as_json)
 }
 
 pub(super) const fn add_request(
@@ -32,22 +26,23 @@ pub(super) const fn add_request(
     AddMemberRequest { id: NodeId(id), name, region, mesh, replaces }
 }
 
-pub(super) async fn add(admin: &AdminClient, new: &AddMemberRequest) -> CliResult {
-    show(&admin.post("/v1/members", new).await?);
-    Ok(())
+pub(super) async fn add(admin: &AdminClient, new: &AddMemberRequest, as_json: bool) -> CliResult {
+    show(&admin.post("/v1/members", new).await?, as_json)
 }
 
-pub(super) async fn remove(admin: &AdminClient, id: u64) -> CliResult {
-    show(&admin.delete(&format!("/v1/members/{id}")).await?);
-    Ok(())
+pub(super) async fn remove(admin: &AdminClient, id: u64, as_json: bool) -> CliResult {
+    show(&admin.delete(&format!("/v1/members/{id}")).await?, as_json)
 }
 
-pub(super) async fn transfer(admin: &AdminClient, to: u64) -> CliResult {
-    show(&admin.post("/v1/members/transfer", &TransferRequest { to: NodeId(to) }).await?);
-    Ok(())
+pub(super) async fn transfer(admin: &AdminClient, to: u64, as_json: bool) -> CliResult {
+    show(&admin.post("/v1/members/transfer", &TransferRequest { to: NodeId(to) }).await?, as_json)
 }
 
-fn show(members: &MembersResponse) {
+fn show(members: &MembersResponse, as_json: bool) -> CliResult {
+    if as_json {
+        return super::print_json(members);
+    }
     let leader = members.members.iter().find(|member| Some(member.id) == members.leader);
-    out::raw(&members_table(&members.members, leader.map(|member| &member.name)).text(0));
+    members_table(&members.members, leader.map(|member| &member.name)).print(0);
+    Ok(())
 }

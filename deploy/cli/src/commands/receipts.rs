@@ -1,11 +1,9 @@
 //! `portolan receipts`: the billing records of individual calls.
 
-use base::Unit;
 use central::api::{ReceiptRow, ReceiptsResponse};
 use usage_store::Dimension;
 
-use super::status::amount;
-use super::usage::{QueryString, missing_receipts_warning};
+use super::usage::{QueryString, check_filters, cost_cells, cost_headings, missing_receipts_warning};
 use crate::args::{self, OutputFormat, UsageFilterArgs};
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
@@ -46,11 +44,9 @@ pub(super) async fn show(admin: &AdminClient, options: &args::Receipts) -> CliRe
     }
     match options.chosen.format() {
         OutputFormat::Json => return super::print_json(&found),
-        OutputFormat::Csv => out::raw(&table(&found.receipts, |receipt| receipt.cost.0.to_string()).csv()),
+        OutputFormat::Csv => out::raw(&table(&found.receipts, OutputFormat::Csv).csv()),
         OutputFormat::Table if found.receipts.is_empty() => out::line("no receipts"),
-        OutputFormat::Table => {
-            out::raw(&table(&found.receipts, readable_cost).text(0));
-        }
+        OutputFormat::Table => table(&found.receipts, OutputFormat::Table).print(0),
     }
     Ok(())
 }
@@ -61,7 +57,8 @@ async fn fetch(
     query: &QueryString,
     filter: &UsageFilterArgs,
 ) -> Result<ReceiptsResponse, CliError> {
-    let mut all = ReceiptsResponse { missing_entries: 0, receipts: Vec::new(), next: None };
+    let mut all =
+        ReceiptsResponse { missing_entries: 0, receipts: Vec::new(), next: None, unknown: Vec::new() };
     loop {
         let mut page = query.clone();
         let more = filter.limit.saturating_sub(all.receipts.len());
@@ -70,6 +67,7 @@ async fn fetch(
             page.put("cursor", cursor);
         }
         let found: ReceiptsResponse = admin.get(&page.path("/v1/receipts")).await?;
+        check_filters(&found.unknown)?;
         all.missing_entries = all.missing_entries.max(found.missing_entries);
         all.receipts.extend(found.receipts);
         all.next = found.next;
@@ -79,25 +77,25 @@ async fn fetch(
     }
 }
 
-fn table(receipts: &[ReceiptRow], cost: impl Fn(&ReceiptRow) -> String) -> out::Table {
+fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
     let shown = COLUMNS.iter().map(|one| one.as_str());
     let heading: Vec<&str> = ["ended", "request", "edge", "user"]
         .into_iter()
         .chain(shown)
-        .chain(["input", "output", "cost"])
+        .chain(["input", "output"])
+        .chain(cost_headings(format))
         .collect();
-    let mut table = out::Table::new(&heading);
+    let mut table = out::Table::new(&heading).text_columns(heading.len());
     for receipt in receipts {
         let who = [utc(receipt.at.as_millis()), receipt.request.clone(), receipt.edge.to_string()];
         let user = receipt.user.clone().unwrap_or_default();
         let values = COLUMNS.iter().map(|one| receipt.values.get(one).cloned().flatten().unwrap_or_default());
-        let sums = [receipt.input.0.to_string(), receipt.output.0.to_string(), cost(receipt)];
-        table.row(who.into_iter().chain([user]).chain(values).chain(sums).collect());
+        let sums = [receipt.input.0.to_string(), receipt.output.0.to_string()];
+        let mut cost = cost_cells(format, receipt.cost);
+        if receipt.estimated && format == OutputFormat::Table {
+            cost.iter_mut().for_each(|cell| cell.push_str(" (estimated)"));
+        }
+        table.row(who.into_iter().chain([user]).chain(values).chain(sums).chain(cost).collect());
     }
     table
-}
-
-fn readable_cost(receipt: &ReceiptRow) -> String {
-    let cost = amount(Unit::NanoUsd, receipt.cost.0.into());
-    if receipt.estimated { format!("{cost} (estimated)") } else { cost }
 }

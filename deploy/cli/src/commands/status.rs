@@ -50,7 +50,9 @@ pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool) -> CliRe
 
 fn section(name: &str, table: &Table) {
     if !table.is_empty() {
-        out::raw(&format!("\n{name}\n{}", table.text(2)));
+        out::line("");
+        out::styled_line(out::style::HEADING, name);
+        table.print(2);
     }
 }
 

@@ -1,13 +1,13 @@
 //! `portolan usage`: totals of calls, tokens and cost, optionally filtered and grouped.
 
-use base::Unit;
-use central::api::{UsageGroup, UsageReport, UsageRow};
+use base::{NanoUsd, Unit};
+use central::api::{UnknownFilter, UsageGroup, UsageReport, UsageRow};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::status::amount;
 use crate::args::{OutputFormat, Usage, UsageFilterArgs};
 use crate::client::AdminClient;
-use crate::failure::{CliError, CliResult};
+use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 use crate::out::utc;
 
@@ -26,6 +26,7 @@ pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
         return show_all_time(admin, format).await;
     }
     let report = fetch(admin, &query, options.chosen.limit).await?;
+    check_filters(&report.unknown)?;
     if report.missing_entries > 0 {
         out::stderr_line(missing_receipts_warning(report.missing_entries));
     }
@@ -38,17 +39,42 @@ pub(super) async fn show(admin: &AdminClient, options: &Usage) -> CliResult {
     match format {
         OutputFormat::Json => super::print_json(&report),
         OutputFormat::Csv => {
-            out::raw(&table(&report, |cost| cost.to_string()).csv());
+            out::raw(&table(&report, format).csv());
             Ok(())
         }
         OutputFormat::Table => {
             if report.rows.is_empty() {
                 out::line("no matching usage");
             } else {
-                out::raw(&table(&report, |cost| amount(Unit::NanoUsd, cost.into())).text(0));
+                table(&report, format).print(0);
             }
             Ok(())
         }
+    }
+}
+
+/// Fails if a filter's value is unknown, because an empty report would look like no usage.
+pub(super) fn check_filters(unknown: &[UnknownFilter]) -> CliResult {
+    let Some(UnknownFilter { dimension, value, suggestion }) = unknown.first() else { return Ok(()) };
+    let hint = match suggestion {
+        Some(near) => format!("did you mean {near:?}?"),
+        None => format!("`portolan usage --by {dimension}` lists the values that have usage"),
+    };
+    let message = format!("unknown {dimension} {value:?}: it is not configured and has no recorded usage");
+    Err(CliError::new(ExitReason::Refused, message).hint(hint))
+}
+
+/// The headings of the last columns, which hold the cost.
+pub(super) fn cost_headings(format: OutputFormat) -> Vec<&'static str> {
+    if format == OutputFormat::Csv { vec!["cost", "cost_usd"] } else { vec!["cost"] }
+}
+
+/// The cells under [`cost_headings`].
+pub(super) fn cost_cells(format: OutputFormat, cost: NanoUsd) -> Vec<String> {
+    if format == OutputFormat::Csv {
+        vec![cost.0.to_string(), settings::decimal::text(cost)]
+    } else {
+        vec![amount(Unit::NanoUsd, cost.0.into())]
     }
 }
 
@@ -82,16 +108,17 @@ pub(super) async fn fetch(
     }
 }
 
-fn table(report: &UsageReport, money: impl Fn(u64) -> String) -> out::Table {
-    let sums = ["calls", "attempts", "estimated", "input", "cached_input", "output", "cost"];
-    let heading: Vec<&str> = report.by.iter().map(|by| by.as_str()).chain(sums).collect();
-    let mut table = out::Table::new(&heading);
+fn table(report: &UsageReport, format: OutputFormat) -> out::Table {
+    let sums = ["calls", "attempts", "estimated", "input", "cached_input", "output"];
+    let heading: Vec<&str> =
+        report.by.iter().map(|by| by.as_str()).chain(sums).chain(cost_headings(format)).collect();
+    let mut table = out::Table::new(&heading).text_columns(report.by.len());
     for UsageGroup { values, total } in &report.rows {
         let values = report.by.iter().map(|by| values.get(by).cloned().flatten().unwrap_or_default());
         let sums =
             [total.calls, total.attempts, total.estimated, total.input, total.cached_input, total.output];
         let sums = sums.into_iter().map(|sum| sum.to_string());
-        table.row(values.chain(sums).chain([money(total.cost)]).collect());
+        table.row(values.chain(sums).chain(cost_cells(format, NanoUsd(total.cost))).collect());
     }
     table
 }
@@ -101,9 +128,11 @@ async fn show_all_time(admin: &AdminClient, format: OutputFormat) -> CliResult {
     if format == OutputFormat::Json {
         return super::print_json(&rows);
     }
-    let mut table = out::Table::new(&["tenant", "app", "key", "model", "calls", "input", "output", "cost"]);
+    let heading =
+        [vec!["tenant", "app", "key", "model", "calls", "input", "output"], cost_headings(format)].concat();
+    let mut table = out::Table::new(&heading).text_columns(4);
     for row in rows {
-        table.row(vec![
+        let cells = vec![
             row.tenant.to_string(),
             row.app.to_string(),
             row.key.to_string(),
@@ -111,18 +140,15 @@ async fn show_all_time(admin: &AdminClient, format: OutputFormat) -> CliResult {
             row.calls.to_string(),
             row.input.0.to_string(),
             row.output.0.to_string(),
-            match format {
-                OutputFormat::Csv => row.cost.0.to_string(),
-                OutputFormat::Table | OutputFormat::Json => amount(Unit::NanoUsd, row.cost.0.into()),
-            },
-        ]);
+        ];
+        table.row([cells, cost_cells(format, row.cost)].concat());
     }
     match format {
         OutputFormat::Csv => out::raw(&table.csv()),
         OutputFormat::Table | OutputFormat::Json if table.is_empty() => {
             out::line("no usage has been recorded yet");
         }
-        OutputFormat::Table | OutputFormat::Json => out::raw(&table.text(0)),
+        OutputFormat::Table | OutputFormat::Json => table.print(0),
     }
     Ok(())
 }
@@ -142,6 +168,7 @@ impl QueryString {
             ("key", &filter.key),
             ("scenario", &filter.scenario),
             ("user", &filter.user),
+            ("user_hash", &filter.user_hash),
             ("model", &filter.model),
             ("requested_model", &filter.requested_model),
             ("provider", &filter.provider),

@@ -39,6 +39,8 @@ fn a_mesh_starts_reports_a_death_and_leaves_nothing_behind() {
     assert_eq!(status["edges"].as_array().unwrap().len(), 3, "{status}");
     assert!(status["leader"].is_string(), "{status}");
 
+    objects_are_edited_through_a_context(dir.path(), &data);
+
     signal(up.pid_of("edge-us"), "KILL");
     let report = up.next_remark();
     assert!(report.contains("edge-us died: killed by signal 9"), "{report}");
@@ -52,6 +54,42 @@ fn a_mesh_starts_reports_a_death_and_leaves_nothing_behind() {
     let moved = portolan(&["up", "--port", "20000", "--data"], &data);
     let said = String::from_utf8_lossy(&moved.stderr);
     assert!(moved.status.code() == Some(1) && said.contains("hint: omit --port"), "{said}");
+}
+
+/// Runs `set` and `delete` against the mesh in `data`, with contexts stored under `home`.
+fn objects_are_edited_through_a_context(home: &Path, data: &Path) {
+    let command = |line: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_portolan"));
+        command.args(line.split(' ')).env_clear().env("XDG_CONFIG_HOME", home);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+    };
+    let json = |line: &str| {
+        let output = command(line).arg("--json").output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()
+    };
+    assert!(command("context add local --mesh").arg(data).output().unwrap().status.success());
+
+    let mut expected = json("get key demo");
+    let limits =
+        ["concurrency", "streams", "requests_per_s", "requests_per_min", "tokens_per_min", "tokens_per_day"];
+    let edits = limits.map(|limit| command(&format!("set key demo limits.{limit}=900000")).spawn().unwrap());
+    for (limit, edit) in limits.into_iter().zip(edits) {
+        let output = edit.wait_with_output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        expected["keys"][0]["limits"][limit] = 900_000.into();
+    }
+    assert_eq!(json("get key demo"), expected, "no concurrent change is lost, and the hash stays");
+
+    let refused = command("delete app demo/playground").output().unwrap();
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(3) && said.contains("is used by key demo"), "{said}");
+    assert_eq!(json("delete route demo --dry-run")["changed"], false);
+    assert_eq!(json("delete route demo --note a\u{1b}[2J\n99")["changed"], true);
+    assert_eq!(command("get route demo").output().unwrap().status.code(), Some(5));
+    let epochs = String::from_utf8(command("epochs").output().unwrap().stdout).unwrap();
+    assert!(epochs.contains(r"a\u001b[2J\n99") && !epochs.contains('\u{1b}'), "{epochs}");
 }
 
 #[test]

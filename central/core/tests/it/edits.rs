@@ -1,0 +1,114 @@
+//! Deleting objects and setting single fields.
+
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
+
+use central_core::plan::{PlanContext, edit};
+use wire::catalog::Catalog;
+
+use super::files::{applied, faults, resolved};
+
+fn catalog() -> Catalog {
+    applied(&Catalog::default(), include_str!("../files/good.yaml"))
+}
+
+/// The plan of a deletion, or its errors.
+fn delete(catalog: &Catalog, kind: &str, names: &[&str]) -> String {
+    let names: Vec<_> = names.iter().map(|&name| name.to_owned()).collect();
+    match edit::find(catalog, kind, &names).map(|ids| edit::remove(catalog, &ids, &PlanContext::default())) {
+        Ok(removal) if removal.faults.is_empty() => removal.plan.to_string(),
+        Ok(removal) => settings::list_faults(&removal.faults),
+        Err(error) => error.to_string(),
+    }
+}
+
+/// The fields that the assignments change, or the error.
+fn set(catalog: &Catalog, kind: &str, name: &str, fields: &[&str]) -> Result<Vec<String>, String> {
+    let id = edit::find(catalog, kind, &[name.to_owned()]).unwrap().pop_first().unwrap();
+    let assignments: Vec<_> = fields.iter().map(|field| field.parse()).collect::<Result<_, _>>()?;
+    let file = edit::edited_file(catalog, &id, &assignments)?;
+    if let Some(fault) = faults(catalog, &file.text).pop() {
+        return Err(fault);
+    }
+    let change = resolved(catalog, &file.text, false);
+    assert!(change.credentials.is_empty());
+    let fields = change.plan.steps.into_iter().flat_map(|step| step.fields);
+    Ok(fields.map(|one| format!("{}={}", one.field, one.after.unwrap_or_default())).collect())
+}
+
+#[test]
+fn an_object_is_deleted_only_when_nothing_refers_to_it() {
+    let catalog = catalog();
+    assert_eq!(delete(&catalog, "provider", &["openai"]), "provider openai: is used by model gpt");
+    assert_eq!(
+        delete(&catalog, "key", &["acme-chat"]),
+        "key acme-chat: is used by budget acme-soft, budget key-hour"
+    );
+    assert!(
+        delete(&catalog, "app", &["chat"])
+            .starts_with("app acme/chat: is used by key acme-admin, key acme-chat")
+    );
+    assert!(
+        delete(&catalog, "keys", &["acme-admin"])
+            .starts_with("- key acme-admin\n0 to add, 0 to change, 1 to")
+    );
+    assert!(delete(&catalog, "provider", &["vendor"]).contains("3 to remove"), "its two limits go with it");
+    assert_eq!(
+        delete(&catalog, "key", &["acme-admin", "acme-chta"]),
+        "no key is named \"acme-chta\"; did you mean \"acme-chat\"?"
+    );
+    assert!(delete(&catalog, "widget", &["a"]).contains("expected one of tenant, app"));
+
+    let by_alias = "keys: [{name: acme-chat, tenant: acme, app: chat, models: [smartest]}]\n\
+                    tenants: [{name: globex}]\napps: [{tenant: globex, name: chat}]";
+    let catalog = Catalog::clone(&resolved(&catalog, by_alias, false).next);
+    assert!(delete(&catalog, "route", &["smart"]).starts_with("key acme-chat: models"));
+    assert!(delete(&catalog, "app", &["chat"]).contains("acme/chat or globex/chat"));
+    assert!(delete(&catalog, "app", &["globex/chat"]).starts_with("- app globex/chat\n"));
+}
+
+#[test]
+fn setting_a_field_changes_no_other() {
+    let catalog = catalog();
+    for (kind, name, field, changed) in [
+        ("model", "gpt", "price.input=12345678.123456789", "price.input=12345678.123456789"),
+        ("model", "gpt", "upstream_model=3.10", "upstream_model=3.10"),
+        ("model", "gpt", "limits=null", "limits.tokens_per_min="),
+        ("model", "llama-3:8b", "replicas.b.concurrency=9", "replicas[1].concurrency=9"),
+        ("model", "llama-3:8b", "replicas[0].url=http://h:1", "replicas[0].url=http://h:1"),
+        ("key", "acme-chat", "limits.concurrency=3", "limits.concurrency=3"),
+        ("key", "acme-chat", "models.embed=null", "models[1]="),
+        ("key", "acme-admin", "models=[gpt]", "models[0]=gpt"),
+        ("provider", "vendor", "keys[team-a].weight=5", "keys[0].weight=5"),
+        ("provider", "vendor", "limits.requests_per_min=700", "limit=700"),
+        ("budget", "acme-gpt", "limit=4.50", "limit=4.5"),
+    ] {
+        assert_eq!(set(&catalog, kind, name, &[field]), Ok(vec![changed.to_owned()]), "{field}");
+    }
+    for object in catalog.objects() {
+        let file = edit::edited_file(&catalog, &object.id(), &[]).unwrap();
+        assert_eq!(resolved(&catalog, &file.text, false).changes, [], "{}", file.text);
+    }
+}
+
+#[test]
+fn an_assignment_that_does_not_fit_is_refused_with_the_reason() {
+    let catalog = catalog();
+    for (kind, name, field, reason) in [
+        ("model", "gpt", "price.inptu=1", "did you mean \"input\"?"),
+        ("model", "gpt", "price.input", "PATH=VALUE"),
+        ("model", "gpt", "price..input=1", "PATH=VALUE"),
+        ("model", "gpt", "limits=", "write null"),
+        ("model", "gpt", "limits=# none", "write null"),
+        ("model", "gpt", "name=other", "identifies the object"),
+        ("model", "gpt", "provider.name=x", "has no field"),
+        ("model", "gpt", "provider=gone", "gone"),
+        ("model", "llama-3:8b", "replicas[2].url=x", "a list of 2 has no item"),
+        ("model", "llama-3:8b", "replicas[0]=null", "by position"),
+        ("key", "acme-chat", "secret=hunter2", "secrets are not set"),
+        ("provider", "vendor", "keys=[{name: a, credential: hunter2}]", "secrets are not set"),
+        ("provider", "vendor", "base_url=https://elsewhere.example", "credential"),
+    ] {
+        let error = set(&catalog, kind, name, &[field]).unwrap_err();
+        assert!(error.contains(reason) && !error.contains("hunter2"), "{field}: {error}");
+    }
+}

@@ -1,0 +1,154 @@
+//! Admin handlers that delete objects or set single fields. Each attempt starts from the current configuration and
+//! commits for that epoch only, so no concurrent change is overwritten.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use central_core::catalog::limits::check_change;
+use central_core::plan::ResolvedChange;
+use central_core::plan::edit::{self, Assignment, LookupError};
+use central_core::{CatalogChange, Command, ReplicatedState};
+use settings::SettingError;
+use wire::catalog::{Catalog, ObjectId};
+
+use super::catalog::{audit, known};
+use super::error::AdminError;
+use super::extract::BufferedBody;
+use super::propose::ChangeStep;
+use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use crate::api::{ApplyRequest, ChangeResponse, EditRequest};
+
+/// Maximum number of names or fields in one request.
+const MAX_ITEMS: usize = 10_000;
+/// Maximum length, in characters, of the summary in the audit log and in the default note.
+const MAX_SUMMARY_CHARS: usize = 200;
+
+pub(super) async fn delete(
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<ChangeResponse> {
+    let mut request: EditRequest = parse_json(&body)?;
+    let what = summary(&request, &[]);
+    request.note.get_or_insert_with(|| format!("delete {what}"));
+    let done = admin.delete_objects(&by, &request).await;
+    if !request.dry_run {
+        audit(&by, "delete", &what, &done);
+    }
+    done.map(Json)
+}
+
+pub(super) async fn set(
+    State(admin): SharedState,
+    Extension(by): OperatorExtension,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<ChangeResponse> {
+    let mut request: EditRequest = parse_json(&body)?;
+    if request.names.len() != 1 || !(1..=MAX_ITEMS).contains(&request.fields.len()) {
+        return Err(AdminError::bad_request(format!("give one name and 1 to {MAX_ITEMS} fields")));
+    }
+    let fields = request.fields.clone();
+    let parsed: Result<Vec<Assignment>, String> =
+        admin.compute(move || fields.iter().map(|field| field.parse()).collect()).await?;
+    let what = summary(&request, parsed.as_deref().unwrap_or_default());
+    request.note.get_or_insert_with(|| format!("set {what}"));
+    let done = match parsed {
+        Ok(assignments) => admin.set_fields(&by, &request, &assignments).await,
+        Err(why) => Err(AdminError::bad_request(why)),
+    };
+    if !request.dry_run {
+        audit(&by, "set", &what, &done);
+    }
+    done.map(Json)
+}
+
+/// The objects and the paths of a request, without values.
+fn summary(request: &EditRequest, assignments: &[Assignment]) -> String {
+    let names = [&request.kind].into_iter().chain(&request.names).map(String::as_str);
+    let words: Vec<_> = names.chain(assignments.iter().map(Assignment::path)).collect();
+    words.join(" ").chars().take(MAX_SUMMARY_CHARS).collect()
+}
+
+impl AdminState {
+    async fn delete_objects(
+        &self,
+        by: &OperatorName,
+        request: &EditRequest,
+    ) -> Result<ChangeResponse, AdminError> {
+        if !request.fields.is_empty() || !(1..=MAX_ITEMS).contains(&request.names.len()) {
+            return Err(AdminError::bad_request(format!("give 1 to {MAX_ITEMS} names and no fields")));
+        }
+        // Edits take turns, so that they do not use up their attempts on conflicts with each other.
+        let _turn = self.large_files.lock().await;
+        let ids = &self.find_objects(request).await?;
+        self.commit_change(|current| async move {
+            let (ids, context) = (ids.clone(), self.consensus.read(known));
+            let removal = self.compute(move || edit::remove(&current, &ids, &context)).await?;
+            if !removal.faults.is_empty() {
+                let message = "nothing was deleted; delete or change the dependent objects first:";
+                return Err(AdminError::invalid(message, removal.faults));
+            }
+            self.edit_step(by, request, removal)
+        })
+        .await
+    }
+
+    async fn set_fields(
+        &self,
+        by: &OperatorName,
+        request: &EditRequest,
+        assignments: &[Assignment],
+    ) -> Result<ChangeResponse, AdminError> {
+        let _turn = self.large_files.lock().await;
+        let ids = &self.find_objects(request).await?;
+        self.commit_change(|current: Arc<Catalog>| async move {
+            let files: Result<Vec<_>, String> =
+                ids.iter().map(|id| edit::edited_file(&current, id, assignments)).collect();
+            let files = files.map_err(AdminError::bad_request)?;
+            let apply = Arc::new(ApplyRequest { files, prune: false, note: String::new(), base: None });
+            match self.resolved(&apply, &current).await? {
+                Ok(resolved) if resolved.faults.is_empty() => self.edit_step(by, request, resolved),
+                Ok(ResolvedChange { faults, .. }) | Err(faults) => {
+                    let faults: Vec<SettingError> = faults.into_iter().map(edit::without_position).collect();
+                    Err(AdminError::invalid("nothing was changed:", faults))
+                }
+            }
+        })
+        .await
+    }
+
+    async fn find_objects(&self, request: &EditRequest) -> Result<BTreeSet<ObjectId>, AdminError> {
+        let (current, kind, names) = (self.current().await?, request.kind.clone(), request.names.clone());
+        self.compute(move || edit::find(&current, &kind, &names)).await?.map_err(|error| match error {
+            LookupError::Invalid(why) => AdminError::bad_request(why),
+            LookupError::NotFound(why) => AdminError::not_found(why),
+        })
+    }
+
+    /// Turns a valid change into a proposal, unless it is empty or a dry run.
+    fn edit_step(
+        &self,
+        by: &OperatorName,
+        request: &EditRequest,
+        ResolvedChange { plan, changes, .. }: ResolvedChange,
+    ) -> Result<ChangeStep, AdminError> {
+        if plan.is_empty() {
+            return Ok(ChangeStep::Unchanged(plan.to_string()));
+        }
+        if let Some(base) = request.base.filter(|base| *base != plan.base) {
+            let message = format!("planned on epoch {base}, but the current epoch is {}", plan.base);
+            return Err(AdminError::conflict(message));
+        }
+        let note = request.note.clone().unwrap_or_default();
+        let change =
+            CatalogChange { base: plan.base, changes, credentials: Vec::new(), by: by.0.clone(), note };
+        check_change(&change, self.consensus.read(ReplicatedState::level))?;
+        Ok(if request.dry_run {
+            ChangeStep::Unchanged(plan.to_string())
+        } else {
+            ChangeStep::Propose(Command::ChangeCatalog(change), plan.to_string())
+        })
+    }
+}

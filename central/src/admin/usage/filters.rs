@@ -1,0 +1,63 @@
+//! Finds the mistyped names among the filters of a query that matched nothing.
+
+use std::collections::BTreeSet;
+
+use central_core::ReplicatedState;
+use settings::redact;
+use usage_store::Dimension;
+use wire::catalog::Catalog;
+
+use crate::admin::AdminState;
+use crate::admin::error::AdminError;
+use crate::api::UnknownFilter;
+
+/// Returns the filters whose value is neither configured nor recorded. A deleted object's name stays valid while its
+/// usage is retained.
+pub(super) async fn unknown(
+    admin: &AdminState,
+    filters: Vec<(Dimension, String)>,
+) -> Result<Vec<UnknownFilter>, AdminError> {
+    let mut unknown = Vec::new();
+    for (dimension, value) in filters.into_iter().filter(|(_dimension, value)| !value.is_empty()) {
+        let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
+        let checking = admin.usage.query(&admin.consensus, true, move |view| {
+            let Some(mut known) = configured(&catalog, dimension) else { return Ok(None) };
+            if !known.contains(&value) {
+                known.extend(view.values(dimension)?);
+            }
+            Ok(check(&known, dimension, &value))
+        });
+        unknown.extend(checking.await?);
+    }
+    Ok(unknown)
+}
+
+fn check(known: &BTreeSet<String>, dimension: Dimension, value: &str) -> Option<UnknownFilter> {
+    (!known.contains(value)).then(|| {
+        let known: Vec<_> = known.iter().map(String::as_str).collect();
+        let suggestion = settings::nearest(value, &known).map(str::to_owned);
+        // A key's secret is easily given in place of its name.
+        UnknownFilter { dimension, value: redact(value), suggestion }
+    })
+}
+
+/// The values that a dimension can have without any usage; `None` if they are not a known set.
+fn configured(catalog: &Catalog, dimension: Dimension) -> Option<BTreeSet<String>> {
+    let models = || catalog.models.values().map(|model| model.name.to_string());
+    Some(match dimension {
+        Dimension::Tenant => {
+            let tenants = catalog.tenants.values().map(|tenant| tenant.name.to_string());
+            tenants.chain([base::TenantName::mesh().to_string()]).collect()
+        }
+        Dimension::App => catalog.apps.values().map(|app| app.name.to_string()).collect(),
+        Dimension::Key => catalog.keys.values().map(|key| key.name.to_string()).collect(),
+        Dimension::Provider => catalog.providers.values().map(|provider| provider.name.to_string()).collect(),
+        Dimension::Model => models().collect(),
+        Dimension::RequestedModel => {
+            let routes = catalog.routes.values().flat_map(|route| route.aliases.iter().chain([&route.name]));
+            let others = routes.chain(catalog.groups.values().map(|group| &group.name));
+            models().chain(others.map(ToString::to_string)).collect()
+        }
+        other => other.fixed_values()?.into_iter().map(str::to_owned).collect(),
+    })
+}

@@ -1,0 +1,26 @@
+//! Admin API types for changes to named objects.
+
+use base::Epoch;
+use serde::{Deserialize, Serialize};
+
+/// Request body of `POST /v1/delete` and `POST /v1/set`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct EditRequest {
+    /// The kind of the objects, such as `model`.
+    pub kind: String,
+    /// The objects to delete, or the one object to change.
+    pub names: Vec<String>,
+    /// For `set`: assignments of the form `PATH=VALUE`, applied in order.
+    #[serde(default)]
+    pub fields: Vec<String>,
+    /// The operator's reason, stored with the epoch.
+    #[serde(default)]
+    pub note: Option<String>,
+    /// If set, the change is rejected at any other epoch.
+    #[serde(default)]
+    pub base: Option<Epoch>,
+    /// Whether to validate and describe the change without making it.
+    #[serde(default)]
+    pub dry_run: bool,
+}

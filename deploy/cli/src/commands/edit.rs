@@ -1,0 +1,94 @@
+//! `portolan delete` and `portolan set`, and what all configuration changes share: confirmation and output.
+
+use base::Epoch;
+use central::api::{ApplyRequest, ChangeResponse, EditRequest, PlanResponse};
+use central_core::plan::PlanAction;
+
+use super::{print_json, with_admin};
+use crate::args::{DeleteArgs, EditArgs, SetArgs};
+use crate::client::AdminClient;
+use crate::confirm::{confirm, will_ask};
+use crate::failure::CliResult;
+use crate::out::{self, style};
+
+/// Maximum number of objects that are listed before a question.
+const MAX_LISTED: usize = 50;
+
+pub(crate) fn delete(options: &DeleteArgs) -> CliResult {
+    let mut request = request(&options.kind, options.names.clone(), Vec::new(), &options.edit);
+    with_admin(&options.edit.report.reach, |admin| async move {
+        if !request.dry_run && will_ask(options.confirm.yes) {
+            let trial = EditRequest { dry_run: true, ..request.clone() };
+            let planned: ChangeResponse = admin.post("/v1/delete", &trial).await?;
+            out::stderr_line(planned.text.trim_end());
+            confirm(&format!("Delete from the mesh at {}?", admin.address()), false)?;
+            request.base = Some(planned.epoch);
+        }
+        print_edit(&admin.post("/v1/delete", &request).await?, &options.edit)
+    })
+}
+
+pub(crate) fn set(options: &SetArgs) -> CliResult {
+    let request = request(&options.kind, vec![options.name.clone()], options.fields.clone(), &options.edit);
+    with_admin(&options.edit.report.reach, |admin| async move {
+        print_edit(&admin.post("/v1/set", &request).await?, &options.edit)
+    })
+}
+
+fn request(kind: &str, names: Vec<String>, fields: Vec<String>, options: &EditArgs) -> EditRequest {
+    let (note, base, dry_run) = (options.note.clone(), options.base.map(Epoch), options.dry_run);
+    EditRequest { kind: kind.to_owned(), names, fields, note, base, dry_run }
+}
+
+fn print_edit(changed: &ChangeResponse, options: &EditArgs) -> CliResult {
+    print_change(changed, options.report.json)?;
+    if options.dry_run {
+        out::stderr_line("dry run: nothing was changed");
+    }
+    Ok(())
+}
+
+/// Asks before pruning removes anything. The request is then tied to the epoch whose plan was shown.
+pub(super) async fn confirm_prune(admin: &AdminClient, request: &mut ApplyRequest, yes: bool) -> CliResult {
+    if !request.prune || !will_ask(yes) {
+        return Ok(());
+    }
+    let PlanResponse { plan, faults, .. } = admin.post("/v1/plan", &*request).await?;
+    request.base.get_or_insert(plan.base);
+    let removed: Vec<_> = plan.steps.iter().filter(|step| step.action == PlanAction::Remove).collect();
+    // With faults, `apply` changes nothing and reports them.
+    if removed.is_empty() || !faults.is_empty() {
+        return Ok(());
+    }
+    removed.iter().take(MAX_LISTED).for_each(|step| out::stderr_line(format_args!("- {}", step.object)));
+    if let more @ 1.. = removed.len().saturating_sub(MAX_LISTED) {
+        out::stderr_line(format_args!("and {more} more"));
+    }
+    confirm(&format!("Apply the files, and delete these from the mesh at {}?", admin.address()), false)
+}
+
+pub(super) fn print_change(changed: &ChangeResponse, as_json: bool) -> CliResult {
+    if as_json {
+        return print_json(changed);
+    }
+    let text = changed.text.trim_end();
+    print_plan(text);
+    if changed.changed {
+        out::line(format_args!("epoch {} is now active", changed.epoch));
+    } else if text.is_empty() {
+        out::line(format_args!("nothing to change; epoch {} remains active", changed.epoch));
+    }
+    Ok(())
+}
+
+/// Prints a plan, with its additions, changes and removals in colour.
+pub(super) fn print_plan(text: &str) {
+    let styles =
+        [("+ ", style::GOOD), ("~ ", style::WARNING), ("- ", style::BAD), ("    ! ", style::WARNING)];
+    for line in text.lines() {
+        match styles.into_iter().find(|(sign, _style)| line.starts_with(sign)) {
+            Some((_sign, style)) => out::styled_line(style, line),
+            None => out::line(line),
+        }
+    }
+}

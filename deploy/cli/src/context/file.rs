@@ -1,0 +1,68 @@
+//! The file of named contexts. It holds addresses and paths, and no secret.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::failure::{CliError, CliResult, ExitReason};
+use crate::files::{self, ReadAccess};
+
+/// Connection settings from one source: flags, the environment or a context. Any of them may be absent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Connection {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) mesh: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) admin: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) credentials: Option<PathBuf>,
+}
+
+/// The content of `contexts.toml`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ContextFile {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) current: Option<String>,
+    pub(super) contexts: BTreeMap<String, Connection>,
+}
+
+impl ContextFile {
+    /// Reads the file; a missing one has no contexts.
+    pub(super) fn read(path: &Path) -> Result<Self, CliError> {
+        if !files::exists(path) {
+            return Ok(Self::default());
+        }
+        let text = files::read(path)?;
+        toml::from_str(&text).map_err(|error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            let message = format!("{}:{}: {}", path.display(), before.split('\n').count(), error.message());
+            CliError::new(ExitReason::Invalid, message).hint("correct the file, or delete it")
+        })
+    }
+
+    /// Changes the file under a lock, so that concurrent commands lose no context.
+    pub(super) fn update(path: &Path, change: impl FnOnce(&mut Self) -> CliResult) -> Result<Self, CliError> {
+        path.parent().map_or(Ok(()), files::make_private_dir)?;
+        let lock = files::append(&path.with_extension("lock"))?;
+        lock.lock().map_err(|error| CliError::local(format!("cannot lock {}: {error}", path.display())))?;
+        let mut file = Self::read(path)?;
+        change(&mut file)?;
+        files::write(path, &toml::to_string(&file).map_err(CliError::local)?, ReadAccess::Owner)?;
+        Ok(file)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Result<&Connection, CliError> {
+        self.contexts.get(name).ok_or_else(|| {
+            let names: Vec<_> = self.contexts.keys().map(String::as_str).collect();
+            let hint = if names.is_empty() {
+                "create one with `portolan context add`".to_owned()
+            } else {
+                format!("the contexts are {}", names.join(", "))
+            };
+            CliError::new(ExitReason::Usage, format!("no context is named {name:?}")).hint(hint)
+        })
+    }
+}

@@ -1,0 +1,141 @@
+//! Checks the conventions that every command follows.
+
+use super::*;
+
+/// Commands that print no result: they run until they are stopped, or write a file in a fixed format.
+const WITHOUT_JSON: [&str; 7] = ["serve", "up", "edge", "central", "demo", "completions", "man"];
+
+/// Every command that can be run, with its words after `portolan`.
+fn runnable() -> Vec<(String, Command)> {
+    let mut root = tree().disable_help_subcommand(true);
+    root.build();
+    let mut pending: Vec<_> = root.get_subcommands().map(|one| (one.get_name().to_owned(), one)).collect();
+    let mut found = Vec::new();
+    while let Some((path, command)) = pending.pop() {
+        pending.extend(command.get_subcommands().map(|one| (format!("{path} {}", one.get_name()), one)));
+        if !command.is_subcommand_required_set() && !command.is_hide_set() {
+            found.push((path, command.clone()));
+        }
+    }
+    found
+}
+
+/// The `portolan` invocations in a command's examples, split into words as a shell would.
+fn examples(command: &Command) -> Vec<Vec<String>> {
+    let text = command.get_after_help().map(ToString::to_string).unwrap_or_default().replace("\\\n", " ");
+    let invocations = |line: &str| {
+        let words = shell_words(line);
+        let parts = words.split(|word| ["|", "&&", "||", "&"].contains(&word.as_str()));
+        let invocation = |part: &[String]| {
+            let words = part.iter().skip_while(|word| word.contains('=') || *word == "sudo");
+            words.take_while(|word| !word.starts_with(['>', '<'])).cloned().collect::<Vec<_>>()
+        };
+        parts
+            .map(invocation)
+            .filter(|words| words.first().is_some_and(|word| word == "portolan"))
+            .collect::<Vec<_>>()
+    };
+    text.lines().flat_map(invocations).collect()
+}
+
+fn shell_words(line: &str) -> Vec<String> {
+    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    for character in line.chars().chain([' ']) {
+        match (quote, character) {
+            (None, '#') if word.is_empty() => break,
+            (None, '"' | '\'') => quote = Some(character),
+            (None, ' ') => words.extend(Some(std::mem::take(&mut word)).filter(|word| !word.is_empty())),
+            (Some(open), _) if open == character => quote = None,
+            _other => word.push(character),
+        }
+    }
+    words
+}
+
+fn parse_words(words: &[&str]) -> Result<CliArgs, clap::Error> {
+    parse(&words.iter().map(OsString::from).collect::<Vec<_>>())
+}
+
+#[test]
+fn the_top_level_help_lists_every_command_once_in_one_paragraph() {
+    let mut command = grouped(tree().subcommand(Command::new("newcomer").about("Has no group")));
+    let help = command.render_help().to_string();
+    let list = help.split_once("\nCommands:\n").unwrap().1.split_once("\n\n").unwrap().0;
+    let mut listed: Vec<_> =
+        list.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).collect();
+    let mut all: Vec<_> =
+        command.get_subcommands().filter(|one| !one.is_hide_set()).map(Command::get_name).collect();
+    listed.sort_unstable();
+    all.sort_unstable();
+    assert_eq!(listed, all);
+    assert!(list.split_once("\n Other\n").unwrap().1.contains("Has no group"), "{list}");
+    for name in GROUPS.iter().flat_map(|(_heading, names)| *names) {
+        assert!(all.contains(name), "{name} is in a group but is no command");
+    }
+}
+
+#[test]
+fn every_command_has_an_example_and_every_example_parses() {
+    let (mut faults, mut parser) = (Vec::new(), tree());
+    for (path, command) in runnable() {
+        let examples = examples(&command);
+        if !examples.iter().any(|words| words.join(" ").starts_with(&format!("portolan {path}"))) {
+            faults.push(format!("{path} has no example"));
+        }
+        for words in examples {
+            faults.extend(
+                parser.try_get_matches_from_mut(&words).err().map(|error| format!("{words:?}: {error}")),
+            );
+        }
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+    for (at, line) in EXAMPLES.lines().enumerate() {
+        assert!(line.starts_with(["# ", "portolan "][at % 2]), "{line}");
+    }
+}
+
+#[test]
+fn every_command_that_prints_a_result_takes_json() {
+    let lacks_json = |command: &Command| command.get_arguments().all(|one| one.get_long() != Some("json"));
+    let mut lacking: Vec<_> =
+        runnable().into_iter().filter(|one| lacks_json(&one.1)).map(|one| one.0).collect();
+    let mut expected = WITHOUT_JSON;
+    lacking.sort_unstable();
+    expected.sort_unstable();
+    assert_eq!(lacking, expected);
+}
+
+#[test]
+fn the_context_may_stand_before_or_after_the_command() {
+    for words in [["portolan", "--context", "prod", "epochs"], ["portolan", "epochs", "--context", "prod"]] {
+        let crate::args::Command::Epochs(report) = parse_words(&words).unwrap().command else { panic!() };
+        assert_eq!(report.reach.context.as_deref(), Some("prod"));
+    }
+}
+
+#[test]
+fn a_usage_error_escapes_the_argument_that_it_quotes() {
+    let error = parse_words(&["portolan", "rollback", "1\u{1b}[2J\nerror: forged"]).unwrap_err();
+    let text = error.render().ansi().to_string();
+    assert!(text.contains(r"1\u001b[2J\nerror: forged"), "{text}");
+}
+
+#[test]
+fn the_color_option_is_found_before_parsing() {
+    let choice = |words: &[&str]| color_choice(&words.iter().map(OsString::from).collect::<Vec<_>>());
+    assert_eq!(choice(&["status", "--color", "never", "--help"]), ColorChoice::Never);
+    assert_eq!(choice(&["--color=always"]), ColorChoice::Always);
+    assert_eq!(choice(&["get", "--", "--color=always"]), ColorChoice::Auto);
+}
+
+#[test]
+fn every_command_has_a_man_page_with_its_examples() {
+    let dir = tempfile::tempdir().unwrap();
+    man(dir.path()).unwrap();
+    let page = |name: &str| files::read(&dir.path().join(format!("{name}.1"))).unwrap();
+    for (path, _command) in runnable() {
+        assert!(page(&format!("portolan-{}", path.replace(' ', "-"))).contains(".SH SYNOPSIS"), "{path}");
+    }
+    assert!(page("portolan").contains("PORTOLAN_MESH"));
+    assert!(page("portolan-keys-revoke").ends_with("\\&portolan keys revoke ci \\-\\-yes\n.fi\n"));
+}

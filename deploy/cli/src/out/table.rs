@@ -1,0 +1,145 @@
+//! Tables for terminals and as CSV. A cell is always shown as one line of inert text.
+
+use std::fmt::Write as _;
+
+use settings::escape_controls;
+
+use super::style;
+
+/// A table with aligned columns. The first row is the header.
+#[derive(Debug, Default)]
+pub(crate) struct Table {
+    rows: Vec<Vec<String>>,
+    /// Number of leading columns that hold text even where it looks like a number.
+    text_columns: usize,
+}
+
+impl Table {
+    pub(crate) fn new(heading: &[&str]) -> Self {
+        let mut table = Self::default();
+        table.row(heading.iter().map(|&cell| cell.to_owned()).collect());
+        table
+    }
+
+    /// Declares the first `count` columns to be text, so that CSV keeps a name such as `+1` as it is.
+    pub(crate) const fn text_columns(mut self, count: usize) -> Self {
+        self.text_columns = count;
+        self
+    }
+
+    pub(crate) fn row(&mut self, cells: Vec<String>) {
+        self.rows.push(cells.into_iter().map(|cell| escape_controls(&cell).into_owned()).collect());
+    }
+
+    /// Formats the table as CSV (RFC 4180, but with LF line endings).
+    pub(crate) fn csv(&self) -> String {
+        let line = |row: &Vec<String>| {
+            let cells = row.iter().enumerate().map(|(at, cell)| csv_cell(cell, at < self.text_columns));
+            format!("{}\n", cells.collect::<Vec<_>>().join(","))
+        };
+        self.rows.iter().map(line).collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.len() <= 1
+    }
+
+    /// Prints [`Self::text`] with a highlighted header.
+    pub(crate) fn print(&self, indent: usize) {
+        if let Some((heading, rows)) = self.text(indent).split_once('\n') {
+            super::styled_line(style::HEADING, heading);
+            super::raw(rows);
+        }
+    }
+
+    /// Formats the table with each line indented by `indent` spaces.
+    pub(crate) fn text(&self, indent: usize) -> String {
+        let mut widths = Vec::new();
+        for (at, cell) in self.rows.iter().flat_map(|row| row.iter().enumerate()) {
+            if at == widths.len() {
+                widths.push(0);
+            }
+            if let Some(width) = widths.get_mut(at) {
+                *width = cell.chars().count().max(*width);
+            }
+        }
+        let mut text = String::new();
+        for row in &self.rows {
+            let mut line = " ".repeat(indent);
+            for (cell, width) in row.iter().zip(&widths) {
+                // A width in a format string panics above 65,535.
+                let padding = " ".repeat(width.saturating_sub(cell.chars().count()));
+                // Writing to a string cannot fail.
+                let _infallible = write!(line, "{cell}{padding}  ");
+            }
+            text.push_str(line.trim_end());
+            text.push('\n');
+        }
+        text
+    }
+}
+
+/// Puts an apostrophe before text that a spreadsheet would evaluate, and quotes separators. Some locales split at
+/// semicolons and evaluate the full-width signs.
+fn csv_cell(cell: &str, is_text: bool) -> String {
+    let is_formula = cell.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+    let mark = if is_formula && (is_text || !is_signed_number(cell)) { "'" } else { "" };
+    if cell.contains([',', ';', '"']) {
+        format!("\"{mark}{}\"", cell.replace('"', "\"\""))
+    } else {
+        format!("{mark}{cell}")
+    }
+}
+
+fn is_signed_number(cell: &str) -> bool {
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    cell.strip_prefix(['+', '-']).is_some_and(|number| number.splitn(2, '.').all(is_digits))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table_of(cells: &[&str]) -> Table {
+        let mut table = Table::new(&["a", "b"]);
+        table.row(cells.iter().map(|&cell| cell.to_owned()).collect());
+        table
+    }
+
+    #[test]
+    fn columns_are_as_wide_as_their_widest_cell() {
+        let mut table = Table::new(&["region", "rtt"]);
+        assert!(table.is_empty());
+        table.row(vec!["eu".to_owned(), "12 ms".to_owned()]);
+        table.row(vec!["ap-southeast".to_owned(), "7 ms".to_owned()]);
+        assert_eq!(table.text(1), " region        rtt\n eu            12 ms\n ap-southeast  7 ms\n");
+        assert_eq!(table_of(&[&"x".repeat(70_000), "y"]).text(0).len(), 2 * 70_004);
+    }
+
+    #[test]
+    fn a_cell_cannot_forge_a_row_or_control_the_terminal() {
+        let table = table_of(&["1", "fix\u{1b}[31m\n99\u{202e}"]);
+        assert_eq!(table.text(0), "a  b\n1  fix\\u001b[31m\\n99\\u202e\n");
+        assert_eq!(table.csv(), "a,b\n1,fix\\u001b[31m\\n99\\u202e\n");
+    }
+
+    #[test]
+    fn text_is_no_formula_in_csv_and_numbers_keep_their_sign() {
+        for (cell, expected) in [
+            ("=1+1", "'=1+1"),
+            ("+1+1", "'+1+1"),
+            ("-x", "'-x"),
+            ("@SUM(A1)", "'@SUM(A1)"),
+            (" =1", "' =1"),
+            ("\t=1", "\\t=1"),
+            ("=A(\"b\",1)", "\"'=A(\"\"b\"\",1)\""),
+            ("a;=1", "\"a;=1\""),
+            ("-1.2.3", "'-1.2.3"),
+            ("-12.5", "-12.5"),
+            ("+3", "+3"),
+        ] {
+            assert_eq!(table_of(&[cell]).csv(), format!("a,b\n{expected}\n"));
+        }
+        assert_eq!(table_of(&["-1", "-1"]).text_columns(1).csv(), "a,b\n'-1,-1\n");
+    }
+}
