@@ -16,6 +16,7 @@ mod propose;
 mod reads;
 mod refusals;
 mod regions;
+mod secrets;
 mod staging;
 mod usage;
 
@@ -39,6 +40,7 @@ use crate::regions::RegionScheduler;
 use crate::seal::SealKeys;
 use crate::status::StatusCollector;
 use crate::usage::UsageService;
+use crate::vault::VaultClient;
 use error::AdminError;
 
 /// Maximum size of a request with configuration files, in bytes. `portolan get` prints about 140 bytes per key or
@@ -57,6 +59,7 @@ pub(crate) struct AdminState {
     pub(crate) consensus: Consensus,
     pub(crate) overview: StatusCollector,
     pub(crate) keys: Option<Arc<SealKeys>>,
+    pub(crate) vault: Option<Arc<VaultClient>>,
     pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) usage: UsageService,
     pub(crate) regions: Arc<RegionScheduler>,

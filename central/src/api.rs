@@ -35,7 +35,7 @@ use base::{
 };
 use central_core::CredentialId;
 use central_core::plan::ChangePlan;
-use central_core::yaml::SourceFile;
+use central_core::yaml::{ResolvedSecrets, SourceFile};
 use serde::{Deserialize, Serialize};
 use settings::SettingError;
 use wire::catalog::Window;
@@ -55,6 +55,9 @@ pub struct ApplyRequest {
     /// The epoch that the operator planned against. The change is rejected at any other epoch.
     #[serde(default)]
     pub base: Option<Epoch>,
+    /// The values of the files' references to variables and files. Omitted if empty, for nodes of the first release.
+    #[serde(default, skip_serializing_if = "ResolvedSecrets::is_empty")]
+    pub secrets: ResolvedSecrets,
 }
 
 /// Response to `POST /v1/plan`: the changes, and any errors that prevent applying them.

@@ -20,6 +20,7 @@ use wire::control::NodeAddr;
 use crate::acme::config::AcmeConfig;
 use crate::consensus::timing::MAX_RTT_MS;
 use crate::usage::{ClickHouseConfig, UsageRetention};
+use crate::vault::VaultConfig;
 
 /// Round-trip time assumed until one is configured or measured: that between neighbouring continents.
 const DEFAULT_RTT_MS: u32 = 100;
@@ -64,6 +65,8 @@ pub struct CentralConfig {
     pub clickhouse: Option<ClickHouseConfig>,
     /// Listener certificates from an ACME CA; `None` disables ordering on this node.
     pub acme: Option<AcmeConfig>,
+    /// The server that resolves `{vault: …}` references; `None` rejects them.
+    pub vault: Option<VaultConfig>,
 }
 
 /// This node's mesh listener and credentials.
@@ -141,6 +144,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     let round_trip_ms = fields.or("round_trip_ms", whole::<u32>, DEFAULT_RTT_MS);
     let drain_s = fields.or("drain_s", whole::<u32>, 30);
     let usage = fields.mapping("usage", usage);
+    let vault = fields.mapping("vault", crate::vault::read_config);
     let acme = fields.mapping("acme", crate::acme::config::read);
     if seal_keys == Some(None) && acme != Some(None) {
         fields.invalid("acme", "needs `seal_keys` to encrypt its private keys; see `portolan pki seal-key`");
@@ -166,6 +170,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         retention,
         clickhouse,
         acme: acme?,
+        vault: vault?,
     })
 }
 
@@ -179,12 +184,13 @@ fn usage(fields: &mut FieldReader<'_, '_>) -> Option<(UsageRetention, Option<Cli
     let defaults = UsageRetention::default();
     let receipts = days("keep_receipts_days", defaults.receipts);
     let hours = days("keep_hours_days", defaults.hours);
+    let clickhouse = fields.mapping("clickhouse", clickhouse);
     let (receipts, hours) = (receipts?, hours?);
     if hours < receipts {
         fields
             .invalid("keep_hours_days", "must be at least keep_receipts_days: totals outlive their receipts");
     }
-    let clickhouse = fields.mapping("clickhouse", clickhouse)?;
+    let clickhouse = clickhouse?;
     let unexported = clickhouse.as_ref().map(|sink| sink.keep_longer);
     Some((UsageRetention { receipts, hours, unexported }, clickhouse))
 }

@@ -24,3 +24,4 @@ pub mod seal;
 mod sessions;
 mod status;
 pub mod usage;
+pub mod vault;

@@ -68,6 +68,10 @@ impl NodeMetrics {
         self.handles.spans_dropped.clone()
     }
 
+    pub(crate) fn vault(&self) -> telemetry::metrics::VaultMetrics {
+        self.handles.vault.clone()
+    }
+
     pub(crate) fn plan(&self) -> PlanMetrics {
         self.handles.plan.clone()
     }

@@ -31,6 +31,7 @@ use crate::metrics::NodeMetrics;
 use crate::relay::ProviderRelay;
 use crate::seal::{SealError, SealKeys};
 use crate::usage::{ClickHouseConfig, UsageService};
+use crate::vault::VaultClient;
 use tasks::NodeTasks;
 
 /// How long a proposal or read waits for a leader: one election at the longest round-trip time, plus a margin.
@@ -142,6 +143,7 @@ pub struct CentralNode {
     /// Present if this node has an `[acme]` table.
     acme_issuer: Option<Box<CertificateIssuer>>,
     keys: Option<Arc<SealKeys>>,
+    vault: Option<Arc<VaultClient>>,
     admin: Box<dyn StreamListener>,
     probes: Option<Box<dyn StreamListener>>,
     metrics: Arc<NodeMetrics>,
@@ -199,6 +201,7 @@ impl CentralNode {
         let acme = AcmeDelivery::new(host, &consensus, keys.clone(), metrics.acme());
         let acme_issuer = acme_issuer(&config, &acme).await?;
         let sink = sink(host, config.clickhouse.as_ref()).await?;
+        let vault = vault_client(host, &config).await?;
         let host = host.clone();
         Ok(Self {
             host,
@@ -211,6 +214,7 @@ impl CentralNode {
             acme,
             acme_issuer,
             keys,
+            vault,
             admin,
             probes,
             metrics,
@@ -339,6 +343,16 @@ async fn tls_with_cas(host: &Host, authorities: Option<&Path>) -> Result<Upstrea
         None => bytes::Bytes::new(),
     };
     UpstreamTls::new(host, &extra).map_err(|error| CentralNodeError::Tls(error.to_string()))
+}
+
+/// The Vault client, if one is configured.
+async fn vault_client(
+    host: &Host,
+    config: &CentralConfig,
+) -> Result<Option<Arc<VaultClient>>, CentralNodeError> {
+    let Some(vault) = &config.vault else { return Ok(None) };
+    let tls = tls_with_cas(host, vault.authorities.as_deref()).await?;
+    Ok(Some(Arc::new(VaultClient::new(host, vault.clone(), Some(tls)))))
 }
 
 /// The ACME client, if one is configured.

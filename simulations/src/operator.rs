@@ -11,7 +11,7 @@ use central::api::{
     AddMemberRequest, ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, LedgerResponse, LevelRequest,
     MembersResponse, StatusResponse, TransferRequest, UsageReport,
 };
-use central_core::yaml::SourceFile;
+use central_core::yaml::{ResolvedSecrets, SourceFile};
 use http::{Method, Request, Response};
 use http_body_util::Full;
 use mesh::{ExpectedPeer, NodeCredentials, tls};
@@ -70,7 +70,13 @@ impl SimOperator {
     /// [`ExchangeError`]; the source says what the node answered.
     pub async fn apply(&self, node: &str, text: &str) -> Result<ChangeResponse, ExchangeError> {
         let source = SourceFile { name: "scenario.yaml".to_owned(), text: text.to_owned() };
-        let files = ApplyRequest { files: vec![source], prune: false, note: String::new(), base: None };
+        let files = ApplyRequest {
+            files: vec![source],
+            prune: false,
+            note: String::new(),
+            base: None,
+            secrets: ResolvedSecrets::default(),
+        };
         self.apply_files(node, &files).await
     }
 

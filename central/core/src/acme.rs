@@ -243,7 +243,7 @@ mod tests {
         let issued = IssuedChain {
             request: request.clone(),
             chain: "chain".to_owned(),
-            key: SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new() },
+            key: SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new(), vault: None.into() },
             obtained: at(0),
             expires: at(900),
             renew_at: at(600),

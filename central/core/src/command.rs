@@ -92,6 +92,8 @@ pub enum Command {
     Acme(Only<2, Box<crate::acme::AcmeCommand>>),
     /// A step of recovery after central has lost log entries.
     Recover(Only<2, RecoveryCommand>),
+    /// The leader read a new version of a credential from Vault.
+    RefreshCredential(Only<2, Box<CredentialRefresh>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.
@@ -162,6 +164,17 @@ pub struct CatalogChange {
     pub note: String,
 }
 
+/// A new version of a sealed credential.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CredentialRefresh {
+    /// The credential.
+    pub of: CredentialId,
+    /// The nonce of the version to replace. Any other version is newer, or was given for another origin, and stays.
+    pub replaces: [u8; 12],
+    /// The new version.
+    pub sealed: SealedSecret,
+}
+
 /// Identifies the sealed credential of a provider key or a replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CredentialId {
@@ -196,6 +209,9 @@ pub struct SealedSecret {
     pub nonce: [u8; 12],
     /// The ciphertext and its tag.
     pub ciphertext: Vec<u8>,
+    /// The `PATH#FIELD` in Vault from which the leader refreshes a credential.
+    #[serde(default)]
+    pub vault: base::Since<2, Option<String>>,
 }
 
 impl fmt::Debug for SealedSecret {

@@ -5,7 +5,7 @@
 
 use base::{ModelName, Name, Since};
 use serde::{Deserialize, Serialize};
-use wire::catalog::{Catalog, Model, ObjectId, Replica};
+use wire::catalog::{Auth, Catalog, Model, ObjectId, Replica};
 
 use crate::CredentialId;
 use crate::catalog::CatalogProblem;
@@ -35,11 +35,23 @@ impl CredentialId {
     }
 
     /// Whether `catalog` has the provider's key or the replica that this names.
-    pub(crate) fn is_used_in(&self, catalog: &Catalog) -> bool {
+    #[must_use]
+    pub fn is_used_in(&self, catalog: &Catalog) -> bool {
         match &*self.replica {
             Some(at) => catalog.models.get(&at.model).is_some_and(|model| self.is_used_by(model)),
             None => catalog.providers.get(&self.provider).is_some_and(|provider| provider.has_key(&self.key)),
         }
+    }
+
+    /// Checks a secret against the authentication scheme that `catalog` has for this credential.
+    ///
+    /// # Errors
+    /// A description of the expected format.
+    pub fn check_format(&self, catalog: &Catalog, secret: &str) -> Result<(), String> {
+        let provider = catalog.providers.get(&self.provider).filter(|_provider| self.replica.is_none());
+        let default = Auth::Dialect;
+        signing::check(provider.map_or(&default, |provider| &provider.auth), secret)
+            .map_err(|bad| bad.to_string())
     }
 
     /// Whether a replica of `model` is called with this credential.

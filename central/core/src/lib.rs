@@ -25,7 +25,8 @@ pub mod yaml;
 
 pub use applied::{ApplyOutcome, CommandRejection, CommandReply, StateEffect};
 pub use command::{
-    CatalogChange, Command, CommandEntry, CredentialId, LogMs, Registration, SealedSecret, StagedChange,
+    CatalogChange, Command, CommandEntry, CredentialId, CredentialRefresh, LogMs, Registration, SealedSecret,
+    StagedChange,
 };
 pub use credentials::ReplicaOrigin;
 pub use history::{EpochHistory, EpochRecord, MAX_RETAINED_EPOCHS};

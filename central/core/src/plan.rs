@@ -3,6 +3,7 @@
 pub mod credentials;
 pub mod edit;
 mod holds;
+mod mistakes;
 mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,7 @@ use wire::catalog::{Catalog, CatalogObject, Change, ObjectId};
 
 use crate::CredentialId;
 use crate::catalog::{CatalogProblem, IndexedCatalog, missing_credentials, references};
-use crate::yaml::{ParsedConfig, PlainCredential, accounts, export_object};
+use crate::yaml::{ParsedConfig, PlainCredential, accounts, defaults, export_object};
 
 /// New objects whose fields a plan lists. Further new objects appear by name, since the files show their fields.
 const MAX_DETAILED_STEPS: usize = 10_000;
@@ -102,11 +103,16 @@ pub fn resolve(
     prune: bool,
     context: &PlanContext,
 ) -> ResolvedChange {
-    let next = context.indexed.successor(merged(current, std::mem::take(&mut parsed.objects), prune));
+    let refusals = if prune { empty_input(&parsed) } else { Vec::new() };
+    let mut next = merged(current, std::mem::take(&mut parsed.objects), prune);
+    defaults::add_owners(&mut next, current, &parsed.implied);
+    let next = context.indexed.successor(next);
     let credentials = std::mem::take(&mut parsed.credentials);
     let problems =
         next.problems().iter().cloned().chain(unusable_credentials(current, &next, &credentials, context));
-    let faults: Vec<SettingError> = problems.map(|problem| parsed.locate(&problem)).collect();
+    let problems = problems.chain(mistakes::problems(current, &next));
+    let located = problems.map(|problem| parsed.locate(&mistakes::with_missing_price(problem, &next)));
+    let faults: Vec<SettingError> = refusals.into_iter().chain(located).collect();
     drop(parsed);
     let changes = current.changes_to(&next);
     let plan = ChangePlan {
@@ -115,6 +121,26 @@ pub fn resolve(
         credentials: credentials.iter().map(|credential| credential.of.clone()).collect(),
     };
     ResolvedChange { plan, changes, credentials, faults, next }
+}
+
+/// The errors of pruning by a file without objects, which a failed template or redirection leaves behind.
+fn empty_input(parsed: &ParsedConfig) -> Vec<SettingError> {
+    let error =
+        |what: &str| SettingError::unplaced(format!("{what}, so pruning could remove what it should define"));
+    if parsed.objects.is_empty() && parsed.empty_files.is_empty() {
+        return vec![error("the request has no file")];
+    }
+    let in_file = |file: &String| {
+        let mut error = SettingError {
+            file: file.clone(),
+            line: 1,
+            column: 1,
+            ..error("the file is empty or holds no object")
+        };
+        error.what.push_str("; complete the file or leave it out");
+        error
+    };
+    parsed.empty_files.iter().map(in_file).collect()
 }
 
 /// The configuration after `objects` are put into `current`.
@@ -176,6 +202,7 @@ fn steps(
         Change::Put(object) => {
             let mut step = put(current.object(&object.id()).as_ref(), object, at < MAX_DETAILED_STEPS);
             step.warnings.extend(warnings::for_object(object, next, regions, &mut cache));
+            step.warnings.extend(mistakes::warnings(object));
             step
         }
         Change::Remove(id) => removal(id, referrers.get(&references::target(id))),
@@ -291,6 +318,11 @@ impl fmt::Display for ChangePlan {
         }
         if self.is_empty() {
             return writeln!(f, "Nothing to change; the configuration stays at epoch {}.", self.base);
+        }
+        if self.steps.is_empty() {
+            let (count, plural) =
+                (self.credentials.len(), if self.credentials.len() == 1 { "" } else { "s" });
+            return writeln!(f, "{count} credential{plural} to replace, on epoch {}.", self.base);
         }
         let (add, change) = (self.count(PlanAction::Add), self.count(PlanAction::Change));
         let remove = self.count(PlanAction::Remove);

@@ -123,6 +123,7 @@ impl ReplicatedState {
             Command::ChangeCatalog(change) => self.change_catalog(now, [], change, effects),
             Command::Staged(staged) => self.stage(now, staged, effects),
             Command::Acme(command) => self.change_acme(command, effects),
+            Command::RefreshCredential(refresh) => self.refresh_credential(refresh, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),
             Command::RaiseLevel { to } => self.raise_level(*to, effects),
             Command::SetMembers(members) => self.set_members(now, members, effects),

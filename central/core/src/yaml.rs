@@ -8,6 +8,7 @@ pub(crate) mod accounts;
 mod apis;
 mod auth;
 mod budgets;
+pub(crate) mod defaults;
 mod errors;
 mod export;
 mod groups;
@@ -21,6 +22,7 @@ mod principals;
 mod profile;
 mod response;
 mod schemas;
+mod secrets;
 mod serving;
 mod storage;
 mod timeouts;
@@ -33,16 +35,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use base::KeyHash;
+use base::{KeyHash, Name};
 use serde::{Deserialize, Serialize};
 use settings::{FieldReader, SettingError, SettingNode, SettingValue, SourcePosition, redact};
-use wire::catalog::{Budget, Catalog, CatalogObject, ObjectId};
+use wire::catalog::{Budget, Catalog, CatalogObject, Dialect, ObjectId};
 
 use crate::CredentialId;
 use crate::catalog::CatalogProblem;
 pub use export::{export, object as export_object};
 pub(crate) use export::{item as export_item, list_of};
 pub use presets::PRESETS;
+use secrets::SecretReader;
+pub use secrets::{FoundReference, ResolvedSecrets, references};
 pub use values::json;
 
 /// The name and content of one configuration file.
@@ -61,6 +65,8 @@ pub struct SourceFile {
 pub struct PlainCredential {
     pub of: CredentialId,
     pub secret: String,
+    /// The `PATH#FIELD` in Vault that the secret was read from.
+    pub vault: Option<String>,
 }
 
 impl fmt::Debug for PlainCredential {
@@ -82,12 +88,16 @@ impl RevokedSecrets for BTreeSet<KeyHash> {
 }
 
 /// The objects read from files. Each is well formed, but references between them are not checked yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ParsedConfig {
     /// The objects, in the order of the files.
     pub objects: Vec<CatalogObject>,
     /// Secrets of providers and replicas.
     pub credentials: Vec<PlainCredential>,
+    /// The default tenant and apps of the keys that name none.
+    pub(crate) implied: BTreeSet<ObjectId>,
+    /// The names of the files that hold no object.
+    pub(crate) empty_files: Vec<String>,
     origins: BTreeMap<ObjectId, ObjectSource>,
 }
 
@@ -100,11 +110,17 @@ struct ObjectSource {
     expanded: Option<Arc<SettingValue>>,
 }
 
-/// A file's name and YAML tree.
+/// The tree of one YAML document, with the name of its file.
 #[derive(Debug)]
 struct ParsedFile {
     name: String,
     root: SettingValue,
+}
+
+impl ParsedFile {
+    fn node(&self) -> SettingNode<'_> {
+        SettingNode { file: &self.name, path: String::new(), value: &self.root }
+    }
 }
 
 impl ObjectSource {
@@ -116,7 +132,18 @@ impl ObjectSource {
     }
 }
 
-/// Parses configuration files.
+/// The settings of [`read_with`].
+#[derive(Clone, Copy, Debug)]
+pub struct ReadOptions<'a> {
+    /// The format level of the mesh.
+    pub level: u16,
+    /// The values of the files' secret references.
+    pub secrets: &'a ResolvedSecrets,
+    /// Whether a reference without a value gets a stand-in, instead of an error. The result must then not be applied.
+    pub allow_unresolved: bool,
+}
+
+/// Parses configuration files. A secret reference is an error.
 ///
 /// `current` is the current configuration: a key whose secret the files omit keeps its secret. `revoked` holds the
 /// hashes of all secrets that were ever revoked, which no file can make valid again. `hash` is SHA-256.
@@ -143,16 +170,47 @@ pub fn read_at(
     revoked: &dyn RevokedSecrets,
     hash: &dyn Fn(&[u8]) -> KeyHash,
 ) -> Result<ParsedConfig, Vec<SettingError>> {
-    let mut reader = ConfigReader {
-        level,
-        current,
-        revoked,
-        hash,
-        parsed: ParsedConfig { objects: Vec::new(), credentials: Vec::new(), origins: BTreeMap::new() },
-        faults: Vec::new(),
-    };
-    sources.iter().for_each(|source| reader.source(source));
+    let options = ReadOptions { level, secrets: &ResolvedSecrets::default(), allow_unresolved: false };
+    read_with(options, sources, current, revoked, hash)
+}
+
+/// As [`read_at`], with the values of secret references.
+///
+/// # Errors
+/// Every [`SettingError`] of every file.
+pub fn read_with(
+    options: ReadOptions<'_>,
+    sources: &[SourceFile],
+    current: &Catalog,
+    revoked: &dyn RevokedSecrets,
+    hash: &dyn Fn(&[u8]) -> KeyHash,
+) -> Result<ParsedConfig, Vec<SettingError>> {
+    let files: Vec<_> = sources.iter().map(documents).collect();
+    let all = files.iter().flatten().flatten();
+    let dialects = all.flat_map(|file| defaults::provider_dialects(&file.node(), options.level)).collect();
+    let (parsed, faults) = (ParsedConfig::default(), Vec::new());
+    let mut reader = ConfigReader { options, dialects, current, revoked, hash, parsed, faults };
+    for (source, documents) in sources.iter().zip(files) {
+        let before = reader.parsed.objects.len();
+        match documents {
+            Ok(documents) => documents.iter().for_each(|document| reader.document(document)),
+            Err(fault) => reader.faults.push(fault),
+        }
+        if reader.parsed.objects.len() == before {
+            reader.parsed.empty_files.push(source.name.clone());
+        }
+    }
     if reader.faults.is_empty() { Ok(reader.parsed) } else { Err(reader.faults) }
+}
+
+fn documents(source: &SourceFile) -> Result<Vec<Arc<ParsedFile>>, SettingError> {
+    let roots = settings::yaml_documents(&source.text).map_err(|error| SettingError {
+        file: source.name.clone(),
+        line: error.at.line,
+        column: error.at.column,
+        ..SettingError::unplaced(error.message)
+    })?;
+    Ok(roots.into_iter().map(|root| Arc::new(ParsedFile { name: source.name.clone(), root })).collect())
 }
 
 impl ParsedConfig {
@@ -182,7 +240,9 @@ impl ParsedConfig {
 
 /// Accumulates the objects and errors of one parse, with the current catalog as context.
 struct ConfigReader<'a> {
-    level: u16,
+    options: ReadOptions<'a>,
+    /// The dialects of the providers in the files.
+    dialects: BTreeMap<Name, Dialect>,
     current: &'a Catalog,
     revoked: &'a dyn RevokedSecrets,
     hash: &'a dyn Fn(&[u8]) -> KeyHash,
@@ -201,6 +261,16 @@ struct ReadContext<'a> {
     credentials: &'a mut Vec<PlainCredential>,
     /// Budgets that the object defines implicitly, such as a provider's limits.
     budgets: Vec<Budget>,
+    implied: &'a mut BTreeSet<ObjectId>,
+    dialects: &'a BTreeMap<Name, Dialect>,
+    secrets: SecretReader<'a>,
+}
+
+impl ReadContext<'_> {
+    /// The dialect that a provider has once the files are applied.
+    fn dialect_of(&self, provider: &Name) -> Option<Dialect> {
+        self.dialects.get(provider).copied().or_else(|| Some(self.current.providers.get(provider)?.dialect))
+    }
 }
 
 const LISTS: [(&str, ReadObject); 8] = [
@@ -215,28 +285,15 @@ const LISTS: [(&str, ReadObject); 8] = [
 ];
 
 impl ConfigReader<'_> {
-    fn source(&mut self, source: &SourceFile) {
-        let value = match settings::yaml(&source.text) {
-            Ok(value) => value,
-            Err(error) => {
-                let (line, column) = (error.at.line, error.at.column);
-                let (file, field) = (source.name.clone(), String::new());
-                return self.faults.push(SettingError { file, line, column, field, what: error.message });
-            }
-        };
-        if value.is_null() {
-            return;
-        }
+    fn document(&mut self, file: &Arc<ParsedFile>) {
         let mut faults = Vec::new();
-        let file = Arc::new(ParsedFile { name: source.name.clone(), root: value });
-        let root = SettingNode { file: &source.name, path: String::new(), value: &file.root };
-        if let Some(mut fields) = FieldReader::open(&root, &mut faults) {
+        if let Some(mut fields) = FieldReader::open(&file.node(), &mut faults) {
             let lists: Vec<_> =
                 LISTS.into_iter().map(|(name, read)| (name, fields.items(name), read)).collect();
             fields.finish();
             for (list, items, read) in lists {
                 for item in items {
-                    let expanded = match presets::expand(list, &item, self.level) {
+                    let expanded = match presets::expand(list, &item, self.options.level) {
                         Ok(Cow::Borrowed(_as_written)) => None,
                         Ok(Cow::Owned(value)) => Some(Arc::new(value)),
                         Err(fault) => {
@@ -244,7 +301,7 @@ impl ConfigReader<'_> {
                             continue;
                         }
                     };
-                    let origin = ObjectSource { file: Arc::clone(&file), path: item.path.clone(), expanded };
+                    let origin = ObjectSource { file: Arc::clone(file), path: item.path.clone(), expanded };
                     let value = origin.expanded.as_deref().unwrap_or(item.value);
                     self.item(&SettingNode { value, ..item }, &origin, read, &mut faults);
                 }
@@ -267,6 +324,9 @@ impl ConfigReader<'_> {
             hash: self.hash,
             credentials: &mut self.parsed.credentials,
             budgets: Vec::new(),
+            implied: &mut self.parsed.implied,
+            dialects: &self.dialects,
+            secrets: SecretReader::new(self.options.secrets, item.file, self.options.allow_unresolved),
         };
         let object = read(&mut fields, &mut context);
         let budgets = context.budgets;

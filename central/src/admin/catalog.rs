@@ -9,7 +9,7 @@ use base::{Epoch, KeyHash};
 use bytes::Bytes;
 use central_core::catalog::limits::{check_change, check_size};
 use central_core::plan::{ChangePlan, PlanContext, ResolvedChange, credentials, resolve};
-use central_core::yaml::{self, PlainCredential};
+use central_core::yaml::{self, PlainCredential, ReadOptions};
 use central_core::{CatalogChange, Command, CredentialId, SealedSecret};
 use settings::{SettingError, redact};
 use wire::catalog::{Catalog, CatalogObject, Change};
@@ -30,7 +30,11 @@ pub(super) async fn plan(
     let _guard = admin.lock_if_large(&body).await;
     let request = admin.parse_files(body).await?;
     let current = admin.current().await?;
-    let (plan, faults, is_parsed) = match admin.resolved(&request, &current).await? {
+    let resolved = match admin.with_vault_secrets(request).await? {
+        Ok(request) => admin.resolved(&request, &current).await?,
+        Err(faults) => Err(faults),
+    };
+    let (plan, faults, is_parsed) = match resolved {
         Ok(ResolvedChange { mut plan, credentials, faults, .. }) => {
             let new = admin.new_credentials(&credentials)?;
             plan.credentials = new.into_iter().map(|credential| credential.of).collect();
@@ -54,7 +58,7 @@ pub(super) async fn apply(
     let _guard = admin.lock_if_large(&body).await;
     let request = admin.parse_files(body).await?;
     let names: Vec<_> = request.files.iter().map(|file| file.name.clone()).collect();
-    let applied = admin.apply(&by, &request).await;
+    let applied = admin.apply(&by, request).await;
     audit(&by, "apply", &names.join(" "), &applied);
     applied.map(Json)
 }
@@ -123,8 +127,8 @@ impl AdminState {
         if body.len() > LARGE_BODY_BYTES { Some(self.large_files.lock().await) } else { None }
     }
 
-    async fn parse_files(&self, body: Bytes) -> Result<Arc<api::ApplyRequest>, AdminError> {
-        self.compute(move || parse_json(&body).map(Arc::new)).await?
+    async fn parse_files(&self, body: Bytes) -> Result<api::ApplyRequest, AdminError> {
+        self.compute(move || parse_json(&body)).await?
     }
 
     /// Parses and resolves files on the compute pool, because they may be large.
@@ -137,17 +141,11 @@ impl AdminState {
         let (revoked, known, level) =
             self.consensus.read(|state| (state.revoked(), known(state), state.level()));
         self.compute(move || {
-            let parsed = yaml::read_at(level, &request.files, &current, &revoked, &sha256)?;
+            let options = ReadOptions { level, secrets: &request.secrets, allow_unresolved: false };
+            let parsed = yaml::read_with(options, &request.files, &current, &revoked, &sha256)?;
             let mut resolved = resolve(&current, parsed, request.prune, &known);
-            resolved.faults.extend(check_size(&known.indexed, &resolved.next, level).err().map(|error| {
-                SettingError {
-                    file: String::new(),
-                    line: 0,
-                    column: 0,
-                    field: String::new(),
-                    what: error.to_string(),
-                }
-            }));
+            let too_large = check_size(&known.indexed, &resolved.next, level).err();
+            resolved.faults.extend(too_large.map(|error| SettingError::unplaced(error.to_string())));
             Ok(resolved)
         })
         .await
@@ -156,8 +154,10 @@ impl AdminState {
     async fn apply(
         &self,
         by: &OperatorName,
-        request: &Arc<api::ApplyRequest>,
+        request: api::ApplyRequest,
     ) -> Result<api::ChangeResponse, AdminError> {
+        let request = self.with_vault_secrets(request).await?;
+        let request = &request.map_err(|faults| AdminError::invalid("nothing was changed:", faults))?;
         self.commit_change(|current| async move {
             let resolved = match self.resolved(request, &current).await? {
                 Ok(resolved) if resolved.faults.is_empty() => resolved,
@@ -241,7 +241,7 @@ impl AdminState {
         .await
     }
 
-    /// Returns the credentials that differ from the stored ones, or are stored under an older sealing key.
+    /// Returns the credentials that differ from the stored ones in value or source, or are stored under an older sealing key.
     fn new_credentials(&self, given: &[PlainCredential]) -> Result<Vec<PlainCredential>, AdminError> {
         if given.is_empty() {
             return Ok(Vec::new());
@@ -253,7 +253,9 @@ impl AdminState {
         })?;
         let known = self.consensus.read(|state| state.credentials().clone());
         let same = |credential: &PlainCredential| {
-            let sealed = known.get(&credential.of).filter(|sealed| keys.is_newest(sealed));
+            let sealed = known
+                .get(&credential.of)
+                .filter(|sealed| keys.is_newest(sealed) && sealed.vault.0 == credential.vault);
             let opened = sealed.and_then(|sealed| keys.open(&credential.of, sealed).ok());
             opened.as_ref() == Some(&credential.secret)
         };
@@ -267,7 +269,7 @@ impl AdminState {
         let Some(keys) = &self.keys else { return Ok(Vec::new()) };
         let seal = |credential: &PlainCredential| {
             let sealed = keys.seal(&self.host, &credential.of, &credential.secret)?;
-            Ok((credential.of.clone(), sealed))
+            Ok((credential.of.clone(), SealedSecret { vault: credential.vault.clone().into(), ..sealed }))
         };
         credentials.iter().map(seal).collect()
     }

@@ -107,7 +107,13 @@ impl AdminState {
             let files: Result<Vec<_>, String> =
                 ids.iter().map(|id| edit::edited_file(&current, id, assignments)).collect();
             let files = files.map_err(AdminError::bad_request)?;
-            let apply = Arc::new(ApplyRequest { files, prune: false, note: String::new(), base: None });
+            let apply = Arc::new(ApplyRequest {
+                files,
+                prune: false,
+                note: String::new(),
+                base: None,
+                secrets: central_core::yaml::ResolvedSecrets::default(),
+            });
             match self.resolved(&apply, &current).await? {
                 Ok(resolved) if resolved.faults.is_empty() => self.edit_step(by, request, resolved),
                 Ok(ResolvedChange { faults, .. }) | Err(faults) => {

@@ -20,6 +20,7 @@ use crate::sessions::EdgeSessions;
 use crate::status::StatusCollector;
 use crate::usage::ClickHouseConfig;
 use crate::usage::clickhouse::ClickHouseExporter;
+use crate::vault::CredentialRefresher;
 
 /// Interval between checks of the connections to the other members.
 const LINK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -90,6 +91,7 @@ impl NodeTasks {
             consensus: consensus.clone(),
             overview: overview.clone(),
             keys: node.keys,
+            vault: node.vault,
             metrics: Arc::clone(&metrics),
             usage: usage.clone(),
             regions: Arc::clone(&regions),
@@ -106,7 +108,7 @@ impl NodeTasks {
         ];
         others.extend(node.acme_issuer.map(|issuer| host.spawn("acme", issuer.run()).abort_on_drop()));
         others.extend(regions.tasks(&node.config.data));
-        others.extend(identity_tasks);
+        others.extend(identity_tasks.into_iter().chain([start_vault_refresh(&admin_state)]));
         others.extend(usage.tasks(&consensus, &links));
         let egress = relay.egress().clone();
         let sources = MetricSources { consensus, sessions, links, usage, egress, shipped: None };
@@ -143,6 +145,17 @@ impl NodeTasks {
         }
         drop((others, trace_stopper));
     }
+}
+
+fn start_vault_refresh(admin: &AdminState) -> AbortOnDrop<()> {
+    let refresher = CredentialRefresher {
+        host: admin.host.clone(),
+        consensus: admin.consensus.clone(),
+        vault: admin.vault.clone(),
+        keys: admin.keys.clone(),
+        metrics: admin.metrics.vault(),
+    };
+    admin.host.spawn("vault", refresher.run()).abort_on_drop()
 }
 
 /// Starts the probes, the export of receipts and the sampling of metrics.

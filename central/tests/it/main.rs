@@ -5,6 +5,7 @@
 mod acme;
 mod configuration;
 mod levels;
+mod vault;
 mod world;
 
 use std::time::Duration;

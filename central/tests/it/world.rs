@@ -86,18 +86,20 @@ impl TestMesh {
     }
 
     async fn run(host: Host, dir: TempDir, authority: IssuedCertificate) -> Self {
-        Self::run_with_acme(host, dir, authority, None).await
+        Self::run_with(host, dir, authority, &|_config| ()).await
     }
 
-    async fn run_with_acme(
+    async fn run_with(
         host: Host,
         dir: TempDir,
         authority: IssuedCertificate,
-        acme: Option<AcmeConfig>,
+        edit: &(dyn Fn(&mut CentralConfig) + Sync),
     ) -> Self {
         let starting = Box::pin(async {
             loop {
-                match CentralNode::start(&host, CentralConfig { acme: acme.clone(), ..config(&dir) }).await {
+                let mut config = config(&dir);
+                edit(&mut config);
+                match CentralNode::start(&host, config).await {
                     // The previous node's tasks release its log asynchronously.
                     Err(CentralNodeError::Log(_)) => host.sleep(Duration::from_millis(10)).await,
                     started => return started.unwrap(),
@@ -111,6 +113,20 @@ impl TestMesh {
         Self { host, dir, authority, mesh, admin, stopper, running }
     }
 
+    /// A new mesh whose node reads secrets from `vault`.
+    pub(crate) async fn with_vault(vault: central::vault::VaultConfig) -> Self {
+        let Self { host, dir, authority, stopper, running, .. } = Self::start().await.led().await;
+        stopper.stop();
+        running.await.unwrap().unwrap();
+        Self::run_with(host, dir, authority, &|config| config.vault = Some(vault.clone())).await
+    }
+
+    /// Waits until the bootstrap is complete.
+    async fn led(self) -> Self {
+        self.edge("first", 1, None).await;
+        self
+    }
+
     pub(crate) async fn restart(self) -> Self {
         let Self { host, dir, authority, stopper, running, .. } = self;
         stopper.stop();
@@ -122,7 +138,7 @@ impl TestMesh {
         let Self { host, dir, authority, stopper, running, .. } = self;
         stopper.stop();
         running.await.unwrap().unwrap();
-        Self::run_with_acme(host, dir, authority, Some(acme)).await
+        Self::run_with(host, dir, authority, &|config| config.acme = Some(acme.clone())).await
     }
 
     /// Connects to the node as `who`, such as `edge/eu/e1`.
@@ -284,6 +300,7 @@ fn config(dir: &TempDir) -> CentralConfig {
         retention: central::usage::UsageRetention::default(),
         clickhouse: None,
         acme: None,
+        vault: None,
         data: dir.path().join("data"),
         id: NodeId(1),
         mesh: CentralMeshConfig { listen: LOOPBACK, advertise: None, credentials: dir.path().to_owned() },

@@ -18,6 +18,7 @@ mod pki;
 pub(crate) mod regions;
 mod serve;
 mod usage;
+mod validate;
 
 use std::path::PathBuf;
 
@@ -38,6 +39,7 @@ pub(crate) use nodes::{Config, Demo, Node, Up};
 pub(crate) use pki::Pki;
 pub(crate) use serve::{Init, Serve};
 pub(crate) use usage::{OutputFormat, Receipts, Usage, UsageFilterArgs};
+pub(crate) use validate::{SchemaArgs, SchemaKind, ValidateArgs};
 
 /// A multi-region AI gateway.
 #[derive(Debug, Parser)]
@@ -103,6 +105,10 @@ pub(crate) enum Command {
     },
     #[command(flatten)]
     Regions(regions::RegionsCommand),
+    /// Check configuration files without a mesh
+    Validate(ValidateArgs),
+    /// Print the JSON Schema of a configuration file, for editors
+    Schema(SchemaArgs),
     /// Apply configuration files atomically, as a new epoch (configuration version)
     Apply {
         #[command(flatten)]

@@ -17,7 +17,10 @@ use crate::out;
 /// The headings of the top-level help, and their commands in order.
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Getting started", &["init", "serve", "up", "context", "status"]),
-    ("Configuration", &["get", "plan", "apply", "set", "delete", "epochs", "rollback", "keys"]),
+    (
+        "Configuration",
+        &["get", "plan", "apply", "validate", "schema", "set", "delete", "epochs", "rollback", "keys"],
+    ),
     ("Usage and budgets", &["usage", "receipts", "budgets", "leases", "ledger", "bills"]),
     ("Troubleshooting", &["doctor", "explain", "explain-refusal", "config", "models", "dialects"]),
     ("Regions and traffic", &["regions", "drain", "shift", "latch", "return", "placement"]),

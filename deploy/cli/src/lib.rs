@@ -20,9 +20,12 @@ mod models;
 mod node;
 mod out;
 mod pki;
+mod schemas;
 mod serve;
+mod sources;
 mod tokenizer;
 mod up;
+mod validate;
 
 use std::process::ExitCode;
 
@@ -51,6 +54,11 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Pki { command, json } => pki::run(command, json),
         Command::Init(arguments) => init::run(&arguments),
         Command::Serve(arguments) => serve::run(&arguments),
+        Command::Validate(arguments) => validate::run(&arguments),
+        Command::Schema(arguments) => {
+            out::raw(schemas::text(arguments.kind));
+            Ok(())
+        }
         Command::Doctor(arguments) => doctor::run(&arguments),
         Command::Edge(arguments) => node::edge(&arguments),
         Command::Central(arguments) => node::central(&arguments),

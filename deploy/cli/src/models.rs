@@ -116,9 +116,12 @@ fn catalog(paths: &[PathBuf]) -> Result<Catalog, CliError> {
         |path: &PathBuf| Ok(SourceFile { name: path.display().to_string(), text: files::read(path)? });
     let sources: Vec<_> = paths.iter().map(source).collect::<Result<_, CliError>>()?;
     let mut catalog = Catalog::default();
-    // API keys are irrelevant here, so their hashes are placeholders.
-    let parsed = config::read(&sources, &catalog, &BTreeSet::new(), &|_secret| KeyHash([0; 32]))
-        .map_err(|faults| invalid(&faults))?;
+    // Secrets are irrelevant here, so hashes and references are placeholders.
+    let secrets = &config::ResolvedSecrets::default();
+    let options = config::ReadOptions { level: wire::LEVEL, secrets, allow_unresolved: true };
+    let parsed =
+        config::read_with(options, &sources, &catalog, &BTreeSet::new(), &|_secret| KeyHash([0; 32]))
+            .map_err(|faults| invalid(&faults))?;
     parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
     Ok(catalog)
 }

@@ -123,8 +123,9 @@ fn require<T>(
 
 fn mesh(fields: &mut FieldReader<'_, '_>) -> Option<MeshConfig> {
     let listen = fields.required("listen", address);
-    let advertise = fields.optional("advertise", host_port)?;
+    let advertise = fields.optional("advertise", host_port);
     let credentials = fields.required("credentials", path);
+    let advertise = advertise?;
     if advertise.is_none() && listen.is_some_and(|at| at.ip().is_unspecified()) {
         fields.missing(
             "advertise",
@@ -219,8 +220,9 @@ fn guard(fields: &mut FieldReader<'_, '_>) -> Option<NodeLimits> {
 
 /// At least twice the largest body, so that one body always fits on an idle node.
 fn held_bytes(fields: &mut FieldReader<'_, '_>, body_bytes: Option<usize>, defaults: usize) -> Option<usize> {
+    let held = fields.optional("held_bytes", byte_limit)?;
     let least = body_bytes?.saturating_mul(2);
-    let held = fields.or("held_bytes", byte_limit, defaults.max(least))?;
+    let held = held.unwrap_or_else(|| defaults.max(least));
     if held < least {
         fields.invalid("held_bytes", format!("must be at least twice `body_bytes`, that is {least}"));
         return None;

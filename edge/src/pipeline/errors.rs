@@ -441,7 +441,12 @@ fn time_until_available(budget: &Budget, most: Amount, wall: WallMs) -> Option<D
                 u128::from(most.0) * 5 * u128::from(seconds) / (u128::from(budget.limit.0.max(1)) * 4);
             Some(Duration::from_secs(u64::try_from(share).unwrap_or(u64::MAX).clamp(1, u64::from(seconds))))
         }
-        Window::Rolling { .. } | Window::Hour | Window::Day | Window::Month | Window::Total => None,
+        Window::Rolling { .. }
+        | Window::Hour
+        | Window::Day
+        | Window::Week
+        | Window::Month
+        | Window::Total => None,
     }
 }
 
@@ -466,6 +471,7 @@ fn exceeded_message(
         Window::Minute => "a minute".to_owned(),
         Window::Hour => "an hour".to_owned(),
         Window::Day => "a day".to_owned(),
+        Window::Week => "a week".to_owned(),
         Window::Month => "a month".to_owned(),
         Window::Total => "in total".to_owned(),
         Window::Rolling { seconds } => format!("in any {seconds} s"),

@@ -5,6 +5,37 @@ use base::NanoUsd;
 /// The decimal places of a nano-dollar.
 const DECIMALS: usize = 9;
 
+/// The largest exponent that is expanded. No field takes a number of that many digits.
+const MAX_EXPONENT: u16 = 400;
+
+/// Rewrites a decimal number of YAML 1.2 or TOML, such as `1_000`, `.5` or `2.5e-06`, exactly, as digits with a sign and a
+/// fraction only where needed. Returns `None` for anything else.
+#[must_use]
+pub fn normalize(text: &str) -> Option<String> {
+    let digits = |part: &str| {
+        let is_group = |group: &str| !group.is_empty() && group.bytes().all(|byte| byte.is_ascii_digit());
+        (part.is_empty() || part.split('_').all(is_group)).then(|| part.replace('_', ""))
+    };
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let exponent = exponent.parse::<i16>().ok().filter(|exponent| exponent.unsigned_abs() <= MAX_EXPONENT)?;
+    let unsigned = mantissa.strip_prefix(['+', '-']).unwrap_or(mantissa);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let (whole, fraction) = (digits(whole)?, digits(fraction)?);
+    if whole.is_empty() && fraction.is_empty() {
+        return None;
+    }
+    let zeros = "0".repeat(exponent.unsigned_abs().into());
+    let padded = format!("{zeros}{whole}{fraction}{zeros}");
+    let (whole, fraction) =
+        padded.split_at_checked((zeros.len() + whole.len()).checked_add_signed(exponent.into())?)?;
+    let sign = if mantissa.starts_with('-') { "-" } else { "" };
+    Some(match (whole.trim_start_matches('0'), fraction.trim_end_matches('0')) {
+        ("", "") => "0".to_owned(),
+        (whole, "") => format!("{sign}{whole}"),
+        (whole, fraction) => format!("{sign}{whole:0>1}.{fraction}"),
+    })
+}
+
 /// Parses dollars such as `0.15` or `12`.
 ///
 /// # Errors
@@ -64,6 +95,29 @@ mod tests {
             "9".repeat(60).as_str(),
         ] {
             assert!(dollars(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn every_decimal_spelling_is_normalized_exactly() {
+        for (written, digits) in [
+            ("1e6", "1000000"),
+            ("1_000_000", "1000000"),
+            ("2.5e-06", "0.0000025"),
+            ("+1.50E+2", "150"),
+            (".5", "0.5"),
+            ("5.", "5"),
+            ("007", "7"),
+            ("-0.0", "0"),
+            ("-1.0", "-1"),
+            ("1.8446744073709551615e19", "18446744073709551615"),
+        ] {
+            assert_eq!(normalize(written).as_deref(), Some(digits), "{written}");
+        }
+        for bad in
+            ["", ".", "e5", "1e", "1e1.5", "1e999", "_1", "1_", "1__0", "1,000", "0x10", "--1", ".inf", "$1"]
+        {
+            assert_eq!(normalize(bad), None, "{bad}");
         }
     }
 

@@ -21,6 +21,14 @@ pub struct SettingError {
     pub what: String,
 }
 
+impl SettingError {
+    /// Creates an error that concerns no single file.
+    #[must_use]
+    pub const fn unplaced(what: String) -> Self {
+        Self { file: String::new(), line: 0, column: 0, field: String::new(), what }
+    }
+}
+
 impl fmt::Display for SettingError {
     /// One line, whatever input the error quotes.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -10,6 +10,8 @@ use base::NanoUsd;
 use crate::redact::{redact, redact_field};
 use crate::{FieldKey, SettingError, SettingValue, SourcePosition, ValueKind, decimal};
 
+const NO_VALUE: &str = "has no value; give it one, or remove the field";
+
 /// A value with its file and field path.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "self-explanatory names")]
@@ -22,8 +24,17 @@ pub struct SettingNode<'a> {
 }
 
 impl<'a> SettingNode<'a> {
+    /// The value of a mapping's field, unless it is absent or null.
+    #[must_use]
+    pub fn field(&self, name: &str) -> Option<Self> {
+        let ValueKind::Map(fields) = &self.value.kind else { return None };
+        let (_key, value) = fields.iter().find(|(key, value)| key.name == name && !value.is_null())?;
+        Some(Self { file: self.file, path: join(&self.path, name), value })
+    }
+
     /// The items of a list.
-    fn items(&self) -> Option<Vec<Self>> {
+    #[must_use]
+    pub fn items(&self) -> Option<Vec<Self>> {
         let ValueKind::List(items) = &self.value.kind else { return None };
         let item = |(at, value): (usize, &'a SettingValue)| Self {
             file: self.file,
@@ -64,7 +75,7 @@ pub struct FieldReader<'a, 'f> {
 impl<'a, 'f> FieldReader<'a, 'f> {
     /// Starts reading `node`. Records an error and returns `None` if it is not a mapping.
     pub fn open(node: &SettingNode<'a>, errors: &'f mut Vec<SettingError>) -> Option<Self> {
-        let ValueKind::Map(fields) = &node.value.kind else {
+        let (ValueKind::Map(fields), false) = (&node.value.kind, node.value.is_tagged()) else {
             errors.push(node.error(format!("must be a mapping of fields, found {}", node.value.describe())));
             return None;
         };
@@ -72,11 +83,13 @@ impl<'a, 'f> FieldReader<'a, 'f> {
         Some(Self { node: node.clone(), fields, known_fields: Vec::new(), errors })
     }
 
-    /// Reports every field that was not read as unknown.
+    /// Reports every field that was not read as unknown, so a parser must ask for all its fields even after an error.
     pub fn finish(self) {
         for (key, _value, _taken) in self.fields.iter().filter(|(_key, _value, taken)| !taken) {
             let known = self.known_fields.join(", ");
             let message = match nearest(&key.name, &self.known_fields) {
+                // Only a list without a value is asked for and not read: an absent list often allows everything.
+                Some(near) if near == key.name => NO_VALUE.to_owned(),
                 Some(near) => format!("no such field; did you mean {near:?}?"),
                 None => format!("no such field; the known fields are {known}"),
             };
@@ -132,8 +145,27 @@ impl<'a, 'f> FieldReader<'a, 'f> {
     /// Records an error if the field is written without a value. Use it where the default would be unsafe.
     pub fn reject_empty(&mut self, name: &str) {
         if self.fields.iter().any(|(key, value, _taken)| key.name == name && value.is_null()) {
-            self.invalid(name, "has no value; give it one, or remove the field");
+            self.invalid(name, NO_VALUE);
         }
+    }
+
+    /// As [`Self::reject_empty`] for several fields, but accepts an explicit `null`. Returns whether none is blank.
+    pub fn reject_blank(&mut self, names: &[&str]) -> bool {
+        let blank = self.fields.iter().map(|(key, _value, _taken)| *key).filter(|key| key.is_blank);
+        let blank: Vec<_> = blank.filter(|key| names.contains(&key.name.as_str())).collect();
+        for key in &blank {
+            let node = SettingNode { path: join(&self.node.path, &key.name), ..self.node.clone() };
+            self.errors.push(node.error_at(key.at, NO_VALUE));
+        }
+        blank.is_empty()
+    }
+
+    /// Accepts the fields among `names` that were not asked for, and returns those that have a value. Use it for fields
+    /// that exist, but whose meaning depends on another field.
+    pub fn skip(&mut self, names: &[&'static str]) -> Vec<&'static str> {
+        let unasked: Vec<_> =
+            names.iter().copied().filter(|name| !self.known_fields.contains(name)).collect();
+        unasked.into_iter().filter(|name| self.take(name).is_some()).collect()
     }
 
     /// Reads an optional field. The outer `None` means an error.
@@ -375,10 +407,10 @@ pub fn whole<T: FromStr>(value: &SettingValue) -> Result<T, String> {
     let (ValueKind::Number(digits) | ValueKind::Text(digits)) = &value.kind else {
         return Err(format!("must be a whole number, found {}", value.describe()));
     };
-    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+    let Some(plain) = decimal::normalize(digits).filter(|plain| !plain.contains(['-', '.'])) else {
         return Err(format!("must be a whole number of digits, not {digits:?}"));
-    }
-    digits.parse().map_err(|_too_large| format!("{digits} is too large"))
+    };
+    plain.parse().map_err(|_too_large| format!("{digits} is too large"))
 }
 
 /// Parses an exact amount of dollars.
@@ -387,24 +419,29 @@ pub fn whole<T: FromStr>(value: &SettingValue) -> Result<T, String> {
 /// A message with the problem and a hint.
 pub fn dollars(value: &SettingValue) -> Result<NanoUsd, String> {
     match &value.kind {
-        ValueKind::Number(digits) | ValueKind::Text(digits) => decimal::dollars(digits),
+        ValueKind::Number(digits) | ValueKind::Text(digits) => decimal::dollars(&normalized(digits)),
         ValueKind::Null | ValueKind::Bool(_) | ValueKind::List(_) | ValueKind::Map(_) => {
             Err(format!("must be an amount of dollars, found {}", value.describe()))
         }
     }
 }
 
-/// Returns a number's digits, to be parsed once its unit is known.
+/// Returns a number's digits as [`decimal::normalize`] writes them, to be parsed once its unit is known.
 ///
 /// # Errors
 /// A message with the problem and a hint.
 pub fn number(value: &SettingValue) -> Result<String, String> {
     match &value.kind {
-        ValueKind::Number(digits) | ValueKind::Text(digits) => Ok(digits.clone()),
+        ValueKind::Number(digits) | ValueKind::Text(digits) => Ok(normalized(digits)),
         ValueKind::Null | ValueKind::Bool(_) | ValueKind::List(_) | ValueKind::Map(_) => {
             Err(format!("must be a number, found {}", value.describe()))
         }
     }
+}
+
+/// Text that is no number stays as it is, for the caller's error message.
+fn normalized(written: &str) -> String {
+    decimal::normalize(written).unwrap_or_else(|| written.to_owned())
 }
 
 /// Parses an integer of at least 1.

@@ -9,6 +9,7 @@ mod escape;
 mod fields;
 mod host;
 mod redact;
+mod reference;
 mod suggest;
 mod toml_file;
 mod value;
@@ -22,7 +23,10 @@ pub use fields::{
 };
 pub use host::{HostPort, host_port};
 pub use redact::redact;
+pub use reference::{
+    SecretReference, SecretValue, VariableText, VaultField, is_reference, is_vault_path, secret,
+};
 pub use suggest::nearest;
 pub use toml_file::toml;
 pub use value::{FieldKey, SettingValue, SourcePosition, SyntaxError, ValueKind};
-pub use yaml::yaml;
+pub use yaml::{yaml, yaml_documents};

@@ -30,7 +30,7 @@ fn fields(table: DeTable<'_>, lines: &LineIndex<'_>) -> Vec<(FieldKey, SettingVa
         .into_iter()
         .map(|(key, value)| {
             let at = lines.position(key.span().start);
-            (FieldKey { at, name: key.into_inner().into_owned() }, to_value(value, lines))
+            (FieldKey { at, name: key.into_inner().into_owned(), is_blank: false }, to_value(value, lines))
         })
         .collect();
     fields.sort_by_key(|(key, _value)| (key.at.line, key.at.column));

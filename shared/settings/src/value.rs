@@ -41,6 +41,8 @@ pub struct FieldKey {
     /// The start of the name.
     pub at: SourcePosition,
     pub name: String,
+    /// Whether nothing is written for the value, not even `null`.
+    pub is_blank: bool,
 }
 
 /// A file is not well-formed.
@@ -59,15 +61,24 @@ impl SettingValue {
         matches!(self.kind, ValueKind::Null)
     }
 
+    /// Whether the value is a YAML scalar with a tag of some application, such as `!env NAME`. The tree holds it as a
+    /// mapping from the tag to the scalar, so that no parser of scalars takes it for the bare value.
+    #[must_use]
+    pub fn is_tagged(&self) -> bool {
+        let ValueKind::Map(fields) = &self.kind else { return false };
+        matches!(fields.as_slice(), [(tag, scalar)] if tag.name.starts_with('!') && tag.at == scalar.at)
+    }
+
     /// The value's type, for error messages.
     #[must_use]
-    pub const fn describe(&self) -> &'static str {
-        match self.kind {
+    pub fn describe(&self) -> &'static str {
+        match &self.kind {
             ValueKind::Null => "nothing",
             ValueKind::Bool(_) => "a boolean",
             ValueKind::Number(_) => "a number",
             ValueKind::Text(_) => "a string",
             ValueKind::List(_) => "a list",
+            ValueKind::Map(_) if self.is_tagged() => "a value with a YAML tag",
             ValueKind::Map(_) => "a mapping",
         }
     }

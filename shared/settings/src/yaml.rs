@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::{Location, Spanned};
+use serde_saphyr::{Location, Spanned, Tagged};
 
 use crate::{FieldKey, SettingValue, SourcePosition, SyntaxError, ValueKind, redact};
 
@@ -20,29 +20,62 @@ const BYTES_PER_VALUE: usize = 3;
 /// Maximum total size of the scalars in a small file, including those that aliases repeat.
 const MAX_TEXT_BYTES: usize = 64 * 1024 * 1024;
 
-/// Parses one YAML document.
+/// The types that YAML itself defines, after `!!`.
+const CORE_TAGS: [&str; 7] = ["str", "int", "float", "bool", "null", "binary", "timestamp"];
+
+/// Parses a file of one YAML document.
 ///
 /// # Errors
-/// [`SyntaxError`] if it is not well-formed.
+/// [`SyntaxError`] if it is not well-formed, or has several documents.
 pub fn yaml(text: &str) -> Result<SettingValue, SyntaxError> {
+    let mut documents = yaml_documents(text)?.into_iter();
+    let empty = SettingValue { at: SourcePosition { line: 1, column: 1 }, kind: ValueKind::Null };
+    match (documents.next(), documents.next()) {
+        (first, None) => Ok(first.unwrap_or(empty)),
+        (_first, Some(second)) => Err(SyntaxError {
+            at: second.at,
+            message: "this file takes one YAML document; remove `---`".to_owned(),
+        }),
+    }
+}
+
+/// Parses the documents of a YAML file, except the empty ones.
+///
+/// # Errors
+/// [`SyntaxError`] if any is not well-formed.
+pub fn yaml_documents(text: &str) -> Result<Vec<SettingValue>, SyntaxError> {
     parse_bounded(text, MAX_VALUES.max(text.len() / BYTES_PER_VALUE))
 }
 
-fn parse_bounded(text: &str, max_values: usize) -> Result<SettingValue, SyntaxError> {
+fn parse_bounded(text: &str, max_values: usize) -> Result<Vec<SettingValue>, SyntaxError> {
+    let text = text.trim_start_matches('\u{feff}');
     if text.trim().is_empty() {
-        return Ok(SettingValue { at: SourcePosition { line: 1, column: 1 }, kind: ValueKind::Null });
+        return Ok(Vec::new());
     }
     let options = serde_saphyr::options! {
         with_snippet: false,
         strict_booleans: true,
-        budget: serde_saphyr::budget! { max_depth: MAX_DEPTH, max_nodes: max_values, max_events: 2 * max_values, max_total_scalar_bytes: MAX_TEXT_BYTES.max(text.len()) },
+        budget: serde_saphyr::budget! { max_depth: MAX_DEPTH, max_nodes: max_values, max_documents: max_values, max_events: 2 * max_values, max_total_scalar_bytes: MAX_TEXT_BYTES.max(text.len()) },
     };
-    match serde_saphyr::from_str_with_options::<Spanned<RawYaml>>(text, options) {
-        Ok(raw) => Ok(to_value(raw.into(), text)),
+    match serde_saphyr::from_str_multiple_with_options::<YamlNode, Vec<_>>(text, options) {
+        Ok(documents) => Ok(documents.into_iter().map(|raw| to_value(raw.into(), text)).collect()),
         Err(error) => {
             let at = error.location().map(to_position).unwrap_or(SourcePosition { line: 1, column: 1 });
-            Err(SyntaxError { at, message: redact(&error_message(&error.to_string(), max_values)) })
+            let message = redact(&error_message(&error.to_string(), max_values)) + template_hint(text, at);
+            Err(SyntaxError { at, message })
         }
+    }
+}
+
+/// Braces open a mapping in YAML, so an unquoted reference can be a syntax error.
+fn template_hint(text: &str, at: SourcePosition) -> &'static str {
+    let line = usize::try_from(at.line.saturating_sub(1)).ok().and_then(|index| text.lines().nth(index));
+    match line.unwrap_or_default() {
+        line if line.contains(": {{") || line.contains("${{") => {
+            "; render the template first, or write {env: NAME}"
+        }
+        line if line.contains(" ${") => "; inside {…} or […], write \"${NAME}\" in quotes, or {env: NAME}",
+        _other => "",
     }
 }
 
@@ -73,6 +106,9 @@ fn to_position(location: Location) -> SourcePosition {
     SourcePosition { line: narrow(location.line()), column: narrow(location.column()) }
 }
 
+/// A value with its location and tag.
+type YamlNode = Spanned<Tagged<RawYaml>>;
+
 /// A value as the YAML parser yields it.
 enum RawYaml {
     Null,
@@ -91,11 +127,26 @@ struct PositionedYaml {
     raw: RawYaml,
 }
 
-impl From<Spanned<RawYaml>> for PositionedYaml {
-    fn from(spanned: Spanned<RawYaml>) -> Self {
+impl From<YamlNode> for PositionedYaml {
+    fn from(spanned: YamlNode) -> Self {
         let written = bytes_of(spanned.defined).unwrap_or_default();
-        Self { at: to_position(spanned.referenced), written, raw: spanned.value }
+        let (at, Tagged(raw, tag)) = (to_position(spanned.referenced), spanned.value);
+        let is_scalar = !matches!(raw, RawYaml::List(_) | RawYaml::Map(_));
+        let node = Self { at, written, raw };
+        match tag.as_deref().and_then(application_tag).filter(|_tag| is_scalar) {
+            None => node,
+            Some(tag) => {
+                let key = FieldKey { at, name: format!("!{tag}"), is_blank: false };
+                Self { at, written: 0..0, raw: RawYaml::Map(vec![(key, node)]) }
+            }
+        }
     }
+}
+
+/// The name of a tag that the parser does not interpret.
+fn application_tag(tag: &str) -> Option<&str> {
+    let name = tag.strip_prefix("tag:yaml.org,2002:").unwrap_or(tag).trim_start_matches('!');
+    (!name.is_empty() && !CORE_TAGS.contains(&name)).then_some(name)
 }
 
 fn bytes_of(location: Location) -> Option<Range<u32>> {
@@ -114,8 +165,12 @@ fn to_value(positioned: PositionedYaml, text: &str) -> SettingValue {
         RawYaml::Text(value) => ValueKind::Text(value),
         RawYaml::List(items) => ValueKind::List(items.into_iter().map(|item| to_value(item, text)).collect()),
         RawYaml::Map(fields) => {
-            let mut fields: Vec<_> =
-                fields.into_iter().map(|(key, value)| (key, to_value(value, text))).collect();
+            let field = |(key, value): (FieldKey, PositionedYaml)| {
+                let is_blank = matches!(value.raw, RawYaml::Null)
+                    && !matches!(written(value.written.clone(), text), Some("null" | "Null" | "NULL" | "~"));
+                (FieldKey { is_blank, ..key }, to_value(value, text))
+            };
+            let mut fields: Vec<_> = fields.into_iter().map(field).collect();
             fields.shrink_to_fit();
             ValueKind::Map(fields)
         }
@@ -179,7 +234,7 @@ impl<'de> Visitor<'de> for RawVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<RawYaml, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = seq.next_element::<Spanned<RawYaml>>()? {
+        while let Some(item) = seq.next_element::<YamlNode>()? {
             items.push(item.into());
         }
         Ok(RawYaml::List(items))
@@ -187,8 +242,9 @@ impl<'de> Visitor<'de> for RawVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<RawYaml, A::Error> {
         let mut fields = Vec::new();
-        while let Some((key, value)) = map.next_entry::<Spanned<String>, Spanned<RawYaml>>()? {
-            fields.push((FieldKey { at: to_position(key.referenced), name: key.value }, value.into()));
+        while let Some((key, value)) = map.next_entry::<Spanned<String>, YamlNode>()? {
+            let key = FieldKey { at: to_position(key.referenced), name: key.value, is_blank: false };
+            fields.push((key, value.into()));
         }
         Ok(RawYaml::Map(fields))
     }

@@ -13,6 +13,7 @@ mod recalls;
 mod regions;
 mod runtime;
 mod store;
+mod vault;
 
 pub use acme::AcmeMetrics;
 pub use central::{BudgetLevels, CentralMetrics};
@@ -23,6 +24,7 @@ pub use queue::{QueueDepthGuard, QueueMetrics};
 pub use recalls::RecallMetrics;
 pub use regions::{PlanMetrics, SteeringMetrics};
 pub use store::StoreMetrics;
+pub use vault::VaultMetrics;
 
 use std::fmt;
 use std::sync::Arc;

@@ -99,6 +99,8 @@ metrics! {
     CLICKHOUSE_FAILING = "portolan_clickhouse_failing", "1 at the central leader while the export to the external database fails, 0 otherwise";
     CLICKHOUSE_SHIPPED = "portolan_clickhouse_shipped", "Receipts that this node exported to the external database";
     CLICKHOUSE_LOST = "portolan_clickhouse_lost_entries", "Log entries whose receipts were deleted before they were exported to the external database";
+    VAULT_FAILING = "portolan_vault_failing_credentials", "Credentials whose last refresh from Vault failed, at the central leader; 0 elsewhere";
+    VAULT_ROTATIONS = "portolan_vault_rotations", "New versions of credentials that this node read from Vault and sealed";
     BUDGET_LIMIT = "portolan_budget_limit", "Limit of the current window, in the budget's unit, by budget";
     BUDGET_SPENT = "portolan_budget_spent", "Spent in the current window, in the budget's unit, by budget";
     BUDGET_GRANTED = "portolan_budget_granted", "Granted and not returned in the current window, in the budget's unit, by budget";

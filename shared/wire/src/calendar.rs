@@ -1,5 +1,5 @@
-//! Boundaries of budget windows: calendar arithmetic on wall milliseconds, without leap seconds. Days and months start
-//! at midnight in a [`BudgetTimeZone`]; minutes and hours follow UTC. Total and rolling budgets have a single window,
+//! Boundaries of budget windows: calendar arithmetic on wall milliseconds, without leap seconds. Days, weeks and months
+//! start at midnight in a [`BudgetTimeZone`]; minutes and hours follow UTC. Total and rolling budgets have a single window,
 //! 0, that never ends.
 //!
 //! A zone carries its own offsets, so that window boundaries do not depend on each node's time zone database.
@@ -54,7 +54,7 @@ impl Window {
         match self {
             Self::Minute => WindowId(ms - ms % MINUTE),
             Self::Hour => WindowId(ms - ms % HOUR),
-            Self::Day | Self::Month => {
+            Self::Day | Self::Week | Self::Month => {
                 // If clocks go back across midnight, the new day does not start a second time.
                 let here = self.start(zone.local(ms));
                 let begun = |start: &u64| zone.first_at(*start) <= ms;
@@ -72,7 +72,7 @@ impl Window {
         let end = match self {
             Self::Minute => start.saturating_add(MINUTE),
             Self::Hour => start.saturating_add(HOUR),
-            Self::Day | Self::Month => {
+            Self::Day | Self::Week | Self::Month => {
                 let mut next = self.next(self.start(zone.local(start)));
                 // The local start time occurred twice.
                 if zone.first_at(next) <= start {
@@ -85,9 +85,11 @@ impl Window {
         Some(WallMs::from_millis(end))
     }
 
-    /// The start of the day or month that contains a local time, in local time.
+    /// The start of the day, week or month that contains a local time, in local time.
     const fn start(self, local: u64) -> u64 {
         match self {
+            // Day 0 was a Thursday.
+            Self::Week => (local / DAY).saturating_sub((local / DAY + 3) % 7) * DAY,
             Self::Month => {
                 let (year, month) = civil_month(local / DAY);
                 first_day(year, month).saturating_mul(DAY)
@@ -96,9 +98,10 @@ impl Window {
         }
     }
 
-    /// The start of the day or month after the one that starts at `local`.
+    /// The start of the day, week or month after the one that starts at `local`.
     const fn next(self, local: u64) -> u64 {
         match self {
+            Self::Week => self.start(local.saturating_add(7 * DAY)),
             Self::Month => self.start(local.saturating_add(31 * DAY)),
             Self::Minute | Self::Hour | Self::Day | Self::Total | Self::Rolling { .. } => {
                 local.saturating_add(DAY)
@@ -185,6 +188,13 @@ mod tests {
     }
 
     #[test]
+    fn weeks_start_on_monday_at_local_midnight() {
+        let monday = 1_774_224_000_000; // 2026-03-23T00:00Z
+        assert_eq!(span(Window::Week, SPRING, &BudgetTimeZone::default()), (monday, monday + 7 * DAY));
+        assert_eq!(span(Window::Week, SPRING, &berlin()), (monday - HOUR, monday + 7 * DAY - 2 * HOUR));
+    }
+
+    #[test]
     fn a_midnight_that_clocks_skip_or_show_twice_begins_one_day() {
         assert_eq!(span(Window::Day, 10 * DAY, &odd()), (10 * DAY, 11 * DAY - HOUR));
         let (start, end) = span(Window::Day, 20 * DAY - HOUR + 2 * MINUTE, &odd());
@@ -201,7 +211,7 @@ mod tests {
                 1 => (berlin(), ms),
                 _ => (odd(), early),
             };
-            for window in [Window::Minute, Window::Hour, Window::Day, Window::Month] {
+            for window in [Window::Minute, Window::Hour, Window::Day, Window::Week, Window::Month] {
                 let start = window.at(WallMs::from_millis(ms), &zone);
                 let end = window.end(start, &zone).unwrap();
                 prop_assert!(start.0 <= ms && ms < end.as_millis(), "{window:?} {} {ms} {}", start.0, end.as_millis());

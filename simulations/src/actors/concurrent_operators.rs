@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use central::api::ApplyRequest;
-use central_core::yaml::SourceFile;
+use central_core::yaml::{ResolvedSecrets, SourceFile};
 use runtime::{Lock, StopToken};
 use simulation_hooks::Random;
 
@@ -98,7 +98,13 @@ impl ConcurrentOperators {
         });
         let source = SourceFile { name: "shared.yaml".to_owned(), text: object.text(value, &self.model) };
         let base = base.map(base::Epoch);
-        let files = ApplyRequest { files: vec![source], prune: false, note: object.note(value), base };
+        let files = ApplyRequest {
+            files: vec![source],
+            prune: false,
+            note: object.note(value),
+            base,
+            secrets: ResolvedSecrets::default(),
+        };
         let outcome = outcome(self.operator.apply_files(node, &files).await);
         let ended = self.recorder.now();
         self.recorder.write(|history| {

@@ -53,6 +53,7 @@ fn every_field_that_is_read_is_documented() {
         "edge/zone/src/config",
         "central/src/acme/config.rs",
         "central/src/config.rs",
+        "central/src/vault/config.rs",
         "central/core/src/yaml",
     ];
     let asks = [

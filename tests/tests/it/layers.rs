@@ -28,7 +28,7 @@ const CENTRAL: Layers = &[
     &["node"],
     &["admin", "publish"],
     &["status", "regions", "metrics", "config", "backup"],
-    &["sessions", "acme", "usage", "relay", "ledger_scan", "identities"],
+    &["sessions", "acme", "usage", "relay", "ledger_scan", "vault", "identities"],
     &["consensus"],
     &["api", "receipt_feed", "http_server", "seal"],
 ];

@@ -15,6 +15,7 @@ use wire::catalog::{
 
 use super::{compatibility, url};
 use crate::CredentialId;
+use crate::yaml::defaults::DEFAULT_OWNER;
 
 /// Maximum tenant weight. Shares finer than a thousandth make no difference in queues of a few hundred calls.
 const MAX_TENANT_WEIGHT: u32 = 1_000;
@@ -158,7 +159,11 @@ impl Checker<'_> {
 
     fn tenant_exists(&mut self, id: &ObjectId, tenant: &str) {
         if !self.catalog.tenants.contains_key(tenant) {
-            self.add(id, "tenant", format!("no tenant {tenant:?}; add it under `tenants`"));
+            self.add(
+                id,
+                "tenant",
+                format!("no tenant {tenant:?}; add it under `tenants`{}", default_hint(tenant)),
+            );
         }
     }
 
@@ -166,8 +171,12 @@ impl Checker<'_> {
         let id = ObjectId::Key(key.name.clone());
         self.tenant_exists(&id, key.tenant.as_str());
         if !self.catalog.apps.contains_key(&(key.tenant.clone(), key.app.clone())) {
-            let message =
-                format!("tenant {} has no app {:?}; add it under `apps`", key.tenant, key.app.as_str());
+            let message = format!(
+                "tenant {} has no app {:?}; add it under `apps`{}",
+                key.tenant,
+                key.app.as_str(),
+                default_hint(key.app.as_str())
+            );
             self.add(&id, "app", message);
         }
         self.limits(&id, &key.limits);
@@ -221,7 +230,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks that models, groups, routes and aliases have distinct names.
+    /// Checks that models, groups, routes and aliases have distinct names. A route may take the name of a model that it
+    /// targets, to give that model fallbacks.
     fn unique_names(&mut self) {
         let catalog = self.catalog;
         let models =
@@ -240,9 +250,12 @@ impl Checker<'_> {
         });
         let mut seen: BTreeMap<&ModelName, ObjectId> = BTreeMap::new();
         for (name, id, field) in models.chain(groups).chain(routes).chain(aliases) {
-            if let Some(first) = seen.get(name) {
+            let shadows = matches!((seen.get(name), &id), (Some(ObjectId::Model(_)), ObjectId::Route(_)))
+                && field == "name"
+                && catalog.routes.get(name).is_some_and(|route| targets_model(catalog, route, name));
+            if let Some(first) = seen.get(name).filter(|_first| !shadows) {
                 let message = format!(
-                    "{name:?} already names {first}; models, groups, routes and aliases need distinct names"
+                    "{name:?} already names {first}; models, groups, routes and aliases need distinct names, except for a route that has the model among its targets"
                 );
                 self.add(&id, field, message);
             } else {
@@ -375,17 +388,13 @@ impl Checker<'_> {
             self.add(&id, "stale_if_error_s", format!("must be at most {MAX_STALE_S}, a week"));
         }
         let Some(name) = &route.last_resort else { return };
-        let has_it = |group: &ModelGroup| group.models.contains(name);
-        let resolves_to_it = |target: &RouteTarget| {
-            target.model == *name || self.catalog.groups.get(&target.model).is_some_and(has_it)
-        };
         if !self.catalog.models.contains_key(name) {
             self.add(
                 &id,
                 "last_resort",
                 format!("no model {name:?}; `last_resort` must name a single model"),
             );
-        } else if route.targets.iter().any(resolves_to_it) {
+        } else if targets_model(self.catalog, route, name) {
             let message = format!(
                 "{name:?} is among the targets, and the fallback is only used after all of them fail; name another model"
             );
@@ -450,6 +459,24 @@ impl Checker<'_> {
         if !(1..=MAX_HORIZON_MS).contains(&budget.horizon_ms) {
             self.add(&id, "horizon_ms", format!("must lie between 1 and {MAX_HORIZON_MS} (an hour)"));
         }
+    }
+}
+
+/// Whether a model is one of the route's targets, or in a group that is.
+fn targets_model(catalog: &Catalog, route: &Route, model: &ModelName) -> bool {
+    let has_it = |group: &ModelGroup| group.models.contains(model);
+    let resolves_to_it = |target: &RouteTarget| {
+        target.model == *model || catalog.groups.get(&target.model).is_some_and(has_it)
+    };
+    route.targets.iter().any(resolves_to_it)
+}
+
+/// Explains why the default tenant or app was not created.
+fn default_hint(name: &str) -> &'static str {
+    if name == DEFAULT_OWNER {
+        ", or name another one: the default is created only where no other exists"
+    } else {
+        ""
     }
 }
 

@@ -10,7 +10,9 @@ use wire::catalog::{Catalog, Change, Replica, Tenant, TenantSteering};
 use super::{ApplyTime, BudgetIds, ReplicatedState};
 use crate::catalog::{IndexedCatalog, missing_credentials};
 use crate::plan::credentials::CredentialBindings;
-use crate::{CatalogChange, CommandRejection, CommandReply, CredentialId, EpochRecord, StateEffect};
+use crate::{
+    CatalogChange, CommandRejection, CommandReply, CredentialId, CredentialRefresh, EpochRecord, StateEffect,
+};
 
 /// The next configuration, with budget IDs assigned.
 struct CandidateCatalog {
@@ -163,7 +165,35 @@ impl ReplicatedState {
         };
         let problems = next.problems().iter().cloned().chain(missing_credentials(next, sealed));
         let faults = problems.map(|problem| problem.to_string()).chain(unknown);
-        faults.chain(self.revocation_errors(next)).collect()
+        faults.chain(self.revocation_errors(next)).chain(self.shadowing_errors(next)).collect()
+    }
+
+    /// Nodes of the first release reject a route with a model's name, and all members must reach the same state.
+    fn shadowing_errors(&self, next: &Catalog) -> Vec<String> {
+        let shadowing =
+            next.routes.keys().filter(|name| self.level() == FIRST_LEVEL && next.models.contains_key(*name));
+        let error = |name| {
+            format!(
+                "route {name}: a route with a model's name needs format level 2; upgrade every node, then run `portolan level 2`"
+            )
+        };
+        shadowing.map(error).collect()
+    }
+
+    /// Replaces a credential with its new version from Vault, unless it was replaced since that version was read.
+    pub(super) fn refresh_credential(
+        &mut self,
+        refresh: &CredentialRefresh,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        match self.credentials.get_mut(&refresh.of).filter(|sealed| sealed.nonce == refresh.replaces) {
+            Some(sealed) => {
+                sealed.clone_from(&refresh.sealed);
+                effects.push(StateEffect::CredentialsChanged);
+                CommandReply::Done
+            }
+            None => CommandReply::Unchanged(self.catalog.epoch),
+        }
     }
 
     fn publish(

@@ -19,7 +19,9 @@ const HORIZON_MS: u32 = 5_000;
 
 /// Parses a provider's `limits` into budgets.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>, provider: Option<&Name>) -> Option<Vec<Budget>> {
+    fields.reject_blank(&["limits"]);
     let rates = fields.mapping("limits", |limits| {
+        limits.reject_blank(&RATES.map(|(field, _unit)| field));
         let rates: Vec<_> =
             RATES.into_iter().map(|(field, unit)| (limits.optional(field, whole), unit)).collect();
         rates.into_iter().map(|(rate, unit)| Some((rate?, unit))).collect::<Option<Vec<_>>>()

@@ -7,7 +7,8 @@ use settings::{FieldReader, SettingValue, text, whole};
 use signing::hmac::PLACEHOLDERS;
 use wire::catalog::{Auth, ClientAuth, CloudIdentity, Hmac, Jwt, Oauth2, SignatureEncoding, Sigv4};
 
-use super::values::{header_name, header_value, text_template, token, variant};
+use super::secrets::{public_json, public_map_json, public_text};
+use super::values::{fixed_header_value, header_name, header_value, text_template, token, variant};
 use crate::catalog::url;
 
 /// The scheme that a provider's `auth` names, without the scheme's settings.
@@ -26,6 +27,25 @@ enum AuthSchemeName {
     AzureIdentity,
 }
 
+/// The fields that one scheme or another takes.
+const SCHEME_FIELDS: [&str; 15] = [
+    "name",
+    "prefix",
+    "token_url",
+    "params",
+    "client_auth",
+    "sign",
+    "encoding",
+    "headers",
+    "region",
+    "service",
+    "algorithm",
+    "key_id",
+    "lifetime_s",
+    "claims",
+    "scope",
+];
+
 /// The scope of Azure OpenAI and the other AI services.
 const AZURE_SCOPE: &str = "https://cognitiveservices.azure.com/.default";
 
@@ -34,11 +54,23 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<Auth> {
 }
 
 fn auth(fields: &mut FieldReader<'_, '_>) -> Option<Auth> {
-    Some(match fields.required("scheme", variant)? {
+    let scheme = fields.required("scheme", variant);
+    let is_known = scheme.is_some();
+    let auth = scheme.and_then(|scheme| settings_of(fields, &scheme));
+    for name in fields.skip(&SCHEME_FIELDS).into_iter().filter(|_name| is_known) {
+        fields.invalid(name, "does not apply to this `scheme`; leave it out");
+    }
+    auth
+}
+
+fn settings_of(fields: &mut FieldReader<'_, '_>, scheme: &AuthSchemeName) -> Option<Auth> {
+    Some(match scheme {
         AuthSchemeName::Bearer => Auth::Bearer,
         AuthSchemeName::Header => {
-            let (name, prefix) =
-                (fields.required("name", header_name), fields.or("prefix", header_value, String::new()));
+            let (name, prefix) = (
+                fields.required("name", header_name),
+                fields.or("prefix", fixed_header_value, String::new()),
+            );
             Auth::Header { name: name?, prefix: prefix? }
         }
         AuthSchemeName::Query => Auth::Query { name: fields.required("name", token)? },
@@ -67,7 +99,7 @@ fn oauth2(fields: &mut FieldReader<'_, '_>) -> Option<Oauth2> {
     let params = fields.entries(
         "params",
         |name| unreserved_name(name, &["grant_type", "client_id", "client_secret"]),
-        text,
+        public_text,
     );
     let client_auth = fields.or("client_auth", variant, ClientAuth::Basic);
     Some(Oauth2 { token_url: token_url?, params: params?, client_auth: client_auth? })
@@ -95,7 +127,8 @@ fn jwt(fields: &mut FieldReader<'_, '_>) -> Option<Jwt> {
     let key_id = fields.optional("key_id", text);
     let lifetime_s = fields.or("lifetime_s", lifetime, 600);
     let token_url = fields.optional("token_url", endpoint);
-    let claims = fields.entries("claims", |name| unreserved_name(name, &["iat", "exp", "jti"]), text)?;
+    let claims =
+        fields.entries("claims", |name| unreserved_name(name, &["iat", "exp", "jti"]), public_text)?;
     if matches!(token_url, Some(Some(_))) && !claims.contains_key("iss") {
         fields
             .missing("claims.iss", "is required with `token_url`; give the account that the key belongs to");
@@ -113,7 +146,7 @@ pub(super) fn to_json(auth: &Auth) -> Json {
     let (scheme, mut exported) = match auth {
         Auth::Dialect => return Json::Null,
         Auth::Bearer => ("bearer", json!({})),
-        Auth::Header { name, prefix } => ("header", json!({"name": name, "prefix": prefix})),
+        Auth::Header { name, prefix } => ("header", json!({"name": name, "prefix": public_json(prefix)})),
         Auth::Query { name } => ("query", json!({"name": name})),
         Auth::Oauth2(scheme) => ("oauth2", json!(scheme)),
         Auth::Hmac(scheme) => ("hmac", json!(scheme)),
@@ -126,6 +159,12 @@ pub(super) fn to_json(auth: &Auth) -> Json {
         },
     };
     if let Some(fields) = exported.as_object_mut() {
+        let public = match auth {
+            Auth::Oauth2(scheme) => Some(("params", &scheme.params)),
+            Auth::Jwt(scheme) => Some(("claims", &scheme.claims)),
+            _without_map => None,
+        };
+        fields.extend(public.map(|(name, values)| (name.to_owned(), public_map_json(values))));
         fields.insert("scheme".to_owned(), scheme.into());
     }
     exported

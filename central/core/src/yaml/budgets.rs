@@ -27,27 +27,24 @@ pub(super) fn budget(
     let limit = fields.required("limit", number);
     let horizon_ms = fields.or("horizon_ms", whole, DEFAULT_HORIZON_MS);
     let credit = credit(fields);
-    let unit = unit?;
-    let limit = match amount(unit, &limit?) {
-        Ok(limit) => limit,
-        Err(message) => {
-            fields.invalid("limit", message);
-            return None;
-        }
-    };
+    let limit = unit.zip(limit).and_then(|(unit, limit)| {
+        amount(unit, &limit).map_err(|message| fields.invalid("limit", message)).ok()
+    });
     let mode = mode(fields, unit);
     let thresholds = fields.mappings("thresholds", threshold);
+    // Without these, the budget would cover other calls, or never act.
+    fields.reject_blank(&["tenant", "app", "key", "scenario", "model", "provider", "each", "thresholds"]);
+    let (unit, limit) = (unit?, limit?);
     // The ID is assigned when the change is applied.
     let id = BudgetId(0);
     let (name, scope, window, zone, horizon_ms) = (name?, scope?, window?, zone?, horizon_ms?);
     let (mode, thresholds, credit) = (mode?, thresholds?, Since(credit?));
-    if zone != BudgetTimeZone::default() && !matches!(window, Window::Day | Window::Month) {
-        fields.invalid("time_zone", "only applies to `day` and `month` windows".to_owned());
+    if zone != BudgetTimeZone::default() && !matches!(window, Window::Day | Window::Week | Window::Month) {
+        fields.invalid("time_zone", "only applies to `day`, `week` and `month` windows".to_owned());
         return None;
     }
     if matches!(window, Window::Rolling { .. }) && !thresholds.is_empty() {
-        let message =
-            "a rolling budget cannot have thresholds; put them on a budget of a minute, hour, day or month";
+        let message = "a rolling budget cannot have thresholds; put them on a budget of a minute, hour, day, week or month";
         fields.invalid("thresholds", message);
         return None;
     }
@@ -154,9 +151,9 @@ fn is_user(value: &SettingValue) -> Result<bool, String> {
 }
 
 /// Parses `strict`, or `soft` with the overdraft that one edge may use while central is unreachable.
-fn mode(fields: &mut FieldReader<'_, '_>, unit: Unit) -> Option<BudgetMode> {
-    let soft = fields.or("mode", is_soft, false)?;
-    let given = fields.optional("overdraft", number)?;
+fn mode(fields: &mut FieldReader<'_, '_>, unit: Option<Unit>) -> Option<BudgetMode> {
+    let (soft, given) = (fields.or("mode", is_soft, false), fields.optional("overdraft", number));
+    let (soft, given, unit) = (soft?, given?, unit?);
     let overdraft = match given.as_deref().map(|digits| amount(unit, digits)) {
         None => Amount::ZERO,
         Some(Ok(overdraft)) => overdraft,
@@ -288,11 +285,12 @@ fn window(value: &SettingValue) -> Result<Window, String> {
         "minute" => Ok(Window::Minute),
         "hour" => Ok(Window::Hour),
         "day" => Ok(Window::Day),
+        "week" => Ok(Window::Week),
         "month" => Ok(Window::Month),
         "total" => Ok(Window::Total),
         other => rolling(other).ok_or_else(|| {
             format!(
-                "{other:?} is not a window; expected minute, hour, day, month, total, or a rolling window such as \
+                "{other:?} is not a window; expected minute, hour, day, week, month, total, or a rolling window such as \
                  `rolling 90s`, `rolling 5m`, `rolling 24h`, `rolling 30d`"
             )
         }),

@@ -236,6 +236,7 @@ fn budget_json(budget: &Budget) -> Value {
         Window::Minute => "minute".to_owned(),
         Window::Hour => "hour".to_owned(),
         Window::Day => "day".to_owned(),
+        Window::Week => "week".to_owned(),
         Window::Month => "month".to_owned(),
         Window::Total => "total".to_owned(),
         Window::Rolling { seconds } => format!("rolling {seconds}s"),

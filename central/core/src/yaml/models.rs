@@ -11,7 +11,8 @@ use wire::catalog::{
     Route, RouteStrategy, RouteTarget, Transport,
 };
 
-use super::principals::limits;
+use super::principals::{LIMIT_FIELDS, limits};
+use super::secrets::{FieldSecret, SecretReader};
 use super::{
     PlainCredential, ReadContext, accounts, auth, mapping, network, overrides, prices, profile, schemas,
     serving,
@@ -30,8 +31,8 @@ pub(super) fn provider(
     let (auth, request) = (auth::read(fields), overrides::read(fields));
     let default_prices = prices::read_defaults(fields);
     let (profile, network) = (profile::read(fields), network::read(fields));
-    let credential = credential(fields, auth.as_ref());
-    let keys = fields.mappings("keys", |key| provider_key(key, auth.as_ref()));
+    let credential = credential(fields, read_context.secrets, auth.as_ref());
+    let keys = fields.mappings("keys", |key| provider_key(key, read_context.secrets, auth.as_ref()));
     let limits = accounts::read(fields, name.as_ref());
     if matches!(credential, Some(Some(_))) && keys.as_ref().is_some_and(|keys| !keys.is_empty()) {
         fields.invalid(
@@ -50,9 +51,11 @@ pub(super) fn provider(
     let (keys, secrets): (Vec<_>, Vec<_>) = keys?.into_iter().unzip();
     let named_keys = keys.iter().map(|key: &ProviderKey| Some(key.name.clone())).zip(secrets);
     let named_keys = named_keys.filter_map(|(key, secret)| Some((key, secret?)));
-    read_context.credentials.extend(named_keys.chain(unnamed).filter_map(|(key, secret)| {
-        Some(PlainCredential { of: CredentialId::of_provider(provider.clone(), key?), secret })
-    }));
+    read_context.credentials.extend(
+        named_keys.chain(unnamed).filter_map(|(key, secret)| {
+            Some(plain(CredentialId::of_provider(provider.clone(), key?), secret))
+        }),
+    );
     Some(CatalogObject::Provider(Provider {
         name: provider,
         dialect: dialect?,
@@ -71,10 +74,12 @@ pub(super) fn provider(
 /// Parses a provider key and its credential. Without a credential, the sealed one is retained.
 fn provider_key(
     fields: &mut FieldReader<'_, '_>,
+    secrets: SecretReader<'_>,
     auth: Option<&Auth>,
-) -> Option<(ProviderKey, Option<String>)> {
+) -> Option<(ProviderKey, Option<FieldSecret>)> {
+    fields.reject_blank(&LIMIT_FIELDS);
     let name = fields.required("name", word);
-    let credential = credential(fields, auth);
+    let credential = credential(fields, secrets, auth);
     let weight = fields.or("weight", whole, 1);
     let concurrency = fields.optional("concurrency", whole);
     let requests_per_min = fields.optional("requests_per_min", whole);
@@ -95,7 +100,9 @@ pub(super) fn model(
 ) -> Option<CatalogObject> {
     let name: Option<ModelName> = fields.required("name", word);
     let upstream_model = fields.optional("upstream_model", non_empty);
-    let dialect = fields.or("dialect", dialect, Dialect::Openai);
+    let provider: Option<Option<Name>> = fields.optional("provider", word);
+    let inherited = provider.iter().flatten().find_map(|name| read_context.dialect_of(name));
+    let dialect = fields.or("dialect", dialect, inherited.unwrap_or_default());
     let operations = fields.list("operations", operation);
     let default = if dialect.is_some_and(|dialect| dialect.supports(Operation::Infer)) {
         Operation::Infer
@@ -106,13 +113,13 @@ pub(super) fn model(
     let generates_text = |one: &Operation| one.is_capped() || *one == Operation::Realtime;
     let price = prices::read(fields, operations.as_ref().is_none_or(|all| all.iter().any(generates_text)));
     let context = fields.optional("context", whole);
+    fields.reject_blank(&["output_cap"]);
     let output_cap = fields.optional("output_cap", whole);
     let tokenizer = fields.optional("tokenizer", tokenizer);
     let image_tokens = fields.optional("image_tokens", whole);
     let audio = fields.mapping("audio", audio);
     let file_tokens = fields.optional("file_tokens", whole);
     let replicas = replicas(fields, name.as_ref(), read_context);
-    let provider = fields.optional("provider", word);
     let timeouts = fields.mapping("timeouts", super::timeouts::read);
     let limits = limits(fields);
     let mapped = operations.iter().flatten().next().copied().unwrap_or(default);
@@ -146,9 +153,10 @@ pub(super) fn model(
 }
 
 fn audio(fields: &mut FieldReader<'_, '_>) -> Option<AudioBounds> {
-    let tokens_per_s = fields.optional("tokens_per_s", positive)?;
-    let least_kbps = fields.optional("least_kbps", positive)?;
-    let most_tokens = fields.optional("most_tokens", whole)?;
+    let tokens_per_s = fields.optional("tokens_per_s", positive);
+    let least_kbps = fields.optional("least_kbps", positive);
+    let most_tokens = fields.optional("most_tokens", whole);
+    let (tokens_per_s, least_kbps, most_tokens) = (tokens_per_s?, least_kbps?, most_tokens?);
     match (tokens_per_s, least_kbps, most_tokens) {
         (None, _, None) => fields
             .missing("tokens_per_s", "is required where there is no `most_tokens`; add one of them, or both"),
@@ -171,12 +179,13 @@ fn replicas(
 ) -> Option<Vec<Replica>> {
     let current = model.and_then(|name| read_context.current.models.get(name));
     let current = current.map_or(&[][..], |model| &model.replicas);
-    let (given, model) = (fields.mappings("replicas", |one| replica(one, current))?, model?);
+    let (given, model) =
+        (fields.mappings("replicas", |one| replica(one, read_context.secrets, current))?, model?);
     let mut replicas = Vec::new();
     for (replica, secret) in given {
-        read_context.credentials.extend(
-            secret.map(|secret| PlainCredential { of: CredentialId::of_replica(model, &replica), secret }),
-        );
+        read_context
+            .credentials
+            .extend(secret.map(|secret| plain(CredentialId::of_replica(model, &replica), secret)));
         replicas.push(replica);
     }
     Some(replicas)
@@ -184,7 +193,12 @@ fn replicas(
 
 /// Parses a replica and its credential. If the file sets neither `credential` nor `authenticated`, the setting in
 /// `current` is retained.
-fn replica(fields: &mut FieldReader<'_, '_>, current: &[Replica]) -> Option<(Replica, Option<String>)> {
+fn replica(
+    fields: &mut FieldReader<'_, '_>,
+    secrets: SecretReader<'_>,
+    current: &[Replica],
+) -> Option<(Replica, Option<FieldSecret>)> {
+    fields.reject_blank(&LIMIT_FIELDS);
     let name: Option<Name> = fields.required("name", serving::replica_name);
     let region = fields.required("region", word);
     let url = fields.required("url", text);
@@ -193,7 +207,7 @@ fn replica(fields: &mut FieldReader<'_, '_>, current: &[Replica]) -> Option<(Rep
     let requests_per_min = fields.optional("requests_per_min", whole);
     let tokens_per_min = fields.optional("tokens_per_min", whole);
     let (secret, authenticated) =
-        (credential(fields, Some(&Auth::Dialect)), fields.optional("authenticated", flag));
+        (credential(fields, secrets, Some(&Auth::Dialect)), fields.optional("authenticated", flag));
     let (name, url, secret) = (name?, url?, secret?);
     let was = current.iter().any(|replica| replica.name == name && *replica.authenticated);
     let authenticated = authenticated?.unwrap_or_else(|| was || secret.is_some());
@@ -279,13 +293,22 @@ fn tokenizer(value: &SettingValue) -> Result<String, String> {
 }
 
 /// Parses a secret, and checks it against the authentication scheme if that was parsed.
-fn credential(fields: &mut FieldReader<'_, '_>, auth: Option<&Auth>) -> Option<Option<String>> {
-    let secret = fields.optional("credential", text)?;
-    if let Some(Err(bad)) = auth.zip(secret.as_ref()).map(|(auth, secret)| signing::check(auth, secret)) {
+fn credential(
+    fields: &mut FieldReader<'_, '_>,
+    secrets: SecretReader<'_>,
+    auth: Option<&Auth>,
+) -> Option<Option<FieldSecret>> {
+    let secret = secrets.read(fields, "credential")?;
+    let checked = auth.zip(secret.as_ref()).filter(|(auth, secret)| secret.is_known || auth.is_identity());
+    if let Some(Err(bad)) = checked.map(|(auth, secret)| signing::check(auth, &secret.text)) {
         fields.invalid("credential", bad.to_string());
         return None;
     }
     Some(secret)
+}
+
+fn plain(of: CredentialId, secret: FieldSecret) -> PlainCredential {
+    PlainCredential { of, secret: secret.text, vault: secret.vault.map(|field| field.to_string()) }
 }
 
 fn dialect(value: &SettingValue) -> Result<Dialect, String> {

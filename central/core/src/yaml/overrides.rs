@@ -5,7 +5,8 @@ use serde_json::{Value as Json, json};
 use settings::{FieldReader, SettingValue, text};
 use wire::catalog::{GUARDED_FIELDS, Operation, RequestOverrides, UnpricedAction, UnpricedPolicy};
 
-use super::values::{header_name, header_value, json_template, template_json, text_template, token};
+use super::secrets::public_map_json;
+use super::values::{fixed_header_value, header_name, json_template, template_json, text_template, token};
 
 /// Request fields that cost bounds and metering depend on.
 const PROTECTED_FIELDS: [&str; 8] = [
@@ -29,11 +30,12 @@ fn overrides(fields: &mut FieldReader<'_, '_>) -> Option<RequestOverrides> {
     let [chat, stream, embeddings] =
         ["chat_path", "stream_path", "embeddings_path"].map(|name| fields.optional(name, path));
     let paths = fields.entries("paths", other_operation, path);
-    let headers = fields.entries("headers", public_header, header_value);
+    let headers = fields.entries("headers", public_header, fixed_header_value);
     let rename = fields.entries("rename", unprotected_field, unprotected_field);
     let remove = fields.list("remove", unprotected_field);
-    let set = fields.entries("set", unprotected_field, |value| json_template(value, &[]));
+    let set = fields.entries("set", unprotected_field, set_value);
     let cap_field = fields.optional("cap_field", token);
+    fields.reject_empty("unpriced");
     let (action, allowed) = (fields.optional("unpriced", unpriced), fields.list("allow", guarded_field));
     Some(RequestOverrides {
         unpriced: Since(UnpricedPolicy {
@@ -60,7 +62,7 @@ pub(super) fn to_json(of: &RequestOverrides) -> Option<Json> {
             "stream_path": of.stream_path,
             "embeddings_path": of.embeddings_path,
             "paths": (!of.paths.is_empty()).then_some(&of.paths),
-            "headers": (!of.headers.is_empty()).then_some(&of.headers),
+            "headers": (!of.headers.is_empty()).then(|| public_map_json(&of.headers)),
             "cap_field": of.cap_field,
             "rename": (!of.rename.is_empty()).then_some(&of.rename),
             "remove": (!of.remove.is_empty()).then_some(&of.remove),
@@ -69,6 +71,17 @@ pub(super) fn to_json(of: &RequestOverrides) -> Option<Json> {
             "allow": (!of.unpriced.allowed.is_empty()).then_some(&of.unpriced.allowed),
         })
     })
+}
+
+fn set_value(value: &SettingValue) -> Result<String, String> {
+    let is_variable =
+        |text: &str| text.starts_with("os.environ/") || (text.starts_with("${") && text.ends_with('}'));
+    if text(value).is_ok_and(|text| is_variable(&text)) {
+        return Err(
+            "takes no secret reference, because it is stored unencrypted; write the value itself".to_owned()
+        );
+    }
+    json_template(value, &[])
 }
 
 fn unpriced(value: &SettingValue) -> Result<UnpricedAction, String> {

@@ -68,7 +68,7 @@ fn fill(own: &mut Vec<(FieldKey, SettingValue)>, preset: &[(FieldKey, SettingVal
             } else {
                 value.kind.clone()
             };
-            own.push((FieldKey { at, name: key.name.clone() }, SettingValue { at, kind }));
+            own.push((FieldKey { at, ..key.clone() }, SettingValue { at, kind }));
         }
         own.retain(|(given, value)| given.name != key.name || !value.is_null());
         if let Some((_key, SettingValue { kind: ValueKind::Map(inner), .. })) =

@@ -15,6 +15,24 @@ use wire::catalog::DefaultPrices;
 /// The largest multiple of the standard rates, in thousandths. It catches a percentage written for a factor.
 const MAX_FACTOR_PER_MILLE: u64 = 20_000;
 
+/// The fields of [`own_rates`].
+const RATE_FIELDS: [&str; 14] = [
+    "input",
+    "output",
+    "cached_input",
+    "cache_write",
+    "audio_input",
+    "reasoning",
+    "audio_output",
+    "cache_write_1h",
+    "image_output",
+    "web_search",
+    "image",
+    "second",
+    "call",
+    "tiers",
+];
+
 /// Parses a model's `price`. The inner `None` means absent, the outer invalid.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>, generates_text: bool) -> Option<Option<Price>> {
     let versions = fields.one_or_more("price", |price| version(price, generates_text))?;
@@ -52,11 +70,23 @@ fn service_price(
     standard: &PriceVersion,
     generates_text: bool,
 ) -> Option<ServicePrice> {
-    if let Some(per_mille) = fields.optional("times", factor)? {
-        return Some(standard.scaled(tier, per_mille));
+    let times = fields.optional("times", factor);
+    if times != Some(None) {
+        for name in fields.skip(&RATE_FIELDS) {
+            fields.invalid(name, "is not used with `times`; leave one of them out");
+        }
+        return Some(standard.scaled(tier, times??));
     }
     let (rates, tiers) = own_rates(fields, generates_text, &fees(&standard.rates))?;
     Some(ServicePrice { tier, rates, tiers })
+}
+
+/// A price per token is the usual reason for too many decimals.
+fn rate(value: &SettingValue) -> Result<NanoUsd, String> {
+    dollars(value).map_err(|message| match message.contains("decimals") {
+        true => format!("{message}; token rates are in dollars per million tokens"),
+        false => message,
+    })
 }
 
 /// The rates that are not per token.
@@ -94,12 +124,9 @@ fn own_rates(
     generates_text: bool,
     inherited: &Rates,
 ) -> Option<(Rates, Vec<LongInputTier>)> {
-    let input = fields.required("input", dollars);
-    let output = if generates_text {
-        fields.required("output", dollars)
-    } else {
-        fields.or("output", dollars, NanoUsd(0))
-    };
+    let input = fields.required("input", rate);
+    let output =
+        if generates_text { fields.required("output", rate) } else { fields.or("output", rate, NanoUsd(0)) };
     let rates = rates(fields, input, output, inherited);
     let below = rates.unwrap_or_default();
     let tiers = fields.mappings("tiers", |fields| tier(fields, &below))?;
@@ -112,8 +139,8 @@ fn own_rates(
 
 fn tier(fields: &mut FieldReader<'_, '_>, below: &Rates) -> Option<LongInputTier> {
     let above = fields.required("above", whole);
-    let input = fields.or("input", dollars, below.input);
-    let output = fields.or("output", dollars, below.output);
+    let input = fields.or("input", rate, below.input);
+    let output = fields.or("output", rate, below.output);
     let rates = rates(fields, input, output, below);
     Some(LongInputTier { above: Tokens(above?), rates: rates? })
 }
@@ -126,7 +153,7 @@ fn rates(
     below: &Rates,
 ) -> Option<Rates> {
     let mut kind = |name, below: Option<NanoUsd>| {
-        let given = fields.optional(name, dollars);
+        let given = fields.optional(name, rate);
         given.map(|given| given.or(below))
     };
     let cached_input = kind("cached_input", below.cached_input);

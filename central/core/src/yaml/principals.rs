@@ -2,16 +2,22 @@
 
 use base::{KeyHash, Name, Priority, TenantName};
 use settings::{FieldReader, SettingValue, flag, text, whole, word};
-use wire::catalog::{App, CatalogObject, Key, Limits, Tenant};
+use wire::catalog::{App, CatalogObject, Key, Limits, ObjectId, Tenant};
 use wire::idempotency::IdempotencyFallback;
 
 use super::ReadContext;
+use super::defaults::DEFAULT_OWNER;
+use super::secrets::FieldSecret;
 
 /// One day.
 const DEFAULT_MAX_STALE_S: u32 = 86_400;
 
 /// The hash is fast, so the secret itself must be long enough to resist guessing.
 const MIN_SECRET_CHARS: usize = 20;
+
+/// Fields whose absence means "unlimited".
+pub(super) const LIMIT_FIELDS: [&str; 6] =
+    ["requests_per_s", "concurrency", "streams", "requests_per_min", "tokens_per_min", "tokens_per_day"];
 
 pub(super) fn tenant(
     fields: &mut FieldReader<'_, '_>,
@@ -37,6 +43,20 @@ pub(super) fn tenant(
     }))
 }
 
+/// The tenant that `{name: NAME}` defines.
+pub(super) fn default_tenant(name: TenantName) -> Tenant {
+    Tenant {
+        name,
+        limits: Limits::default(),
+        max_stale_s: DEFAULT_MAX_STALE_S,
+        weight: 1,
+        priority: Priority::Interactive,
+        idempotency_fallback: IdempotencyFallback::Refuse,
+        steering: std::sync::Arc::default(),
+        storage: base::Since::default(),
+    }
+}
+
 fn unreserved(value: &SettingValue) -> Result<TenantName, String> {
     match word(value)? {
         name if name == TenantName::mesh() => {
@@ -55,8 +75,7 @@ pub(super) fn app(fields: &mut FieldReader<'_, '_>, _context: &mut ReadContext<'
 
 pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_>) -> Option<CatalogObject> {
     let name: Option<Name> = fields.required("name", word);
-    let tenant: Option<TenantName> = fields.required("tenant", word);
-    let app = fields.required("app", word);
+    let owner = owner(fields, context);
     let known = name.as_ref().and_then(|name| context.current.keys.get(name));
     let hash = secret(fields, context, known.map(|key| key.hash));
     let limits = limits(fields);
@@ -64,10 +83,11 @@ pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_
     let debug = fields.or("debug", flag, false);
     let revoked = revoked(fields, context, known, hash);
     let priority = fields.or("priority", priority, Priority::Interactive);
+    let (tenant, app) = owner?;
     Some(CatalogObject::Key(Key {
         name: name?,
-        tenant: tenant?,
-        app: app?,
+        tenant,
+        app,
         hash: hash?,
         limits: limits?,
         models: models?,
@@ -75,6 +95,22 @@ pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_
         revoked: revoked?,
         priority: priority?,
     }))
+}
+
+/// The key's tenant and app. Those that it does not name are added to the implied objects.
+fn owner(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_>) -> Option<(TenantName, Name)> {
+    fields.reject_blank(&["tenant", "app"]);
+    let (tenant, app) = (fields.optional("tenant", word::<TenantName>), fields.optional("app", word::<Name>));
+    let (given_tenant, given_app) = (tenant?, app?);
+    let tenant = given_tenant.clone().or_else(|| DEFAULT_OWNER.parse().ok())?;
+    let app = given_app.clone().or_else(|| DEFAULT_OWNER.parse().ok())?;
+    if given_tenant.is_none() {
+        context.implied.insert(ObjectId::Tenant(tenant.clone()));
+    }
+    if given_app.is_none() {
+        context.implied.insert(ObjectId::App(tenant.clone(), app.clone()));
+    }
+    Some((tenant, app))
 }
 
 /// Whether the key is revoked. Revocation is permanent: a file that omits `revoked` leaves the key revoked, and a file
@@ -85,6 +121,7 @@ fn revoked(
     known: Option<&Key>,
     hash: Option<KeyHash>,
 ) -> Option<bool> {
+    fields.reject_blank(&["revoked"]);
     let given = fields.optional("revoked", flag)?;
     let Some(hash) = hash.filter(|hash| context.revoked.is_revoked(hash)) else {
         return Some(given.unwrap_or(false));
@@ -107,11 +144,18 @@ fn secret(
     context: &ReadContext<'_>,
     known: Option<KeyHash>,
 ) -> Option<KeyHash> {
-    let secret = fields.optional("secret", secret_text);
-    let hash = fields.optional("hash", hash_text);
+    let mut read =
+        |name, to_hash: &dyn Fn(&str) -> Result<KeyHash, String>| match context.secrets.read(fields, name)? {
+            None => Some(None),
+            Some(FieldSecret { text, is_known: false, .. }) => Some(Some((context.hash)(text.as_bytes()))),
+            Some(FieldSecret { text, .. }) => {
+                to_hash(&text).map_err(|message| fields.invalid(name, message)).ok().map(Some)
+            }
+        };
+    let secret = read("secret", &|secret| check_secret(secret).map(|()| (context.hash)(secret.as_bytes())));
+    let hash = read("hash", &parse_hash);
     match (secret?, hash?) {
-        (Some(secret), None) => Some((context.hash)(secret.as_bytes())),
-        (None, Some(hash)) => Some(hash),
+        (Some(hash), None) | (None, Some(hash)) => Some(hash),
         (Some(_secret), Some(_hash)) => {
             fields.missing("hash", "give `secret` or `hash`, not both");
             None
@@ -128,19 +172,17 @@ fn secret(
     }
 }
 
-fn secret_text(value: &SettingValue) -> Result<String, String> {
-    let secret = text(value)?;
+fn check_secret(secret: &str) -> Result<(), String> {
     if secret.chars().count() < MIN_SECRET_CHARS || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(format!(
             "must have at least {MIN_SECRET_CHARS} visible ASCII characters, randomly generated"
         ));
     }
-    Ok(secret)
+    Ok(())
 }
 
-fn hash_text(value: &SettingValue) -> Result<KeyHash, String> {
+fn parse_hash(text: &str) -> Result<KeyHash, String> {
     const EXPECTED: &str = "must be `sha256:` and 64 hexadecimal digits";
-    let text = text(value)?;
     let digits = text.strip_prefix("sha256:").filter(|digits| digits.len() == 64 && digits.is_ascii());
     let digits = digits.ok_or(EXPECTED)?;
     let mut hash = [0; 32];
@@ -168,7 +210,9 @@ fn fallback(value: &SettingValue) -> Result<IdempotencyFallback, String> {
 }
 
 pub(super) fn limits(fields: &mut FieldReader<'_, '_>) -> Option<Limits> {
+    fields.reject_blank(&["limits"]);
     let limits = fields.mapping("limits", |limits| {
+        limits.reject_blank(&LIMIT_FIELDS);
         let requests_per_s = limits.optional("requests_per_s", whole);
         let concurrency = limits.optional("concurrency", whole);
         let streams = limits.optional("streams", whole);

@@ -2,7 +2,7 @@
 
 use schema::SchemaValidator;
 use serde_json::{Value as Json, json};
-use settings::{FieldReader, SettingValue, flag, text};
+use settings::{FieldReader, SettingValue, flag, number, text};
 use wire::catalog::schema::{ModelSchema, TensorSpec, WavSpec};
 
 use super::values::{self, variant};
@@ -43,7 +43,7 @@ fn tensor(fields: &mut FieldReader<'_, '_>) -> Option<TensorSpec> {
 }
 
 fn dimension(value: &SettingValue) -> Result<i64, String> {
-    text(value)?
+    number(value)?
         .parse()
         .ok()
         .filter(|size| *size >= -1)

@@ -14,6 +14,7 @@ pub(super) fn steering(fields: &mut FieldReader<'_, '_>) -> Option<TenantSteerin
     let residency = regions(fields, "residency");
     let (second_worth, emphasis) =
         (fields.optional("second_worth", dollars), super::groups::score_weights(fields));
+    fields.reject_blank(&["callers"]);
     let rules = fields.mappings("callers", |rule| {
         let (from, residency) = (rule.list("from", country), rule.list("residency", word));
         let both = from?.zip(residency?);

@@ -3,7 +3,7 @@
 use base::template;
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 use serde_json::Value as Json;
-use settings::{SettingValue, ValueKind, text};
+use settings::{SettingValue, ValueKind, decimal, text};
 
 /// Headers that frame a request. Only the gateway sets them.
 const FRAMING_HEADERS: [&str; 10] = [
@@ -27,9 +27,17 @@ pub fn json(value: &SettingValue) -> Result<Json, String> {
     match &value.kind {
         ValueKind::Null => Ok(Json::Null),
         ValueKind::Bool(flag) => Ok((*flag).into()),
-        ValueKind::Number(digits) => digits.parse().map_err(|_bad| {
-            format!("{digits} is not a valid JSON number; write it as 12 or 0.5, or in quotes")
-        }),
+        ValueKind::Number(digits) => {
+            // Leading zeros are as likely to be an identifier's.
+            let is_padded = digits.starts_with('0') && digits.bytes().all(|byte| byte.is_ascii_digit());
+            let normalized = || decimal::normalize(digits).filter(|_plain| !is_padded)?.parse().ok();
+            digits.parse().ok().or_else(normalized).ok_or_else(|| {
+                format!("{digits} is not a valid JSON number; write it as 12 or 0.5, or in quotes")
+            })
+        }
+        ValueKind::Map(_) if value.is_tagged() => {
+            Err("has a YAML tag, which JSON cannot hold; remove it".to_owned())
+        }
         ValueKind::Text(text) => Ok(text.as_str().into()),
         ValueKind::List(items) => items.iter().map(json).collect(),
         ValueKind::Map(fields) => {
@@ -93,7 +101,15 @@ pub(super) fn header_name(value: &SettingValue) -> Result<String, String> {
 }
 
 pub(super) fn header_value(value: &SettingValue) -> Result<String, String> {
-    let text = text(value)?;
+    one_line(text(value)?)
+}
+
+/// As [`header_value`], for a value that is sent as it is written.
+pub(super) fn fixed_header_value(value: &SettingValue) -> Result<String, String> {
+    one_line(super::secrets::public_text(value)?)
+}
+
+fn one_line(text: String) -> Result<String, String> {
     let fits = text.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
     if fits { Ok(text) } else { Err("must be one line of ASCII to be a valid header value".to_owned()) }
 }

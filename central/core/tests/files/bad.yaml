@@ -55,7 +55,7 @@ providers:
 models:
   - name: m
     operations: [chat, dance] #! expected one of chat, embeddings
-    price: {input: 1e3, output: 1} #! not an amount of dollars
+    price: {input: $3, output: 1} #! not an amount of dollars
     context: lots #! must be a whole number
     upstream_model: "" #! must not be empty
     replicas:
@@ -90,14 +90,14 @@ routes:
 budgets:
   - {name: b1, unit: usd, window: day, limit: 1} #! set the budget's scope
   - {name: b2, tenant: acme, unit: euro, window: day, limit: 1} #! expected usd, tokens, input_tokens
-  - {name: b3, tenant: acme, unit: usd, window: week, limit: 1} #! expected minute, hour, day, month, total
+  - {name: b3, tenant: acme, unit: usd, window: year, limit: 1} #! expected minute, hour, day, week, month, total
   - {name: b4, tenant: acme, unit: tokens, window: day, limit: 1.5} #! must be a whole number
   - {name: b5, tenant: acme, unit: usd, window: day, limit: -3} #! not an amount of dollars
   - {name: b6, tenant: acme, unit: usd, window: day, limit: 3}
   - {name: b6, tenant: acme, unit: usd, window: day, limit: 3} #! is already defined at mesh.yaml:96:5
   - {name: b7, tenant: acme, unit: usd, window: rolling 5x, limit: 3} #! or a rolling window such as
   - {name: b8, tenant: acme, unit: usd, window: day, time_zone: Mars/Olympus, limit: 3} #! is not a time zone
-  - {name: b9, tenant: acme, unit: usd, window: hour, time_zone: Europe/Rome, limit: 3} #! only applies to `day` and `month`
+  - {name: b9, tenant: acme, unit: usd, window: hour, time_zone: Europe/Rome, limit: 3} #! only applies to `day`, `week` and `month`
   - {name: b11, tenant: acme, unit: usd, window: day, limit: 3, overdraft: 1} #! a strict budget is never overdrawn
   - {name: b12, tenant: acme, unit: usd, window: day, limit: 3, mode: lax} #! expected strict or soft
   - {name: b13, tenant: acme, each: team, unit: usd, window: day, limit: 3} #! expected user

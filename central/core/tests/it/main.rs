@@ -7,6 +7,7 @@ mod edits;
 mod error_patterns;
 mod files;
 mod golden;
+mod inputs;
 mod state;
 mod storage;
 mod timeouts;

@@ -271,7 +271,7 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
         direct: Vec::new().into(),
     };
     let of = CredentialId::of_provider(name.clone(), "default".parse().unwrap());
-    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1, 2, 3] };
+    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1, 2, 3], vault: None.into() };
     let stray = log.apply(Command::ChangeCatalog(CatalogChange {
         base: Epoch(0),
         changes: vec![],
@@ -293,6 +293,46 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
         log.change(vec![Change::Put(tenant(&format!("t{round}")))]);
     }
     assert!(!log.state.credentials().contains_key(&of));
+}
+
+#[test]
+fn a_refresh_replaces_only_the_version_that_it_was_read_for() {
+    let mut log = Log::new();
+    let of = CredentialId::of_provider("p".parse().unwrap(), "default".parse().unwrap());
+    let version = |n| SealedSecret { key: 1, nonce: [n; 12], ciphertext: vec![n], vault: None.into() };
+    log.apply(Command::ChangeCatalog(CatalogChange {
+        base: Epoch(0),
+        changes: changes_of("providers: [{name: p, base_url: 'https://p'}]"),
+        credentials: vec![(of.clone(), version(1))],
+        by: "ops".into(),
+        note: String::new(),
+    }));
+    for (replaces, new, kept) in [(1, 2, 2), (1, 3, 2)] {
+        let refresh = central_core::CredentialRefresh {
+            of: of.clone(),
+            replaces: [replaces; 12],
+            sealed: version(new),
+        };
+        let outcome = log.apply(Command::RefreshCredential(base::Only(Box::new(refresh))));
+        assert_eq!(
+            (&log.state.credentials()[&of], outcome.effects.len()),
+            (&version(kept), usize::from(new == kept))
+        );
+    }
+}
+
+#[test]
+fn a_route_takes_a_models_name_only_from_level_2() {
+    let mut log = Log::new();
+    let text = "models: [{name: m, replicas: [{name: a, region: eu, url: 'http://a'}]}]\nroutes: [{name: m, targets: [m]}]";
+    let refused = log.change(changes_of(text)).reply;
+    assert!(matches!(refused, CommandReply::Refused(why) if why.to_string().contains("portolan level 2")));
+    log.apply(Command::RaiseLevel { to: 2 });
+    assert_eq!(log.change(changes_of(text)).reply, CommandReply::Changed(Epoch(1)));
+}
+
+fn changes_of(text: &str) -> Vec<Change> {
+    crate::files::resolved(&Catalog::default(), text, false).changes
 }
 
 /// Each key of a provider has its own credential, and a key without one is rejected.
@@ -323,7 +363,7 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
         }))
     };
     let of = |key: &str| CredentialId::of_provider(name.clone(), key.parse().unwrap());
-    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1] };
+    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1], vault: None.into() };
     let put = |log: &mut Log, keys: &[&str], given: &[&str]| {
         let credentials = given.iter().map(|key| (of(key), sealed.clone())).collect();
         let (base, changes) = (log.state.epoch(), vec![provider(keys)]);

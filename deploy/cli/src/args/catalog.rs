@@ -9,7 +9,7 @@ use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Args)]
 pub(crate) struct FileArgs {
-    /// YAML configuration file, or - for standard input; can be repeated
+    /// YAML configuration file, directory of such files, or - for standard input; can be repeated
     #[arg(short = 'f', long = "file", required = true)]
     pub(crate) files: Vec<PathBuf>,
     /// Delete objects that are in none of the files

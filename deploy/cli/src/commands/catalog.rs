@@ -1,13 +1,13 @@
 //! Configuration commands: `plan`, `apply`, `get`, `epochs`, `rollback`, `keys` and `level`.
 
 use std::io::Read as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base::{Epoch, Name};
 use central::api::{
     ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, LevelRequest, PlanResponse, RollbackRequest,
 };
-use central_core::yaml::SourceFile;
+use central_core::yaml::{ResolvedSecrets, SourceFile};
 use serde_json::{Value, json};
 
 use super::edit::{confirm_prune, print_change, print_plan};
@@ -15,7 +15,7 @@ use crate::args;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::utc;
-use crate::{files, out};
+use crate::{files, out, sources};
 
 pub(super) async fn plan(admin: &AdminClient, options: &args::FileArgs, as_json: bool) -> CliResult {
     let planned: PlanResponse = admin.post("/v1/plan", &request(options, "", None)?).await?;
@@ -27,11 +27,7 @@ pub(super) async fn plan(admin: &AdminClient, options: &args::FileArgs, as_json:
         print_plan(text);
         return Ok(());
     }
-    let faults: Vec<_> = planned.faults.iter().map(|fault| format!("\n  {fault}")).collect();
-    let failure = CliError::new(
-        ExitReason::Invalid,
-        format!("the configuration cannot be applied:{}", faults.concat()),
-    );
+    let failure = sources::invalid(&planned.faults);
     if text.is_empty() {
         return Err(failure);
     }
@@ -58,7 +54,13 @@ pub(super) async fn apply(
 /// Applies generated configuration. Does nothing if it is already in effect.
 pub(crate) async fn apply_text(admin: &AdminClient, name: &str, text: &str) -> CliResult {
     let source = SourceFile { name: name.to_owned(), text: text.to_owned() };
-    let request = ApplyRequest { files: vec![source], prune: false, note: "demo".to_owned(), base: None };
+    let request = ApplyRequest {
+        files: vec![source],
+        prune: false,
+        note: "demo".to_owned(),
+        base: None,
+        secrets: ResolvedSecrets::default(),
+    };
     admin.post("/v1/apply", &request).await.map(|_changed: ChangeResponse| ())
 }
 
@@ -133,18 +135,28 @@ pub(super) async fn raise_level(admin: &AdminClient, to: u16, as_json: bool) -> 
     Ok(())
 }
 
+/// Reads the files, and the variables and files that their secret fields refer to.
 pub(crate) fn request(
     options: &args::FileArgs,
     note: &str,
     base: Option<u64>,
 ) -> Result<ApplyRequest, CliError> {
-    let read: Vec<_> = options.files.iter().map(|path| source(path)).collect();
+    let files = read_sources(&options.files)?;
+    let (secrets, unresolved) = sources::resolve_secrets(&files, &sources::variable);
+    if !unresolved.is_empty() {
+        return Err(sources::invalid(&unresolved));
+    }
+    Ok(ApplyRequest { files, prune: options.prune, note: note.to_owned(), base: base.map(Epoch), secrets })
+}
+
+/// Reads files, directories and standard input.
+pub(crate) fn read_sources(paths: &[PathBuf]) -> Result<Vec<SourceFile>, CliError> {
+    let read: Vec<_> = sources::expand(paths)?.iter().map(|path| source(path)).collect();
     let missing: Vec<_> = read.iter().filter_map(|read| Some(read.as_ref().err()?.message())).collect();
     if missing.len() > 1 {
         return Err(CliError::local(missing.join("\n  ")));
     }
-    let files = read.into_iter().collect::<Result<_, _>>()?;
-    Ok(ApplyRequest { files, prune: options.prune, note: note.to_owned(), base: base.map(Epoch) })
+    read.into_iter().collect()
 }
 
 fn source(path: &Path) -> Result<SourceFile, CliError> {

@@ -42,14 +42,7 @@ impl ConfigFiles {
     /// Validates the files for a mesh that has no configuration yet.
     pub(super) fn check_alone(&self) -> CliResult {
         let Some(request) = &self.0 else { return Ok(()) };
-        let hash = |secret: &[u8]| {
-            base::KeyHash::of_digest(ring::digest::digest(&ring::digest::SHA256, secret).as_ref())
-        };
-        let empty = wire::catalog::Catalog::default();
-        let faults = match central_core::yaml::read(&request.files, &empty, &BTreeSet::new(), &hash) {
-            Ok(parsed) => central_core::plan::resolve(&empty, parsed, false, &Default::default()).faults,
-            Err(faults) => faults,
-        };
+        let faults = crate::validate::check(request);
         if faults.is_empty() { Ok(()) } else { Err(invalid(&faults)) }
     }
 

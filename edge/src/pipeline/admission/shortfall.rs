@@ -182,6 +182,6 @@ const fn rate_capacity(budget: &Budget) -> Option<Amount> {
     match budget.window {
         Window::Minute => Some(budget.limit),
         Window::Rolling { .. } => Some(Amount(budget.limit.0 / 5)),
-        Window::Hour | Window::Day | Window::Month | Window::Total => None,
+        Window::Hour | Window::Day | Window::Week | Window::Month | Window::Total => None,
     }
 }

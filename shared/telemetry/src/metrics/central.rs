@@ -35,6 +35,8 @@ pub struct CentralMetrics {
     pub plan: PlanMetrics,
     /// Provider keys.
     pub keys: KeyMetrics,
+    /// Credentials from Vault.
+    pub vault: super::VaultMetrics,
     /// Listener certificates.
     pub acme: super::AcmeMetrics,
     /// Raft term.
@@ -99,6 +101,7 @@ impl CentralMetrics {
             recalls: RecallMetrics::default(),
             plan: PlanMetrics::default(),
             keys: KeyMetrics::default(),
+            vault: super::VaultMetrics::default(),
             acme: super::AcmeMetrics::default(),
             term: Gauge::default(),
             is_leader: Gauge::default(),
@@ -130,6 +133,8 @@ impl CentralMetrics {
         metrics.recalls.register(&mut registry);
         metrics.plan.register(&mut registry);
         metrics.keys.register(&mut registry);
+        register(&mut registry, names::VAULT_FAILING, &metrics.vault.failing);
+        register(&mut registry, names::VAULT_ROTATIONS, &metrics.vault.rotations);
         metrics.acme.register(&mut registry);
         register(&mut registry, names::PROPOSAL_SECONDS, &metrics.proposal);
         register(&mut registry, names::RAFT_TERM, &metrics.term);

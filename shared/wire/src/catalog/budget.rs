@@ -1,7 +1,8 @@
 //! Budgets: their scope, window and mode.
 
-use base::{Amount, BudgetId, ModelName, Name, TenantName, Unit, WallMs, WindowId};
-use serde::{Deserialize, Serialize};
+use base::{Amount, BudgetId, ModelName, Name, Only, TenantName, Unit, WallMs, WindowId};
+use serde::ser::SerializeStructVariant as _;
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::{CreditPolicy, Threshold};
 use crate::calendar::BudgetTimeZone;
@@ -45,7 +46,7 @@ impl BudgetScope {
 }
 
 /// The period after which a budget resets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub enum Window {
@@ -61,6 +62,31 @@ pub enum Window {
     Minute,
     /// A sliding window: the budget refills continuously, and no span of this length spends more than the limit.
     Rolling { seconds: u32 },
+    /// Each week, from Monday. Level 2.
+    Week,
+}
+
+/// As the derived implementation, except that `Week` requires level 2 although it has no content to wrap in [`Only`].
+impl Serialize for Window {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (index, name) = match self {
+            Self::Hour => (0, "hour"),
+            Self::Day => (1, "day"),
+            Self::Month => (2, "month"),
+            Self::Total => (3, "total"),
+            Self::Minute => (4, "minute"),
+            Self::Rolling { seconds } => {
+                let mut fields = serializer.serialize_struct_variant("Window", 5, "rolling", 1)?;
+                fields.serialize_field("seconds", seconds)?;
+                return fields.end();
+            }
+            Self::Week if serializer.is_human_readable() => (6, "week"),
+            Self::Week => {
+                return serializer.serialize_newtype_variant("Window", 6, "week", &Only::<2, ()>(()));
+            }
+        };
+        serializer.serialize_unit_variant("Window", index, name)
+    }
 }
 
 /// The handling of calls that a budget's credit does not cover.
@@ -86,7 +112,7 @@ pub struct Budget {
     pub scope: BudgetScope,
     pub unit: Unit,
     pub window: Window,
-    /// The time zone in which days and months start.
+    /// The time zone in which days, weeks and months start.
     pub zone: BudgetTimeZone,
     /// Maximum spending per window.
     pub limit: Amount,

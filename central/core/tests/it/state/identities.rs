@@ -30,7 +30,7 @@ impl Log {
         let token = IdentityCommand::CreateToken(KeyHash([1; 32]), terms(Role::Edge, "eu"));
         assert_eq!(log.identity(token.clone()), Err(IdentityRejection::NoIssuer));
         let issuer = IssuerTerms { authorities: String::new(), since: WallMs::default(), validity_s: 60 };
-        let key = SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new() };
+        let key = SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new(), vault: None.into() };
         log.identity(IdentityCommand::SetIssuer(Some((issuer, key)))).unwrap();
         log.identity(token).unwrap();
         let (region, mesh) = ("eu".parse().unwrap(), "127.0.0.1:1".parse().unwrap());

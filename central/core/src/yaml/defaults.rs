@@ -1,0 +1,52 @@
+//! Values that objects take from other objects: a model's dialect, and the tenant and app of a key that names none.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::{Name, TenantName};
+use settings::{SettingNode, text, word};
+use wire::catalog::{App, Catalog, CatalogObject, Change, Dialect, Limits, ObjectId};
+
+use super::{presets, principals};
+
+/// The name of the tenant and of the app of a key that names none.
+pub(crate) const DEFAULT_OWNER: &str = "default";
+
+/// The dialects of the providers in a document. Invalid providers are reported when they are read.
+pub(super) fn provider_dialects(root: &SettingNode<'_>, level: u16) -> BTreeMap<Name, Dialect> {
+    let dialect_of = |item: &SettingNode<'_>| {
+        let expanded = presets::expand("providers", item, level).ok()?;
+        let provider = SettingNode { file: item.file, path: String::new(), value: &expanded };
+        let given = provider.field("dialect").and_then(|dialect| text(dialect.value).ok());
+        let dialect = Dialect::ALL.into_iter().find(|dialect| Some(dialect.as_str()) == given.as_deref());
+        Some((word(provider.field("name")?.value).ok()?, dialect.unwrap_or_default()))
+    };
+    let providers = root.field("providers").and_then(|list| list.items());
+    providers.iter().flatten().filter_map(dialect_of).collect()
+}
+
+/// Adds the tenants and apps in `implied` that `next` lacks.
+///
+/// One is created only where it has no siblings, so that a key whose `tenant` or `app` was forgotten does not escape their
+/// budgets. Once it exists, it stays for as long as a key implies it.
+pub(crate) fn add_owners(next: &mut Catalog, current: &Catalog, implied: &BTreeSet<ObjectId>) {
+    if implied.is_empty() {
+        return;
+    }
+    let with_apps: BTreeSet<TenantName> = next.apps.keys().map(|(tenant, _app)| tenant.clone()).collect();
+    // Tenants sort before apps.
+    for id in implied {
+        let (object, is_alone) = match id {
+            ObjectId::Tenant(name) => {
+                (CatalogObject::Tenant(principals::default_tenant(name.clone())), next.tenants.is_empty())
+            }
+            ObjectId::App(tenant, name) if next.tenants.contains_key(tenant) => {
+                let app = App { tenant: tenant.clone(), name: name.clone(), limits: Limits::default() };
+                (CatalogObject::App(app), !with_apps.contains(tenant))
+            }
+            _other => continue,
+        };
+        if next.object(id).is_none() && (is_alone || current.object(id).is_some()) {
+            next.apply(Change::Put(object));
+        }
+    }
+}

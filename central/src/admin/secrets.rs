@@ -1,0 +1,78 @@
+//! Resolves the references to Vault in the files of a request.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use central_core::yaml::{self, FoundReference};
+use settings::{SecretReference, SettingError, VaultField};
+
+use super::AdminState;
+use super::error::AdminError;
+use crate::api::ApplyRequest;
+use crate::vault::VaultError;
+
+/// Maximum number of Vault fields in one request. They are read one after the other.
+const MAX_VAULT_FIELDS: usize = 1_000;
+
+impl AdminState {
+    /// Adds the values from Vault to `request`. The inner error lists the references that cannot be resolved.
+    pub(super) async fn with_vault_secrets(
+        &self,
+        request: ApplyRequest,
+    ) -> Result<Result<Arc<ApplyRequest>, Vec<SettingError>>, AdminError> {
+        let (mut request, found) = self
+            .compute(move || {
+                let found = vault_references(&request);
+                (request, found)
+            })
+            .await?;
+        let fields: BTreeSet<_> = found.iter().map(|(_found, field)| field.clone()).collect();
+        if fields.len() > MAX_VAULT_FIELDS {
+            let message = format!(
+                "the files refer to more than {MAX_VAULT_FIELDS} fields in Vault; apply them in parts"
+            );
+            return Err(AdminError::invalid(message, Vec::new()));
+        }
+        let values = match &self.vault {
+            Some(vault) => vault.read(fields).await,
+            None => std::collections::BTreeMap::new(),
+        };
+        let mut faults = Vec::new();
+        for (found, field) in found {
+            let value = match values.get(&field) {
+                Some(Ok(value)) => Ok(value.clone()),
+                Some(Err(error @ VaultError::Unavailable(_))) => {
+                    self.last_sealed(&field).ok_or_else(|| error.to_string())
+                }
+                Some(Err(error)) => Err(error.to_string()),
+                None => {
+                    Err("refers to Vault, but this central node has no [vault] in central.toml".to_owned())
+                }
+            };
+            match value {
+                Ok(value) => request.secrets.insert(&found, value),
+                Err(message) => faults.push(found.error(&message)),
+            }
+        }
+        Ok(if faults.is_empty() { Ok(Arc::new(request)) } else { Err(faults) })
+    }
+
+    /// The last version of a field that a configured upstream uses, so that an outage of Vault blocks no other change.
+    fn last_sealed(&self, field: &VaultField) -> Option<String> {
+        let (keys, source) = (self.keys.as_ref()?, Some(field.to_string()));
+        self.consensus.read(|state| {
+            let mut all = state.credentials().iter();
+            let (of, sealed) =
+                all.find(|(of, sealed)| sealed.vault.0 == source && of.is_used_in(state.catalog()))?;
+            keys.open(of, sealed).ok()
+        })
+    }
+}
+
+fn vault_references(request: &ApplyRequest) -> Vec<(FoundReference, VaultField)> {
+    let with_field = |found: FoundReference| match found.reference.clone() {
+        SecretReference::Vault(field) => Some((found, field)),
+        SecretReference::Variables(_) | SecretReference::File(_) => None,
+    };
+    request.files.iter().flat_map(yaml::references).filter_map(with_field).collect()
+}

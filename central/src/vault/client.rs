@@ -1,0 +1,206 @@
+//! A client for the two calls to Vault's HTTP API that are needed: a login, and a read of a secret's newest version.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::Path;
+use std::time::Duration;
+
+use base::Mono;
+use bytes::Bytes;
+use egress::{UpstreamTls, fetch};
+use http::{HeaderValue, Request, StatusCode, request};
+use runtime::{Host, Lock};
+use serde_json::{Value, json};
+use settings::VaultField;
+
+use super::{VaultAuth, VaultConfig};
+
+/// Timeout of one request. After one timeout, the rest of a batch is not attempted.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum size of a response: Vault's own limit for an entry in its integrated storage, and a margin.
+const MAX_RESPONSE_BYTES: usize = 2 * 1024 * 1024;
+
+/// The longest time for which the token of a login is used, in seconds.
+const MAX_TOKEN_USE_S: u64 = 86_400;
+
+/// A field could not be read. No message quotes a response, a token or a secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum VaultError {
+    #[error("Vault is unavailable: {0}")]
+    Unavailable(String),
+    #[error("cannot log in to Vault: {0}; check [vault] in central.toml")]
+    Login(String),
+    #[error(
+        "Vault denies reading {0}; check that central's token is valid and that its policy allows `read` there"
+    )]
+    Denied(String),
+    #[error(
+        "Vault has no current version of {0}; give the path as for `vault kv get`, without `data/`, in a KV version 2 engine"
+    )]
+    NotFound(String),
+    #[error("{0} is missing in Vault, or is not a string with a value")]
+    NoField(VaultField),
+    #[error(
+        "is outside {0}/, the `prefix` of [vault] in central.toml; give the path with its mount and without `data/`"
+    )]
+    OutsidePrefix(String),
+}
+
+/// A client of one server.
+pub(crate) struct VaultClient {
+    host: Host,
+    config: VaultConfig,
+    tls: Option<UpstreamTls>,
+    /// The token of the last login, and the time until which it is used.
+    token: Lock<Option<(String, Mono)>>,
+}
+
+impl fmt::Debug for VaultClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "VaultClient({})", self.config.url.host())
+    }
+}
+
+impl VaultClient {
+    pub(crate) fn new(host: &Host, config: VaultConfig, tls: Option<UpstreamTls>) -> Self {
+        Self { host: host.clone(), config, tls, token: Lock::default() }
+    }
+
+    pub(super) const fn refresh_interval(&self) -> Duration {
+        self.config.refresh
+    }
+
+    /// Reads fields, with one request for each path.
+    pub(crate) async fn read(
+        &self,
+        fields: BTreeSet<VaultField>,
+    ) -> BTreeMap<VaultField, Result<String, VaultError>> {
+        let (mut values, mut may_log_in_again) = (BTreeMap::new(), true);
+        let mut last: Option<(String, Result<Value, VaultError>)> = None;
+        let mut outage = None;
+        for field in fields {
+            if last.as_ref().is_none_or(|(path, _data)| *path != field.path) {
+                let data = match (self.api_path(&field.path), outage.clone()) {
+                    (Err(error), _) | (Ok(_), Some(error)) => Err(error),
+                    (Ok(api_path), None) => {
+                        self.read_data(&field.path, &api_path, &mut may_log_in_again).await
+                    }
+                };
+                if let Err(error @ (VaultError::Unavailable(_) | VaultError::Login(_))) = &data {
+                    outage = Some(error.clone());
+                }
+                last = Some((field.path.clone(), data));
+            }
+            let Some((_path, data)) = &last else { continue };
+            let value = data.as_ref().map_err(VaultError::clone).and_then(|data| {
+                let text = data.get(&field.field).and_then(Value::as_str).map(str::trim);
+                let text = text.filter(|text| !text.is_empty()).map(str::to_owned);
+                text.ok_or_else(|| VaultError::NoField(field.clone()))
+            });
+            values.insert(field, value);
+        }
+        values
+    }
+
+    fn api_path(&self, path: &str) -> Result<String, VaultError> {
+        let VaultConfig { prefix, mount, .. } = &self.config;
+        let is_inside = format!("{path}/").starts_with(&format!("{prefix}/"));
+        let below = path.strip_prefix(mount.as_str()).filter(|below| is_inside && !below.is_empty());
+        below
+            .map(|below| format!("/v1/{mount}/data{below}"))
+            .ok_or_else(|| VaultError::OutsidePrefix(prefix.clone()))
+    }
+
+    async fn read_data(
+        &self,
+        path: &str,
+        api_path: &str,
+        may_log_in_again: &mut bool,
+    ) -> Result<Value, VaultError> {
+        loop {
+            let (token, is_cached) = self.token().await?;
+            let mut header = HeaderValue::from_str(&token)
+                .map_err(|_invalid| VaultError::Login("the token is not one line of ASCII".to_owned()))?;
+            header.set_sensitive(true);
+            match self.send(Request::get(api_path).header("x-vault-token", header), Bytes::new()).await? {
+                (StatusCode::OK, mut body) => {
+                    let data = body.pointer_mut("/data/data").map(Value::take).filter(Value::is_object);
+                    return data.ok_or_else(|| VaultError::NotFound(path.to_owned()));
+                }
+                // Vault gives the same status for a revoked token and for a path outside the policy.
+                (StatusCode::FORBIDDEN, _) if is_cached && std::mem::take(may_log_in_again) => {
+                    *self.token.lock() = None;
+                }
+                (StatusCode::FORBIDDEN, _) => return Err(VaultError::Denied(path.to_owned())),
+                (StatusCode::NOT_FOUND, _) => return Err(VaultError::NotFound(path.to_owned())),
+                (status, _) => return Err(VaultError::Unavailable(format!("it responds with {status}"))),
+            }
+        }
+    }
+
+    /// Returns a token, and whether it is from an earlier login.
+    async fn token(&self) -> Result<(String, bool), VaultError> {
+        let now = self.host.now();
+        let cached = self.token.lock().clone().filter(|(_token, until)| now < *until);
+        if let Some((token, _until)) = cached {
+            return Ok((token, true));
+        }
+        let (mount, login) = match &self.config.auth {
+            VaultAuth::TokenFile(file) => return Ok((self.read_file(file).await?, false)),
+            VaultAuth::AppRole { mount, role_id, secret_id_file } => {
+                let secret_id = self.read_file(secret_id_file).await?;
+                (mount, json!({"role_id": role_id, "secret_id": secret_id}))
+            }
+            VaultAuth::Kubernetes { mount, role, token_file } => {
+                let jwt = self.read_file(token_file).await?;
+                (mount, json!({"role": role, "jwt": jwt}))
+            }
+        };
+        let request =
+            Request::post(format!("/v1/auth/{mount}/login")).header("content-type", "application/json");
+        let (status, body) = self.send(request, login.to_string().into()).await?;
+        let Some(token) = body.pointer("/auth/client_token").and_then(Value::as_str) else {
+            let why = format!("auth/{mount} responds with {status}");
+            let is_rejected = status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS;
+            return Err(if is_rejected { VaultError::Login(why) } else { VaultError::Unavailable(why) });
+        };
+        // A lease of 0 never ends. Logging in again after two thirds of a lease needs no renewal call.
+        let lease_s = body.pointer("/auth/lease_duration").and_then(Value::as_u64).filter(|lease| *lease > 0);
+        let use_s = lease_s.map_or(MAX_TOKEN_USE_S, |lease| (lease / 3 * 2).min(MAX_TOKEN_USE_S));
+        *self.token.lock() = Some((token.to_owned(), now + Duration::from_secs(use_s)));
+        Ok((token.to_owned(), false))
+    }
+
+    async fn read_file(&self, path: &Path) -> Result<String, VaultError> {
+        let read = self.host.disk().read(path).await;
+        let bytes =
+            read.map_err(|error| VaultError::Login(format!("cannot read {}: {error}", path.display())))?;
+        Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').trim().to_owned())
+    }
+
+    /// Returns the status and the body; null if the body is not JSON.
+    async fn send(
+        &self,
+        mut request: request::Builder,
+        body: Bytes,
+    ) -> Result<(StatusCode, Value), VaultError> {
+        if let Some(namespace) = &self.config.namespace {
+            request = request.header("x-vault-namespace", namespace);
+        }
+        // Vault Agent can be set to reject requests without this header.
+        let request = request.header("x-vault-request", "true").body(body);
+        let request = request.map_err(|error| VaultError::Unavailable(error.to_string()))?;
+        let fetching = fetch(&self.host, self.tls.as_ref(), &self.config.url, request, MAX_RESPONSE_BYTES);
+        let response = match self.host.timeout(REQUEST_TIMEOUT, Box::pin(fetching)).await {
+            Ok(fetched) => fetched.map_err(|error| VaultError::Unavailable(error.to_string()))?,
+            Err(_late) => {
+                return Err(VaultError::Unavailable(format!(
+                    "no response within {} s",
+                    REQUEST_TIMEOUT.as_secs()
+                )));
+            }
+        };
+        Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
+    }
+}

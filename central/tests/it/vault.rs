@@ -1,0 +1,122 @@
+//! Credentials from Vault, against an imitation of its login and KV endpoints.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use central::api;
+use central::vault::{VaultAuth, VaultConfig};
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use runtime::{AbortOnDrop, Host, Lock};
+use serde_json::{Value, json};
+use wire::control::ToEdge;
+
+use crate::files;
+use crate::world::{EdgeSession, TestMesh};
+
+#[derive(Default)]
+struct FakeVault {
+    secret: &'static str,
+    is_sealed: bool,
+    /// Only the token of the last login is valid.
+    logins: usize,
+}
+
+#[tokio::test]
+async fn a_credential_follows_vault_and_outlasts_an_outage() {
+    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let vault = Arc::new(Lock::new(FakeVault { secret: "sk-first", ..FakeVault::default() }));
+    let (port, _server) = serve(&host, &vault).await;
+    let secret_id_file = dir.path().join("secret-id");
+    runtime::write_atomic(host.disk().as_ref(), &secret_id_file, "the-secret-id\n".into()).await.unwrap();
+    let world = TestMesh::with_vault(VaultConfig {
+        url: format!("http://127.0.0.1:{port}").parse().unwrap(),
+        prefix: "secret/gateway".to_owned(),
+        mount: "secret".to_owned(),
+        namespace: None,
+        authorities: None,
+        refresh: Duration::from_millis(20),
+        auth: VaultAuth::AppRole { mount: "approle".to_owned(), role_id: "role".to_owned(), secret_id_file },
+    })
+    .await;
+    let mut edge = world.edge("e1", 1, None).await;
+    let apply = async |credential: &str| {
+        let text =
+            format!("providers: [{{name: p, base_url: 'http://p', direct: [eu], credential: {credential}}}]");
+        world.admin_request::<api::ChangeResponse>(Method::POST, "/v1/apply", files(&text)).await
+    };
+
+    for (credential, why) in [
+        ("{vault: secret/gateway-other/p#key}", "is outside secret/gateway/"),
+        ("{vault: secret/gateway/absent#key}", "no current version"),
+        ("{vault: secret/gateway/p#other}", "is missing in Vault"),
+        ("{env: HOME}", "central reads no variables"),
+    ] {
+        let refusal = apply(credential).await.unwrap_err();
+        assert!(refusal.contains(why) && refusal.contains("providers[0].credential"), "{refusal}");
+    }
+    let reference = "{vault: secret/gateway/p#key}";
+    assert!(apply(reference).await.unwrap().changed);
+    receive(&mut edge, "sk-first").await;
+    assert_eq!(vault.lock().logins, 1, "the token is reused");
+
+    // A new version, and a revoked token.
+    *vault.lock() = FakeVault { secret: "sk-second", is_sealed: false, logins: 7 };
+    receive(&mut edge, "sk-second").await;
+
+    vault.lock().is_sealed = true;
+    assert!(!apply(reference).await.unwrap().changed);
+    assert!(apply("{vault: secret/gateway/new#key}").await.unwrap_err().contains("Vault is unavailable"));
+    receive(&mut world.edge("e2", 2, None).await, "sk-second").await;
+    assert!(apply("sk-second").await.unwrap().changed, "the same secret no longer follows Vault");
+    world.stop().await;
+}
+
+async fn receive(edge: &mut EdgeSession, secret: &str) {
+    let has_it = |message: &ToEdge| json!(message).to_string().contains(secret);
+    edge.until(has_it).await;
+}
+
+async fn serve(host: &Host, vault: &Arc<Lock<FakeVault>>) -> (u16, AbortOnDrop<()>) {
+    let listener = host.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let (port, vault) = (listener.local_addr().unwrap().port(), Arc::clone(vault));
+    let serving = async move {
+        while let Ok((stream, _peer)) = listener.accept().await {
+            let vault = Arc::clone(&vault);
+            let service = hyper::service::service_fn(move |request| respond(Arc::clone(&vault), request));
+            drop(
+                hyper::server::conn::http1::Builder::new()
+                    .serve_connection(TokioIo::new(stream), service)
+                    .await,
+            );
+        }
+    };
+    (port, host.spawn("vault", serving).abort_on_drop())
+}
+
+async fn respond(
+    vault: Arc<Lock<FakeVault>>,
+    request: Request<Incoming>,
+) -> http::Result<Response<Full<bytes::Bytes>>> {
+    let (head, body) = request.into_parts();
+    let body: Value = serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap_or_default();
+    let mut vault = vault.lock();
+    let is_valid =
+        head.headers.get("x-vault-token").is_some_and(|token| *token == format!("t{}", vault.logins));
+    let (status, body) = match head.uri.path() {
+        _any if vault.is_sealed => (StatusCode::SERVICE_UNAVAILABLE, json!({"errors": ["Vault is sealed"]})),
+        "/v1/auth/approle/login" if body == json!({"role_id": "role", "secret_id": "the-secret-id"}) => {
+            vault.logins += 1;
+            (
+                StatusCode::OK,
+                json!({"auth": {"client_token": format!("t{}", vault.logins), "lease_duration": 3600}}),
+            )
+        }
+        _any if !is_valid => (StatusCode::FORBIDDEN, json!({"errors": ["permission denied"]})),
+        "/v1/secret/data/gateway/p" => (StatusCode::OK, json!({"data": {"data": {"key": vault.secret}}})),
+        _other => (StatusCode::NOT_FOUND, json!({"errors": []})),
+    };
+    Response::builder().status(status).body(Full::new(body.to_string().into()))
+}

@@ -1,0 +1,47 @@
+//! Options of the commands that check configuration without a mesh.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  portolan validate -f config.yaml
+  portolan validate -f config/ --skip-secrets --json")]
+pub(crate) struct ValidateArgs {
+    /// YAML configuration file, directory of such files, or - for standard input; can be repeated
+    #[arg(short = 'f', long = "file", required = true)]
+    pub(crate) files: Vec<PathBuf>,
+    /// Do not read the variables and files that secret fields refer to, as in CI
+    #[arg(long)]
+    pub(crate) skip_secrets: bool,
+    /// Check only syntax and single fields, for files that rely on objects or credentials already in a mesh
+    #[arg(long)]
+    pub(crate) partial: bool,
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  portolan schema
+  portolan schema edge")]
+pub(crate) struct SchemaArgs {
+    /// The kind of file
+    #[arg(value_enum, default_value = "config")]
+    pub(crate) kind: SchemaKind,
+    /// No effect: a schema is always JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum SchemaKind {
+    /// The YAML that `apply` reads
+    Config,
+    /// edge.toml
+    Edge,
+    /// central.toml
+    Central,
+}

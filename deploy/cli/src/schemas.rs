@@ -1,0 +1,14 @@
+//! JSON Schemas of the configuration files, for editors. They are edited by hand; the tests compare them with the parsers.
+
+use crate::args::SchemaKind;
+
+pub(crate) const fn text(kind: SchemaKind) -> &'static str {
+    match kind {
+        SchemaKind::Config => include_str!("../../schemas/config.schema.json"),
+        SchemaKind::Edge => include_str!("../../schemas/edge.schema.json"),
+        SchemaKind::Central => include_str!("../../schemas/central.schema.json"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,116 @@
+//! `portolan validate`: checks configuration files as a new, empty mesh would.
+
+use std::collections::BTreeSet;
+
+use base::KeyHash;
+use central::api::ApplyRequest;
+use central_core::catalog::limits::check_size;
+use central_core::plan::{PlanContext, resolve};
+use central_core::yaml::{self, ReadOptions, ResolvedSecrets, SourceFile};
+use serde::Serialize;
+use settings::SettingError;
+use wire::catalog::Catalog;
+
+use crate::args::ValidateArgs;
+use crate::failure::{CliError, CliResult};
+use crate::{commands, out, sources};
+
+/// The outcome, as `--json` prints it.
+#[derive(Debug, Default, Serialize)]
+struct ValidationReport {
+    valid: bool,
+    objects: usize,
+    faults: Vec<SettingError>,
+    /// Each as `OBJECT: warning`.
+    warnings: Vec<String>,
+}
+
+pub(crate) fn run(options: &ValidateArgs) -> CliResult {
+    let files = commands::catalog::read_sources(&options.files)?;
+    let (secrets, unresolved) = if options.skip_secrets {
+        (ResolvedSecrets::default(), Vec::new())
+    } else {
+        sources::resolve_secrets(&files, &sources::variable)
+    };
+    let mut report = examine(&files, &secrets, options.partial);
+    report.faults.extend(unresolved);
+    report.faults.sort();
+    report.valid = report.faults.is_empty();
+    if options.json {
+        out::line(serde_json::to_string_pretty(&report).map_err(CliError::local)?);
+        return if report.valid { Ok(()) } else { Err(sources::invalid(&report.faults).reported()) };
+    }
+    report.warnings.iter().for_each(|warning| out::line(format_args!("! {warning}")));
+    if !report.valid {
+        let error = sources::invalid(&report.faults);
+        let needs_mesh = report.objects > 0 && !options.partial;
+        return Err(if needs_mesh {
+            error.hint("if the files rely on a mesh's other objects, add --partial")
+        } else {
+            error
+        });
+    }
+    out::line(format_args!(
+        "the configuration is valid; objects: {}, files: {}",
+        report.objects,
+        files.len()
+    ));
+    Ok(())
+}
+
+/// The errors that an empty mesh would find in a request. Secrets in Vault are not read.
+pub(crate) fn check(request: &ApplyRequest) -> Vec<SettingError> {
+    examine(&request.files, &request.secrets, false).faults
+}
+
+fn examine(files: &[SourceFile], secrets: &ResolvedSecrets, is_partial: bool) -> ValidationReport {
+    let hash =
+        |secret: &[u8]| KeyHash::of_digest(ring::digest::digest(&ring::digest::SHA256, secret).as_ref());
+    let (empty, context) = (Catalog::default(), PlanContext::default());
+    let options = ReadOptions { level: wire::LEVEL, secrets, allow_unresolved: true };
+    let parsed = match yaml::read_with(options, files, &empty, &BTreeSet::new(), &hash) {
+        Ok(parsed) => parsed,
+        Err(faults) => return ValidationReport { faults, ..ValidationReport::default() },
+    };
+    let objects = parsed.objects.len();
+    let mut resolved = resolve(&empty, parsed, false, &context);
+    let too_large = check_size(&context.indexed, &resolved.next, wire::LEVEL).err();
+    resolved.faults.extend(too_large.map(|error| SettingError::unplaced(error.to_string())));
+    let steps = resolved.plan.steps.iter();
+    let warnings =
+        steps.flat_map(|step| step.warnings.iter().map(move |warning| format!("{}: {warning}", step.object)));
+    let faults = if is_partial { Vec::new() } else { resolved.faults };
+    ValidationReport { valid: faults.is_empty(), objects, warnings: warnings.collect(), faults }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn references_need_no_value_and_only_a_partial_check_accepts_unknown_objects() {
+        let text = "providers: [{name: p, preset: bedrock, base_url: 'https://p', auth: {region: r}, credential: $AWS}]
+models: [{name: m, provider: p, output_cap: 9, price: {input: 2e-6, output: 1}}]
+keys: [{name: a, secret: {env: A}}, {name: b, hash: {vault: secret/b#hash}}]
+";
+        let report = |text: &str, is_partial| {
+            let files = [SourceFile { name: "a.yaml".to_owned(), text: text.to_owned() }];
+            examine(&files, &ResolvedSecrets::default(), is_partial)
+        };
+        let valid = report(text, false);
+        assert_eq!((valid.faults, valid.objects), (Vec::new(), 4));
+        assert!(
+            valid.warnings[0].starts_with("model m: `price` is in dollars per million"),
+            "{:?}",
+            valid.warnings
+        );
+        let other = text.replace("provider: p", "provider: q");
+        assert!(
+            report(&other, false).faults[0]
+                .to_string()
+                .starts_with("a.yaml:2:30: models[0].provider: no provider")
+        );
+        assert!(report(&other, true).valid);
+        assert!(!report(&other.replace("output_cap", "cap"), true).valid);
+    }
+}

@@ -1,0 +1,120 @@
+#!/usr/bin/env bash
+# Credentials from a real Vault in dev mode, through `portolan serve`: a token file and AppRole, a new version, a path outside the
+# prefix, and a restart while Vault is down. The provider is a local server that records the credential it gets.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+[ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
+portolan=${PORTOLAN:-$PWD/${CARGO_TARGET_DIR:-target}/debug/portolan}
+prefix=${REAL_HOME:-$HOME/.cache/portolan/peers}/vault
+if [ ! -x "$prefix/bin/vault" ]; then
+    command -v micromamba >/dev/null || { echo "SKIPPED: micromamba is needed to install vault"; exit 0; }
+    micromamba create -y -q -p "$prefix" -c conda-forge vault
+fi
+data=$(mktemp -d)
+server='' gateway='' provider=''
+end() { [ -z "$1" ] || { kill -TERM "$1" 2>/dev/null && wait "$1"; } || true; }
+cleanup() {
+    local status=$?
+    end "$gateway"
+    end "$server"
+    end "$provider"
+    if [ "$status" = 0 ]; then rm -rf "$data"; else echo "FAILED; logs are kept in $data"; fi
+}
+trap cleanup EXIT
+mkdir "$data/home"
+
+read -r vault_port gateway_port provider_port < <(python3 -c '
+import socket
+held = [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]
+print(*(one.getsockname()[1] for one in held))')
+address=http://127.0.0.1:$vault_port
+isolated=(env -i "HOME=$data/home" "VAULT_ADDR=$address" VAULT_TOKEN=root CHECKPOINT_DISABLE=1 "$prefix/bin/vault")
+vault() { "${isolated[@]}" "$@"; }
+await() {
+    for _ in $(seq 150); do
+        if "$@" >/dev/null 2>&1; then return 0; fi
+        sleep 0.2
+    done
+    echo "timed out: $*"
+    return 1
+}
+
+python3 -c '
+import http.server, json, pathlib, sys
+class Provider(http.server.BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["content-length"]))
+        pathlib.Path(sys.argv[2]).write_text(self.headers.get("authorization", ""))
+        choice = {"index": 0, "message": {"role": "assistant", "content": "hi"}, "finish_reason": "stop"}
+        body = json.dumps({"id": "c", "object": "chat.completion", "created": 1, "model": "m", "choices": [choice]}).encode()
+        self.send_response(200)
+        self.send_header("content-type", "application/json")
+        self.send_header("content-length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Provider).serve_forever()
+' "$provider_port" "$data/seen" 2>"$data/provider.log" &
+provider=$!
+"${isolated[@]}" server -dev "-dev-listen-address=127.0.0.1:$vault_port" -dev-root-token-id=root -dev-no-store-token >"$data/vault.log" 2>&1 &
+server=$!
+await vault kv put secret/other api_key=canary-other
+echo 'path "secret/data/portolan/*" { capabilities = ["read"] }' | vault policy write portolan - >/dev/null
+vault token create -policy=portolan -field=token >"$data/token"
+vault auth enable approle >/dev/null
+vault write auth/approle/role/portolan token_policies=portolan token_ttl=3s >/dev/null
+vault write -f -field=secret_id auth/approle/role/portolan/secret-id >"$data/secret-id"
+role_id=$(vault read -field=role_id auth/approle/role/portolan/role-id)
+
+key=a-client-key-for-this-test-only
+echo "$key" >"$data/key"
+cat >"$data/config.yaml" <<EOF
+providers: [{name: p, base_url: "http://127.0.0.1:$provider_port", credential: {vault: secret/portolan/p#api_key}}]
+models: [{name: m, provider: p}]
+keys: [{name: k, secret: {file: key}}]
+EOF
+start() { # the line of [vault] that selects the authentication
+    printf '[vault]\nurl = "%s"\nprefix = "secret/portolan"\nrefresh_s = 1\n%s\n' "$address" "$1" >"$data/central.toml"
+    "$portolan" serve -f "$data/config.yaml" --data "$data/mesh" --listen "127.0.0.1:$gateway_port" \
+        --central-config "$data/central.toml" >>"$data/portolan.log" 2>&1 &
+    gateway=$!
+}
+sends() { # the credential that the provider must get
+    curl -fsS --noproxy '*' "http://127.0.0.1:$gateway_port/v1/chat/completions" -H "authorization: Bearer $key" \
+        -H 'content-type: application/json' -d '{"model":"m","messages":[{"role":"user","content":"hi"}]}' &&
+        [ "$(cat "$data/seen")" = "Bearer $1" ]
+}
+is_failing() {
+    curl -fsS --noproxy '*' "http://127.0.0.1:$gateway_port/metrics/central" | grep '^portolan_vault_failing_credentials 1'
+}
+
+version=0
+approle="approle = { role_id = \"$role_id\", secret_id_file = \"$data/secret-id\" }"
+for auth in "token_file = \"$data/token\"" "$approle"; do
+    end "$gateway"
+    vault kv put secret/portolan/p "api_key=canary-$((++version))" >/dev/null
+    start "$auth"
+    await sends "canary-$version"
+    for _ in 1 2 3 4; do
+        vault kv put secret/portolan/p "api_key=canary-$((++version))" >/dev/null
+        await sends "canary-$version"
+    done
+    echo "ok: new versions arrive with ${auth%% *}"
+done
+
+status=0
+sed 's|secret/portolan/p|secret/other|' "$data/config.yaml" >"$data/outside.yaml"
+"$portolan" apply -f "$data/outside.yaml" --mesh "$data/mesh" >"$data/outside.log" 2>&1 || status=$?
+[ "$status" = 3 ]
+grep -q 'is outside secret/portolan/' "$data/outside.log"
+echo "ok: a path outside the prefix is refused"
+
+end "$server"
+server=
+end "$gateway"
+start "$approle"
+await is_failing
+await sends "canary-$version"
+echo "ok: the last version outlasts Vault and a restart"
+
+if grep -rl canary- "$data/mesh" "$data/portolan.log" "$data/outside.log"; then exit 1; fi
+echo "ok: no secret is in a log or in the data directory"
