@@ -8,7 +8,7 @@ use std::str::FromStr;
 use base::NanoUsd;
 
 use crate::redact::{redact, redact_field};
-use crate::{FieldKey, SettingError, SettingValue, SourcePosition, ValueKind, decimal};
+use crate::{FieldKey, SettingError, SettingValue, SourcePosition, ValueKind, decimal, nearest};
 
 const NO_VALUE: &str = "has no value; give it one, or remove the field";
 
@@ -283,31 +283,6 @@ impl<'a, 'f> FieldReader<'a, 'f> {
 
 fn join(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
-}
-
-/// The known name closest to the misspelled `wrong`, if one is close enough.
-fn nearest<'n>(wrong: &str, known: &[&'n str]) -> Option<&'n str> {
-    let scored = known.iter().map(|name| (distance(wrong, name), *name));
-    scored.min().filter(|(edits, name)| *edits <= 2.max(name.len() / 3)).map(|(_edits, name)| name)
-}
-
-/// The Levenshtein distance, computed one row at a time.
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, left) in a.bytes().enumerate() {
-        let mut diagonal = i;
-        let mut last = i + 1;
-        for (cell, right) in row.iter_mut().skip(1).zip(b.bytes()) {
-            let here = (diagonal + usize::from(left != right)).min(last + 1).min(*cell + 1);
-            diagonal = *cell;
-            *cell = here;
-            last = here;
-        }
-        if let Some(first) = row.first_mut() {
-            *first = i + 1;
-        }
-    }
-    row.last().copied().unwrap_or(0)
 }
 
 /// Parses a string. Bare numbers are accepted, because names may look like numbers.
