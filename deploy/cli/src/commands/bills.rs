@@ -46,7 +46,7 @@ pub(super) async fn check(admin: &AdminClient, options: &BillsCheckArgs) -> CliR
     let compared = compare(admin, options, bill, &names).await?;
     match options.format() {
         OutputFormat::Json => super::print_json(&compared.json(options))?,
-        OutputFormat::Csv => out::raw(&compared.table(csv_cells, csv_heading).csv()),
+        OutputFormat::Csv => out::raw(&compared.table(csv_cells, csv_heading, true).csv()),
         OutputFormat::Table => compared.show(),
     }
     let mismatches = compared.lines.iter().filter(|line| line.state != MatchState::Agrees).count();
@@ -217,13 +217,20 @@ impl BillComparison {
         &self,
         cells: impl Fn(Option<&AmountComparison>, Quantity) -> Vec<String>,
         heading: impl Fn(Quantity) -> Vec<String>,
+        adds_dollars: bool,
     ) -> out::Table {
         let figures = &self.bill.quantities;
         let mut first =
             vec!["state".to_owned(), "line".to_owned(), self.bill.granularity.as_str().to_owned()];
         first.extend(["model", "key", "estimated"].map(str::to_owned));
+        let text_columns = first.len();
         first.extend(figures.iter().flat_map(|figure| heading(*figure)));
-        let mut table = out::Table::new(&first.iter().map(String::as_str).collect::<Vec<_>>());
+        let adds_dollars = adds_dollars && figures.contains(&Quantity::Cost);
+        if adds_dollars {
+            first.extend(["cost_billed_usd", "cost_counted_usd", "cost_more_usd"].map(str::to_owned));
+        }
+        let mut table =
+            out::Table::new(&first.iter().map(String::as_str).collect::<Vec<_>>()).text_columns(text_columns);
         for line in &self.lines {
             let numbers: Vec<_> = line.lines.iter().map(ToString::to_string).collect();
             let mut row = vec![
@@ -235,6 +242,9 @@ impl BillComparison {
                 line.estimated.to_string(),
             ];
             row.extend(figures.iter().flat_map(|figure| cells(line.quantities.get(figure), *figure)));
+            if adds_dollars {
+                row.extend(line.quantities.get(&Quantity::Cost).map(dollar_cells).unwrap_or_default());
+            }
             table.row(row);
         }
         table
@@ -244,7 +254,7 @@ impl BillComparison {
         if self.lines.is_empty() {
             out::line("no billed or recorded usage in this time range");
         } else {
-            out::raw(&self.table(table_cells, |figure| vec![figure.as_str().to_owned()]).text(0));
+            self.table(table_cells, |figure| vec![figure.as_str().to_owned()], false).print(0);
         }
         for (figure, total) in self.totals() {
             out::line(format!("{}: {}", figure.as_str(), format_amounts(&total, figure)));
@@ -287,6 +297,17 @@ fn csv_cells(one: Option<&AmountComparison>, _figure: Quantity) -> Vec<String> {
     ]
 }
 
+/// A billed cost, the recorded cost and their difference, in dollars.
+fn dollar_cells(cost: &AmountComparison) -> [String; 3] {
+    let dollars = |amount: u64| decimal::text(base::NanoUsd(amount));
+    let sign = if cost.excess() < 0 { "-" } else { "" };
+    [
+        dollars(cost.billed),
+        dollars(cost.counted),
+        format!("{sign}{}", dollars(cost.billed.abs_diff(cost.counted))),
+    ]
+}
+
 fn table_cells(one: Option<&AmountComparison>, figure: Quantity) -> Vec<String> {
     vec![one.map(|one| format_amounts(one, figure)).unwrap_or_default()]
 }
@@ -304,4 +325,15 @@ fn format_amounts(one: &AmountComparison, figure: Quantity) -> String {
     let difference = amount(one.billed.abs_diff(one.counted));
     let percent = one.percent().map(|percent| format!(", {percent} %")).unwrap_or_default();
     format!("{} billed, {} recorded ({sign}{difference}{percent})", amount(one.billed), amount(one.counted))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cost_is_also_given_in_dollars_with_the_sign_of_the_difference() {
+        let cost = AmountComparison { billed: 1_250_000_000, counted: 2_000_000_001, agrees: false };
+        assert_eq!(dollar_cells(&cost), ["1.25", "2.000000001", "-0.750000001"]);
+    }
 }
