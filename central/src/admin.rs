@@ -68,6 +68,8 @@ pub(crate) struct AdminState {
     pub(crate) large_files: tokio::sync::Mutex<()>,
     /// Held while a backup is sent, which keeps the encoded state in memory.
     pub(crate) backup_turn: Arc<tokio::sync::Mutex<()>>,
+    /// The node's data directory.
+    pub(crate) data: std::path::PathBuf,
 }
 
 /// The name of the requesting operator, from the client certificate.

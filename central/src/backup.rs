@@ -21,7 +21,11 @@ use crate::seal::SealError;
 pub(crate) use export::{BackupExport, ExportError};
 pub(crate) use install::is_interrupted;
 pub use install::{RestoreReport, RestoreTarget, has_data, restore};
-pub use verification::{VerifiedBackup, verify};
+pub use verification::{VerifiedBackup, is_other_file, verify};
+
+/// The file in central's data directory in which `portolan serve` lists the objects that its configuration files define.
+/// A backup carries it: otherwise a key that was deleted from those files would outlive a restore.
+pub const APPLIED_FILE: &str = "applied.json";
 
 /// Receives the number of bytes read and the size of the file.
 pub type Progress<'a> = &'a mut (dyn FnMut(u64, u64) + Send);

@@ -25,6 +25,9 @@ ACTIVE_SHARE = 20
 """One key in this many makes a request first, so that it has credit and a receipt."""
 PLACE_BITS = 20
 """A receipt's position is its log index, shifted by this many bits, plus its order in the entry."""
+DEAD_KEYS = {1: "revoked before the backup", 2: "revoked after it", 3: "deleted after it", 4: "replaced after it"}
+LOAD_THREADS = 4
+LOAD_PAUSE_S = 0.02
 
 
 def call(edge: Node, key: int) -> int:
@@ -59,17 +62,29 @@ def back_up(mesh: Cluster, file: Path, verdicts: Verdicts) -> Json:
         return sum(Path(node.log).read_text().count("session with central ended") for node in mesh.with_role("edge"))
 
     term, sessions, memory = mesh.query("status")["term"], lost_sessions(), central.memory_mib()
-    statuses: Counter[int] = Counter()
     peak, began = memory, time.monotonic()
-    with ThreadPoolExecutor(1) as pool:
+    with ThreadPoolExecutor(1 + LOAD_THREADS) as pool:
         running = pool.submit(mesh.query, "backup", str(file))
+
+        def load() -> list[tuple[int, float]]:
+            results = []
+            while not running.done():
+                sent = time.monotonic()
+                results.append((call(edge, 0), time.monotonic() - sent))
+                time.sleep(LOAD_PAUSE_S)
+            return results
+
+        loads = [pool.submit(load) for _ in range(LOAD_THREADS)]
         while not running.done():
-            statuses[call(edge, 0)] += 1
             peak = max(peak, central.memory_mib())
+            time.sleep(0.05)
+        took = time.monotonic() - began
         summary: Json = running.result()
-    took = time.monotonic() - began
+    results = [result for done in loads for result in done.result()]
+    statuses, slowest = Counter(status for status, _ in results), max((took for _, took in results), default=0)
     verdicts.check(f"backup ≤ {LIMIT_S} s", took <= LIMIT_S, f"{took:.1f} s, {summary['bytes'] / 2**20:.0f} MiB")
-    verdicts.check("every request is served meanwhile", set(statuses) == {200}, dict(statuses))
+    served = f"{dict(statuses)}, the slowest in {slowest:.2f} s"
+    verdicts.check("every request is served meanwhile", set(statuses) == {200}, served)
     interruptions = (mesh.query("status")["term"] - term, lost_sessions() - sessions)
     verdicts.check("no election and no lost session", interruptions == (0, 0), interruptions)
     print(f"memory of the node: {memory} MiB before, at most {peak} MiB during the backup")
@@ -90,12 +105,35 @@ def restore(mesh: Cluster, file: Path, verdicts: Verdicts) -> None:
     def is_recovered() -> bool:
         done = mesh.run("status", "--json")
         status = json.loads(done.stdout) if done.returncode == 0 else {}
-        return status.get("era") == era and all(edge["epoch"] == status["epoch"] for edge in status["edges"])
+        has_reported = status.get("era") == era and not status["awaited_edges"]
+        return has_reported and all(edge["epoch"] == status["epoch"] for edge in status["edges"])
 
     began = time.monotonic()
     mesh.start(central)
     wait_for("the edges", is_recovered, 300, 0.5)
     print(f"every edge has reported and has the configuration {time.monotonic() - began:.1f} s after the start")
+
+
+def end_keys(mesh: Cluster, size: catalog.Size) -> None:
+    """Revokes, deletes and replaces one key each, and waits until every edge knows."""
+    mesh.operate("keys", "revoke", "key-2")
+    mesh.operate("delete", "budget", "key-3")
+    mesh.operate("delete", "key", "key-3")
+    (replaced,) = catalog.keys(size, range(4, 5))["keys"]
+    mesh.apply({"keys": [{**replaced, "secret": catalog.secret(size.keys)}]})
+    wait_for("the new secret", lambda: all(call(edge, size.keys) == 200 for edge in mesh.with_role("edge")))
+
+
+def check_restored(mesh: Cluster, summary: Json, verdicts: Verdicts) -> None:
+    """Checks the keys at every edge, the ledger and the receipts."""
+    for key, history in {0: "valid", **DEAD_KEYS}.items():
+        wanted, statuses = 401 if key in DEAD_KEYS else 200, [call(edge, key) for edge in mesh.with_role("edge")]
+        verdicts.check(f"a key that was {history} gets {wanted}", set(statuses) == {wanted}, statuses)
+    checked = mesh.run("ledger", "check")
+    verdicts.check("the ledger balances", checked.returncode == 0, f"exit code {checked.returncode}")
+    with closing(sqlite3.connect(mesh.data / "data/central-eu/usage.db")) as database:
+        (found,) = database.execute("SELECT count(*) FROM receipts").fetchone()
+    verdicts.check("the restored node has the backup's receipts", found >= summary["receipts"], found)
 
 
 def measure(binary: str, keys: int, receipts: int, verdicts: Verdicts) -> None:
@@ -115,21 +153,20 @@ def measure(binary: str, keys: int, receipts: int, verdicts: Verdicts) -> None:
         wait_for("the node", lambda: all(member["reachable"] for member in mesh.query("status")["members"]), 120, 0.5)
         time.sleep(5)
 
+        mesh.operate("keys", "revoke", "key-1")
         summary = back_up(mesh, file, verdicts)
         found = (summary["keys"], summary["receipts"])
         verdicts.check("the backup has every key and receipt", found[0] >= keys and found[1] >= receipts, found)
-        mesh.operate("keys", "revoke", "key-1")
-        wait_for("the revocation", lambda: call(edge, 1) == 401)
+        end_keys(mesh, size)
         restore(mesh, file, verdicts)
-        statuses = (call(edge, 0), call(edge, 1))
-        verdicts.check("a key works, and one revoked after the backup does not", statuses == (200, 401), statuses)
+        check_restored(mesh, summary, verdicts)
 
 
 def main() -> None:
     """Runs the chosen size."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("portolan", help="a release build")
-    parser.add_argument("--keys", type=int, default=100_000, help="keys, each with a budget; at least 2")
+    parser.add_argument("--keys", type=int, default=100_000, help="keys, each with a budget; at least 5")
     parser.add_argument("--receipts", type=int, default=1_000_000)
     arguments, verdicts = parser.parse_args(), Verdicts()
     measure(arguments.portolan, arguments.keys, arguments.receipts, verdicts)

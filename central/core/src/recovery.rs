@@ -65,8 +65,9 @@ pub enum LostState {
 pub struct EdgeKeys {
     /// The configuration's stamp.
     pub stamp: Stamp,
-    /// When central last confirmed the configuration to the edge, on central's clock.
-    pub confirmed: WallMs,
+    /// When central last confirmed the configuration to the edge, on central's clock. `None` if central was restored
+    /// since: all its epochs of the edge's era are then from the backup, and no clock is needed to tell.
+    pub confirmed: Option<WallMs>,
     /// Whether each key is revoked.
     pub keys: BTreeMap<KeyHash, bool>,
 }
@@ -98,7 +99,7 @@ impl EdgeKeys {
         let record = history
             .records()
             .rev()
-            .find(|record| record.stamp <= self.stamp && record.at <= self.confirmed)?;
+            .find(|record| record.stamp <= self.stamp && self.confirmed.is_none_or(|at| record.at <= at))?;
         let is_ancestor = record.stamp.era == self.stamp.era && record.stamp < self.stamp;
         is_ancestor.then(|| history.content(catalog, record.epoch)).flatten()
     }

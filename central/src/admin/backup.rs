@@ -55,8 +55,8 @@ impl AdminState {
     async fn begin_backup(&self, local: bool) -> Result<(BackupExport, OwnedMutexGuard<()>), AdminError> {
         let turn = Arc::clone(&self.backup_turn).try_lock_owned();
         let turn = turn.map_err(|_held| AdminError::unavailable("this node is already sending a backup"))?;
-        let identity = self.overview.links.endpoint().identity();
-        let export = BackupExport::begin(&self.host, identity, (&self.consensus, &self.usage), local).await;
+        let node = (self.overview.links.endpoint().identity(), self.data.as_path());
+        let export = BackupExport::begin(&self.host, node, (&self.consensus, &self.usage), local).await;
         Ok((export.map_err(unavailable)?, turn))
     }
 }

@@ -4,6 +4,8 @@
 //! are not delayed. The usage store is read one page at a time through a connection of its own. Memory holds the encoded
 //! state, then a few pages.
 
+use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use base::Revision;
@@ -15,8 +17,8 @@ use tokio::sync::mpsc;
 use usage_store::{BackfillPage, RevisionRange, UsageStoreError};
 use wire::codec;
 
-use super::BackupManifest;
-use super::format::{END, MANIFEST, RecordWriter, STATE, USAGE};
+use super::format::{APPLIED, END, MANIFEST, RecordWriter, STATE, USAGE};
+use super::{APPLIED_FILE, BackupManifest};
 use crate::consensus::{Consensus, ReadError};
 use crate::usage::{UsageError, UsageService, missing_entries};
 
@@ -38,6 +40,8 @@ pub(crate) enum ExportError {
     Empty,
     #[error("cannot encode the backup: {0}")]
     Encode(String),
+    #[error("cannot read {APPLIED_FILE}: {0}")]
+    Applied(io::Error),
     #[error("the client stopped reading")]
     ClientGone,
     #[error("the node is stopping")]
@@ -50,20 +54,28 @@ pub(crate) struct BackupExport {
     usage: UsageService,
     pub(crate) manifest: BackupManifest,
     state: ReplicatedState,
+    applied: Bytes,
 }
 
 impl BackupExport {
     /// Fixes the backup's log index. Unless `local`, it covers every acknowledged change and every receipt.
     pub(crate) async fn begin(
         host: &Host,
-        identity: NodeIdentity,
+        (identity, data): (NodeIdentity, &Path),
         (consensus, usage): (&Consensus, &UsageService),
         local: bool,
     ) -> Result<Self, ExportError> {
         if !local {
             consensus.read_index().await?;
         }
-        let (revision, state) = consensus.copy_state().await.ok_or(ExportError::Stopping)?;
+        // The list belongs to the state only if no reload changed it meanwhile.
+        let (revision, state, applied) = loop {
+            let applied = read_applied(host, data).await?;
+            let (revision, state) = consensus.copy_state().await.ok_or(ExportError::Stopping)?;
+            if applied == read_applied(host, data).await? {
+                break (revision, state, applied);
+            }
+        };
         if state.registry().members.is_empty() {
             return Err(ExportError::Empty);
         }
@@ -85,18 +97,19 @@ impl BackupExport {
             epoch: state.epoch(),
             confirmed: !local,
         };
-        Ok(Self { host: host.clone(), usage: usage.clone(), manifest, state })
+        Ok(Self { host: host.clone(), usage: usage.clone(), manifest, state, applied })
     }
 
     /// Sends the whole file to `out`.
     pub(crate) async fn send(self, out: mpsc::Sender<Bytes>) -> Result<(), ExportError> {
-        let Self { host, usage, manifest, state } = self;
+        let Self { host, usage, manifest, state, applied } = self;
         let (writer, header) = RecordWriter::new();
         let (sink, upto) = (ChunkSink { host, out }, manifest.revision);
         sink.send(header).await?;
         let manifest = move || serde_json::to_vec(&manifest).map_err(|error| error.to_string());
         let writer = sink.record(writer, MANIFEST, manifest).await?;
-        let mut writer = sink.record(writer, STATE, move || encode(&state)).await?;
+        let writer = sink.record(writer, STATE, move || encode(&state)).await?;
+        let mut writer = sink.record(writer, APPLIED, move || Ok(applied.into())).await?;
         let (mut after, mut cursor) = (Revision(0), None);
         while after < upto {
             let span = RevisionRange::new(after, upto);
@@ -116,6 +129,13 @@ impl BackupExport {
             writer = sink.record(writer, USAGE, move || encode(&page)).await?;
         }
         sink.record(writer, END, || Ok(Vec::new())).await.map(drop)
+    }
+}
+
+async fn read_applied(host: &Host, data: &Path) -> Result<Bytes, ExportError> {
+    match host.disk().read(&data.join(APPLIED_FILE)).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Bytes::new()),
+        read => read.map_err(ExportError::Applied),
     }
 }
 

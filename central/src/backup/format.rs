@@ -26,6 +26,8 @@ pub(super) const STATE: u8 = 2;
 pub(super) const USAGE: u8 = 3;
 /// The last record, which is empty.
 pub(super) const END: u8 = 4;
+/// The third record: the content of [`super::APPLIED_FILE`]; empty if the node has none.
+pub(super) const APPLIED: u8 = 5;
 
 /// Frames the records of one file.
 pub(super) struct RecordWriter(Context);
@@ -110,7 +112,7 @@ impl RecordReader {
             return Err(record.damaged("its checksum is wrong"));
         }
         match kind {
-            MANIFEST | STATE | USAGE => Ok(Some(record)),
+            MANIFEST | STATE | APPLIED | USAGE => Ok(Some(record)),
             END if self.offset == self.size => Ok(None),
             END => Err(record.damaged("other data follows the end of the backup")),
             unknown => Err(BackupError::Newer(format!("a record of kind {unknown}"))),

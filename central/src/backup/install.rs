@@ -13,9 +13,9 @@ use serde::Serialize;
 use usage_store::{RevisionRange, StoreLocation, UsageStore, UsageStoreError};
 use wire::control::NodeAddr;
 
-use super::format::{RecordReader, STATE};
+use super::format::{APPLIED, RecordReader, STATE};
 use super::verification::{next_page, read_manifest};
-use super::{BackupError, BackupSummary, Progress, VerifiedBackup};
+use super::{APPLIED_FILE, BackupError, BackupSummary, Progress, VerifiedBackup};
 use crate::consensus::restore::{LOG_DIR, SNAPSHOT_FILE, write_restored};
 use crate::usage::FILE as USAGE_FILE;
 
@@ -93,7 +93,7 @@ pub async fn restore(
     }
     let has_usage = staged?;
 
-    let VerifiedBackup { mut state, summary, .. } = backup;
+    let VerifiedBackup { mut state, applied, summary, .. } = backup;
     let note = format!("restore a backup of epoch {} from {}", summary.manifest.epoch, summary.manifest.node);
     state.restore(revision, host.wall(), (target.id, target.node.clone()), note);
     let aside = data.join(format!("replaced-{}", host.wall().as_millis()));
@@ -102,6 +102,9 @@ pub async fn restore(
         let moved = set_aside(disk, data, &aside).await?;
         if has_usage {
             disk.rename(&data.join(STAGED_USAGE_FILE), &data.join(USAGE_FILE)).await?;
+        }
+        if !applied.is_empty() {
+            runtime::write_atomic(disk, &data.join(APPLIED_FILE), applied).await?;
         }
         // The new log takes this lock itself.
         drop(lock);
@@ -146,7 +149,9 @@ async fn stage_usage(
             why: "the file was replaced during the restore".to_owned(),
         });
     }
-    drop(reader.expect(STATE).await?);
+    for kind in [STATE, APPLIED] {
+        drop(reader.expect(kind).await?);
+    }
     while let Some(page) = next_page(&mut reader).await? {
         let imported = host.compute(move || store.import(&page).map(|_cursor| store)).await;
         store = imported.map_err(interrupted)?.map_err(store_failed)?;

@@ -13,7 +13,7 @@ use wire::codec;
 use wire::control::NodeAddr;
 use wire::ledger::{Receipt, ReceiptKind};
 
-use super::format::{END, MANIFEST, RecordWriter, STATE, USAGE};
+use super::format::{APPLIED, END, MANIFEST, RecordWriter, STATE, USAGE};
 use super::*;
 
 #[tokio::test]
@@ -65,6 +65,7 @@ async fn a_restore_keeps_the_former_data_and_never_touches_a_running_node() {
     assert_eq!((store.head(), store.missing()), (Revision(10), &[][..]));
     assert_eq!(store.view().count_after(0, 9).unwrap(), 2);
     drop(store);
+    assert_eq!(fs::read_to_string(data.join(APPLIED_FILE)).unwrap(), r#"["key k"]"#);
 
     let snapshot = fs::read(data.join("state.snapshot")).unwrap();
     let running = host.disk().lock(&data.join("log/lock")).await.unwrap();
@@ -98,6 +99,7 @@ fn file(level: u16, pages: &[BackfillPage]) -> Vec<u8> {
     let mut pieces = vec![header];
     pieces.extend(writer.record(MANIFEST, serde_json::to_vec(&manifest).unwrap()));
     pieces.extend(writer.record(STATE, codec::encode_state(&ReplicatedState::default()).unwrap()));
+    pieces.extend(writer.record(APPLIED, br#"["key k"]"#.to_vec()));
     for page in pages {
         pieces.extend(writer.record(USAGE, codec::encode_state(page).unwrap()));
     }

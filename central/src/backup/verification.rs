@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use base::{Name, Revision};
+use bytes::Bytes;
 use central_core::{CredentialId, ReplicatedState, SealedSecret};
 use runtime::Host;
 use serde::de::DeserializeOwned;
@@ -11,7 +12,7 @@ use usage_store::BackfillPage;
 use wire::codec::{self, CodecError};
 use wire::control::NodeAddr;
 
-use super::format::{MANIFEST, Record, RecordReader, STATE, USAGE};
+use super::format::{APPLIED, MANIFEST, Record, RecordReader, STATE, USAGE};
 use super::{BackupError, BackupManifest, BackupSummary, Progress};
 use crate::identities::issuer_key_id;
 use crate::seal::SealKeys;
@@ -21,11 +22,19 @@ use crate::seal::SealKeys;
 pub struct VerifiedBackup {
     pub(super) path: PathBuf,
     pub(super) state: ReplicatedState,
+    /// The content of [`super::APPLIED_FILE`]; empty if the node had none.
+    pub(super) applied: Bytes,
     /// The file's contents.
     pub summary: BackupSummary,
 }
 
 impl VerifiedBackup {
+    /// Whether the backup lists the objects that the files of `portolan serve` defined.
+    #[must_use]
+    pub fn lists_applied_objects(&self) -> bool {
+        !self.applied.is_empty()
+    }
+
     /// The member of central that had this name when the backup was taken.
     #[must_use]
     pub fn member(&self, name: &Name) -> Option<&NodeAddr> {
@@ -56,6 +65,7 @@ pub async fn verify(host: &Host, path: &Path, progress: Progress<'_>) -> Result<
     let mut reader = RecordReader::open(host, path).await?;
     let manifest = read_manifest(host, &mut reader).await?;
     let state: ReplicatedState = decode(&reader.expect(STATE).await?)?;
+    let applied = reader.expect(APPLIED).await?.payload;
     let (mut receipts, mut missing_entries, mut covered) = (0, 0, Revision(0));
     while let Some(page) = next_page(&mut reader).await? {
         progress(reader.offset, reader.size);
@@ -73,7 +83,12 @@ pub async fn verify(host: &Host, path: &Path, progress: Progress<'_>) -> Result<
     let seal_keys: BTreeSet<u32> = sealed_secrets(&state).map(|(_of, sealed)| sealed.key).collect();
     let (bytes, keys, seal_keys) = (reader.size, state.catalog().keys.len(), seal_keys.into_iter().collect());
     let summary = BackupSummary { manifest, bytes, keys, receipts, missing_entries, seal_keys };
-    Ok(VerifiedBackup { path: path.to_owned(), state, summary })
+    Ok(VerifiedBackup { path: path.to_owned(), state, applied, summary })
+}
+
+/// Whether `path` is a file that does not begin like a backup. An empty file is not.
+pub async fn is_other_file(host: &Host, path: &Path) -> bool {
+    matches!(RecordReader::open(host, path).await, Err(BackupError::NotABackup))
 }
 
 /// The credentials of upstreams, and the key of the CA if it was delegated.

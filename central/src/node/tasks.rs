@@ -97,6 +97,7 @@ impl NodeTasks {
             regions: Arc::clone(&regions),
             large_files: tokio::sync::Mutex::default(),
             backup_turn: Arc::default(),
+            data: node.config.data.clone(),
         };
         let mut others = vec![
             host.spawn("publish", effect_publisher.run(node.events, publisher)).abort_on_drop(),

@@ -181,6 +181,8 @@ impl EdgeSessions {
         let (era, history, catalog, known) = consensus
             .read(|state| (state.era(), state.history().clone(), state.shared_catalog(), state.revoked()));
         let confirmed = WallMs::from_millis(consensus.wall().as_millis().saturating_sub(summary.age_ms));
+        let confirmed =
+            (!consensus.read(|state| state.is_restored_since(summary.stamp))).then_some(confirmed);
         let keys = EdgeKeys { stamp: summary.stamp, confirmed, keys };
         let compared = self.shared.host.compute(move || {
             // A budget that was added after the loss can have the ID of a lost one.

@@ -37,6 +37,12 @@ impl ReplicatedState {
         u64::from(self.ledger.restored().0) << ERA_SHIFT
     }
 
+    /// Whether a restore took place after this stamp.
+    #[must_use]
+    pub fn is_restored_since(&self, stamp: Stamp) -> bool {
+        stamp.era < self.ledger.restored()
+    }
+
     /// Whether the mesh's format level allows a new era without a restore.
     #[must_use]
     pub fn can_recover(&self) -> bool {

@@ -23,6 +23,7 @@ pub(crate) fn run(arguments: &BackupArgs) -> CliResult {
         (None, Some(file)) => {
             check_destination(file)?;
             super::with_admin(&arguments.report.reach, |admin| async move {
+                refuse_other_file(file).await?;
                 let summary = save(&admin, file, arguments.local).await?;
                 show(&format!("wrote and verified {}", file.display()), &summary, arguments.report.json)
             })
@@ -50,6 +51,15 @@ fn check_destination(file: &Path) -> CliResult {
             .hint("name the file to write; a backup is read back and verified before it gets that name"));
     }
     Ok(())
+}
+
+/// Only a backup is replaced, so that a mistaken name cannot destroy a configuration or a key.
+async fn refuse_other_file(file: &Path) -> CliResult {
+    if !central::backup::is_other_file(&Host::real(), file).await {
+        return Ok(());
+    }
+    Err(CliError::new(ExitReason::Usage, format!("{} exists and is not a backup", file.display()))
+        .hint("name a new file, or remove this one first"))
 }
 
 /// Downloads a backup beside `file`, verifies it, and only then renames it.

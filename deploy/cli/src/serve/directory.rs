@@ -22,8 +22,7 @@ const VALIDITY: Duration = pki::days_to_duration(36_500);
 const MIN_VALIDITY: Duration = pki::days_to_duration(1);
 
 /// Everything that `serve` or a restore creates in the directory, and the `lost+found` of a mount point.
-const OWN_ENTRIES: [&str; 10] = [
-    "applied.json",
+const OWN_ENTRIES: [&str; 9] = [
     "central",
     "credentials",
     "edge",
@@ -80,7 +79,7 @@ impl ServeDirectory {
 
     /// The file with the names of the objects that the configuration files defined when they were last applied.
     pub(super) fn applied(&self) -> PathBuf {
-        self.0.join("applied.json")
+        self.data(Role::Central).join(central::backup::APPLIED_FILE)
     }
 
     /// Whether a central node has run here, or was restored here.

@@ -103,12 +103,17 @@ impl ServeState {
             {
                 (central, edge)
             }
-            (None, _) => {
-                let [listen, _spare] = free_ports(host, ANY_LOCAL_PORT)?;
-                (MeshAddress { listen, advertise: listen.to_string() }, None)
-            }
+            (None, _) => (private_address(host)?, None),
         };
         Ok(Self { region, central, edge, listeners: Vec::new() })
+    }
+
+    /// Makes a restored directory remember its region, unless it has its own choices.
+    pub(crate) fn remember_region(host: &Host, dir: &ServeDirectory, region: RegionName) -> CliResult {
+        if files::exists(&dir.state()) {
+            return Ok(());
+        }
+        Self { region, central: private_address(host)?, edge: None, listeners: Vec::new() }.save(dir)
     }
 
     pub(super) fn describe_listeners(&mut self, edge: &edge::config::Config) {
@@ -154,6 +159,12 @@ fn advertised(
         }
         _other => Err(invalid("the ports of --advertise and --mesh-listen must be from 1 to 65534")),
     }
+}
+
+/// A free loopback port, for a central node that no other node dials.
+fn private_address(host: &Host) -> Result<MeshAddress, CliError> {
+    let [listen, _spare] = free_ports(host, ANY_LOCAL_PORT)?;
+    Ok(MeshAddress { listen, advertise: listen.to_string() })
 }
 
 /// Two different UDP ports that are free at the address `at`, whose port is 0.

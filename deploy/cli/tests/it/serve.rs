@@ -151,6 +151,29 @@ fn a_gateway_grows_into_a_mesh_with_its_keys_and_its_spending() {
 }
 
 #[test]
+fn a_key_that_was_deleted_from_the_file_does_not_outlive_a_restore_into_a_new_directory() {
+    let site = Site::new();
+    site.configure(&[("first", KEY), ("second", SECOND_KEY)]);
+    let gateway = site.serve("--region eu");
+    site.write("more.yaml", &format!("keys: [{{name: applied, tenant: t, app: a, secret: {APPLIED_KEY}}}]"));
+    assert!(site.run("apply -f more.yaml --mesh data").status.success());
+    assert!(stderr(&site.run("backup more.yaml --mesh data")).contains("exists and is not a backup"));
+    assert_eq!(site.json("backup saved --json --mesh data")["keys"], 3);
+    assert!(stderr(&site.run("restore saved --data data")).contains("is running"));
+    drop(gateway);
+    fs::rename(site.path("data"), site.path("lost")).unwrap();
+    assert_eq!(site.run("restore saved --data data").status.code(), Some(3), "without the sealing key");
+
+    fs::create_dir(site.path("data")).unwrap();
+    fs::copy(site.path("lost/seal.keys"), site.path("data/seal.keys")).unwrap();
+    site.json("restore saved --data data --json");
+    site.configure(&[("first", KEY)]);
+    let gateway = site.serve("");
+    assert_eq!([KEY, SECOND_KEY, APPLIED_KEY].map(|key| chat(&gateway.url, key, "hi").0), [200, 401, 200]);
+    assert_eq!(site.json("status --json --mesh data")["edges"][0]["region"], "eu");
+}
+
+#[test]
 fn node_settings_are_checked_with_their_own_line_numbers() {
     let site = Site::new();
     for (flag, text, expected) in [

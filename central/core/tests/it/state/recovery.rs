@@ -69,7 +69,7 @@ fn an_edge_that_is_declared_lost_is_no_longer_awaited_and_its_peers_are() {
 fn keys_that_lost_changes_revoked_or_removed_are_revoked_and_later_keys_are_not() {
     let mut log = backed_up();
     log.change([1, 2, 3].map(numbered_key).into());
-    let confirmed = WallMs::from_millis(1_000 * log.revision);
+    let confirmed = Some(WallMs::from_millis(1_000 * log.revision));
     // The directory was put back, and a key was added at a log index below the edge's.
     log.change(vec![numbered_key(4)]);
     let stamp = Stamp { era: Era(0), revision: Revision(900) };
@@ -91,6 +91,19 @@ fn keys_that_lost_changes_revoked_or_removed_are_revoked_and_later_keys_are_not(
         matches!(log.change(vec![numbered_key(9)]).reply, CommandReply::Refused(_)),
         "a lost key stays revoked"
     );
+}
+
+#[test]
+fn after_a_restore_a_removed_key_is_revoked_whatever_the_clocks_say() {
+    let mut log = backed_up();
+    log.change([1, 2].map(numbered_key).into());
+    let stamp = Stamp { era: Era(0), revision: Revision(900) };
+    assert!(!log.state.is_restored_since(stamp));
+    restore(&mut log);
+    assert!(log.state.is_restored_since(stamp) && !log.state.is_restored_since(log.state.catalog_stamp()));
+    let edge = EdgeKeys { stamp, confirmed: None, keys: [(KeyHash([1; 32]), false)].into() };
+    let lost = edge.lost_revocations(log.state.history(), log.state.catalog(), &log.state.revoked());
+    assert!(lost.contains(&KeyHash([2; 32])) && !lost.contains(&KeyHash([1; 32])), "{lost:?}");
 }
 
 #[test]

@@ -16,6 +16,7 @@ use crate::args::backup::RestoreArgs;
 use crate::confirm::confirm;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::serve::directory::{ServeDirectory, node_name};
+use crate::serve::state::ServeState;
 use crate::{files, node, out};
 
 /// Awaited edges that are listed by name.
@@ -49,6 +50,10 @@ async fn restore(host: &Host, arguments: &RestoreArgs) -> Result<RestoreReport, 
     if !arguments.without_seal_keys {
         check_seal_keys(host, (file, &backup), seal_keys.as_deref()).await?;
     }
+    let _lock = match &serve {
+        Some(directory) => Some(lock(host, directory).await?),
+        None => None,
+    };
     if central::backup::has_data(host, &target.data).await {
         let manifest = &backup.summary.manifest;
         let (data, taken) = (target.data.display(), out::utc(manifest.created.as_millis()));
@@ -56,15 +61,34 @@ async fn restore(host: &Host, arguments: &RestoreArgs) -> Result<RestoreReport, 
             format!("Replace the data in {data} with the state of mesh {} at {taken}?", manifest.mesh);
         confirm(&question, arguments.yes)?;
     }
-    let _lock = match &serve {
-        Some(directory) => Some(lock(host, directory).await?),
-        None => None,
-    };
+    if let Some(directory) = &serve {
+        ServeState::remember_region(host, directory, target.node.region.clone())?;
+    }
+    let is_unlisted = serve.is_some() && !backup.lists_applied_objects();
     let mut line = ProgressLine::new(host, "restoring");
     let mut progress = |done, size| line.update(done, Some(size));
-    central::backup::restore(host, backup, &target, &mut progress)
-        .await
-        .map_err(|error| failure(file, &error))
+    let restored = central::backup::restore(host, backup, &target, &mut progress).await;
+    drop(line);
+    let report = restored.map_err(|error| failure(file, &error))?;
+    if is_unlisted {
+        out::stderr_line(
+            "warning: this backup does not list the objects of the files of `portolan serve`, so keys that you \
+             deleted from them since will stay; find them with `portolan plan --prune -f FILE`",
+        );
+    }
+    warn_of_other_owner(serve.as_ref().map_or(&target.data, ServeDirectory::path));
+    Ok(report)
+}
+
+/// The restored files are private, so a node that runs as the directory's owner cannot read another user's.
+fn warn_of_other_owner(dir: &Path) {
+    let owner = rustix::fs::stat(dir).map(|stat| stat.st_uid);
+    if let Some(owner) = owner.ok().filter(|owner| *owner != rustix::process::geteuid().as_raw()) {
+        let dir = out::shell_quote(dir);
+        out::stderr_line(format_args!(
+            "warning: {dir} belongs to another user; before you start the node, run `chown -R {owner} {dir}/`"
+        ));
+    }
 }
 
 async fn central_node(host: &Host, file: &Path, backup: &VerifiedBackup) -> Result<Destination, CliError> {
