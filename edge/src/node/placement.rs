@@ -7,6 +7,7 @@
 
 mod drivers;
 mod kubernetes;
+mod pods;
 mod roster;
 
 use std::collections::BTreeMap;
@@ -48,8 +49,10 @@ struct PlacementAgent {
     tls: UpstreamTls,
     path: PathBuf,
     roster: Lock<ReplicaRoster>,
-    /// Held while the roster or a replica count is written, so that an older value never overwrites a newer one.
+    /// Held while the roster is written, so that an older value never overwrites a newer one.
     writing: Mutex<()>,
+    /// Held while the Kubernetes driver reads and changes a Deployment.
+    selectors: Mutex<kubernetes::Selectors>,
     /// The latest problem of each model that is not in its desired state, and the time of its next retry.
     problems: Lock<BTreeMap<ModelName, (String, Mono)>>,
 }
@@ -72,6 +75,7 @@ pub(crate) async fn start(edge: &Arc<Edge>, config: &Config) -> Result<(), Strin
         path,
         roster: Lock::new(roster),
         writing: Mutex::default(),
+        selectors: Mutex::default(),
         problems: Lock::default(),
     };
     drop(edge.host.spawn("placement", agent.run()));
@@ -83,6 +87,7 @@ impl PlacementAgent {
         let (host, regions) = (&self.edge.host, self.edge.dispatcher.regions());
         let mut replicas: FuturesUnordered<_> =
             self.roster.lock().resume().into_iter().map(|entry| self.run_replica(entry)).collect();
+        let mut watching = Box::pin(self.watch_pods());
         while !self.edge.draining.is_requested() {
             let plan = regions.plan.borrow().clone();
             if plan.is_current(host.now()) && self.edge.snapshots.age(host.now()) < RETRY_DELAY {
@@ -96,6 +101,7 @@ impl PlacementAgent {
             tokio::select! {
                 biased;
                 Some(()) = replicas.next() => {}
+                never = &mut watching => match never {},
                 () = host.sleep(POLL_INTERVAL) => {}
             }
         }

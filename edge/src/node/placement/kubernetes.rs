@@ -1,20 +1,41 @@
 //! Replicas as pods of a Deployment, by its subresource `scale` (Kubernetes API reference, `autoscaling/v1`).
 //!
 //! Calls go to a pod's own address and not to a Service, which would hide each pod's cache and queue. The drained pod
-//! gets the lowest deletion cost (KEP-2255) before the Deployment shrinks, so that Kubernetes removes that one.
+//! is marked before the Deployment shrinks. Kubernetes may remove another, so a marked pod that stays is released for
+//! adoption, and a replica whose pod is gone is retired.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
+use wire::regions::ReplicaStage;
 
+use super::pods::{ActivePods, DELETION_COST, MARK};
 use super::{PlacementAgent, RosterEntry};
-use crate::config::placement::KubernetesConfig;
+use crate::config::placement::{KubernetesConfig, PlacementDriver};
 
-const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 const POD_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which the pods of running replicas are looked up.
+const POD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Longest that a stop waits for another replica's pod to become ready again; below the timeout of a stop.
+const UNREADY_WAIT: Duration = Duration::from_secs(30);
+/// Timeout of one request, during which no other replica can be scaled.
+const API_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The label selector of each Deployment that has been scaled since the edge started.
+pub(super) type Selectors = BTreeMap<String, String>;
+
+/// One Deployment, with exclusive access: no pod is adopted or marked between a listing and the writes based on it.
+struct Deployment<'a> {
+    agent: &'a PlacementAgent,
+    cluster: &'a KubernetesConfig,
+    name: String,
+    selectors: tokio::sync::MutexGuard<'a, Selectors>,
+}
 
 impl PlacementAgent {
     pub(super) async fn add_pod(
@@ -22,30 +43,17 @@ impl PlacementAgent {
         cluster: &KubernetesConfig,
         entry: &RosterEntry,
     ) -> Result<String, String> {
-        let scale = self.scale(cluster, entry, true).await?;
-        let selector = scale
-            .as_ref()
-            .and_then(|scale| scale.pointer("/status/selector")?.as_str())
-            .filter(|selector| !selector.is_empty());
-        let selector = selector.ok_or_else(|| {
-            format!(
-                "there is no Deployment {}/{}; create it with 0 replicas",
-                cluster.namespace,
-                self.deployment(cluster, entry)
-            )
-        })?;
-        let path = format!(
-            "/api/v1/namespaces/{}/pods?labelSelector={}",
-            cluster.namespace,
-            utf8_percent_encode(selector, NON_ALPHANUMERIC)
-        );
+        let name = self.deployment_name(cluster, entry);
+        if self.deployment(cluster, &name).await.include(entry, true).await?.is_none() {
+            return Err(format!(
+                "there is no Deployment {}/{name}; create it with 0 replicas",
+                cluster.namespace
+            ));
+        }
         loop {
-            if let Some(address) = self
-                .call_api(&cluster.api, Method::GET, &path, None)
-                .await?
-                .and_then(|pods| self.adopt(&pods, entry))
-            {
-                return Ok(format!("http://{}", SocketAddr::new(address, cluster.port)));
+            let adopted = self.deployment(cluster, &name).await.adopt(entry).await?;
+            if let Some(address) = adopted {
+                return Ok(pod_url(cluster, address));
             }
             self.edge.host.sleep(POD_POLL_INTERVAL).await;
         }
@@ -56,67 +64,175 @@ impl PlacementAgent {
         cluster: &KubernetesConfig,
         entry: &RosterEntry,
     ) -> Result<(), String> {
-        let pod = self.roster.lock().get(&entry.placed.name).and_then(|entry| entry.pod.clone());
-        if let Some(pod) = pod {
-            let (path, patch) = (
-                format!("/api/v1/namespaces/{}/pods/{pod}", cluster.namespace),
-                json!({"metadata": {"annotations": {DELETION_COST: "-1000"}}}),
-            );
-            self.call_api(&cluster.api, Method::PATCH, &path, Some(patch)).await?;
+        let (host, name) = (&self.edge.host, self.deployment_name(cluster, entry));
+        let own = self.roster.lock().get(&entry.placed.name).and_then(|entry| entry.pod.clone());
+        let until = host.now() + UNREADY_WAIT;
+        while !self.deployment(cluster, &name).await.shrink(entry, own.as_deref(), host.now() < until).await?
+        {
+            host.sleep(POD_POLL_INTERVAL).await;
         }
-        self.scale(cluster, entry, false).await.map(drop)
+        let Some(own) = own else { return Ok(()) };
+        while !self.deployment(cluster, &name).await.release(&own).await? {
+            host.sleep(POD_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
-    /// Scales the Deployment to the roster's pod count, `with` this entry or without it. Idempotent.
-    async fn scale(
-        &self,
-        cluster: &KubernetesConfig,
-        entry: &RosterEntry,
-        with: bool,
-    ) -> Result<Option<Value>, String> {
-        self.update_entry(&entry.placed.name, |entry| entry.is_scaled = with).await?;
-        let (_turn, deployment) = (self.writing.lock().await, self.deployment(cluster, entry));
-        let replicas = self
-            .roster
-            .lock()
-            .entries()
-            .filter(|other| other.is_scaled && self.deployment(cluster, other) == deployment)
-            .count();
-        let path = format!("/apis/apps/v1/namespaces/{}/deployments/{deployment}/scale", cluster.namespace);
-        self.call_api(&cluster.api, Method::PATCH, &path, Some(json!({"spec": {"replicas": replicas}}))).await
+    /// Retires replicas whose pods were removed or evicted, before another pod gets the address.
+    pub(super) async fn watch_pods(&self) -> Infallible {
+        let PlacementDriver::Kubernetes(cluster) = &self.config.driver else {
+            return std::future::pending().await;
+        };
+        loop {
+            self.edge.host.sleep(POD_CHECK_INTERVAL).await;
+            let names: BTreeSet<_> = self
+                .roster
+                .lock()
+                .entries()
+                .filter(|entry| entry.pod.is_some())
+                .map(|entry| self.deployment_name(cluster, entry))
+                .collect();
+            for name in names {
+                let checked = self.deployment(cluster, &name).await.retire_lost_replicas().await;
+                if let Err(why) = checked {
+                    tracing::warn!(deployment = name, why, "cannot check the pods of placed replicas");
+                }
+            }
+        }
     }
 
-    /// Claims a pod that is ready, is not terminating and belongs to no other replica.
-    fn adopt(&self, pods: &Value, entry: &RosterEntry) -> Option<IpAddr> {
-        let mut roster = self.roster.lock();
-        let (name, address) = pods
-            .get("items")?
-            .as_array()?
-            .iter()
-            .filter_map(ready_pod)
-            .find(|(name, _)| roster.entries().all(|other| other.pod.as_deref() != Some(name)))?;
-        roster.get(&entry.placed.name)?.pod = Some(name.to_owned());
-        Some(address)
+    async fn deployment<'a>(&'a self, cluster: &'a KubernetesConfig, name: &str) -> Deployment<'a> {
+        Deployment { agent: self, cluster, name: name.to_owned(), selectors: self.selectors.lock().await }
     }
 
-    fn deployment(&self, cluster: &KubernetesConfig, entry: &RosterEntry) -> String {
+    fn deployment_name(&self, cluster: &KubernetesConfig, entry: &RosterEntry) -> String {
         self.fill(&cluster.deployment, entry)
             .to_lowercase()
             .replace(|one: char| !one.is_ascii_alphanumeric(), "-")
     }
 }
 
-fn ready_pod(pod: &Value) -> Option<(&str, IpAddr)> {
-    let (metadata, status) = (pod.get("metadata")?, pod.get("status")?);
-    let field_is =
-        |condition: &Value, field, word: &str| condition.get(field).is_some_and(|value| value == word);
-    let is_ready = status
-        .get("conditions")?
-        .as_array()?
-        .iter()
-        .any(|condition| field_is(condition, "type", "Ready") && field_is(condition, "status", "True"));
-    let is_terminating = metadata.get("deletionTimestamp").is_some()
-        || metadata.get("annotations").is_some_and(|notes| field_is(notes, DELETION_COST, "-1000"));
-    (is_ready && !is_terminating)
-        .then_some((metadata.get("name")?.as_str()?, status.get("podIP")?.as_str()?.parse().ok()?))
+impl Deployment<'_> {
+    /// Claims a pod for `entry`, if one is ready.
+    async fn adopt(&mut self, entry: &RosterEntry) -> Result<Option<IpAddr>, String> {
+        let Some(pods) = self.pods().await? else { return Ok(None) };
+        let Some((pod, address)) = pods.adoptable(&self.owned(), self.replicas()) else { return Ok(None) };
+        if pod.is_marked {
+            self.set_deletion_cost(&pod.name, None).await?;
+        }
+        self.agent.update_entry(&entry.placed.name, |entry| entry.pod = Some(pod.name.clone())).await?;
+        Ok(Some(address))
+    }
+
+    /// Marks the pods that may go and scales down. Returns `false` if it `may_wait` and another replica's pod would go.
+    async fn shrink(
+        &mut self,
+        entry: &RosterEntry,
+        own: Option<&str>,
+        may_wait: bool,
+    ) -> Result<bool, String> {
+        if let Some(pods) = self.pods().await? {
+            let owned = self.owned();
+            if may_wait && pods.endangers_another(own, &owned) {
+                return Ok(false);
+            }
+            for pod in pods.to_mark(own, &owned) {
+                self.set_deletion_cost(&pod.name, Some(MARK)).await?;
+            }
+        }
+        self.include(entry, false).await.map(|_selector| true)
+    }
+
+    /// Whether Kubernetes has acted on a scale-down. If it kept the marked pod, the mark is removed.
+    async fn release(&mut self, marked: &str) -> Result<bool, String> {
+        let Some(pods) = self.pods().await?.filter(|pods| pods.get(marked).is_some()) else {
+            return Ok(true);
+        };
+        if !pods.fit(self.replicas()) {
+            return Ok(false);
+        }
+        tracing::info!(pod = marked, "Kubernetes kept the drained pod; another replica may adopt it");
+        self.set_deletion_cost(marked, None).await.map(|()| true)
+    }
+
+    async fn retire_lost_replicas(&mut self) -> Result<(), String> {
+        let Some(pods) = self.pods().await? else { return Ok(()) };
+        for RosterEntry { placed, pod, .. } in self.entries() {
+            let Some(pod) = pod.filter(|_| placed.stage != ReplicaStage::Draining) else { continue };
+            // A starting replica has no URL yet, and a restarting pod may have no address.
+            let has_moved = |at| !placed.url.is_empty() && placed.url != pod_url(self.cluster, at);
+            if pods.get(&pod).is_none_or(|pod| pod.address.is_some_and(has_moved)) {
+                tracing::warn!(replica = %placed.name, pod, "a replica's pod is gone or has moved; replacing it");
+                let retire = |entry: &mut RosterEntry| entry.placed.stage = ReplicaStage::Draining;
+                self.agent.update_entry(&placed.name, retire).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Scales the Deployment with or without this entry. Idempotent.
+    async fn include(&mut self, entry: &RosterEntry, is_included: bool) -> Result<Option<String>, String> {
+        self.agent.update_entry(&entry.placed.name, |entry| entry.is_scaled = is_included).await?;
+        self.scale().await
+    }
+
+    /// Writes the roster's replica count and returns the selector; `None` if the Deployment does not exist.
+    async fn scale(&mut self) -> Result<Option<String>, String> {
+        let path =
+            format!("/apis/apps/v1/namespaces/{}/deployments/{}/scale", self.cluster.namespace, self.name);
+        let scale =
+            self.call(Method::PATCH, &path, Some(json!({"spec": {"replicas": self.replicas()}}))).await?;
+        let selector = scale
+            .and_then(|scale| Some(scale.pointer("/status/selector")?.as_str()?.to_owned()))
+            .filter(|selector| !selector.is_empty());
+        self.selectors.remove(&self.name);
+        self.selectors.extend(selector.clone().map(|selector| (self.name.clone(), selector)));
+        Ok(selector)
+    }
+
+    /// `None` if the Deployment does not exist.
+    async fn pods(&mut self) -> Result<Option<ActivePods>, String> {
+        // Writing the unchanged count returns the selector without the permission to `get` the Deployment.
+        if !self.selectors.contains_key(&self.name) {
+            self.scale().await?;
+        }
+        let Some(selector) = self.selectors.get(&self.name) else { return Ok(None) };
+        let path = format!(
+            "/api/v1/namespaces/{}/pods?labelSelector={}",
+            self.cluster.namespace,
+            utf8_percent_encode(selector, NON_ALPHANUMERIC)
+        );
+        let pods = self.call(Method::GET, &path, None).await?.as_ref().and_then(ActivePods::parse);
+        pods.map(Some).ok_or_else(|| format!("GET {path}: the response is not a list of pods"))
+    }
+
+    async fn set_deletion_cost(&self, pod: &str, cost: Option<&str>) -> Result<(), String> {
+        let path = format!("/api/v1/namespaces/{}/pods/{pod}", self.cluster.namespace);
+        let patch = json!({"metadata": {"annotations": {DELETION_COST: cost}}});
+        self.call(Method::PATCH, &path, Some(patch)).await.map(drop)
+    }
+
+    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Option<Value>, String> {
+        let request = Box::pin(self.agent.call_api(&self.cluster.api, method.clone(), path, body));
+        let response = self.agent.edge.host.timeout(API_TIMEOUT, request).await;
+        response.map_err(|_late| format!("{method} {path}: timed out"))?
+    }
+
+    fn entries(&self) -> Vec<RosterEntry> {
+        let is_here = |entry: &&RosterEntry| self.agent.deployment_name(self.cluster, entry) == self.name;
+        self.agent.roster.lock().entries().filter(is_here).cloned().collect()
+    }
+
+    fn replicas(&self) -> usize {
+        self.entries().iter().filter(|entry| entry.is_scaled).count()
+    }
+
+    /// The pods of all replicas, since the selectors of two Deployments may overlap.
+    fn owned(&self) -> Vec<String> {
+        self.agent.roster.lock().entries().filter_map(|entry| entry.pod.clone()).collect()
+    }
+}
+
+fn pod_url(cluster: &KubernetesConfig, address: IpAddr) -> String {
+    format!("http://{}", SocketAddr::new(address, cluster.port))
 }

@@ -151,7 +151,13 @@ async fn commands_keep_a_critical_model_in_two_regions_by_themselves_and_their_f
 struct MockKubernetes {
     port: u16,
     made: u8,
+    /// While set, no further pod becomes ready.
+    is_loading: bool,
     pods: Vec<(Value, MockModel)>,
+}
+
+fn is_marked(pod: &Value) -> bool {
+    pod["metadata"]["annotations"]["controller.kubernetes.io/pod-deletion-cost"].is_string()
 }
 
 impl MockKubernetes {
@@ -162,9 +168,10 @@ impl MockKubernetes {
             ("PATCH", _) if !has("content-type", "application/merge-patch+json") => (415, Value::Null),
             ("PATCH", "/apis/apps/v1/namespaces/ml/deployments/m/scale") => {
                 let wanted = usize::try_from(body["spec"]["replicas"].as_u64().unwrap()).unwrap();
-                // The cheapest to delete go first, and of equals the newest.
+                // As in a ReplicaSet: unready pods go first, then the cheapest to delete, and of equals the newest.
+                self.pods.retain(|(pod, _)| pod["status"]["phase"] != "Failed");
                 self.pods.sort_by_key(|(pod, _)| {
-                    pod["metadata"]["annotations"]["controller.kubernetes.io/pod-deletion-cost"].is_string()
+                    (pod["status"]["conditions"][0]["status"] != "True", is_marked(pod))
                 });
                 self.pods.truncate(wanted);
                 while self.pods.len() < wanted {
@@ -179,6 +186,7 @@ impl MockKubernetes {
                 let list = json!({"items": self.pods.iter().map(|(pod, _)| pod).collect::<Vec<_>>()});
                 self.pods
                     .iter_mut()
+                    .filter(|_| !self.is_loading)
                     .for_each(|(pod, _)| pod["status"]["conditions"][0]["status"] = "True".into());
                 (200, list)
             }
@@ -195,11 +203,10 @@ impl MockKubernetes {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
-    let (mut mesh, reserved) = (start(), MockModel::start("").await);
-    let (port, token) = (reserved.server.at.port(), mesh.dir().join("token"));
-    let cluster = Arc::new(Mutex::new(MockKubernetes { port, made: 0, pods: Vec::new() }));
+/// Gives `eu` a Kubernetes driver, whose pods listen on the port of `port_of`.
+async fn kubernetes(mesh: &mut Mesh, port_of: &MockModel) -> (Arc<Mutex<MockKubernetes>>, TestServer) {
+    let (port, token) = (port_of.server.at.port(), mesh.dir().join("token"));
+    let cluster = Arc::new(Mutex::new(MockKubernetes { port, made: 0, is_loading: false, pods: Vec::new() }));
     let served = Arc::clone(&cluster);
     let api = TestServer::start("127.0.0.1:0", move |head, body| {
         let cluster = Arc::clone(&served);
@@ -211,13 +218,63 @@ async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
     .await;
     mesh::rewrite(&token, "token\n");
     equip(
-        &mut mesh,
+        mesh,
         "eu",
         &format!(
             "kubernetes = {{url = 'http://{}', token_file = {token:?}, namespace = 'ml', deployment = '{{{{model}}}}', port = {port}}}",
             api.at
         ),
     );
+    (cluster, api)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for drains and for the periodic check of pods"]
+async fn a_drained_pod_that_kubernetes_keeps_is_adopted_and_a_lost_pod_is_replaced() {
+    let (mut mesh, reserved) = (start(), MockModel::start("").await);
+    let (cluster, _api) = kubernetes(&mut mesh, &reserved).await;
+    let pods = async |wanted: &[&str]| {
+        until(&format!("{wanted:?}"), async || {
+            let cluster = cluster.lock().await;
+            let unmarked = cluster.pods.iter().all(|(pod, _)| !is_marked(pod));
+            let names: Vec<_> =
+                cluster.pods.iter().map(|(pod, _)| pod["metadata"]["name"].as_str()).collect();
+            (unmarked && names.into_iter().flatten().eq(wanted.iter().copied())).then_some(())
+        })
+        .await;
+    };
+    drivers(&mesh, 1).await;
+    profile(&mesh, "version: v1").await;
+    operate(&mesh, "placement apply").unwrap();
+    everywhere(&mesh, "pod-1").await;
+
+    cluster.lock().await.is_loading = true;
+    cluster.lock().await.pods[0].1.mood.send_replace(ModelBehaviour::Holding);
+    let (long, ()) = tokio::join!(ask(&mesh, "eu", "wait", false), async {
+        until("the long call", async || (cluster.lock().await.pods[0].1.heard("wait") > 0).then_some(()))
+            .await;
+        apply(&mesh, &format!("models: [{{name: m, replicas: [{}]}}]", reserved.replica("eu"))).await;
+        shown(&mesh, "placement status", |now| now["fleets"]["eu"]["replicas"][0]["stage"] == "draining")
+            .await;
+        profile(&mesh, "version: v1").await;
+        operate(&mesh, "placement apply --no-wait").unwrap();
+        pods(&["pod-1", "pod-2"]).await;
+        cluster.lock().await.pods[0].1.mood.send_replace(ModelBehaviour::Well);
+    });
+    assert_eq!(said(long), "pod-1");
+    pods(&["pod-1"]).await;
+    everywhere(&mesh, "pod-1").await;
+
+    cluster.lock().await.is_loading = false;
+    cluster.lock().await.pods[0].0["status"]["phase"] = "Failed".into();
+    everywhere(&mesh, "pod-3").await;
+    pods(&["pod-3"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
+    let (mut mesh, reserved) = (start(), MockModel::start("").await);
+    let (cluster, _api) = kubernetes(&mut mesh, &reserved).await;
     drivers(&mesh, 1).await;
     profile(&mesh, "version: v1").await;
     operate(&mesh, "placement apply").unwrap();
