@@ -31,7 +31,8 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Re
 /// Runs an edge until it receives a shutdown signal.
 pub(crate) fn edge(arguments: &Node) -> CliResult {
     with_logging(&arguments.log, arguments.log_json, || {
-        let config = edge_config(&arguments.config)?;
+        let mut config = edge_config(&arguments.config)?;
+        config.mesh.advertise = arguments.advertise.clone().or(config.mesh.advertise);
         block_on(async {
             let host = crate::environment::node_host();
             let stop = signals(&host, arguments.until_eof)?.stop;
@@ -43,7 +44,8 @@ pub(crate) fn edge(arguments: &Node) -> CliResult {
 /// Runs a central node until it receives a shutdown signal.
 pub(crate) fn central(arguments: &Node) -> CliResult {
     with_logging(&arguments.log, arguments.log_json, || {
-        let config = central_config(&arguments.config)?;
+        let mut config = central_config(&arguments.config)?;
+        config.mesh.advertise = arguments.advertise.clone().or(config.mesh.advertise);
         block_on(async {
             let host = crate::environment::node_host();
             let stop = signals(&host, arguments.until_eof)?.stop;

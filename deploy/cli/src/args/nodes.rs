@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use base::{ModelName, RegionName, Role};
 use clap::{Args, Subcommand};
+use settings::HostPort;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
@@ -30,6 +31,9 @@ pub(crate) struct Node {
     /// Configuration file (TOML)
     #[arg(long)]
     pub(crate) config: PathBuf,
+    /// Address at which other nodes reach this one; overrides `mesh.advertise`, so that replicas can share a file
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) advertise: Option<HostPort>,
     /// Log filter, such as info,mesh=debug
     #[arg(long, default_value = "info,openraft=error")]
     pub(crate) log: String,

@@ -1,0 +1,91 @@
+{{/* central.toml. Arguments: root, member. `extraConfig` stands between the top-level settings and the tables. */}}
+{{- define "portolan.centralConfig" -}}
+{{- $root := first . -}}
+{{- $member := last . -}}
+{{- $any := include "portolan.anyAddress" $root -}}
+id = {{ $member.id }}
+data = "/var/lib/portolan/central-{{ $member.id }}"
+seal_keys = "/etc/portolan/secrets/seal.keys"
+drain_s = {{ int $root.Values.central.drainSeconds }}
+{{ $root.Values.central.extraConfig }}
+[mesh]
+listen = "{{ $any }}:7400"
+advertise = {{ quote $member.address }}
+credentials = "/etc/portolan/secrets/{{ $member.name }}"
+
+[admin]
+listen = "{{ $any }}:7500"
+
+[metrics]
+listen = "{{ $any }}:9100"
+{{- if $root.Values.bootstrap }}
+{{- range (include "portolan.members" $root | fromJson).all }}
+
+[[members]]
+id = {{ .id }}
+name = {{ quote .name }}
+region = {{ quote .region }}
+mesh = {{ quote .address }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* edge.toml. Arguments: root, component. */}}
+{{- define "portolan.edgeConfig" -}}
+{{- $root := first . -}}
+{{- $edge := $root.Values.edge -}}
+{{- $any := include "portolan.anyAddress" $root -}}
+data = "/var/lib/portolan/edge"
+central = {{ include "portolan.seeds" $root | splitList "," | toJson }}
+lame_duck_ms = {{ mul $edge.lameDuckSeconds 1000 }}
+drain_ms = {{ mul $edge.drainSeconds 1000 }}
+# A pod cannot tell a restart from a scale-down, so every stop settles with central.
+deregister = true
+deregister_timeout_ms = {{ mul $edge.deregisterSeconds 1000 }}
+{{ $edge.extraConfig }}
+[mesh]
+listen = "{{ $any }}:7400"
+# Each pod overrides this with --advertise.
+advertise = "{{ $any }}:7400"
+credentials = "/var/lib/portolan/credentials"
+
+[[ingress]]
+listen = "{{ $any }}:8080"
+{{- if include "portolan.tls" $root }}
+{{- if $edge.tls.acme }}
+tls = { acme = {{ quote $edge.tls.acme }} }
+{{- else }}
+tls = { certificate = "/etc/portolan/tls/tls.crt", key = "/etc/portolan/tls/tls.key" }
+{{- end }}
+http3 = {{ $edge.tls.http3 }}
+public_port = {{ include "portolan.clientPort" $root }}
+{{- end }}
+
+[[ingress]]
+listen = "{{ $any }}:9100"
+metrics = true
+{{- if eq (last .) "placement" }}
+{{- with $root.Values.placement }}
+
+[placement]
+gpu_gb = {{ int .gpuGb }}
+cost_percent = {{ int .costPercent }}
+{{- range .nodes }}
+
+[[placement.nodes]]
+name = {{ quote .name }}
+gpus = {{ int .gpus }}
+{{- else }}
+{{- fail "placement.nodes: is required with placement.enabled, such as [{name: gpu-1, gpus: 8}]" }}
+{{- end }}
+
+[placement.kubernetes]
+url = "https://kubernetes.default.svc"
+token_file = "/var/run/secrets/kubernetes.io/serviceaccount/token"
+authorities = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"
+namespace = {{ quote .namespace }}
+deployment = {{ quote .deployment }}
+port = {{ int .port }}
+{{- end }}
+{{- end }}
+{{- end -}}

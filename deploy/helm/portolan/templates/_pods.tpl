@@ -1,0 +1,190 @@
+{{/* The fields that all StatefulSets share. Arguments: root, component, the role's values. */}}
+{{- define "portolan.statefulSet" -}}
+{{- $root := first . -}}
+{{- $component := index . 1 -}}
+serviceName: {{ include "portolan.name" $root }}-{{ $component }}
+# No central node is ready without a majority, and no edge depends on another.
+podManagementPolicy: Parallel
+selector:
+  matchLabels:
+    {{- include "portolan.selector" (list $root $component) | nindent 4 }}
+volumeClaimTemplates:
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      name: data
+    spec:
+      accessModes: [ReadWriteOnce]
+      {{- with (last .).storage.className }}
+      storageClassName: {{ quote . }}
+      {{- end }}
+      resources:
+        requests:
+          storage: {{ (last .).storage.size | quote }}
+{{- end -}}
+
+{{/* Arguments: root, component, the role's values, the configuration whose change restarts the pods. */}}
+{{- define "portolan.podMetadata" -}}
+{{- $role := index . 2 -}}
+labels:
+  {{- merge (include "portolan.labels" (slice . 0 2) | fromYaml) $role.podLabels | toYaml | nindent 2 }}
+annotations:
+  {{- merge (dict "checksum/config" (last . | sha256sum)) $role.podAnnotations | toYaml | nindent 2 }}
+{{- end -}}
+
+{{/* Arguments: root, component, the role's values. */}}
+{{- define "portolan.pod" -}}
+{{- $root := first . -}}
+{{- $component := index . 1 -}}
+{{- $role := last . -}}
+serviceAccountName: {{ include "portolan.name" $root }}-{{ $component }}
+automountServiceAccountToken: {{ or $role.serviceAccount.mountToken (eq $component "placement") }}
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+{{- range $field := list "priorityClassName" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" }}
+{{- with get $role $field }}
+{{ toYaml (dict $field .) }}
+{{- end }}
+{{- end }}
+{{- if not $role.topologySpreadConstraints }}
+topologySpreadConstraints:
+  {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+  - topologyKey: {{ . }}
+    maxSkew: 1
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector:
+      matchLabels:
+        {{- include "portolan.selector" (list $root $component) | nindent 8 }}
+  {{- end }}
+{{- end }}
+{{- with $root.Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The fields that all containers share. Arguments: root, the role's values. */}}
+{{- define "portolan.container" -}}
+{{- $root := first . -}}
+{{- with $root.Values.image -}}
+image: {{ ternary (printf "%s:%s" .repository (.tag | default $root.Chart.AppVersion)) (printf "%s@%s" .repository .digest) (empty .digest) | quote }}
+imagePullPolicy: {{ .pullPolicy }}
+{{- end }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+terminationMessagePolicy: FallbackToLogsOnError
+resources:
+  {{- toYaml (last .).resources | nindent 2 }}
+env:
+  - name: POD_INDEX
+    valueFrom:
+      fieldRef:
+        fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+  - name: POD_IP
+    valueFrom:
+      fieldRef:
+        fieldPath: status.podIP
+  {{- with (last .).env }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end -}}
+
+{{- define "portolan.logArguments" -}}
+- {{ printf "--log=%s" .Values.log.filter | quote }}
+{{- if .Values.log.json }}
+- --log-json
+{{- end }}
+{{- end -}}
+
+{{/* Liveness never depends on other nodes: a restart would not bring them back. */}}
+{{- define "portolan.probes" -}}
+startupProbe:
+  httpGet: {path: /healthz, port: metrics}
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 300
+livenessProbe:
+  httpGet: {path: /healthz, port: metrics}
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+readinessProbe:
+  httpGet: {path: /readyz, port: metrics}
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 3
+{{- end -}}
+
+{{/* The ServiceAccount and the headless Service of a StatefulSet. Arguments: root, component, the role's values. */}}
+{{- define "portolan.identity" -}}
+{{- $root := first . -}}
+{{- $component := index . 1 -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "portolan.metadata" (list $root $component $component) | nindent 2 }}
+  {{- with (last .).serviceAccount.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "portolan.metadata" (list $root $component $component) | nindent 2 }}
+spec:
+  clusterIP: None
+  # Nodes must find each other to become ready.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "portolan.selector" (list $root $component) | nindent 4 }}
+  ports:
+    - {name: mesh, port: 7400, targetPort: mesh, protocol: UDP}
+    - {name: metrics, port: 9100, targetPort: metrics, protocol: TCP}
+{{- end -}}
+
+{{/* Argument: a Service's values. */}}
+{{- define "portolan.serviceType" -}}
+type: {{ .type }}
+{{- if and (eq .type "LoadBalancer") .loadBalancerSourceRanges }}
+loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
+{{- end }}
+{{- end -}}
+
+{{/* The Service of one pod's mesh port. Arguments: root, component, pod index, node name, `meshServices`. */}}
+{{- define "portolan.meshService" -}}
+{{- $root := first . -}}
+{{- $component := index . 1 -}}
+{{- $pod := printf "%s-%d" $component (index . 2) -}}
+{{- $node := index . 3 -}}
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "portolan.metadata" (list $root (printf "%s-mesh" $pod) $component) | nindent 2 }}
+  {{- with (last .).annotations }}
+  annotations:
+    {{- range $key, $value := . }}
+    {{ quote $key }}: {{ replace "{name}" $node $value | quote }}
+    {{- end }}
+  {{- end }}
+spec:
+  {{- include "portolan.serviceType" (last .) | nindent 2 }}
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "portolan.selector" (list $root $component) | nindent 4 }}
+    statefulset.kubernetes.io/pod-name: {{ include "portolan.name" $root }}-{{ $pod }}
+  ports:
+    - {name: mesh, port: 7400, targetPort: mesh, protocol: UDP}
+{{- end -}}

@@ -1,0 +1,17 @@
+{{- if .Values.podMonitor.enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ include "portolan.name" . }}
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- merge (include "portolan.labels" (list . "metrics") | fromYaml) .Values.podMonitor.labels | toYaml | nindent 4 }}
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: portolan
+      app.kubernetes.io/instance: {{ quote .Release.Name }}
+  podMetricsEndpoints:
+    - port: metrics
+      interval: {{ .Values.podMonitor.interval }}
+{{- end }}

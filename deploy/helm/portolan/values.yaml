@@ -1,0 +1,156 @@
+# One release runs one region. The manual is docs/kubernetes.md.
+
+# This release's region. It cannot change later.
+region: local
+
+# The central nodes of all regions: the same list in every release. A release runs the members of its own region, the
+# first as pod 0, so keep their order. Each needs a Secret of its name with node.pem, node.key and ca.pem.
+# `address` (HOST:PORT, UDP) is required if the mesh has more than one region.
+members:
+  - {id: 1, name: central-1, region: local}
+
+# Whether members with an empty disk form a new mesh. Set it to false once the mesh runs.
+bootstrap: true
+
+image:
+  repository: localhost/portolan
+  # Defaults to the chart's appVersion.
+  tag: ""
+  # Such as sha256:...; takes precedence over the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+clusterDomain: cluster.local
+# Whether pods have IPv6 addresses.
+ipv6: false
+
+log:
+  filter: info,openraft=error
+  json: true
+
+central:
+  # An existing Secret with the entry seal.keys, the same in every region.
+  sealKeysSecret: portolan-seal-keys
+  drainSeconds: 30
+  # The Service of the admin API, which requires an operator certificate.
+  adminService:
+    type: ClusterIP
+    annotations: {}
+    loadBalancerSourceRanges: []
+  # One UDP Service per member, for nodes in other clusters. {name} in an annotation becomes the member's name.
+  meshServices:
+    enabled: false
+    type: LoadBalancer
+    annotations: {}
+    loadBalancerSourceRanges: []
+  storage:
+    size: 20Gi
+    className: ""
+  resources:
+    requests: {cpu: 500m, memory: 1Gi}
+  # TOML for central.toml: top-level settings first, then tables such as [usage] or [vault].
+  extraConfig: ""
+  env: []
+  volumes: []
+  volumeMounts: []
+  serviceAccount:
+    annotations: {}
+    # Needed for Vault's Kubernetes authentication.
+    mountToken: false
+  podAnnotations: {}
+  podLabels: {}
+  priorityClassName: ""
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  # Defaults to a preference for different zones and machines.
+  topologySpreadConstraints: []
+
+edge:
+  # Ignored with autoscaling.
+  replicas: 2
+  # An existing Secret with the entry `token`, from `portolan tokens create`.
+  joinTokenSecret: portolan-join-token
+  # Edges are named PREFIX-0, PREFIX-1 and so on. Defaults to edge-REGION.
+  namePrefix: ""
+  # A stopping edge keeps serving, then finishes its requests, then settles with central.
+  lameDuckSeconds: 10
+  drainSeconds: 120
+  deregisterSeconds: 30
+  maxUnavailable: 1
+  autoscaling:
+    enabled: false
+    minReplicas: 2
+    maxReplicas: 10
+    # Target for the average of portolan_calls_in_flight over the edges.
+    requestsInFlight: 500
+    # Scaling down removes one edge per minute, after this long without the demand for it.
+    stabilizationSeconds: 600
+  # Without either setting, clients connect in cleartext.
+  tls:
+    # An existing Secret of type kubernetes.io/tls.
+    secretName: ""
+    # The name of a certificate that central obtains by ACME.
+    acme: ""
+    http3: true
+  service:
+    type: ClusterIP
+    # Defaults to 443 with TLS, and to 80 without.
+    port: null
+    annotations: {}
+    loadBalancerSourceRanges: []
+    # Local keeps the client's address, which geolocation needs.
+    externalTrafficPolicy: Local
+  # One UDP Service per edge, for clusters whose pods cannot reach each other. Each edge then advertises NAME.DOMAIN:7400
+  # instead of its pod's address. {name} in an annotation becomes the edge's name.
+  meshServices:
+    enabled: false
+    domain: ""
+    type: LoadBalancer
+    annotations: {}
+    loadBalancerSourceRanges: []
+  storage:
+    # The default limits for files, uploads, stored responses and the failure log add up to 12.75 GiB.
+    size: 20Gi
+    className: ""
+    # Delete also discards the receipts of an edge that could not reach central while it stopped.
+    whenScaled: Retain
+  resources:
+    requests: {cpu: "1", memory: 1Gi}
+  # TOML for edge.toml: top-level settings first, then tables such as [guard] or [traces].
+  extraConfig: ""
+  env: []
+  volumes: []
+  volumeMounts: []
+  serviceAccount:
+    annotations: {}
+    mountToken: false
+  podAnnotations: {}
+  podLabels: {}
+  priorityClassName: ""
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
+
+# One more edge that scales the Deployments of model servers. It uses the settings of `edge`, is never scaled away, and
+# is not behind the clients' Service.
+placement:
+  enabled: false
+  # GPU machines, such as [{name: gpu-1, gpus: 8}].
+  nodes: []
+  gpuGb: 80
+  costPercent: 100
+  # The namespace of the Deployments. The driver can change every pod in it, so give them their own.
+  namespace: models
+  deployment: "{{model}}-{{version}}"
+  port: 8000
+  rbac:
+    create: true
+
+# A PodMonitor for the Prometheus Operator.
+podMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}

@@ -1,0 +1,320 @@
+#!/usr/bin/env bash
+# The Helm chart and the Kubernetes placement driver against a real API server, etcd and controller manager, with the restricted
+# pod standard enforced. kubelet.py runs the pods as local processes. Needs root; nothing has a route out of its namespaces.
+#
+# Usage: kubernetes.sh [chart | placement]     (default: both)
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
+# shellcheck source=tests/real/peers/lib.sh
+. tests/real/peers/lib.sh
+tools=$REAL_HOME/conda-kubernetes
+chart=$PWD/deploy/helm/portolan
+
+if [ $$ != 1 ]; then
+    [ "$(id -u)" = 0 ] || die "run this as root: it creates network namespaces and changes users"
+    [ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
+    from_apt ip iproute2
+    if [ ! -e "$tools/installed" ]; then
+        micromamba create --yes --quiet --prefix "$tools" --override-channels -c conda-forge \
+            kubernetes-helm kubernetes-server kubernetes-client etcd
+        touch "$tools/installed"
+    fi
+    [ $# != 0 ] || set -- chart placement
+    for part in "$@"; do
+        data=$(mktemp -d)
+        # All processes end with the PID namespace.
+        unshare --net --mount --pid --fork --kill-child --mount-proc env -i "PATH=$tools/bin:$PATH" "HOME=$data" \
+            "REAL_HOME=$REAL_HOME" "PORTOLAN=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}")" \
+            tests/real/kubernetes.sh "$part" || die "logs are kept in $data/log"
+        rm -rf "$data"
+    done
+    exit
+fi
+
+kubelet=$PWD/tests/real/kubelet.py
+cd "$HOME"
+key=a-client-key-for-this-test-only
+export PORTOLAN_ADMIN=portolan-admin.eu.svc.cluster.local:7500 PORTOLAN_CREDENTIALS=$HOME/operator
+
+await() { # label, command
+    local end=$((SECONDS + REAL_WAIT))
+    until "${@:2}" >log/last 2>&1; do
+        [ "$SECONDS" -lt "$end" ] || { cat log/last && echo "FAIL $1" && exit 1; }
+        sleep 0.5
+    done
+    echo "PASS $1 ($SECONDS s)"
+}
+check() { REAL_WAIT=0 await "$@"; }
+fails_with() { ! "${@:2}" >log/refusal 2>&1 && grep -F -- "$1" log/refusal; }
+lan() { nsenter --net=/run/netns/lan "$@"; }
+portolan() { lan "$PORTOLAN" "$@"; }
+shows() { portolan "${@:2}" --json | tee log/shown | jq -e "$1" || { cat log/shown && false; }; }
+get() { curl -fsS --cacert certs/apiserver.crt -H 'authorization: Bearer test-token' "https://127.0.0.1:6443/$1"; }
+has() { get "$2" | jq -e "$1"; }
+address() { get "api/v1/namespaces/$1/pods/portolan-$2" | jq -er .status.podIP; }
+addresses() { get api/v1/pods | jq -r '.items[].status.podIP' | sort; }
+is_rolled_out() {
+    has '[.items[] | .status.observedGeneration == .metadata.generation and
+        ([.spec.replicas, .status.replicas, .status.readyReplicas, .status.updatedReplicas] | unique | length == 1)] | all' \
+        apis/apps/v1/statefulsets
+}
+release() { helm upgrade --install portolan "$chart" -n "$1" -f mesh.yaml --set "region=$1" "${@:2}" >>log/helm.log; }
+request() { # URL, the body's fields, options of curl
+    lan curl -fsS -m 100 "$1/v1/chat/completions" -H "authorization: Bearer $key" -H content-type:application/json \
+        -d '{"messages": [{"role": "user", "content": "'"$(seq -s ' ' 40)"'"}], '"$2}" "${@:3}"
+}
+serves() { request "http://$(address "$1" "$2"):8080" '"model": "m", "max_tokens": 8' | jq -e '.usage.completion_tokens > 0'; }
+
+start_cluster() {
+    mkdir -p log hosts
+    touch hosts/{eu,us,models} exits
+    mount -t tmpfs none /run
+    mount --bind hosts/eu /etc/hosts
+    ip link set lo up
+    ip netns add lan
+    ip -n lan link set lo up
+    ip -n lan link add name pods address 02:00:00:00:00:01 up type bridge
+    ip -n lan address add 10.244.0.1/24 dev pods
+    ip -n lan address add 10.96.0.1/32 dev pods
+    openssl genrsa -out sa.key 2048 2>/dev/null
+    echo test-token,admin,1,system:masters >tokens.csv
+    etcd --data-dir /run/etcd --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 \
+        --listen-peer-urls http://127.0.0.1:2380 --initial-advertise-peer-urls http://127.0.0.1:2380 \
+        --initial-cluster default=http://127.0.0.1:2380 &>log/etcd.log &
+    kube-apiserver --etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=127.0.0.1 \
+        --endpoint-reconciler-type=none --secure-port=6443 --cert-dir=certs --token-auth-file=tokens.csv --authorization-mode=RBAC \
+        --service-cluster-ip-range=10.96.0.0/24 --service-account-key-file=sa.key --service-account-signing-key-file=sa.key \
+        --service-account-issuer=https://127.0.0.1:6443 &>log/apiserver.log &
+    await "the API server is ready" get readyz
+    export KUBECONFIG=$HOME/kubeconfig
+    install -m 600 /dev/stdin "$KUBECONFIG" <<YAML
+clusters: [{name: c, cluster: {server: "https://127.0.0.1:6443", certificate-authority: $HOME/certs/apiserver.crt}}]
+users: [{name: u, user: {token: test-token}}]
+contexts: [{name: c, context: {cluster: c, user: u}}]
+current-context: c
+YAML
+    kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port=0 --root-ca-file=certs/apiserver.crt \
+        --controllers=statefulset,deployment,replicaset,disruption,serviceaccount,root-ca-cert-publisher &>log/controllers.log &
+    for namespace in eu us models; do
+        kubectl create namespace "$namespace"
+        kubectl label namespace "$namespace" pod-security.kubernetes.io/enforce=restricted
+    done >/dev/null
+    await "the controllers run" get api/v1/namespaces/eu/configmaps/kube-root-ca.crt
+    python3 "$kubelet" "$HOME" "$PORTOLAN" &
+    portolan pki init --mesh test >/dev/null
+    portolan pki issue --role operator --region eu --node alice --out operator >/dev/null
+    portolan pki seal-key --out seal.keys >/dev/null
+}
+
+create_secrets() { # region, members
+    kubectl -n "$1" create secret generic portolan-seal-keys --from-file seal.keys
+    for member in "${@:2}"; do
+        portolan pki issue --role central --region "$1" --node "$member" --out "$member"
+        kubectl -n "$1" create secret generic "$member" --from-file "$member"
+    done
+} >/dev/null
+
+admit_edges() { # regions
+    await "central has a leader, and signs certificates" portolan pki delegate --dir pki
+    for region in "$@"; do
+        portolan tokens create --role edge --region "$region" --ttl 365d >token 2>/dev/null
+        kubectl -n "$region" create secret generic portolan-join-token --from-file token >/dev/null
+    done
+    await "all pods are ready" is_rolled_out
+}
+
+apply() { # the model
+    portolan apply -f - >/dev/null <<YAML
+models: [{name: m, context: 8192, price: {input: 1, output: 2}, $1}]
+tenants: [{name: t}]
+apps: [{tenant: t, name: a}]
+keys: [{name: k, tenant: t, app: a, secret: $key}]
+budgets: [{name: b, tenant: t, unit: usd, window: month, limit: 100}]
+YAML
+}
+
+check_templates() {
+    local all=edge.autoscaling.enabled=true,edge.tls.acme=api,ipv6=true,edge.service.type=LoadBalancer,placement.enabled=true
+    all+=',placement.nodes[0].name=a,placement.nodes[0].gpus=8,edge.meshServices.enabled=true,edge.meshServices.domain=mesh.test'
+    check "the chart lints" helm lint --strict "$chart"
+    check "the chart lints with all options" helm lint --strict "$chart" --set "$all,podMonitor.enabled=true"
+    helm template all "$chart" -n eu --set "$all" >all.yaml
+    check "the API server accepts all options" kubectl create --dry-run=server --validate=strict --warnings-as-errors -f all.yaml
+    check "rendering is repeatable" cmp all.yaml <(helm template all "$chart" -n eu --set "$all")
+    while read -r values message; do
+        check "$values is refused" fails_with "$message" helm template p "$chart" --set "$values"
+    done <<'CASES'
+edge.replica=3 'replica' not allowed
+edge.drainSeconds=0 /edge/drainSeconds
+region=eu members[0].address: is required
+edge.tls.acme=a,edge.tls.secretName=b exclude each other
+edge.meshServices.enabled=true edge.meshServices.domain: is required
+placement.enabled=true placement.nodes: is required
+CASES
+    check "the pod standard is enforced" fails_with 'violates PodSecurity' kubectl -n eu run root --image none --dry-run=server
+}
+
+test_chart() {
+    check_templates
+    cat >mesh.yaml <<'YAML'
+members:
+  - {id: 1, name: central-eu-1, region: eu, address: "central-eu-1.mesh.test:7400"}
+  - {id: 2, name: central-eu-2, region: eu, address: "central-eu-2.mesh.test:7400"}
+  - {id: 3, name: central-us-1, region: us, address: "central-us-1.mesh.test:7400"}
+central:
+  meshServices: {enabled: true, annotations: &names {external-dns.alpha.kubernetes.io/hostname: "{name}.mesh.test"}}
+edge:
+  lameDuckSeconds: 1
+  meshServices: {enabled: true, domain: mesh.test, annotations: *names}
+YAML
+    create_secrets eu central-eu-1 central-eu-2
+    create_secrets us central-us-1
+    release eu
+    release us --set edge.replicas=1
+    admit_edges eu us
+    lan "$PORTOLAN" demo --listen 10.244.0.1:8000 --tokens-per-s 20 &>log/demo.log &
+    apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
+    await "an edge serves" serves eu edge-1
+    await "another region's edge serves through it" serves us edge-0
+    await "the disruption budgets allow one pod each" has '[.items[].status.disruptionsAllowed] == [1, 1, 1, 1]' \
+        apis/policy/v1/poddisruptionbudgets
+    test_scale_down
+    test_upgrade
+    test_new_addresses
+    check "every node exited with code 0" awk '$3 != "join" && $4 != 0 { print; failed = 1 } END { exit failed }' exits
+}
+
+test_scale_down() {
+    local edge stream metric
+    edge=$(address eu edge-1)
+    metric=$(awk '$1 == "metric:" { getline; print $2 }' all.yaml)
+    is_counted() { lan curl -fsS "http://$edge:9100/metrics" | grep -x "$metric 1"; }
+    await "the edge holds credit" shows '[.. | objects | select(.edge? == "edge-eu-1")] | length > 0' leases
+    request "http://$edge:8080" '"model": "m", "stream": true, "max_tokens": 100' >stream &
+    stream=$!
+    await "the autoscaler's metric counts a request in flight" is_counted
+    kubectl -n eu scale statefulset portolan-edge --replicas 1 >/dev/null
+    wait "$stream"
+    check "a stream outlasts the scale-down" grep -F '[DONE]' stream
+    await "the edge is scaled away" is_rolled_out
+    check "it has left the mesh" shows '[.. | strings | select(. == "edge-eu-1")] == []' status
+    check "it has returned its credit" shows '[.. | objects | select(.edge? == "edge-eu-1")] == []' leases
+    check "the ledger balances" portolan ledger check
+    rm -r claims/eu/data-portolan-edge-1
+    kubectl -n eu scale statefulset portolan-edge --replicas 2 >/dev/null
+    await "it joins again with an empty volume, and serves" serves eu edge-1
+}
+
+test_upgrade() {
+    local api=portolan-api.eu.svc.cluster.local
+    serves_tls() {
+        request "https://$api:8080" '"model": "m", "max_tokens": 8' --cacert pki/listeners-ca.pem -D - | grep -i '^alt-svc: h3=":443"'
+    }
+    portolan pki listener --name "$api" --out listener >/dev/null
+    kubectl -n eu create secret tls api --cert listener/listener.pem --key listener/listener.key >/dev/null
+    check "an upgrade that reorders members is refused" fails_with 'would move to another pod' release eu \
+        -f <(sed -n '1p; 2h; 3{p;x;p}; 4p' mesh.yaml)
+    echo 'bootstrap: false' >>mesh.yaml
+    release eu
+    release us --set edge.replicas=1
+    await "an upgrade ends the bootstrap" is_rolled_out
+    release eu --set edge.tls.secretName=api --set-string 'edge.extraConfig=debug = false'
+    await "an upgrade to TLS rolls out" is_rolled_out
+    await "the edges serve TLS and offer HTTP/3" serves_tls
+    check "the Service has TCP and UDP" has '[.spec.ports[] | "\(.port)/\(.protocol)"] == ["443/TCP", "443/UDP"]' \
+        api/v1/namespaces/eu/services/portolan-api
+    helm -n eu rollback portolan >>log/helm.log
+    await "a rollback rolls out" is_rolled_out
+    await "the edges serve cleartext again" serves eu edge-0
+}
+
+test_new_addresses() {
+    addresses >before
+    have_moved() { is_rolled_out && [ -z "$(addresses | comm -12 before -)" ]; }
+    kubectl -n us delete secret portolan-join-token >/dev/null
+    # Edges first, so that they can settle with central. The paused kubelet starts no pod until all have stopped.
+    touch paused
+    for component in edge central; do kubectl delete pods -A -l "app.kubernetes.io/component=$component" >/dev/null; done
+    rm paused
+    await "all pods restart on new addresses" have_moved
+    await "central accepts a change" apply 'output_cap: 512, replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
+    await "an edge serves again" serves eu edge-0
+    await "another region's edge serves again" serves us edge-0
+    check "the ledger balances" portolan ledger check
+}
+
+test_placement() {
+    local account=system:serviceaccount:eu:portolan-placement first
+    local placed='serving: {speed: {first_token_ms: 100, prefill_tokens_per_s: 5000, decode_tokens_per_s: 100, slots: 8},
+        placement: {weights_gb: 1, load_s: 60}}'
+    pods() { get api/v1/namespaces/models/pods | jq -c "[.items[] | $1]"; }
+    are_pods() { [ "$(pods "$1")" = "$2" ]; }
+    are_stages() { shows "[.fleets.eu.replicas[].stage] == $1" placement status; }
+    cat >mesh.yaml <<'YAML'
+members: [{id: 1, name: central-1, region: eu}]
+edge: {replicas: 1}
+placement: {enabled: true, nodes: [{name: gpu-1, gpus: 2}]}
+YAML
+    kubectl -n models create -f - >/dev/null <<'YAML'
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: m-v1}
+spec:
+  replicas: 0
+  selector: {matchLabels: {app: m}}
+  template:
+    metadata: {labels: {app: m}}
+    spec:
+      securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
+      containers:
+        - name: server
+          image: localhost/portolan
+          args: [demo, "--listen=0.0.0.0:8000", --tokens-per-s=1]
+          ports: [{name: api, containerPort: 8000}]
+          readinessProbe: {tcpSocket: {port: api}}
+          resources: {limits: {example.com/gpu: 1}}
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+YAML
+    create_secrets eu central-1
+    release eu
+    admit_edges eu
+    check "the driver cannot delete pods" fails_with no kubectl auth can-i delete pods -n models --as "$account"
+    check "the driver cannot change the mesh's pods" fails_with no kubectl auth can-i patch pods -n eu --as "$account"
+    await "the driver reports" are_stages '[]'
+    apply "$placed"
+    portolan placement apply --no-wait >/dev/null
+    await "the driver starts a pod" are_stages '["ready"]'
+    answers() { request "http://$(address eu edge-0):8080" '"model": "m", "max_tokens": 1'; }
+    await "the pod serves" answers
+    first=$(pods .metadata.name)
+
+    # The stream keeps the replica draining until a second pod waits for its GPU.
+    request "http://$(address eu edge-0):8080" '"model": "m", "stream": true, "max_tokens": 90' -N 2>/dev/null |
+        { until [ -e enough ] || ! read -r; do echo "$REPLY"; done >stream; } &
+    await "a stream has begun" test -s stream
+    apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
+    await "the replica drains" are_stages '["draining"]'
+    apply "$placed"
+    portolan placement apply --no-wait >/dev/null
+    await "a second pod is pending" has '.items | length == 2' api/v1/namespaces/models/pods
+    touch enough
+    await "the new replica is ready" are_stages '["ready"]'
+    check "Kubernetes removed the pending pod, and kept the drained one" are_pods .metadata.name "$first"
+    check "the kept pod is not marked" are_pods '.metadata.annotations // {}' '[{}]'
+    await "the kept pod serves" answers
+
+    kubectl -n models delete pods --all >/dev/null
+    # Sooner than the replacement of a replica that merely fails.
+    REAL_WAIT=50 await "a deleted pod is replaced" answers
+    await "one replica remains" are_stages '["ready"]'
+    check "one pod remains" has '.items | length == 1' api/v1/namespaces/models/pods
+    apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
+    await "the driver stops the last pod" are_pods . '[]'
+}
+
+case $1 in
+chart | placement)
+    start_cluster
+    "test_$1"
+    ;;
+*) die "usage: $0 [chart | placement]" ;;
+esac
