@@ -32,6 +32,13 @@ const fn words(
 
 /// The first match applies, so specific patterns precede general ones.
 pub(super) const KNOWN: &[KnownError] = &[
+    // Zhipu's messages come in two languages, and its account errors have the status of a rate limit. Other services
+    // use numbers too, so the status must match.
+    KnownError { statuses: 400..=400, ..code(ContextTooLong, &["1261"]) },
+    KnownError { statuses: 400..=400, ..code(ContentFiltered, &["1301"]) },
+    KnownError { statuses: 400..=400, ..code(ModelMissing, &["1211"]) },
+    KnownError { statuses: 429..=429, ..code(Forbidden, &["1311"]) },
+    KnownError { statuses: 429..=429, ..code(QuotaExhausted, &["1113", "1308", "1309", "1310", "1314"]) },
     code(
         ContextTooLong,
         &["context_length_exceeded", "context_window_exceeded", "exceed_context_size_error"],
@@ -66,8 +73,8 @@ pub(super) const KNOWN: &[KnownError] = &[
     words(BodyTooLarge, 429..=429, &[&["request too large"]]),
     KnownError { statuses: 413..=413, ..code(BodyTooLarge, &["rate_limit_exceeded"]) },
     code(BodyTooLarge, &["request_too_large"]),
-    // OpenRouter: the balance does not cover this request's output limit.
-    words(Forbidden, 402..=402, &[&["fewer max_tokens"]]),
+    // OpenRouter: the balance does not cover this request's input or output limit.
+    words(Forbidden, 402..=402, &[&["fewer max_tokens"], &["prompt tokens limit exceeded"]]),
     words(ContentFiltered, 403..=403, &[&["moderation", "flagged"]]),
     words(
         KeyRejected,
@@ -142,8 +149,14 @@ pub(super) const KNOWN: &[KnownError] = &[
             &["exceed", "context limit"],
             &["exceed", "context length"],
             &["longer than", "context length"],
+            &["greater than the context length"],
+            &["maximum context limit"],
+            &["context length is only"],
+            &["exceeds", "maximum allowed input length"],
+            &["maximum input length is", "tokens"],
             &["exceeded model token limit"],
             &["prompt is too long"],
+            &["prompt too long"],
             &["input is too long"],
             &["input token count", "exceeds the maximum"],
             &["reduce the length of the messages"],
@@ -157,7 +170,11 @@ pub(super) const KNOWN: &[KnownError] = &[
             &["input validation error", "inputs", "must have less than"],
         ],
     ),
-    // Bedrock throttles with similar words, under 429.
-    words(ContextTooLong, 400..=400, &[&["too many tokens"], &["too many input tokens"]]),
+    // Bedrock and Cerebras throttle with similar words, under 429.
+    words(
+        ContextTooLong,
+        400..=400,
+        &[&["too many tokens"], &["too many input tokens"], &["current length is", "while limit is"]],
+    ),
     words(ContentFiltered, ANY, &[&["content management policy"]]),
 ];

@@ -150,6 +150,9 @@ mod tests {
             ("gpt-5.4-pro", Some("gpt-5.2-pro")),
             ("publishers/google/models/gemini-2.5-flash-lite", Some("gemini-2.5-flash-lite")),
             ("Qwen/Qwen3.6-27B", Some("qwen-3.5")),
+            ("zai-org/GLM-5.3", Some("glm-5.3")),
+            ("devstral-medium-latest", Some("mistral-reasoning")),
+            ("mistralai/Devstral-Small-2507", Some("mistral")),
             ("llama-o3", None),
         ] {
             assert_eq!(ModelTraits::default().resolved(name, "").family.as_deref(), family, "{name}");
