@@ -16,6 +16,9 @@ use wire::catalog::{Model, Operation};
 /// Tokens left free for a chat template when a cap is added.
 const TEMPLATE_MARGIN: u64 = 256;
 
+/// The value of [`CostBound::unbounded`] for a compaction at a model whose context is unknown.
+pub const COMPACTION: &str = "compaction";
+
 /// The size of a call, as far as it is known before the call is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallSize {
@@ -29,6 +32,8 @@ pub struct CallSize {
     pub likely_is_complete: bool,
     /// The client's cap on output tokens per choice.
     pub cap: Option<Tokens>,
+    /// Whether the call is a compaction. That accepts no cap, so only the context bounds its output.
+    pub is_compaction: bool,
     /// Number of choices requested; at least 1.
     pub choices: u32,
     /// Number of images in the call.
@@ -42,7 +47,7 @@ pub struct CallSize {
 pub struct CostBound {
     /// Input tokens over all passes.
     pub input: Option<Tokens>,
-    /// The part of the input that is unbounded, if `input` is `None`.
+    /// The part of the input that is unbounded, if `input` is `None`, or [`COMPACTION`].
     pub unbounded: Option<&'static str>,
     /// Estimated input tokens, at most `input`. Not a bound.
     pub likely: Tokens,
@@ -86,6 +91,7 @@ impl CostBound {
             Operation::Embeddings | Operation::Moderations | Operation::Rerank | Operation::Infer => {
                 (Some(Tokens(0)), None)
             }
+            Operation::Chat if size.is_compaction => (model.context.filter(|_context| strict), None),
             Operation::Chat | Operation::Completions => {
                 let (each, wire_cap) = output_per_choice(size, model, input, strict);
                 // Fitting raises a cap to the target's minimum.
@@ -115,6 +121,7 @@ impl CostBound {
         let price_from = price.map(|price| price.from);
         let likely_is_complete = size.likely_is_complete;
         let unbounded = size.unbounded.filter(|_| input.is_none());
+        let unbounded = (size.is_compaction && model.context.is_none()).then_some(COMPACTION).or(unbounded);
         Self {
             input,
             unbounded,
@@ -160,10 +167,11 @@ impl CostBound {
         if self.amount(unit).is_some() {
             return MissingBounds::default();
         }
+        let is_compaction = self.unbounded == Some(COMPACTION);
         MissingBounds {
             price: unit == Unit::NanoUsd && self.price_from.is_none(),
-            input: self.input.is_none().then(|| self.unbounded.unwrap_or("input")),
-            output: self.output.is_none(),
+            input: (self.input.is_none() || is_compaction).then(|| self.unbounded.unwrap_or("input")),
+            output: self.output.is_none() && !is_compaction,
         }
     }
 }
@@ -249,6 +257,19 @@ mod tests {
     use wire::catalog::{Dialect, Limits, Timeouts};
 
     use super::*;
+
+    #[test]
+    fn only_the_context_bounds_the_output_of_a_compaction() {
+        let size = CallSize { is_compaction: true, cap: Some(Tokens(5)), ..text(100) };
+        let bound = |context| {
+            let model = Model { context, output_cap: Some(Tokens(50)), ..model() };
+            CostBound::of(&size, Operation::Chat, &model, true, NOW)
+        };
+        let known = bound(Some(Tokens(1_000)));
+        assert_eq!((known.output, known.wire_cap), (Some(Tokens(1_000)), None));
+        let missing = MissingBounds { input: Some(COMPACTION), ..MissingBounds::default() };
+        assert_eq!(bound(None).missing_bounds(Unit::Tokens), missing);
+    }
 
     #[test]
     fn an_added_cap_leaves_room_for_the_input() {
@@ -462,6 +483,7 @@ mod tests {
             likely: Tokens(tokens / 4),
             likely_is_complete: true,
             cap: None,
+            is_compaction: false,
             choices: 1,
             images: 0,
             extras: ChargeableExtras::default(),

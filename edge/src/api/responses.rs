@@ -27,11 +27,6 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
     let (id, mut lookup) = (percent_decode_str(id).decode_utf8_lossy(), Lookup::new(&endpoint.edge, &caller));
     let unsupported = |why| Err(Rejection::new(Code::Unsupported, why));
     let body = match (endpoint.head.method.as_str(), rest) {
-        ("POST", []) if id == "compact" => {
-            return unsupported(
-                "Compaction is not served at this path. Send `context_management` to /v1/responses, or let the client summarise the conversation.",
-            );
-        }
         ("POST", ["cancel"]) => {
             return unsupported(
                 "Only background responses can be cancelled, and they are not supported. Close the connection instead.",

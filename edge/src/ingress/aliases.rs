@@ -46,7 +46,7 @@ fn below_root(path: &str) -> Option<(Option<&str>, &str)> {
     // A name may contain slashes, and `/chat/completions` ends like `/completions`.
     let operations = Operation::ALL.into_iter().filter_map(|one| one.openai_path()?.strip_prefix("/v1"));
     let rest = operations
-        .chain(["/responses"])
+        .chain(["/responses", "/responses/compact"])
         .filter(|rest| named.ends_with(rest))
         .max_by_key(|rest| rest.len())?;
     Some((Some(named.strip_suffix(rest).filter(|name| !name.is_empty())?), rest))

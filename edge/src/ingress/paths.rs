@@ -80,6 +80,8 @@ pub(crate) enum CallKind {
     /// A chat completion whose path requests streaming.
     ChatStream,
     CountTokens,
+    /// A compaction of the Responses API.
+    Compact,
     /// Embeddings.
     Embed,
     /// Gemini's batch embeddings.
@@ -93,10 +95,10 @@ pub(crate) enum CallKind {
 }
 
 impl CallKind {
-    /// The model operation; token counting applies to chat.
+    /// The model operation; token counting and compaction apply to chat.
     pub(crate) const fn operation(self) -> Operation {
         match self {
-            Self::Chat | Self::ChatStream | Self::CountTokens => Operation::Chat,
+            Self::Chat | Self::ChatStream | Self::CountTokens | Self::Compact => Operation::Chat,
             Self::Embed | Self::EmbedBatch => Operation::Embeddings,
             Self::Grpc | Self::GrpcStream => Operation::Infer,
             Self::Other(operation) => operation,
@@ -113,6 +115,7 @@ impl CallKind {
             Self::EmbedBatch => 4,
             Self::Grpc => 5,
             Self::GrpcStream => 6,
+            Self::Compact => 7,
             Self::Other(operation) => 64 + operation as u8,
         }
     }
@@ -147,7 +150,7 @@ pub(crate) fn form(uri: &Uri, headers: &HeaderMap) -> ClientFormat {
         ClientApi::Anthropic
     } else if path.starts_with("/v1beta/") || verb.is_some() {
         ClientApi::Gemini
-    } else if path == RESPONSES || path == RESPONSES_COUNT {
+    } else if matches!(path, RESPONSES | RESPONSES_COUNT | RESPONSES_COMPACT) {
         ClientApi::Responses
     } else if operation(path).is_some() {
         ClientApi::Openai
@@ -178,6 +181,7 @@ pub(crate) fn match_path(
     let matched = match uri.path() {
         CHAT | RESPONSES | MESSAGES => call(CallKind::Chat),
         COUNT | RESPONSES_COUNT => call(CallKind::CountTokens),
+        RESPONSES_COMPACT => call(CallKind::Compact),
         EMBEDDINGS => call(CallKind::Embed),
         "/v1/models" | "/v1beta/models" => PathMatch::Models,
         "/healthz" => PathMatch::Health,
@@ -231,7 +235,8 @@ pub(crate) fn match_endpoint(head: &Parts) -> Option<Endpoint> {
         "/v1/realtime" => Endpoint::Realtime,
         _any if below("/v1/files") => Endpoint::Files,
         _any if below("/v1/batches") => Endpoint::Batches,
-        _any if path.starts_with("/v1/responses/") && path != RESPONSES_COUNT => Endpoint::StoredResponses,
+        RESPONSES_COUNT | RESPONSES_COMPACT => return None,
+        _any if path.starts_with("/v1/responses/") => Endpoint::StoredResponses,
         _any if below("/v2") && path != RERANK_V2 => Endpoint::Kserve,
         _any if path.starts_with(dialect::kserve::grpc::SERVICE_PREFIX) => Endpoint::Grpc,
         _any => return None,
@@ -258,6 +263,7 @@ const RERANK_V2: &str = "/v2/rerank";
 const CHAT: &str = "/v1/chat/completions";
 const RESPONSES: &str = "/v1/responses";
 const RESPONSES_COUNT: &str = "/v1/responses/input_tokens";
+const RESPONSES_COMPACT: &str = "/v1/responses/compact";
 const EMBEDDINGS: &str = "/v1/embeddings";
 const MESSAGES: &str = "/v1/messages";
 const COUNT: &str = "/v1/messages/count_tokens";

@@ -258,6 +258,11 @@ impl ParsedCall {
         }
     }
 
+    /// Whether the call is a compaction of the Responses API.
+    fn is_compaction(&self) -> bool {
+        self.foreign.as_ref().is_some_and(ForeignCall::is_compaction)
+    }
+
     /// The fields that affect the request's price.
     fn priced(&self) -> &PricedFields {
         self.foreign.as_ref().map_or(&self.scanned.priced, ForeignCall::priced)
@@ -430,6 +435,7 @@ impl ParsedCall {
                 && facts.files == 0
                 && (facts.images == 0 || model.image_tokens.is_some()),
             cap: priced.cap(self.scanned.cap, model),
+            is_compaction: self.is_compaction(),
             extras: priced.extras(model, is_passthrough),
             choices: if self.disabled_features.contains(&CallFeature::Choices) {
                 1
@@ -560,6 +566,7 @@ pub(crate) fn outbound(
         input: bound.likely,
         session,
         native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
+        is_compaction: call.is_compaction().into(),
     };
     Ok(OutboundCall { head, body, losses, translation })
 }

@@ -9,7 +9,7 @@ use base::{Amount, Code, ModelName, Mono, Unit, WallMs};
 use dialect::ClientApi;
 use dialect::canon::ConversionError;
 use dialect::framing::multipart::MultipartError;
-use edge_core::bound::MissingBounds;
+use edge_core::bound::{COMPACTION, MissingBounds};
 use edge_core::limits::{LimitExceeded, RateKind};
 use wire::catalog::{Budget, BudgetScope, CallFeature, Window};
 
@@ -261,7 +261,8 @@ fn unbounded(model: &ModelName, lacks: MissingBounds) -> String {
     let caller = chosen([None, text_only, output("`max_tokens`")]);
     let operator =
         chosen([price(), lacks.input.map(|part| bounding_setting(part).to_owned()), output("`output_cap`")]);
-    let hint = if lacks.price { "Ask".to_owned() } else { format!("Send {caller}, or ask") };
+    let needs_operator = lacks.price || lacks.input == Some(COMPACTION);
+    let hint = if needs_operator { "Ask".to_owned() } else { format!("Send {caller}, or ask") };
     format!("model {model} has {missing}. {hint} your operator to give the model {operator}.")
 }
 

@@ -51,6 +51,8 @@ pub(crate) async fn read_call(
             return Err(expand::malformed());
         };
         let (expanded, mut expansion) = Box::pin(request.expand(edge, caller)).await?;
+        // A compaction cannot be retrieved or continued by its id.
+        expansion.store &= target.verb != CallKind::Compact;
         let mut call = parse(&expanded)?;
         if let Some((model, stored, own)) = expansion.unexpanded.take()
             && let Ok(unexpanded) = parse(&own)

@@ -79,6 +79,12 @@ impl PassthroughRequest {
         }
     }
 
+    /// Whether the request asks for a stream.
+    #[must_use]
+    pub const fn is_stream(&self) -> bool {
+        self.stream
+    }
+
     /// The reason why no upstream may receive the request, if there is one.
     #[must_use]
     pub const fn refusal(&self) -> Option<&ConversionError> {

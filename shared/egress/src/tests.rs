@@ -100,6 +100,7 @@ fn call(stream: bool) -> CallHead {
         input: base::Tokens(1),
         session: None,
         native_responses: false.into(),
+        is_compaction: false.into(),
     }
 }
 

@@ -64,6 +64,8 @@ pub struct CallHead {
     /// Whether a response in the Responses dialect is returned unchanged. Otherwise the serving side converts it to a
     /// chat completion, as nodes of the first release always do.
     pub native_responses: Since<2, bool>,
+    /// Whether a call in the Responses dialect goes to its compaction endpoint.
+    pub is_compaction: Since<2, bool>,
 }
 
 impl CallHead {

@@ -32,6 +32,8 @@ pub(super) struct ForeignCall {
     openai_losses: Result<LossReport, ConversionError>,
     /// The original body. Its share of the memory budget also covers the OpenAI form, which is about as large.
     body: Bytes,
+    /// A compaction is only ever passed through. Its canonical form serves to bound its input.
+    is_compaction: bool,
 }
 
 /// A client's chat or embeddings request in the canonical form, independent of its API.
@@ -62,12 +64,16 @@ impl ForeignCall {
             }
             Err(conversion_error) => Err(conversion_error.clone()),
         };
-        let native = matches!(target.verb, CallKind::Chat | CallKind::ChatStream)
+        let is_compaction = target.verb == CallKind::Compact;
+        let native = (is_compaction || matches!(target.verb, CallKind::Chat | CallKind::ChatStream))
             .then(|| PassthroughRequest::scan(api, place, &body, unread(&canonical, &parse_losses)))
             .flatten()
             .map(Box::new);
         if let Some(refusal) = native.as_ref().and_then(|native| native.refusal()) {
             return Err(refusal.clone());
+        }
+        if is_compaction && native.as_ref().is_some_and(|native| native.is_stream()) {
+            return Err(ConversionError::new("stream", "is not accepted by a compaction; remove it"));
         }
         let priced = match (&native, &canonical) {
             (Some(native), _) => native.priced().clone(),
@@ -82,7 +88,12 @@ impl ForeignCall {
             (Err(conversion_error), Some(native)) => (native.placeholder_request(), Err(conversion_error)),
             (Err(conversion_error), None) => return Err(conversion_error),
         };
-        Ok((Self { canonical, native, priced, parse_losses, openai_losses, body }, form))
+        let openai_losses = if is_compaction { Err(no_compaction()) } else { openai_losses };
+        Ok((Self { canonical, native, priced, parse_losses, openai_losses, body, is_compaction }, form))
+    }
+
+    pub(super) const fn is_compaction(&self) -> bool {
+        self.is_compaction
     }
 
     /// The reason why the call has no OpenAI form, if it has none.
@@ -199,6 +210,9 @@ impl ForeignCall {
         (model, bound): (&Model, &CostBound),
         off: &BTreeSet<CallFeature>,
     ) -> Result<SerializedCall, ConversionError> {
+        if self.is_compaction {
+            return Err(no_compaction());
+        }
         let mut losses = self.parse_losses.clone();
         let name = model.upstream_name().to_owned();
         match self.canonical.as_ref().map_err(ConversionError::clone)? {
@@ -245,6 +259,12 @@ impl CanonicalRequest {
             }
         })
     }
+}
+
+fn no_compaction() -> ConversionError {
+    let hint = "cannot compact a conversation, which needs passthrough of the Responses API; ask the model for a \
+                summary at /v1/responses, or use a model that offers that API";
+    ConversionError::new("model", hint)
 }
 
 const fn unread(canonical: &Result<CanonicalRequest, ConversionError>, lost: &LossReport) -> UnconvertedPart {

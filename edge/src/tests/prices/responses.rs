@@ -10,6 +10,7 @@ use crate::tests::caller::TestResponse;
 use crate::tests::stage::{EVENTS, JSON, PRICE, TwoEdgeSetup, catalog};
 
 const PATH: &str = "/v1/responses";
+const COMPACT: &str = "/v1/responses/compact";
 const STREAMED: &str = r#"{"model":"m","stream":true,"input":"hi"}"#;
 const CREATED: &str =
     "event: response.created\ndata: {\"type\":\"response.created\",\"response\":{\"id\":\"resp_1\"}}\n\n";
@@ -43,6 +44,39 @@ async fn at_level_1_the_request_is_converted_as_nodes_of_the_first_release_expec
         [&sent["tools"][0]["type"], &item["type"], &item["input"]],
         ["function", "custom_tool_call", "a"]
     );
+}
+
+#[tokio::test]
+async fn a_compaction_passes_without_a_cap_and_is_charged() {
+    let request = r#"request: {chat_path: "/r?v=1", set: {store: false}}"#;
+    let stage = start(&format!("{PRICE}, dialect: responses, upstream_model: up, {request}"), 2).await;
+    let answer = json!({"id": "resp_c", "object": "response.compaction", "usage": {"input_tokens": 10, "output_tokens": 70},
+        "output": [{"type": "compaction", "id": "cmp_1", "encrypted_content": "e"}]})
+    .to_string();
+    let (told, sent) =
+        stage.exchange(stage.post(COMPACT, r#"{"model":"m","input":"hi"}"#), JSON, answer.clone()).await;
+    assert_eq!(sent.uri().path_and_query().unwrap(), "/r/compact?v=1");
+    assert_eq!(sent.body(), r#"{"model":"up","input":"hi"}"#);
+    assert_eq!((told.text(), stage.receipt(1).await.cost), (answer, NanoUsd(710)));
+    for (field, words) in [
+        (r#""previous_response_id":"resp_c""#, "previous_response_not_found"),
+        (r#""stream":true"#, "`stream`"),
+    ] {
+        let refused =
+            stage.ask(stage.post(COMPACT, format!(r#"{{"model":"m","input":"hi",{field}}}"#))).await;
+        assert!(refused.status == 400 && refused.text().contains(words), "{refused:?}");
+    }
+    assert!(stage.is_unasked().await);
+}
+
+#[tokio::test]
+async fn a_compaction_is_refused_where_it_would_be_converted() {
+    for (dialect, level) in [("openai", 2), ("responses", 1)] {
+        let stage = start(&format!("{PRICE}, dialect: {dialect}"), level).await;
+        let refused = stage.ask(stage.post(COMPACT, r#"{"model":"m","input":"hi"}"#)).await;
+        assert_eq!((refused.status.as_u16(), &refused.json()["error"]["param"]), (400, &json!("model")));
+        assert!(refused.text().contains("cannot compact") && stage.is_unasked().await);
+    }
 }
 
 #[tokio::test]

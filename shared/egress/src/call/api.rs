@@ -22,6 +22,20 @@ const API_VERSION: HeaderValue = HeaderValue::from_static("2023-06-01");
 const DIALECT_HEADER_PREFIXES: [(&str, Dialect); 2] =
     [("openai-", Dialect::Openai), ("anthropic-", Dialect::Anthropic)];
 
+/// The fields of a compaction request (`ResponseCompactParams` in OpenAI's SDK). It rejects the others of a response,
+/// such as `store`.
+const COMPACTION_FIELDS: [&str; 9] = [
+    "model",
+    "image",
+    "input",
+    "instructions",
+    "previous_response_id",
+    "prompt_cache_key",
+    "prompt_cache_options",
+    "prompt_cache_retention",
+    "service_tier",
+];
+
 /// Returns the API format in which a dialect's chat responses, embeddings and errors are passed on.
 /// `native_responses` is that of the call's [`CallHead`].
 #[must_use]
@@ -64,7 +78,14 @@ impl Upstream {
     pub(crate) fn request_for(&self, call: &CallHead) -> Cow<'_, RequestOverrides> {
         let other = (call.dialect != self.dialect)
             .then(|| self.profile.apis.overrides(call.dialect, (self.dialect, &self.request)));
-        other.flatten().map_or(Cow::Borrowed(&self.request), Cow::Owned)
+        let mut overrides = other.flatten().map_or(Cow::Borrowed(&self.request), Cow::Owned);
+        if *call.is_compaction {
+            let overrides = overrides.to_mut();
+            overrides.set.retain(|name, _value| COMPACTION_FIELDS.contains(&name.as_str()));
+            // The edge adds this limit to a request with a search tool.
+            overrides.remove.insert("max_tool_calls".to_owned());
+        }
+        overrides
     }
 }
 
@@ -79,10 +100,17 @@ pub(crate) fn path(call: &CallHead, upstream: &Upstream) -> Option<Cow<'static, 
                 .into(),
         );
     }
-    overrides
+    let path = overrides
         .path(call.operation, streams)
         .map(|path| template::fill(path, |_model| signing::percent_encode(model)).into())
-        .or_else(|| default_path(call, model))
+        .or_else(|| default_path(call, model))?;
+    Some(if *call.is_compaction { compaction_path(&path).into() } else { path })
+}
+
+/// The compaction endpoint is below the path of responses, and has the same query.
+fn compaction_path(responses: &str) -> String {
+    let (path, query) = responses.split_at(responses.find('?').unwrap_or(responses.len()));
+    format!("{}/compact{query}", path.trim_end_matches('/'))
 }
 
 fn default_path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {

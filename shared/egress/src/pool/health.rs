@@ -268,5 +268,6 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         input: Tokens(1),
         session: None,
         native_responses: false.into(),
+        is_compaction: false.into(),
     }
 }

@@ -446,6 +446,7 @@ fn call_head() -> CallHead {
         input: Tokens(1),
         session: None,
         native_responses: false.into(),
+        is_compaction: false.into(),
     }
 }
 

@@ -139,6 +139,8 @@ fn end(response: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadErr
     }
     builder.stop(match (text(response, "/status"), text(response, "/incomplete_details/reason")) {
         ("completed", _) => StopReason::End,
+        // A compaction has no status.
+        ("", _) if text(response, "/object") == "response.compaction" => StopReason::End,
         ("incomplete", "max_output_tokens") => StopReason::Length,
         ("incomplete", "content_filter") => StopReason::ContentFilter,
         ("incomplete", "") => StopReason::Other("incomplete".to_owned()),
