@@ -76,6 +76,20 @@ async fn applying_a_credential_again_seals_it_under_the_newest_key() {
 }
 
 #[tokio::test]
+async fn a_replaced_credential_is_listed_as_an_epoch() {
+    let world = TestMesh::start().await;
+    let provider =
+        |secret: &str| format!("providers: [{{name: p, base_url: 'http://p', credential: {secret}}}]");
+    apply(&world, &provider("one")).await.unwrap();
+    assert_eq!(apply(&world, &provider("two")).await.unwrap().epoch, Epoch(2));
+    assert!(!apply(&world, &provider("two")).await.unwrap().changed);
+    let rows: Vec<api::EpochRow> = world.admin_request(Method::GET, "/v1/epochs", json!(null)).await.unwrap();
+    assert_eq!((rows.len(), rows[0].changes), (2, 0));
+    assert!(rows[0].note.ends_with("replace the credential of provider p"), "{rows:?}");
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn a_mistyped_secret_is_not_repeated() {
     const SECRET: &str = "sk-only-for-this-test";
     let world = TestMesh::start().await;

@@ -53,15 +53,17 @@ impl ReplicatedState {
             self.credentials.extend(change.credentials.iter().cloned());
             effects.push(StateEffect::CredentialsChanged);
         }
-        match self.publish(
-            now,
-            next,
-            ChangeAuthor { by: change.by.clone(), note: change.note.clone() },
-            effects,
-        ) {
-            // Credentials are stored outside the epochs, so they can change without a new one.
-            CommandReply::Unchanged(_epoch) if !change.credentials.is_empty() => CommandReply::Done,
-            reply => reply,
+        let author = ChangeAuthor { by: change.by.clone(), note: change.note.clone() };
+        let forward = self.catalog.changes_to(&next.catalog);
+        match (forward.is_empty(), change.credentials.is_empty()) {
+            (false, _) => self.publish_changes(now, next, forward, author, effects),
+            (true, true) => CommandReply::Unchanged(self.catalog.epoch),
+            // Nodes of the first release replace credentials without an epoch; all members must reach the same state.
+            (true, false) if self.level() == FIRST_LEVEL => CommandReply::Done,
+            (true, false) => {
+                let author = ChangeAuthor { note: credentials_note(change), ..author };
+                self.publish_changes(now, next, forward, author, effects)
+            }
         }
     }
 
@@ -203,12 +205,24 @@ impl ReplicatedState {
         author: ChangeAuthor,
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
+        let forward = self.catalog.changes_to(&next.catalog);
+        if forward.is_empty() {
+            return CommandReply::Unchanged(self.catalog.epoch);
+        }
+        self.publish_changes(now, next, forward, author, effects)
+    }
+
+    /// Begins an epoch, even if `forward`, its changes, is empty.
+    fn publish_changes(
+        &mut self,
+        now: ApplyTime,
+        next: CandidateCatalog,
+        forward: Vec<Change>,
+        author: ChangeAuthor,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         let CandidateCatalog { catalog: next, budget_ids } = next;
         let (from, epoch) = (self.catalog.epoch, next.epoch);
-        let forward = self.catalog.changes_to(&next);
-        if forward.is_empty() {
-            return CommandReply::Unchanged(from);
-        }
         self.history.push(EpochRecord {
             epoch,
             stamp: now.stamp,
@@ -262,6 +276,17 @@ impl ReplicatedState {
             effects.push(StateEffect::CredentialsChanged);
         }
     }
+}
+
+/// The note of an epoch that only replaces credentials: the author's note, and the first few of them by name.
+fn credentials_note(change: &CatalogChange) -> String {
+    const MAX_NAMED: usize = 3;
+    let mut named: Vec<String> =
+        change.credentials.iter().take(MAX_NAMED).map(|(of, _sealed)| of.to_string()).collect();
+    let more = change.credentials.len().saturating_sub(MAX_NAMED);
+    named.extend((more > 0).then(|| format!("and {more} more")));
+    let separator = if change.note.is_empty() { "" } else { "; " };
+    format!("{}{separator}replace the credential of {}", change.note, named.join(", "))
 }
 
 /// Whether the IDs of sites, pools and residency classes may differ between two configurations.
