@@ -198,7 +198,7 @@ impl CentralNode {
         let serving = egress_options(&credentials, &config, host).await?;
         let egress = Egress::new(host, egress::EgressOptions { tracer, keys: metrics.keys(), ..serving });
         let relay = ProviderRelay::new(&consensus, &egress, keys.clone());
-        let acme = AcmeDelivery::new(host, &consensus, keys.clone(), metrics.acme());
+        let acme = AcmeDelivery::new(host, &consensus, keys.clone(), metrics.acme(), config.acme.is_some());
         let acme_issuer = acme_issuer(&config, &acme).await?;
         let sink = sink(host, config.clickhouse.as_ref()).await?;
         let vault = vault_client(host, &config).await?;

@@ -37,6 +37,8 @@ pub(crate) struct AcmeDelivery {
     pub(super) consensus: Consensus,
     pub(super) keys: Option<Arc<SealKeys>>,
     metrics: AcmeMetrics,
+    /// Whether this node has an `[acme]` table.
+    is_configured: bool,
     state: watch::Sender<Arc<AcmeState>>,
     subscribers: Arc<Lock<BTreeMap<Name, Subscriber>>>,
 }
@@ -56,9 +58,18 @@ impl AcmeDelivery {
         consensus: &Consensus,
         keys: Option<Arc<SealKeys>>,
         metrics: AcmeMetrics,
+        is_configured: bool,
     ) -> Self {
         let (state, subscribers) = (watch::Sender::default(), Arc::default());
-        Self { host: host.clone(), consensus: consensus.clone(), keys, metrics, state, subscribers }
+        Self {
+            host: host.clone(),
+            consensus: consensus.clone(),
+            keys,
+            metrics,
+            is_configured,
+            state,
+            subscribers,
+        }
     }
 
     pub(crate) const fn host(&self) -> &Host {
@@ -78,7 +89,8 @@ impl AcmeDelivery {
     }
 
     /// Serves an edge's subscription until its stream ends. Nothing is sent while `is_current` is false, because a
-    /// node without a quorum may not know that a region was excluded.
+    /// node without a quorum may not know that a region was excluded. While ACME is off, the stream of an edge that is
+    /// only a name server ends at once; turning it on restarts this node, so the edge then subscribes again.
     ///
     /// # Errors
     /// [`MeshError`] if the edge has disconnected.
@@ -89,6 +101,10 @@ impl AcmeDelivery {
         (mut sender, mut receiver): (FrameSender, FrameReceiver),
     ) -> Result<(), MeshError> {
         let subscription: Arc<AcmeSubscription> = Arc::new(receiver.expect(FrameKind::RPC_REQUEST).await?);
+        let is_off = !self.is_configured && self.consensus.read(|state| state.acme().certificates.is_empty());
+        if is_off && subscription.certificates.is_empty() && !subscription.answers_http {
+            return sender.finish();
+        }
         let is_mine = |subscriber: &Subscriber| Arc::ptr_eq(&subscriber.subscription, &subscription);
         let subscriber = Subscriber { subscription: Arc::clone(&subscription), confirmed: 0 };
         self.subscribers.lock().insert(edge.node.clone(), subscriber);

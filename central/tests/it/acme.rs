@@ -67,6 +67,17 @@ async fn one_order_survives_a_restart_and_a_refused_renewal_keeps_the_certificat
     world.stop().await;
 }
 
+#[tokio::test]
+async fn a_name_server_keeps_no_stream_while_acme_is_off() {
+    let world = TestMesh::start().await;
+    let mut server = Subscriber::open(&world, "edge/eu/ns", Some("mesh.test"), &[]).await;
+    assert!(server.receiver.recv().await.unwrap().is_none());
+    // Another leader may order the certificate that a listener names.
+    let mut listener = Subscriber::open(&world, "edge/eu/a", None, &["api"]).await;
+    assert_eq!(listener.until(&world, |_update| true).await, AcmeUpdate::default());
+    world.stop().await;
+}
+
 fn config(ca: &TestAuthority) -> AcmeConfig {
     let request = CertificateRequest {
         directory: ca.directory(),

@@ -107,7 +107,7 @@ impl AcmeResponder {
                     () = stop.requested() => return,
                     Ok(()) = held.changed() => {}
                     () = changes.next() => {}
-                    () = host.sleep(RESEAL_INTERVAL) => {}
+                    () = host.sleep(RESEAL_INTERVAL), if responder.listeners.names().next().is_some() => {}
                 }
             }
         }));
@@ -145,15 +145,23 @@ impl AcmeResponder {
         }
     }
 
+    /// Central ends the stream before any update if ACME is off there, which lasts as long as the connection.
     async fn receive(&self, connection: &MeshConnection) -> Result<(), MeshError> {
         let (mut sender, mut receiver) = connection.open(StreamPurpose::Acme(Only(()))).await?;
         sender.send(FrameKind::RPC_REQUEST, &self.subscription()).await?;
+        let mut update = match receiver.expect(FrameKind::RPC_REPLY).await {
+            Err(MeshError::Unexpected { found: None, .. }) => {
+                drop((sender, receiver));
+                return Err(connection.closed().await);
+            }
+            first => first?,
+        };
         loop {
-            let AcmeUpdate { version, challenges, certificates } =
-                receiver.expect(FrameKind::RPC_REPLY).await?;
+            let AcmeUpdate { version, challenges, certificates } = update;
             self.edit_challenges(|all| drop(all.insert(connection.peer().node.clone(), challenges)));
             self.offer(certificates);
             sender.send(FrameKind::RPC_REQUEST, &AcmeAck { version }).await?;
+            update = receiver.expect(FrameKind::RPC_REPLY).await?;
         }
     }
 
