@@ -11,6 +11,7 @@ pub(crate) mod identities;
 mod leases;
 mod ledger;
 mod members;
+mod operator;
 mod placement;
 mod receipts;
 mod refusal;
@@ -19,10 +20,8 @@ pub(crate) mod status;
 mod usage;
 
 use std::future::Future;
-use std::path::Path;
 
 use base::RequestId;
-use mesh::NodeCredentials;
 use runtime::Host;
 use serde::Serialize;
 
@@ -30,7 +29,7 @@ use crate::args::{self, AdminArgs, BillsCommand, Keys, LedgerCommand, ReportArgs
 use crate::client::AdminClient;
 use crate::confirm::confirm;
 use crate::context::resolve;
-use crate::failure::{CliError, CliResult, ExitReason};
+use crate::failure::{CliError, CliResult};
 use crate::{node, out};
 
 pub(crate) fn status(report: &ReportArgs, all: bool) -> CliResult {
@@ -178,24 +177,9 @@ fn with_admin<F: Future<Output = CliResult>>(
     node::block_on(async {
         let host = Host::real();
         let (nodes, credentials) = resolve(reach)?;
-        let credentials = load_credentials(&host, &credentials).await?;
+        let credentials = operator::load_credentials(&host, &credentials).await?;
         work(AdminClient::new(&host, &nodes, &credentials)?).await
     })
-}
-
-async fn load_credentials(host: &Host, dir: &Path) -> Result<NodeCredentials, CliError> {
-    const HINT: &str = "create credentials with `portolan pki issue --role operator`";
-    let credentials =
-        NodeCredentials::load(host, dir).await.map_err(|error| CliError::local(error).hint(HINT))?;
-    let identity = credentials.identity();
-    if identity.role != base::Role::Operator {
-        let message = format!(
-            "{} holds the certificate of {identity}, which does not have the operator role",
-            dir.display()
-        );
-        return Err(CliError::new(ExitReason::Refused, message).hint(HINT));
-    }
-    Ok(credentials)
 }
 
 /// Prints a response as JSON.
