@@ -1,7 +1,7 @@
 //! Parsing and export of a provider's `network`.
 
 use serde_json::{Value, json};
-use settings::{FieldReader, SettingValue, text};
+use settings::{FieldReader, SecretValue, SettingValue, secret, text};
 use wire::catalog::network::{ProviderNetwork, ProxyChoice};
 
 use crate::catalog::url::{self, UrlError};
@@ -25,6 +25,12 @@ const EXPECTED: &str = "must be `environment`, `none`, or a URL such as http://p
 
 /// No error quotes the value, which may hold a password.
 fn proxy(value: &SettingValue) -> Result<ProxyChoice, String> {
+    if matches!(secret(value), Ok(SecretValue::Reference(_))) {
+        return Err("takes no secret reference, because it is stored unencrypted and sent to every node; write the URL \
+                    without a user or password, and put the URL with them in PORTOLAN_PROXIES on the nodes that call \
+                    this provider"
+            .to_owned());
+    }
     let given = text(value).map_err(|_no_text| EXPECTED)?;
     let has_path = given.trim_end_matches('/').matches('/').count() > 2 || given.contains('?');
     match (given.as_str(), url::check_endpoint(&given)) {

@@ -76,6 +76,9 @@ fn proxies_and_cloud_identities_need_level_2_and_no_credential_and_survive_an_ex
 fn a_proxy_with_a_password_and_an_identity_with_a_secret_or_an_endpoint_are_refused() {
     for (more, what) in [
         ("network: {proxy: \"http://me:canary@proxy:1\"}", "PORTOLAN_PROXIES"),
+        ("network: {proxy: \"http://me:${PASSWORD}@proxy:1\"}", "PORTOLAN_PROXIES"),
+        ("network: {proxy: {env: PROXY_URL}}", "takes no secret reference"),
+        ("network: {proxy: os.environ/PROXY_URL}", "takes no secret reference"),
         ("network: {proxy: \"socks5://proxy:1\"}", "must be `environment`, `none`, or a URL"),
         ("network: {proxy: \"http://proxy:1/canary\"}", "may not have a path"),
         ("auth: {scheme: google_identity}, credential: canary", "must be left out"),
