@@ -85,9 +85,10 @@ impl NodeIssuer {
         let (token, name) = (hash(&request.secret), request.name.clone());
         let refused = |why: &dyn std::fmt::Display| Ok(JoinResponse::Refused(why.to_string()));
         self.consensus.read_index().await.map_err(|error| error.to_string())?;
-        // Checked here too, so that a client without a token cannot write to the log.
-        if !self.consensus.read(|state| state.identities().tokens.contains_key(&token)) {
-            return refused(&IdentityRejection::UnknownToken);
+        // Checked here too, so that a client without a valid token cannot write to the log.
+        let (now, key) = (self.consensus.wall(), hash(&request.public_key));
+        if let Err(why) = self.consensus.read(|state| state.check_join(now, token, &name, key)) {
+            return refused(&why);
         }
         if self.consensus.read(|state| state.identities().issuer.is_none()) {
             return refused(&IdentityRejection::NoIssuer);
@@ -95,7 +96,7 @@ impl NodeIssuer {
         if let Err(error) = pki::check_public_key(&request.public_key) {
             return refused(&error);
         }
-        let (signer, key) = (self.signer()?, hash(&request.public_key));
+        let signer = self.signer()?;
         if let Err(why) = self.propose(IdentityCommand::Join { token, name: name.clone(), key }).await? {
             return refused(&why);
         }

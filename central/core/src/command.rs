@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use base::{Epoch, ModelName, Name, NodeId, Only, RegionName, WallMs};
+use base::{Epoch, ModelName, Name, NodeId, Only, RegionName, Since, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Change, DEFAULT_KEY, Replica};
 use wire::control::{Hello, NodeAddr};
@@ -146,6 +146,8 @@ pub struct Registration {
     pub region: RegionName,
     /// The edge's opening message.
     pub hello: Hello,
+    /// The time at which the edge's certificate was first issued, which revocations refer to.
+    pub issued: Since<2, Option<WallMs>>,
 }
 
 /// A change of configuration, already resolved into objects.
@@ -184,7 +186,7 @@ pub struct CredentialId {
     pub key: Name,
     /// Present for the credential of a replica.
     #[serde(default)]
-    pub replica: base::Since<2, Option<crate::ReplicaOrigin>>,
+    pub replica: Since<2, Option<crate::ReplicaOrigin>>,
 }
 
 impl fmt::Display for CredentialId {
@@ -211,7 +213,7 @@ pub struct SealedSecret {
     pub ciphertext: Vec<u8>,
     /// The `PATH#FIELD` in Vault from which the leader refreshes a credential.
     #[serde(default)]
-    pub vault: base::Since<2, Option<String>>,
+    pub vault: Since<2, Option<String>>,
 }
 
 impl fmt::Debug for SealedSecret {

@@ -118,6 +118,8 @@ pub enum IdentityCommand {
     },
     /// Records the host and port at which a central node is reached.
     SetHost(Name, (String, u16)),
+    /// Releases the name of an edge that joined and never registered.
+    Release(Name),
 }
 
 /// The reason why an [`IdentityCommand`] was rejected.
@@ -137,7 +139,7 @@ pub enum IdentityRejection {
     #[error("the token is only for the node {0}; use that name, or create another token")]
     OtherName(Name),
     #[error(
-        "the name {0} belongs to another node; choose another name, or free it with `portolan nodes revoke {0}` and create a new token"
+        "the name {0} belongs to another node; choose another name, or free it with `portolan nodes remove {0}` if that edge is gone"
     )]
     NameTaken(Name),
     #[error("{0} was revoked after this token was created; create a new token with `portolan tokens create`")]

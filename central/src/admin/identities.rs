@@ -323,13 +323,19 @@ impl AdminState {
     }
 
     async fn remove_node(&self, name: &Name) -> Result<api::NodeRow, AdminError> {
-        let edge = self.read_current(|state| state.registry().edges.get(name).cloned()).await?;
-        let edge = edge.ok_or_else(|| {
+        let removal = |state: &ReplicatedState| match state.registry().edges.get(name) {
+            Some(edge) => Some(IdentityCommand::Deregister { edge: name.clone(), boot: edge.boot }),
+            None => {
+                let joined = state.identities().names.get(name).filter(|record| record.role == Role::Edge);
+                joined.map(|_record| IdentityCommand::Release(name.clone()))
+            }
+        };
+        let command = self.read_current(removal).await?.ok_or_else(|| {
             AdminError::not_found(format!(
-                "`portolan status` lists no edge {name}; a central node is removed with `portolan members remove`"
+                "`portolan nodes list` has no edge {name}; a central node is removed with `portolan members remove`"
             ))
         })?;
-        self.change_identities(IdentityCommand::Deregister { edge: name.clone(), boot: edge.boot }).await?;
+        self.change_identities(command).await?;
         let row = self.nodes().await?.into_iter().find(|row| row.name == *name && row.role == Role::Edge);
         row.filter(|row| row.state != "registered")
             .ok_or_else(|| AdminError::conflict(format!("{name} has registered again; stop it first")))

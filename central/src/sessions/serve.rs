@@ -132,8 +132,15 @@ impl EdgeSessions {
         mut writer: AbortOnDrop<EndReason>,
     ) -> EndReason {
         let hello = Hello { mesh: reachable_address(hello.mesh, connection.remote().ip()), ..hello };
-        let registration =
-            Registration { edge: session.edge.clone(), region: connection.peer().region.clone(), hello };
+        // Format level 1 cannot hold the time, and has neither joins nor revocations.
+        let can_revoke = self
+            .shared
+            .consensus
+            .read(|state| state.identities().issuer.is_some() || !state.identities().revoked.is_empty());
+        let certificate = connection.peer_certificate().filter(|_der| can_revoke);
+        let issued = certificate.and_then(|der| mesh::pki::describe(&der).ok()).map(|info| info.issued());
+        let (edge, region) = (session.edge.clone(), connection.peer().region.clone());
+        let registration = Registration { edge, region, hello, issued: issued.into() };
         let mut reading = std::pin::pin!(read(session, receiver));
         // If the edge disconnects before it is registered, cancel the proposal: a late one would supersede the edge's
         // next process.

@@ -181,7 +181,7 @@ async fn register(consensus: &Consensus, edge: &Name) -> Incarnation {
         have: None,
         progress: base::Since(None),
     };
-    let who = Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello };
+    let who = Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello, issued: None.into() };
     match consensus.propose(Command::Register(who)).await.unwrap() {
         CommandReply::Registered(incarnation) => incarnation,
         other => panic!("{other:?}"),

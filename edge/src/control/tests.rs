@@ -176,7 +176,8 @@ impl Central {
 
     fn attach(&mut self, edge: &Edge) {
         let hello = edge.session.hello();
-        let registration = Registration { edge: name(), region: "eu".parse().unwrap(), hello };
+        let registration =
+            Registration { edge: name(), region: "eu".parse().unwrap(), hello, issued: None.into() };
         let effects = self.commit(Command::Register(registration), edge.host.wall());
         self.tell(edge, effects);
         let (stamp, epoch) = (self.state.catalog_stamp(), self.state.epoch());

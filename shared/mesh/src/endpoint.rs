@@ -214,7 +214,15 @@ impl MeshEndpoint {
             .quinn
             .connect_with(config, remote, tls::SERVER_NAME)
             .map_err(|error| failed(error.to_string()))?;
-        let quinn = connecting.await.map_err(|lost| handshake_error(remote, lost))?;
+        // An edge exits when it is told that it is revoked, so only an authenticated, unrevoked peer is believed.
+        let quinn = connecting.await.map_err(|lost| match handshake_error(remote, lost) {
+            claim if claim.is_revocation() => failed(claim.to_string()),
+            error => error,
+        })?;
+        if let Some(certificate) = peer_certificate(&quinn) {
+            let checked = self.shared.directory.check_certificate(&certificate);
+            checked.map_err(|refusal| refuse(&quinn, &refusal))?;
+        }
         // Only the welcome message confirms that the acceptor has verified this node.
         let mut welcome = quinn.accept_uni().await.map_err(|lost| handshake_error(remote, lost))?;
         welcome.read_to_end(WELCOME_LIMIT).await.map_err(|error| failed(error.to_string()))?;
@@ -389,8 +397,8 @@ pub(crate) fn handshake_error(remote: SocketAddr, lost: ConnectionError) -> Mesh
             None => MeshError::Closed(ours.to_string()),
         },
         ConnectionError::ConnectionClosed(theirs) => {
-            // This close may come from an unauthenticated peer, whose claim of a revocation must not stop an edge.
             refused_by_peer(remote, &String::from_utf8_lossy(&theirs.reason))
+                // A revocation is checked after the handshake, so it is never a transport error.
                 .filter(|error| !error.is_revocation())
                 .unwrap_or_else(|| MeshError::Closed(theirs.to_string()))
         }

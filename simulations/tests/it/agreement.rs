@@ -635,5 +635,5 @@ fn registration(number: u64, size: usize) -> Command {
         have: None,
         progress: base::Since(None),
     };
-    Command::Register(Registration { edge, region: "eu".parse().unwrap(), hello })
+    Command::Register(Registration { edge, region: "eu".parse().unwrap(), hello, issued: None.into() })
 }

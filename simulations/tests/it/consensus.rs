@@ -369,6 +369,7 @@ async fn serve(host: Host, member: ConsensusOptions, ready: impl FnOnce(Consensu
 
 fn register(edge: &str, build: usize) -> Command {
     Command::Register(Registration {
+        issued: None.into(),
         edge: edge.parse().unwrap(),
         region: "eu".parse().unwrap(),
         hello: Hello {

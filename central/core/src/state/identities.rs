@@ -15,6 +15,16 @@ use crate::{CommandRejection, CommandReply, StateEffect};
 /// The result of a command: whether the list of nodes or the directory changed.
 type Changed = Result<bool, IdentityRejection>;
 
+/// The effect of a permitted join.
+struct JoinPlan {
+    /// The token with this use counted.
+    token: TokenRecord,
+    /// The time of issue of the node's certificates.
+    issued: WallMs,
+    /// Whether the name had another holder, whose certificates must be refused.
+    replaces: bool,
+}
+
 impl ReplicatedState {
     /// The join tokens, names and revocations.
     #[must_use]
@@ -41,6 +51,7 @@ impl ReplicatedState {
             IdentityCommand::Join { token, name, key } => self.join(now.at, *token, name, *key),
             IdentityCommand::Revoke { role, name } => self.revoke_identity(now.at, *role, name),
             IdentityCommand::Deregister { edge, boot } => self.deregister(now.at, edge, *boot),
+            IdentityCommand::Release(name) => self.release(now.at, name),
             IdentityCommand::SetHost(name, host) => {
                 Ok(self.identities.hosts.insert(name.clone(), host.clone()).as_ref() != Some(host))
             }
@@ -71,7 +82,41 @@ impl ReplicatedState {
         Ok(false)
     }
 
+    /// Checks a join without applying it, so that a request that would be rejected needs no log entry.
+    ///
+    /// # Errors
+    /// The rejection that [`IdentityCommand::Join`] would get at `at`.
+    pub fn check_join(
+        &self,
+        at: WallMs,
+        token: KeyHash,
+        name: &Name,
+        key: KeyHash,
+    ) -> Result<(), IdentityRejection> {
+        self.plan_join(at, token, name, key).map(drop)
+    }
+
     fn join(&mut self, at: WallMs, hash: KeyHash, name: &Name, key: KeyHash) -> Changed {
+        let JoinPlan { token, issued, replaces } = self.plan_join(at, hash, name, key)?;
+        let (role, region) = (token.terms.role, token.terms.region.clone());
+        let joined = Some(JoinRecord { token: hash, key, issued });
+        self.identities.record_name(name, NameRecord { role, region, joined, released: None })?;
+        if replaces {
+            self.identities
+                .revoked
+                .insert((role, name.clone()), RevokedIdentity { at, readmitted: Some(issued) });
+        }
+        self.identities.tokens.insert(hash, token);
+        Ok(replaces)
+    }
+
+    fn plan_join(
+        &self,
+        at: WallMs,
+        hash: KeyHash,
+        name: &Name,
+        key: KeyHash,
+    ) -> Result<JoinPlan, IdentityRejection> {
         let token = self.identities.tokens.get(&hash).ok_or(IdentityRejection::UnknownToken)?.clone();
         let (role, region) = (token.terms.role, token.terms.region.clone());
         if at >= token.expires() {
@@ -109,16 +154,8 @@ impl ReplicatedState {
             self.identities.check_revocation_limit(role, name)?;
         }
         let issued = own.map_or_else(|| issue_time(at, earlier), |joined| joined.issued);
-        let joined = Some(JoinRecord { token: hash, key, issued });
-        self.identities.record_name(name, NameRecord { role, region, joined, released: None })?;
-        if replaces {
-            self.identities
-                .revoked
-                .insert((role, name.clone()), RevokedIdentity { at, readmitted: Some(issued) });
-        }
         let used = token.used.saturating_add(u32::from(!is_repeat));
-        self.identities.tokens.insert(hash, TokenRecord { used, ..token });
-        Ok(replaces)
+        Ok(JoinPlan { token: TokenRecord { used, ..token }, issued, replaces })
     }
 
     fn is_name_free(&self, name: &Name, terms: &TokenTerms) -> bool {
@@ -174,9 +211,31 @@ impl ReplicatedState {
         Ok(true)
     }
 
-    /// Lets an edge register unless it is revoked. An edge that deregistered takes its name back.
-    pub(super) fn admit_edge(&mut self, edge: &Name) -> Result<(), IdentityRejection> {
-        if self.identities.revocation(Role::Edge, edge).is_some() {
+    /// An edge that has registered in the meantime keeps its name.
+    fn release(&mut self, at: WallMs, edge: &Name) -> Changed {
+        if self.registry.edges.contains_key(edge) {
+            return Ok(false);
+        }
+        if !self.ledger.is_settled(edge) {
+            return Err(IdentityRejection::Unsettled(edge.clone()));
+        }
+        if let Some(record) = self.identities.names.get_mut(edge).filter(|record| record.role == Role::Edge) {
+            record.released.get_or_insert(at);
+        }
+        Ok(false)
+    }
+
+    /// Lets an edge register unless its certificate, first issued at `issued`, is revoked. The check at its handshake may
+    /// precede a join under its name. An edge that deregistered takes its name back.
+    pub(super) fn admit_edge(
+        &mut self,
+        edge: &Name,
+        issued: Option<WallMs>,
+    ) -> Result<(), IdentityRejection> {
+        let covers = |revoked: &RevokedIdentity| {
+            revoked.readmitted.is_none_or(|from| issued.is_some_and(|issued| issued < from))
+        };
+        if self.identities.revoked.get(&(Role::Edge, edge.clone())).is_some_and(covers) {
             return Err(IdentityRejection::Revoked(edge.clone()));
         }
         if let Some(record) = self.identities.names.get_mut(edge) {

@@ -20,7 +20,7 @@ impl ReplicatedState {
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
         let (edge, hello) = (&registration.edge, &registration.hello);
-        if let Err(why) = self.admit_edge(edge) {
+        if let Err(why) = self.admit_edge(edge, registration.issued.0) {
             return CommandReply::Refused(CommandRejection::Identity(Only(why)));
         }
         let is_of_later_era = hello.have.is_some_and(|(stamp, _epoch)| stamp.era > self.era);

@@ -74,7 +74,12 @@ fn commands() -> Vec<Command> {
     let incarnation = Incarnation(3);
     let sealed = SealedSecret { key: 1, nonce: [9; 12], ciphertext: vec![1, 2], vault: None.into() };
     vec![
-        Command::Register(Registration { edge: edge.clone(), region: "eu".parse().unwrap(), hello }),
+        Command::Register(Registration {
+            edge: edge.clone(),
+            region: "eu".parse().unwrap(),
+            hello,
+            issued: None.into(),
+        }),
         Command::Reports(vec![(edge.clone(), CreditReport { era: Era(0), incarnation, rows: vec![] })]),
         Command::Receipts {
             edge: edge.clone(),

@@ -114,7 +114,12 @@ fn registration(boot: u64) -> Command {
         have: None,
         progress: base::Since(None),
     };
-    Command::Register(Registration { edge: "e1".parse().unwrap(), region: "eu".parse().unwrap(), hello })
+    Command::Register(Registration {
+        edge: "e1".parse().unwrap(),
+        region: "eu".parse().unwrap(),
+        hello,
+        issued: None.into(),
+    })
 }
 
 #[test]
@@ -384,6 +389,11 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
         CommandReply::Refused(CommandRejection::Invalid(_))
     ));
     assert!(matches!(put(&mut log, &["a", "b"], &["a", "b"]), CommandReply::Changed(_)));
+    assert_eq!(
+        put(&mut log, &["a", "b"], &["a"]),
+        CommandReply::Done,
+        "level 1 has no epoch for a credential"
+    );
     assert!(matches!(put(&mut log, &["a"], &[]), CommandReply::Changed(_)));
     assert!(log.state.credentials().contains_key(&of("b")), "an epoch to go back to has it");
     for round in 0..MAX_RETAINED_EPOCHS {

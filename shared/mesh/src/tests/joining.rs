@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use wire::identity::{JoinRequest, JoinResponse};
+use wire::identity::{JoinRequest, JoinResponse, NodeDirectory, Revocation};
 
 use super::*;
 use crate::join::JoinToken;
@@ -86,4 +86,21 @@ async fn a_renewal_that_cannot_replace_the_certificate_is_kept_in_the_data_direc
     store(replaced.path(), mesh.issue("edge/eu/e1")).await;
     let reissued = NodeCredentials::load_node(host, replaced.path(), data).await.unwrap();
     assert!(reissued.expires() < node.expires(), "a certificate that an operator issued wins");
+}
+
+#[tokio::test]
+async fn a_revoked_central_node_cannot_tell_an_edge_that_it_is_revoked() {
+    let mesh = Mesh::new("acme");
+    let (central, edge) = (mesh.endpoint("central/eu/c1"), mesh.endpoint("edge/eu/e1"));
+    let revoke = |at: &MeshEndpoint, whom: &MeshEndpoint| {
+        let NodeIdentity { role, node, .. } = whom.identity();
+        let revoked = vec![Revocation { role, node, readmitted: None }];
+        at.directory().install(base::Stamp::default(), NodeDirectory { revoked, ..NodeDirectory::default() });
+    };
+    let (at, expected) = (central.local_addr().unwrap(), ExpectedPeer::role(base::Role::Central));
+    revoke(&central, &edge);
+    assert!(edge.connect(at, &expected, ConnectionPurpose::Calls).await.unwrap_err().is_revocation());
+    revoke(&edge, &central);
+    let refused = edge.connect(at, &expected, ConnectionPurpose::Calls).await;
+    assert!(matches!(refused, Err(MeshError::Refused { check: PeerCheck::Revoked, .. })), "{refused:?}");
 }

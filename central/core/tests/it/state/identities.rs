@@ -153,3 +153,57 @@ fn only_a_settled_edge_is_deregistered_and_its_successor_replaces_its_certificat
     assert!(log.refuses(Role::Edge, "e1", WallMs::default()));
     assert_eq!(log.apply(registration(2)).reply, CommandReply::Registered(Incarnation(2)));
 }
+
+#[test]
+fn a_deregistered_edge_and_its_successor_never_both_hold_the_name() {
+    let restart = |issued: WallMs| {
+        let Command::Register(restarted) = registration(2) else { panic!() };
+        Command::Register(Registration { issued: Some(issued).into(), ..restarted })
+    };
+    let deregistered = || {
+        let mut log = Log::issuing();
+        let report = FinalReport { incarnation: Incarnation(1), rows: Vec::new(), receipts: 0 };
+        log.apply(Command::FinalReport { edge: name("e1"), report });
+        log.identity(IdentityCommand::Deregister { edge: name("e1"), boot: 1 }).unwrap();
+        log
+    };
+    let mut log = deregistered();
+    assert_eq!(log.apply(restart(WallMs::default())).reply, CommandReply::Registered(Incarnation(2)));
+    assert_eq!(log.join(1, "e1", 1), Err(IdentityRejection::NameTaken(name("e1"))));
+
+    // The former holder's handshake came before the join, and its registration after it.
+    let mut log = deregistered();
+    log.join(1, "e1", 1).unwrap();
+    let revoked = CommandRejection::Identity(Only(IdentityRejection::Revoked(name("e1"))));
+    assert_eq!(log.apply(restart(WallMs::default())).reply, CommandReply::Refused(revoked));
+    assert_eq!(log.apply(restart(log.issued("e1"))).reply, CommandReply::Registered(Incarnation(2)));
+}
+
+#[test]
+fn only_an_edge_that_never_registered_has_its_name_released() {
+    let mut log = Log::issuing();
+    log.token(2, terms(Role::Central, "eu"));
+    log.join(1, "edge", 1).unwrap();
+    log.join(2, "central", 1).unwrap();
+    let first = log.issued("edge");
+    for node in ["edge", "central", "e1"] {
+        log.identity(IdentityCommand::Release(name(node))).unwrap();
+    }
+    assert_eq!(log.join(2, "central", 2), Err(IdentityRejection::NameTaken(name("central"))));
+    assert_eq!(log.join(1, "e1", 2), Err(IdentityRejection::NameTaken(name("e1"))));
+    log.join(1, "edge", 2).unwrap();
+    assert!(log.refuses(Role::Edge, "edge", first));
+}
+
+#[test]
+fn a_join_is_checked_without_using_the_token() {
+    let mut log = Log::issuing();
+    log.token(2, TokenTerms { uses: Some(1), ..terms(Role::Edge, "eu") });
+    let check = |log: &Log, at, node| {
+        log.state.check_join(WallMs::from_millis(at), KeyHash([2; 32]), &name(node), KeyHash([1; 32]))
+    };
+    assert_eq!((check(&log, 0, "a"), check(&log, 0, "b")), (Ok(()), Ok(())));
+    assert_eq!(check(&log, 7_200_000, "a"), Err(IdentityRejection::ExpiredToken));
+    log.join(2, "a", 1).unwrap();
+    assert_eq!((check(&log, 0, "a"), check(&log, 0, "b")), (Ok(()), Err(IdentityRejection::UsedToken(1))));
+}

@@ -187,6 +187,7 @@ fn hello() -> Hello {
 
 fn register(log: &mut Log, edge: &str) -> CommandReply {
     log.apply(Command::Register(Registration {
+        issued: None.into(),
         edge: name(edge),
         region: "eu".parse().unwrap(),
         hello: hello(),
