@@ -60,6 +60,12 @@ fn detail(item: &mut ObjectReader<'_>) -> Result<Option<ContentPart>, Conversion
     Ok((!text.is_empty() || signature.is_some()).then_some(ContentPart::Reasoning { text, signature }))
 }
 
+/// The text of the `thinking` parts of a response's content, in which Mistral's models reason.
+pub(crate) fn text_of_thinking_parts(content: &[Value]) -> String {
+    let chunks = content.iter().filter_map(|part| part.get("thinking")?.as_array()).flatten();
+    chunks.filter_map(|chunk| chunk.get("text")?.as_str()).collect()
+}
+
 /// Adds reasoning to a message or delta. `index` is its position among the message's reasoning parts.
 pub(crate) fn add_reasoning<'a>(
     into: &mut Object<'a>,

@@ -105,6 +105,12 @@ impl OpenaiChoiceState {
             let text = match delta.take(name) {
                 Some(Value::String(text)) => text,
                 Some(Value::Array(items)) => {
+                    self.push_text(
+                        choice,
+                        TextKind::Reasoning,
+                        reasoning::text_of_thinking_parts(&items),
+                        events,
+                    );
                     items.iter().filter_map(|item| item.get("text")?.as_str()).collect()
                 }
                 Some(_) | None => continue,

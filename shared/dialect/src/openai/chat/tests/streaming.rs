@@ -46,6 +46,15 @@ fn b025_b027_odd_chunks_change_nothing() {
 }
 
 #[test]
+fn thinking_parts_of_the_content_are_reasoning() {
+    let content = json!([{"type": "thinking", "thinking": [{"type": "text", "text": "hm"}]}, {"type": "text", "text": "so"}]);
+    let expected =
+        [ContentPart::Reasoning { text: "hm".to_owned(), signature: None }, ContentPart::text("so")];
+    let streamed = gathered(events(&[choice(json!({"content": content}), json!("stop"))]));
+    assert_eq!(streamed.choices[0].parts, expected);
+}
+
+#[test]
 fn text_thoughts_and_calls_are_parts_of_their_own() {
     let call = |index: u32, id: &str, arguments: &str| {
         json!({"tool_calls": [{"index": index, "id": id, "type": "function",
