@@ -532,12 +532,14 @@ pub(crate) fn outbound(
     let stops =
         call.stops_to_enforce(&losses, !is_own).map_err(|why| OutboundError::Unsupported(why.into()))?;
     let is_verbatim = is_own && stops.is_empty();
-    let in_place = is_own.then(|| call.passthrough_tagger(model)).flatten();
+    // Gemini's events are copied even if their framing changes.
+    let copies_events = is_verbatim || (call.form.api == ClientApi::Gemini && call.is_native(model));
+    let in_place = (is_own || copies_events).then(|| call.passthrough_tagger(model)).flatten();
     let translation = (!is_verbatim || !names.is_empty() || in_place.is_some()).then(|| {
         ResponseTranslator::of(target, arrival, call, encoding)
             .with_stops(stops)
             .with_tagger((!is_own || in_place.is_some()).then(|| call.tagger(model)))
-            .with_passthrough_tagger(in_place.filter(|_tagger| is_verbatim))
+            .with_passthrough_tagger(in_place.filter(|_tagger| copies_events))
             .restoring(names, is_verbatim)
     });
     let principal = caller.principal();

@@ -34,6 +34,7 @@ use wire::call::CallHead;
 
 use crate::limits::LimitRefusal;
 use crate::pipeline::convert::repair::{HistoryRepair, HistoryRepairs};
+use crate::pipeline::convert::response::ResponseTranslator;
 use crate::pipeline::convert::{self, AttemptParams, OutboundCall, OutboundError, ParsedCall};
 use crate::pipeline::errors;
 use crate::pipeline::routing::CallRoute;
@@ -203,7 +204,7 @@ impl Dispatcher {
                     continue;
                 }
             };
-            let is_translated = outbound.translation.is_some();
+            let is_translated = outbound.translation.as_ref().is_some_and(ResponseTranslator::converts);
             let failed = match self.attempt(&mut planned, (outbound, bound), call, route, state).await {
                 Ok(started) => {
                     let target = (&planned.attempt, &bound);

@@ -340,13 +340,12 @@ impl ResponseRelay {
 
     /// Converts events to the client's API.
     fn translate(&mut self, events: &Bytes) -> Result<Bytes, TranslationError> {
-        match &mut self.translator {
-            None => {
-                self.has_sent_id = self.has_sent_id || sse::has_id(events);
-                Ok(events.clone())
-            }
-            Some(translator) => translator.push(events),
-        }
+        let events = match &mut self.translator {
+            None => events.clone(),
+            Some(translator) => translator.push(events)?,
+        };
+        self.has_sent_id = self.has_sent_id || sse::has_id(&events);
+        Ok(events)
     }
 
     /// The error event that ends a failed stream.

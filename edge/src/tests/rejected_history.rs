@@ -23,6 +23,7 @@ const BAD_SIGNATURE: &str = r#"{"type":"error","error":{"type":"invalid_request_
 const BAD_THOUGHT: &str =
     r#"{"error":{"code":400,"message":"Corrupted thought signature.","status":"INVALID_ARGUMENT"}}"#;
 const NO_ITEM: &str = r#"{"error":{"message":"Item with id 'rs_1' not found.","type":"invalid_request_error","param":"input","code":null}}"#;
+const NO_OUTPUT: &str = r#"{"error":{"message":"No tool output found for function call call_1."}}"#;
 const NO_PREVIOUS: &str = r#"{"error":{"message":"Previous response with id 'resp_1' not found.","type":"invalid_request_error","param":"previous_response_id","code":"previous_response_not_found"}}"#;
 
 /// An edge whose model `m` has one replica.
@@ -231,7 +232,13 @@ async fn an_upstream_that_has_lost_the_previous_response_is_sent_the_history() {
     let (response, sent) = setup.call(RESPONSES, &next, &[refused(NO_PREVIOUS), ok(RESPONSE)]).await;
     assert_eq!(sent.iter().map(shape).collect::<Vec<_>>(), [(true, None), (false, Some(4))]);
     assert_eq!(response.json()["previous_response_id"], "resp_1");
-    assert_eq!(lost(&response), "previous_response_id (the upstream lacks it, so the history was sent)");
+    assert_eq!(
+        lost(&response),
+        "previous_response_id (the upstream cannot continue it, so the history was sent)"
+    );
+
+    let (response, sent) = setup.call(RESPONSES, &next, &[refused(NO_OUTPUT), ok(RESPONSE)]).await;
+    assert_eq!((response.status.as_u16(), shape(&sent[1])), (200, (false, Some(4))));
 
     // The reasoning item of that response may be gone too.
     let replies = [refused(NO_PREVIOUS), Behaviour::Fail(404, NO_ITEM), ok(RESPONSE)];

@@ -28,14 +28,17 @@ impl ParsedCall {
         ResponseTagger::new(target(self.form.api, model))
     }
 
-    /// Whether the models of `offer` that take reasoning back belong to several signature families.
+    /// Whether the models of `offer` that would be sent a signature belong to several families.
     pub(super) fn mixes_issuers(&self, offer: &ResolvedRoute) -> bool {
+        // A chat completion passes through with its signatures, even to a model that takes no reasoning.
+        let is_chat = self.form.api == ClientApi::Openai;
         let mut issuers = offer
             .candidates()
-            .map(|candidate| target(self.form.api, &self.other_api(candidate).unwrap_or(candidate).model))
-            .filter(HistoryTarget::takes_reasoning)
+            .map(|candidate| if is_chat { candidate } else { self.other_api(candidate).unwrap_or(candidate) })
+            .map(|candidate| target(self.form.api, &candidate.model))
+            .filter(|target| is_chat || target.takes_reasoning())
             .map(|target| target.issuer());
-        matches!(self.form.api, ClientApi::Anthropic | ClientApi::Responses)
+        self.operation == Operation::Chat
             && issuers.next().is_some_and(|first| issuers.any(|other| other != first))
     }
 

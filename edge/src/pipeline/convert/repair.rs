@@ -75,7 +75,9 @@ impl ParsedCall {
         let unexpanded = self.unexpanded(target).filter(|_call| !repair.expands);
         let mut written = unexpanded.unwrap_or(self).serialize(target)?;
         if repair.expands {
-            written.losses.drop("previous_response_id", "the upstream lacks it, so the history was sent");
+            written
+                .losses
+                .drop("previous_response_id", "the upstream cannot continue it, so the history was sent");
         }
         if repair.removes_reasoning {
             self.remove_reasoning(&mut written, target.0);

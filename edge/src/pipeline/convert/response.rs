@@ -97,6 +97,11 @@ impl ResponseTranslator {
         Self { names, is_verbatim, ..self }
     }
 
+    /// Whether the upstream's responses, and so its errors, are in another format than the client's.
+    pub(crate) const fn converts(&self) -> bool {
+        !self.is_verbatim
+    }
+
     /// Translates a non-streaming response.
     ///
     /// # Errors
@@ -169,8 +174,8 @@ pub(crate) struct TranslatedStream {
 
 impl TranslatedStream {
     pub(crate) fn push(&mut self, bytes: &Bytes) -> Result<Bytes, TranslationError> {
-        let events = self.translator.push(bytes)?;
-        Ok(self.tagger.as_mut().map(|tagger| tagger.tag_events(&events)).unwrap_or(events))
+        let tagged = self.tagger.as_mut().map(|tagger| tagger.tag_events(bytes));
+        self.translator.push(tagged.as_ref().unwrap_or(bytes))
     }
 
     pub(crate) fn finish(&mut self) -> Result<Bytes, TranslationError> {

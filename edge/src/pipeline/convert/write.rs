@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dialect::canon::{self, ConversionError, EmbeddingsCall, LossReport};
 use dialect::fit::{FitTarget, NativeFit, ReplacedNames, fit_call, fit_native};
+use dialect::history::separate_issuers;
 use dialect::openai::{self, DisabledFeatures, RequestPatch, VectorEncoding};
 use dialect::{ApiAdapter, ClientApi, DestinationModel, PricedFields, UrlParams, wav};
 use edge_core::bound::CostBound;
@@ -120,7 +121,12 @@ impl ParsedCall {
         // In a chat completion, an id may carry reasoning until its history is patched. In other APIs, the history
         // depends on the fitted reasoning settings.
         let (is_chat, target) = (self.form.api == ClientApi::Openai, history::target(self.form.api, model));
-        let body = if is_chat { dialect::history::patch(&body, target, &mut losses) } else { body };
+        let body = if is_chat {
+            let body = separate_issuers(&body, target, self.has_several_issuers, &mut losses);
+            dialect::history::patch(&body, target, &mut losses)
+        } else {
+            body
+        };
         if is_chat && self.has_unreadable_images(model) {
             return self.convert_chat(&body, model, losses);
         }

@@ -141,6 +141,25 @@ async fn signatures_of_the_clients_api_are_tagged_only_on_a_route_with_several_f
 }
 
 #[tokio::test]
+async fn a_chat_signature_returns_only_to_its_family_and_errors_still_pass() {
+    const ANSWER: &str = r#"{"choices":[{"message":{"content":"so","reasoning_details":[{"type":"reasoning.encrypted","data":"R0xN"}]},"finish_reason":"stop"}],"usage":{"prompt_tokens":7,"completion_tokens":3}}"#;
+    const REFUSAL: &str = r#"{"error":{"message":"no","detail":1}}"#;
+    let models = ["traits: {family: glm}", ""];
+    let (world, servers) = start(models.map(|fields| (fields, Behaviour::Fail(200, ANSWER)))).await;
+    let caller = world.caller();
+    assert_eq!(caller.chat(chat("m0", 1, "")).await.text(), ANSWER);
+    assert_eq!(caller.chat(chat("all", 1, "")).await.text(), ANSWER.replace("R0xN", "by:glm:R0xN"));
+    let earlier = r#""messages":[{"role":"assistant","content":"so","reasoning_details":[{"type":"reasoning.encrypted","data":"by:glm:R0xN"}]},"#;
+    let next = || chat("all", 1, "").replace(r#""messages":["#, earlier);
+    servers[0].does(Behaviour::Fail(400, REFUSAL));
+    assert_eq!(caller.chat(next()).await.text(), REFUSAL);
+    servers[0].does(Behaviour::Fail(503, "{}"));
+    assert_eq!(caller.chat(next()).await.status, 200);
+    let details = |nth: usize| servers[nth].asked().pop().unwrap()["messages"][0]["reasoning_details"].take();
+    assert!(details(0)[0]["data"] == "R0xN" && details(1).is_null());
+}
+
+#[tokio::test]
 async fn a_refusal_fails_over_and_is_otherwise_told_in_the_clients_format() {
     let refusing = Behaviour::Fail(403, r#"{"message":"no such file"}"#);
     let (world, servers) = start([("", refusing), ("", Behaviour::Complete)]).await;

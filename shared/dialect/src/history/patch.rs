@@ -10,6 +10,7 @@ mod media;
 mod messages;
 mod orphans;
 mod rejected;
+mod unanswered;
 
 use bytes::Bytes;
 use memchr::memmem;
@@ -37,6 +38,7 @@ pub fn patch(body: &Bytes, target: HistoryTarget<'_>, losses: &mut LossReport) -
     if target.is_repaired() {
         edited = media::correct_types(&edited, target.client, losses);
         edited = orphans::to_text(&edited, target.client, losses);
+        edited = unanswered::add_results(&edited, target.client, losses);
     }
     if target.adds_cache_marks() { marks::add(&edited, target) } else { edited }
 }

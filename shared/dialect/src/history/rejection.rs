@@ -31,6 +31,8 @@ const PREVIOUS_RESPONSE: Wordings = &[
     &["previous_response_not_found"],
     &["response with id", "not found"],
     &["previous response", "zero data retention"],
+    // A stored call cannot be given its missing output.
+    &["no tool output found for"],
     OTHER_RESOURCE,
 ];
 
@@ -54,7 +56,7 @@ impl RefusalText {
         self.matches(REASONING)
     }
 
-    /// Whether the upstream does not have the response that `previous_response_id` names.
+    /// Whether the upstream does not have the response that `previous_response_id` names, or cannot continue it.
     #[must_use]
     pub fn lacks_previous_response(&self) -> bool {
         self.matches(PREVIOUS_RESPONSE)

@@ -12,9 +12,10 @@ use crate::canon::{ChatCall, ChatRole, ChatTurn, ContentPart, LossReport, ToolCa
 
 /// The result of a tool call that the client did not answer. It has fewer tokens than the call's JSON syntax has bytes, so
 /// the call's hold covers it.
-const NO_RESULT: &str = "No result.";
+pub(super) const NO_RESULT: &str = "No result.";
 
 pub(super) const EMPTY_MESSAGE: &str = "an empty message is left out";
+pub(super) const MISSING_RESULT: &str = "a tool call without a result gets an empty one";
 pub(super) const ORPHAN_RESULT: &str = "a tool result without its call is sent as text";
 
 /// The text before a tool result without its call. It is shorter than the JSON syntax that it replaces.
@@ -176,7 +177,7 @@ impl Repair<'_> {
         let Some((at, mut results)) = self.step.take() else { return };
         let missing = self.ids.end_step();
         if !missing.is_empty() {
-            self.report("a tool call without a result gets an empty one");
+            self.report(MISSING_RESULT);
         }
         for part in self.turns.get(at).into_iter().flat_map(|turn| &turn.parts) {
             if let ContentPart::ToolCall(ToolCall { id, name, .. }) = part

@@ -18,7 +18,7 @@ use crate::tree::Object;
 const REASONING_FIELDS: [&str; 3] = ["reasoning_content", "reasoning", "reasoning_details"];
 
 /// The start of a JSON string that holds a tagged signature.
-const TAGGED: &str = "\"by:";
+pub(super) const TAGGED: &str = "\"by:";
 
 pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, losses: &mut LossReport) {
     let traits = target.traits;

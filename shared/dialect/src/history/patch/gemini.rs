@@ -4,12 +4,13 @@ use serde_json::value::RawValue;
 
 use super::editor::{JsonEditor, RawObject};
 use super::mentions;
+use crate::canon::signature::GEMINI;
 use crate::canon::{ApiFeature, LossReport};
 use crate::history::bundle::MARKER;
 use crate::history::{HistoryTarget, OTHER_FAMILY, PLACEHOLDER_SIGNATURE};
 
 const CALL_FIELDS: [&str; 2] = ["functionCall", "function_call"];
-const SIGNATURE_FIELDS: [&str; 2] = ["thoughtSignature", "thought_signature"];
+pub(super) const SIGNATURE_FIELDS: [&str; 2] = ["thoughtSignature", "thought_signature"];
 
 pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, losses: &mut LossReport) {
     let signs_calls = target.traits.signed_tool_calls;
@@ -37,7 +38,7 @@ pub(super) fn replace_signatures(
         let is_foreign =
             turn.iter().any(|content| content.is("role", "model") && has_signature(content, unusable));
         has_foreign |= is_foreign;
-        let mut needs_signature = signs_calls.unwrap_or(is_foreign);
+        let mut needs_signature = signs_calls.unwrap_or(is_foreign && target.issuer() == GEMINI);
         for content in turn {
             let parts = if content.is("role", "model") { content.items("parts") } else { Vec::new() };
             let left = editor.remove_items(&parts, |editor, part| {

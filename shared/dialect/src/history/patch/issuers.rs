@@ -1,15 +1,23 @@
-//! Tells apart the signatures of model families that share the client's API, Messages or Responses.
+//! Tells apart the signatures of model families that share the client's API.
 //!
 //! On a route with several families, an untagged signature belongs to the family of the API's vendor. The signatures of
-//! every other family are tagged in place, in the form that a translated response gives them.
+//! every other family are tagged in place, in the form that a translated response gives them. Chat completions have no
+//! single vendor, so there every family that signs is tagged.
+
+mod chat;
+mod gemini;
 
 use bytes::Bytes;
 
+use super::chat::TAGGED;
 use super::editor::{JsonEditor, RawObject};
+use super::gemini::SIGNATURE_FIELDS;
 use crate::ClientApi;
-use crate::canon::signature::{self, ANTHROPIC, OPENAI};
+use crate::canon::signature::{self, ANTHROPIC, GEMINI, OPENAI};
 use crate::canon::{ApiFeature, LossReport};
+use crate::history::bundle::MARKER;
 use crate::history::{HistoryTarget, OTHER_FAMILY, PLACEHOLDER_REASONING};
+use wire::catalog::Dialect;
 use wire::catalog::traits::EarlierReasoning;
 
 /// The start of an `encrypted_content` that holds a tagged signature.
@@ -21,7 +29,8 @@ impl HistoryTarget<'_> {
         match self.client {
             ClientApi::Anthropic => self.issuer() != ANTHROPIC,
             ClientApi::Responses => self.issuer() != OPENAI,
-            ClientApi::Openai | ClientApi::Gemini => false,
+            ClientApi::Gemini => self.issuer() != GEMINI,
+            ClientApi::Openai => self.dialect == Dialect::Openai && self.traits.signature_family.is_some(),
         }
     }
 }
@@ -47,22 +56,50 @@ impl PassthroughTagger {
     #[must_use]
     pub fn tag_body(&self, body: &Bytes) -> Bytes {
         let mut editor = JsonEditor::new(body);
+        if !self.may_be_signed(&editor) {
+            return body.clone();
+        }
         let root = editor.root();
+        self.tag_choices(&mut editor, &root);
         for part in root.items("content").into_iter().chain(root.items("output")) {
             self.tag_part(&mut editor, &RawObject::of(part));
         }
         editor.finish()
     }
 
+    /// Decides without parsing.
+    fn may_be_signed(&self, editor: &JsonEditor<'_>) -> bool {
+        editor.mentions(match self.client {
+            ClientApi::Openai => &chat::SIGNATURE_WORDS,
+            ClientApi::Gemini => &SIGNATURE_FIELDS,
+            ClientApi::Anthropic | ClientApi::Responses => &["signature", "thinking\"", "encrypted_content"],
+        })
+    }
+
+    /// Tags a response or a chunk of the APIs in which both have the same form.
+    fn tag_choices(&self, editor: &mut JsonEditor<'_>, response: &RawObject<'_>) {
+        if self.client == ClientApi::Gemini {
+            return gemini::tag(editor, response, &self.issuer);
+        }
+        for choice in response.items("choices").into_iter().map(RawObject::of) {
+            for one in
+                ["message", "delta"].into_iter().flat_map(|name| chat::signatures(&choice.object(name)))
+            {
+                self.tag_member(editor, &one.object, one.name, "");
+            }
+        }
+    }
+
     /// Tags the next complete events of a stream.
     #[must_use]
     pub fn tag_events(&mut self, events: &Bytes) -> Bytes {
         let mut editor = JsonEditor::new(events);
-        if !editor.mentions(&["signature", "thinking\"", "encrypted_content"]) {
+        if !self.may_be_signed(&editor) {
             return events.clone();
         }
         let lines = str::from_utf8(events).unwrap_or_default().split(['\n', '\r']);
         for event in lines.filter_map(|line| line.strip_prefix("data:")).map(RawObject::parse) {
+            self.tag_choices(&mut editor, &event);
             self.is_signing &= !event.is("type", "content_block_start");
             let delta = event.object("delta");
             if delta.is("type", "signature_delta") && !self.is_signing {
@@ -109,7 +146,20 @@ pub fn separate_issuers(
 ) -> Bytes {
     let mut editor = JsonEditor::new(body);
     let is_tagged = is_mixed && target.needs_tag();
+    let rejects_reasoning = target.traits.earlier_reasoning == Some(EarlierReasoning::Never);
     match target.client {
+        ClientApi::Openai
+            if editor.mentions(&[TAGGED])
+                || ((is_mixed || rejects_reasoning) && editor.mentions(&chat::SIGNATURE_WORDS)) =>
+        {
+            chat::separate(&mut editor, target, is_mixed, losses);
+        }
+        ClientApi::Gemini
+            if (is_tagged && editor.mentions(&SIGNATURE_FIELDS))
+                || (target.needs_tag() && editor.mentions(&[MARKER])) =>
+        {
+            gemini::separate(&mut editor, target, is_tagged);
+        }
         ClientApi::Anthropic if is_tagged && editor.mentions(&["thinking\""]) => {
             edit_messages(&mut editor, target, losses);
         }

@@ -60,14 +60,24 @@ fn may_have_orphan(body: &[u8], client: ClientApi) -> bool {
             let results = count("\"functionResponse\"") + count("\"function_response\"");
             results > 0 && results > count("\"functionCall\"") + count("\"function_call\"")
         }
-        ClientApi::Responses => {
-            let mut is_single = BTreeMap::new();
-            for id in string_values(body, "\"call_id\"") {
-                is_single.entry(id).and_modify(|single| *single = false).or_insert(true);
-            }
-            is_single.into_values().any(|single| single)
-        }
+        ClientApi::Responses => has_single_call_id(body),
     }
+}
+
+/// Whether a `call_id` occurs only once in a Responses request, so that a call or its output is missing.
+pub(super) fn has_single_call_id(body: &[u8]) -> bool {
+    let mut is_single = BTreeMap::new();
+    for id in string_values(body, "\"call_id\"") {
+        is_single.entry(id).and_modify(|single| *single = false).or_insert(true);
+    }
+    is_single.into_values().any(|single| single)
+}
+
+/// Whether an item of a Responses request stands for content that only the provider can read.
+pub(super) fn is_stored_item(item: &RawObject<'_>) -> bool {
+    item.is("type", "item_reference")
+        || item.is("type", "compaction")
+        || (item.get("id").is_some() && item.has_only(&["id", "type"]))
 }
 
 fn edit_chat(editor: &mut JsonEditor<'_>, messages: &[&RawValue]) {
@@ -119,10 +129,7 @@ fn edit_responses(editor: &mut JsonEditor<'_>, items: &[&RawValue]) {
     for raw in items {
         let item = RawObject::of(raw);
         // The call may be in an item that only the provider can read.
-        if item.is("type", "item_reference")
-            || item.is("type", "compaction")
-            || item.has_only(&["id", "type"])
-        {
+        if is_stored_item(&item) {
             return;
         }
         let Some(id) = item.string("call_id") else { continue };
