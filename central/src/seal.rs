@@ -58,7 +58,7 @@ impl SealKeys {
     /// [`SealError::Read`] or [`SealError::Form`].
     pub async fn load(host: &Host, path: &Path) -> Result<Self, SealError> {
         let shown = path.display().to_string();
-        let read = host.disk().read(path).await;
+        let read = runtime::read_text(host, path).await;
         let bytes = read.map_err(|source| SealError::Read { path: shown.clone(), source })?;
         Self::parse(&String::from_utf8_lossy(&bytes)).map_err(|line| SealError::Form { path: shown, line })
     }

@@ -30,7 +30,7 @@ use prometheus_client::metrics::gauge::Gauge;
 pub(crate) use acme::AcmeSlots;
 pub(crate) use aliases::resolve_alias;
 pub(crate) use body::{BodyError, BodyLimits, RequestBody};
-pub use certificate::TlsError;
+pub use certificate::{TlsError, check_tls_files};
 pub(crate) use decompress::ContentCoding;
 pub use listener::BindError;
 pub(crate) use listener::Listeners;

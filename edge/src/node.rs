@@ -34,7 +34,7 @@ use crate::api::stored::{self, StoredObjects};
 use crate::budget::{Budgets, StorageError};
 use crate::config::Config;
 use crate::control::{self, ControlClient, ControlError};
-pub use crate::ingress::{BindError, TlsError};
+pub use crate::ingress::{BindError, TlsError, check_tls_files};
 use crate::ingress::{Listeners, RequestHandler, StallMonitor};
 use crate::limits::queue::LimitQueue;
 use crate::pipeline::cache::ResponseCache;
@@ -415,7 +415,7 @@ async fn egress_options(
 ) -> Result<EgressOptions, NodeError> {
     let refused = |error: &dyn std::fmt::Display| NodeError::UpstreamCa(error.to_string());
     let pem = match &config.upstream_ca_file {
-        Some(file) => host.disk().read(file).await.map_err(|error| refused(&error))?,
+        Some(file) => runtime::read_text(host, file).await.map_err(|error| refused(&error))?,
         None => bytes::Bytes::new(),
     };
     let tls = egress::UpstreamTls::new(host, &pem).map_err(|error| refused(&error))?;

@@ -61,7 +61,7 @@ impl CertificateIssuer {
 
     async fn external_key(&self, external: &ExternalAccount) -> Result<ExternalAccountKey, String> {
         let file = external.key_file.display().to_string();
-        let read = self.host.disk().read(&external.key_file).await;
+        let read = runtime::read_text(&self.host, &external.key_file).await;
         let bytes = read.map_err(|error| format!("cannot read {file}: {error}"))?;
         let key = decode_key(&String::from_utf8_lossy(&bytes))
             .ok_or_else(|| format!("{file} must hold the external account's HMAC key in Base64"))?;

@@ -173,10 +173,10 @@ impl VaultClient {
     }
 
     async fn read_file(&self, path: &Path) -> Result<String, VaultError> {
-        let read = self.host.disk().read(path).await;
+        let read = runtime::read_text(&self.host, path).await;
         let bytes =
             read.map_err(|error| VaultError::Login(format!("cannot read {}: {error}", path.display())))?;
-        Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').trim().to_owned())
+        Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
     }
 
     /// Returns the status and the body; null if the body is not JSON.

@@ -6,12 +6,17 @@
     reason = "the command line uses the real file system, outside any node's runtime"
 )]
 
+use std::fmt::Display;
 use std::fs::{self, OpenOptions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use crate::failure::{CliError, ExitReason};
+use crate::out;
+
+/// Maximum size of a text file without a limit of its own, in bytes.
+const MAX_TEXT_BYTES: u64 = 1 << 30;
 
 /// File that describes the running mesh to programs.
 pub(crate) const MESH_INFO_FILE: &str = "mesh.json";
@@ -68,24 +73,60 @@ pub(crate) fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
-/// Reads a text file.
-pub(crate) fn read(path: &Path) -> Result<String, CliError> {
-    fs::read_to_string(path)
-        .map_err(|error| CliError::local(format!("cannot read {}: {error}", path.display())))
+/// Whether a path is a file, or a directory that is not known to be empty.
+pub(crate) fn has_content(path: &Path) -> bool {
+    path.exists() && !fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
 }
 
-/// Reads a text file of at most `max_bytes`.
+/// Checks that a file can be read, without loading it.
+pub(crate) fn check_readable(path: &Path) -> Result<(), CliError> {
+    let first_byte = fs::File::open(path).and_then(|file| file.take(1).read_to_end(&mut Vec::new()));
+    first_byte.map(drop).map_err(|error| unreadable(&path.display(), &error))
+}
+
+/// Reads a file as it is.
+pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, CliError> {
+    fs::read(path).map_err(|error| unreadable(&path.display(), &error))
+}
+
+/// Reads a text file in any encoding of [`runtime::decode_text`].
+pub(crate) fn read(path: &Path) -> Result<String, CliError> {
+    read_limited(path, MAX_TEXT_BYTES)
+}
+
+/// Like [`read`], for a file of at most `max_bytes`.
 pub(crate) fn read_limited(path: &Path, max_bytes: u64) -> Result<String, CliError> {
-    let failed = |error: io::Error| CliError::local(format!("cannot read {}: {error}", path.display()));
-    let mut text = String::new();
-    fs::File::open(path)
-        .and_then(|file| file.take(max_bytes.saturating_add(1)).read_to_string(&mut text))
-        .map_err(failed)?;
-    if text.len() as u64 > max_bytes {
-        let message = format!("{} is larger than {max_bytes} bytes", path.display());
+    let file = fs::File::open(path).map_err(|error| unreadable(&path.display(), &error))?;
+    read_from(&path.display(), file, max_bytes)
+}
+
+/// Like [`read`], for standard input.
+pub(crate) fn read_stdin() -> Result<String, CliError> {
+    read_from(&"standard input", io::stdin(), MAX_TEXT_BYTES)
+}
+
+fn read_from(name: &dyn Display, source: impl Read, max_bytes: u64) -> Result<String, CliError> {
+    let mut bytes = Vec::new();
+    source
+        .take(max_bytes.saturating_add(1))
+        .read_to_end(&mut bytes)
+        .map_err(|error| unreadable(name, &error))?;
+    if bytes.len() as u64 > max_bytes {
+        let message = format!("{name} is larger than {max_bytes} bytes");
         return Err(CliError::new(ExitReason::Invalid, message).hint("split it into smaller files"));
     }
-    Ok(text)
+    let decoded = runtime::decode_text(&bytes)
+        .map_err(|error| CliError::new(ExitReason::Invalid, format!("{name}:{error}")))?;
+    if let Some(at) = decoded.assumed_at {
+        out::stderr_line(format_args!(
+            "warning: {name}:{at}: the file is not UTF-8 and is read as Windows-1252; save it as UTF-8"
+        ));
+    }
+    Ok(decoded.text)
+}
+
+fn unreadable(name: &dyn Display, error: &io::Error) -> CliError {
+    CliError::local(format!("cannot read {name}: {error}"))
 }
 
 /// Removes a file; succeeds if it does not exist.
@@ -151,6 +192,13 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+
+    #[test]
+    fn utf_16_is_read_and_a_damaged_file_is_invalid_at_its_place() {
+        assert_eq!(read_from(&"f", &b"\xFF\xFEa\0\n\0"[..], 6).unwrap(), "a\n");
+        let damaged = read_from(&"f", &b"\xFF\xFEa\0\n\0b"[..], 7).unwrap_err();
+        assert!(damaged.has_reason(ExitReason::Invalid) && damaged.message().starts_with("f:2:1: "));
+    }
 
     #[test]
     fn a_secret_is_its_owners_alone_even_when_it_replaces_an_open_file() {

@@ -1,14 +1,15 @@
 //! Runs a node as a process: async runtime, logging and shutdown signals.
 
+mod check;
+pub(crate) mod paths;
+
 use std::error::Error;
 use std::future::Future;
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
-use base::Role;
 use demo::DemoOptions;
-use mesh::NodeCredentials;
 use runtime::{Host, StopHandle, StopToken};
 use telemetry::logs::Format;
 use tokio::signal::unix::{SignalKind, signal};
@@ -16,6 +17,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::args::{Demo, Node};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, out};
+pub(crate) use check::check;
+use paths::ResolvedPaths;
 
 /// Runs `work` on a new runtime. Pending reads of standard input are abandoned afterwards.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
@@ -54,71 +57,38 @@ pub(crate) fn central(arguments: &Node) -> CliResult {
     })
 }
 
-/// Validates a node's configuration file and the files that it references, and reports all errors.
-pub(crate) fn check(role: Role, file: &Path, as_json: bool) -> CliResult {
-    let (credentials, data, referenced) = match role {
-        Role::Edge => {
-            let config = edge_config(file)?;
-            let tls = config.ingress.into_iter().filter_map(|ingress| ingress.tls?.files().cloned());
-            let tls = tls.flat_map(|tls| [tls.certificate, tls.key]);
-            (config.mesh.credentials, config.data, tls.chain(config.upstream_ca_file).collect::<Vec<_>>())
-        }
-        Role::Central => {
-            let config = central_config(file)?;
-            let acme = config
-                .acme
-                .into_iter()
-                .flat_map(|acme| [acme.authorities, acme.external_account.map(|account| account.key_file)]);
-            let referenced =
-                config.seal_keys.into_iter().chain(config.upstream_authorities).chain(acme.flatten());
-            (config.mesh.credentials, config.data, referenced.collect())
-        }
-        Role::Operator => {
-            return Err(CliError::new(
-                ExitReason::Invalid,
-                "operators have no configuration file; use edge or central",
-            ));
-        }
-    };
-    let mut faults: Vec<String> =
-        referenced.iter().filter_map(|path| Some(files::read(path).err()?.message().to_owned())).collect();
-    let loaded = block_on(async {
-        NodeCredentials::load_node(&Host::real(), &credentials, &data)
-            .await
-            .map_err(|error| failed(&error, None))
-    });
-    match loaded.map(|credentials| credentials.identity()) {
-        Ok(identity) if identity.role != role => {
-            faults.push(format!(
-                "{} holds the certificate of {identity}, which does not have the role {role}",
-                credentials.display()
-            ));
-        }
-        Ok(_identity) => {}
-        Err(failure) => faults.push(failure.message().to_owned()),
-    }
-    if !faults.is_empty() {
-        let message =
-            format!("{} references files that cannot be used\n  {}", file.display(), faults.join("\n  "));
-        let hint = "create certificates with `portolan pki issue` and `portolan pki listener`, and seal keys with `portolan pki seal-key`";
-        return Err(CliError::new(ExitReason::Invalid, message).hint(hint));
-    }
-    if as_json {
-        out::json(&serde_json::json!({"file": file.to_string_lossy(), "valid": true}));
-    } else {
-        out::line(format_args!("{} and the files that it references are valid", file.display()));
-    }
-    Ok(())
-}
-
 pub(crate) fn edge_config(file: &Path) -> Result<edge::config::Config, CliError> {
-    edge::config::Config::parse(&file.display().to_string(), &files::read(file)?)
-        .map_err(|error| CliError::new(ExitReason::Invalid, error))
+    load_edge(file).map(|(config, resolved)| log_warnings(config, &resolved))
 }
 
 pub(crate) fn central_config(file: &Path) -> Result<central::config::CentralConfig, CliError> {
-    central::config::CentralConfig::parse(&file.display().to_string(), &files::read(file)?)
-        .map_err(|error| CliError::new(ExitReason::Invalid, error))
+    load_central(file).map(|(config, resolved)| log_warnings(config, &resolved))
+}
+
+fn load_edge(file: &Path) -> Result<(edge::config::Config, ResolvedPaths), CliError> {
+    let text = files::read(file)?;
+    let mut config = edge::config::Config::parse(&file.display().to_string(), &text)
+        .map_err(|error| CliError::new(ExitReason::Invalid, error))?;
+    let tokenizers_in_data = config.tokenizers == config.data.join("tokenizers");
+    let resolved = paths::resolve(file, &text, paths::of_edge(&mut config))?;
+    if tokenizers_in_data {
+        config.tokenizers = config.data.join("tokenizers");
+    }
+    Ok((config, resolved))
+}
+
+fn load_central(file: &Path) -> Result<(central::config::CentralConfig, ResolvedPaths), CliError> {
+    let text = files::read(file)?;
+    let mut config = central::config::CentralConfig::parse(&file.display().to_string(), &text)
+        .map_err(|error| CliError::new(ExitReason::Invalid, error))?;
+    let resolved = paths::resolve(file, &text, paths::of_central(&mut config))?;
+    Ok((config, resolved))
+}
+
+/// Logs the warnings about a configuration's paths, and returns the configuration.
+pub(crate) fn log_warnings<T>(config: T, resolved: &ResolvedPaths) -> T {
+    resolved.warnings.iter().for_each(|warning| tracing::warn!("{}", out::sanitize(warning)));
+    config
 }
 
 /// Converts a node's error, with its chain of causes and an optional hint.

@@ -97,7 +97,7 @@ fn secret_path(source: &str, path: &str, variable: &impl Fn(&str) -> Option<Stri
 
 fn read_secret(path: &Path) -> Result<String, String> {
     let text = files::read_limited(path, MAX_SECRET_BYTES).map_err(|error| error.message().to_owned())?;
-    match text.trim_start_matches('\u{feff}').trim() {
+    match text.trim() {
         "" => Err(format!("{} is empty; put the secret in it", path.display())),
         secret => Ok(secret.to_owned()),
     }

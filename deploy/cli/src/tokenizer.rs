@@ -13,14 +13,15 @@ use crate::{files, out};
 pub(crate) fn check(file: &Path, count: Option<&Path>, as_json: bool) -> CliResult {
     let invalid =
         |message: String| CliError::new(ExitReason::Invalid, format!("{}: {message}", file.display()));
-    let json = files::read(file)?;
-    let digest = ring::digest::digest(&ring::digest::SHA256, json.as_bytes());
+    // Edges check the digest of the bytes, so the file is not decoded.
+    let json = files::read_bytes(file)?;
+    let digest = ring::digest::digest(&ring::digest::SHA256, &json);
     let digest = ContentDigest::try_from(digest.as_ref()).map_err(CliError::local)?;
     let name = file_reference(file, &digest).ok_or_else(|| {
         let hint = "rename it to NAME.json, where NAME has up to 128 letters, digits, `.`, `_` and `-` and does not start with `.`";
         invalid("invalid tokenizer file name".to_owned()).hint(hint)
     })?;
-    let vocabulary = FileTokenizer::read(json.as_bytes(), digest).map_err(|why| invalid(why.to_string()))?;
+    let vocabulary = FileTokenizer::read(&json, digest).map_err(|why| invalid(why.to_string()))?;
     let count_file = |text: &Path| {
         let counted = vocabulary.count(&files::read(text)?);
         counted.ok_or_else(|| invalid(format!("failed to tokenize {}", text.display())))

@@ -99,7 +99,14 @@ impl GeoSources {
             None => Default::default(),
         };
         let regions = self.regions.clone();
-        let parse = move || RttModel::parse(&name, &String::from_utf8_lossy(&file), &regions);
+        let parse = move || {
+            let lossy = |_not_text| String::from_utf8_lossy(&file).into_owned();
+            RttModel::parse(
+                &name,
+                &runtime::decode_text(&file).map_or_else(lossy, |read| read.text),
+                &regions,
+            )
+        };
         self.compute(parse).await?.map_err(GeoFileError::RoundTrips)
     }
 

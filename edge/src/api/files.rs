@@ -45,6 +45,7 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
                 |name: &str| Some((name.to_owned(), endpoint.head.headers.get(name)?.as_bytes().to_vec()));
             let attribution = [headers::USER, headers::SCENARIO].into_iter().filter_map(given).collect();
             let body = body::read_body(&endpoint.edge, &caller, &endpoint.head.headers, body).await?;
+            let body = crate::pipeline::upload::json_text::without_mark(body);
             query(endpoint, &BatchRequest::read(&body)?.input_file_id, |_file| {
                 StoredOperation::Submit(body, attribution)
             })

@@ -33,6 +33,9 @@ pub enum TlsError {
         /// The expected contents.
         wanted: &'static str,
     },
+    /// The key is protected by a passphrase.
+    #[error("the key in {} is encrypted; decrypt it with `openssl pkey -in FILE -out NEW`", path.display())]
+    Encrypted { path: PathBuf },
     /// The certificate does not match the key, or TLS cannot use them.
     #[error("the certificate in {} cannot be used with the key in {}", certificate.display(), key.display())]
     Pair {
@@ -140,6 +143,14 @@ impl ResolvesServerCert for ListenerCertificate {
     }
 }
 
+/// Checks that a listener can start with these files.
+///
+/// # Errors
+/// The [`TlsError`] that the start would report.
+pub async fn check_tls_files(host: &Host, files: &TlsFiles) -> Result<(), TlsError> {
+    certified(files, &read(host, files).await?).map(drop)
+}
+
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
@@ -149,15 +160,21 @@ async fn read(host: &Host, files: &TlsFiles) -> Result<(Bytes, Bytes), TlsError>
 }
 
 async fn read_file(host: &Host, path: &Path) -> Result<Bytes, TlsError> {
-    host.disk().read(path).await.map_err(|source| TlsError::Read { path: path.to_owned(), source })
+    runtime::read_text(host, path).await.map_err(|source| TlsError::Read { path: path.to_owned(), source })
 }
 
 fn certified(files: &TlsFiles, (chain, key): &(Bytes, Bytes)) -> Result<CertifiedKey, TlsError> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(chain)
         .collect::<Result<_, _>>()
         .map_err(|_no_pem| TlsError::Pem { path: files.certificate.clone(), wanted: "certificates" })?;
-    let key = PrivateKeyDer::from_pem_slice(key)
-        .map_err(|_no_pem| TlsError::Pem { path: files.key.clone(), wanted: "a private key" })?;
+    let key = PrivateKeyDer::from_pem_slice(key).map_err(|_no_pem| {
+        let path = files.key.clone();
+        // PKCS #8 has the word in its label, and OpenSSL's older format in a header.
+        match memchr::memmem::find(key, b"ENCRYPTED") {
+            Some(_at) => TlsError::Encrypted { path },
+            None => TlsError::Pem { path, wanted: "a private key" },
+        }
+    })?;
     if chain.is_empty() {
         return Err(TlsError::Pem { path: files.certificate.clone(), wanted: "certificates" });
     }

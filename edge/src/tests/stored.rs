@@ -183,7 +183,7 @@ async fn a_line_that_no_budget_holds_lets_the_next_go_first() {
     let stage = TwoEdgeSetup::with(&format!("{PRICE}, output_cap: 9"), "http", 10_000, |_config| {}).await;
     let mut dear: Value = line("a", "m").parse().unwrap();
     dear["body"]["n"] = json!(100_000);
-    let batch = submit(&stage, &format!("{dear}\n{}", line("b", "m"))).await;
+    let batch = submit(&stage, &format!("\u{feff}{dear}\n\u{feff}{}", line("b", "m"))).await;
     stage.asked().await.answer(JSON).1.say(COMPLETION);
     comes_to(&stage, &batch, "request_counts", json!({"total": 2, "completed": 1, "failed": 0})).await;
 }

@@ -72,6 +72,27 @@ async fn a_compressed_body_reaches_the_model_as_the_plain_one_does() {
 }
 
 #[tokio::test]
+async fn a_byte_order_mark_and_a_whole_number_with_a_point_are_read_in_every_api() {
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
+    let caller = world.caller();
+    let messages = json!([{"role": "user", "content": "hi"}]);
+    for (path, body) in [
+        (PATH, json!({"model": "tiny", "max_tokens": 20.0, "messages": messages})),
+        ("/v1/messages", json!({"model": "tiny", "max_tokens": 20.0, "messages": messages})),
+        ("/v1/responses", json!({"model": "tiny", "max_output_tokens": 20.0, "input": "hi", "store": false})),
+        (
+            "/v1beta/models/tiny:generateContent",
+            json!({"contents": [{"parts": [{"text": "hi"}]}], "generationConfig": {"maxOutputTokens": 20.0}}),
+        ),
+    ] {
+        let request = caller.post(path, format!("\u{feff}{body}").into_bytes());
+        assert_eq!(caller.over(Transport::Plain1, request).await.status, 200, "{path}");
+        assert_eq!(server.asked().last().unwrap()["max_tokens"].as_u64(), Some(20), "{path}");
+    }
+}
+
+#[tokio::test]
 async fn a_compressed_body_that_is_too_large_damaged_or_unknown_is_refused() {
     let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let world = TestEdge::start(&server.url, |_, _| {}).await;

@@ -330,7 +330,7 @@ fn is_renewal(renewed: &[u8], original: &[u8]) -> bool {
 
 async fn read(host: &Host, dir: &Path, name: &str) -> Result<Bytes, CredentialsError> {
     let path = dir.join(name);
-    host.disk().read(&path).await.map_err(|source| CredentialsError::Read { path, source })
+    runtime::read_text(host, &path).await.map_err(|source| CredentialsError::Read { path, source })
 }
 
 impl Keyring {

@@ -16,6 +16,7 @@ mod program;
 mod quic;
 mod real;
 mod stop;
+mod text;
 mod work;
 
 pub use disk::{Disk, DiskFile, DiskLock, OpenMode, write_atomic};
@@ -28,4 +29,5 @@ pub use parts::{BoxFuture, Entropy, HostClock, HostParts, TaskSpawner};
 pub use program::run_program;
 pub use quic::QuicRuntime;
 pub use stop::{StopHandle, StopToken};
+pub use text::{DecodeError, DecodedText, TextPosition, decode_text, read_text};
 pub use work::Timed;

@@ -175,7 +175,7 @@ impl ClickHouseClient {
 
     async fn password(&self) -> Result<Option<String>, ClickHouseError> {
         let Some(file) = &self.options.password_file else { return Ok(None) };
-        let read = self.host.disk().read(file).await;
+        let read = runtime::read_text(&self.host, file).await;
         let read = read.map_err(|error| ClickHouseError::Password(format!("{}: {error}", file.display())))?;
         Ok(Some(String::from_utf8_lossy(&read).trim().to_owned()))
     }

@@ -1,6 +1,5 @@
 //! Configuration commands: `plan`, `apply`, `get`, `epochs`, `rollback`, `keys` and `level`.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use base::{Epoch, Name};
@@ -154,7 +153,10 @@ pub(crate) fn read_sources(paths: &[PathBuf]) -> Result<Vec<SourceFile>, CliErro
     let read: Vec<_> = sources::expand(paths)?.iter().map(|path| source(path)).collect();
     let missing: Vec<_> = read.iter().filter_map(|read| Some(read.as_ref().err()?.message())).collect();
     if missing.len() > 1 {
-        return Err(CliError::local(missing.join("\n  ")));
+        let is_invalid =
+            read.iter().any(|read| read.as_ref().is_err_and(|error| error.has_reason(ExitReason::Invalid)));
+        let reason = if is_invalid { ExitReason::Invalid } else { ExitReason::Failed };
+        return Err(CliError::new(reason, missing.join("\n  ")));
     }
     read.into_iter().collect()
 }
@@ -163,9 +165,5 @@ fn source(path: &Path) -> Result<SourceFile, CliError> {
     if path != Path::new("-") {
         return Ok(SourceFile { name: path.display().to_string(), text: files::read(path)? });
     }
-    let mut text = String::new();
-    std::io::stdin()
-        .read_to_string(&mut text)
-        .map_err(|error| CliError::local(format!("cannot read standard input: {error}")))?;
-    Ok(SourceFile { name: "standard input".to_owned(), text })
+    Ok(SourceFile { name: "standard input".to_owned(), text: files::read_stdin()? })
 }

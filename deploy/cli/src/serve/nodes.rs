@@ -17,6 +17,7 @@ use super::state::{ANY_LOCAL_PORT, ServeState, reachable};
 use crate::args::Serve;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::files;
+use crate::node::{log_warnings, paths};
 
 const DEFAULT_PORT: u16 = 8080;
 
@@ -89,7 +90,10 @@ fn edge_config(
     }
     let head_lines = head.lines().count();
     let _infallible = write!(head, "{}\n{tail}", file.text);
-    edge::config::Config::parse(&file.name, &head).map_err(|error| invalid(error.faults, head_lines))
+    let mut config =
+        edge::config::Config::parse(&file.name, &head).map_err(|error| invalid(error.faults, head_lines))?;
+    let resolved = paths::resolve(Path::new(&file.name), &file.text, paths::of_edge(&mut config))?;
+    Ok(log_warnings(config, &resolved))
 }
 
 fn central_config(
@@ -115,8 +119,10 @@ fn central_config(
         region = state.region,
         advertise = state.central.advertise,
     );
-    CentralConfig::parse(&file.name, &format!("{head}{}", file.text))
-        .map_err(|error| invalid(error.0, head.lines().count()))
+    let mut config = CentralConfig::parse(&file.name, &format!("{head}{}", file.text))
+        .map_err(|error| invalid(error.0, head.lines().count()))?;
+    let resolved = paths::resolve(Path::new(&file.name), &file.text, paths::of_central(&mut config))?;
+    Ok(log_warnings(config, &resolved))
 }
 
 /// A TOML file with further settings of one node. It is empty if none was given.
@@ -131,7 +137,7 @@ struct SettingsFile {
 impl SettingsFile {
     fn read(path: Option<&Path>) -> Result<Self, CliError> {
         let Some(path) = path else { return Ok(Self::default()) };
-        let text = files::read(path)?.trim_start_matches('\u{feff}').to_owned();
+        let text = files::read(path)?;
         // The node's parser reports syntax errors.
         let keys = match settings::toml(&text).map(|root| root.kind) {
             Ok(ValueKind::Map(fields)) => fields.into_iter().map(|(key, _value)| key).collect(),

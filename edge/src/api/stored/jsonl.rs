@@ -1,6 +1,6 @@
 //! Reads a batch's JSONL input one line at a time, and formats its result lines.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use base::RequestId;
@@ -10,6 +10,7 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use crate::pipeline::upload::json_text::BYTE_ORDER_MARK;
 use crate::pipeline::upload::temp_file::StoredBytes;
 
 /// Calls per batch, as in OpenAI's API.
@@ -44,10 +45,10 @@ impl BatchInput {
     /// The line at offset `at` of a validated file, and the offset of the next.
     pub(super) async fn line(&self, at: u64) -> io::Result<Option<(BatchLine, u64)>> {
         let text = self.text(at).await?;
-        if text.trim_ascii().is_empty() {
+        if content(&text).is_empty() {
             Ok(None)
         } else {
-            Ok(Some((serde_json::from_slice(&text)?, at + text.len() as u64)))
+            Ok(Some((serde_json::from_slice(content(&text))?, at + text.len() as u64)))
         }
     }
 
@@ -57,11 +58,14 @@ impl BatchInput {
         let breaks = |text: &[u8]| memchr::memchr_iter(b'\n', text).count();
         while at < self.size && errors.len() < MAX_REPORTED_ERRORS {
             let text = self.text(at).await?;
-            let is_end = at > 0 && text.trim_ascii().is_empty() && text.len() < MAX_LINE_BYTES;
+            let is_end = at > 0 && content(&text).is_empty() && text.len() < MAX_LINE_BYTES;
             if let Some((code, message)) = validate_line(&text, endpoint, &mut ids).filter(|_fault| !is_end) {
                 errors.push(
                     json!({"code": code, "message": message, "line": number + breaks(text.trim_ascii_end())}),
                 );
+            }
+            if at == 0 && is_utf16(&text) {
+                break;
             }
             (at, number) = (at + text.len() as u64, number + breaks(&text));
         }
@@ -73,7 +77,7 @@ impl BatchInput {
         let mut limit = 4 * 1024;
         loop {
             let mut read = self.data.read_prefix(at..self.size, limit).await?;
-            let trimmed = read.trim_ascii_start();
+            let trimmed = content(&read);
             match memchr::memchr(b'\n', trimmed).map(|end| read.len() - trimmed.len() + end + 1) {
                 Some(len) => return Ok(read.split_to(len)),
                 None if read.len() < limit || limit >= MAX_LINE_BYTES => return Ok(read),
@@ -112,29 +116,110 @@ fn result(custom_id: &str, request: RequestId, response: &str, error: &Value) ->
         .into()
 }
 
-fn validate_line(
-    text: &[u8],
-    endpoint: &str,
-    ids: &mut BTreeSet<String>,
-) -> Option<(&'static str, &'static str)> {
-    let line = serde_json::from_slice::<BatchLine>(text).ok().filter(|_line| text.len() < MAX_LINE_BYTES);
-    let Some(line) = line else {
-        return Some((
-            "invalid_json_line",
-            "A line must be a JSON object of less than 8 MiB with `custom_id`, `method`, `url` and `body`.",
-        ));
+/// A line from its first byte of JSON. Concatenated files have a byte-order mark before each part.
+fn content(text: &[u8]) -> &[u8] {
+    let text = text.trim_ascii_start();
+    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text).trim_ascii_start()
+}
+
+fn is_utf16(text: &[u8]) -> bool {
+    matches!(text, [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] | [b'{', 0, ..] | [0, b'{', ..])
+}
+
+/// Returns the code and the message of a line's error.
+fn validate_line(text: &[u8], endpoint: &str, ids: &mut BTreeSet<String>) -> Option<(&'static str, String)> {
+    let line = match parse_line(text) {
+        Ok(line) => line,
+        Err(message) => return Some(("invalid_json_line", message)),
     };
-    if line.method != "POST" || line.url != endpoint {
-        Some(("invalid_url", "`method` must be POST, and `url` the batch's endpoint."))
+    let (code, message) = if line.method != "POST" {
+        ("invalid_url", "`method` must be POST.")
+    } else if line.url != endpoint {
+        return Some(("invalid_url", format!("`url` must be the batch's endpoint, {endpoint}.")));
+    } else if !line.body.get().starts_with('{') {
+        ("invalid_request", "`body` must be a JSON object, without quotes around it.")
     } else if !serde_json::from_str(line.body.get()).is_ok_and(|StreamFlag { stream }| stream != Some(true)) {
-        Some(("invalid_request", "`body` must be an object that asks for no stream."))
+        ("invalid_request", "`body.stream` must be false or absent; a batch cannot stream.")
     } else if ids.len() >= MAX_CALLS {
-        Some(("too_many_requests", "A batch has at most 50,000 calls; split the file."))
+        ("too_many_requests", "A batch has at most 50,000 calls; split the file.")
     } else if line.custom_id.len() > 512 {
-        Some(("invalid_request", "`custom_id` must be of at most 512 bytes."))
+        ("invalid_request", "`custom_id` must be of at most 512 bytes.")
     } else if !ids.insert(line.custom_id) {
-        Some(("duplicate_custom_id", "`custom_id` must be unique in its file."))
+        ("duplicate_custom_id", "`custom_id` must be unique in its file.")
     } else {
-        None
+        return None;
+    };
+    Some((code, message.to_owned()))
+}
+
+/// Parses a line. The error names the cause, and never quotes the content.
+fn parse_line(text: &[u8]) -> Result<BatchLine, String> {
+    let json = content(text).trim_ascii_end();
+    if text.len() >= MAX_LINE_BYTES {
+        return Err("A line must be less than 8 MiB.".to_owned());
+    } else if is_utf16(text) {
+        return Err("The file is UTF-16; save it as UTF-8.".to_owned());
+    } else if json.is_empty() {
+        return Err("The file is empty; write one JSON object per line.".to_owned());
+    } else if !json.starts_with(b"{") {
+        return Err(
+            "A line must be one JSON object; write one per line, with no array around them.".to_owned()
+        );
+    }
+    let json = str::from_utf8(json).map_err(|error| {
+        format!("The line is not UTF-8 at byte {}; save the file as UTF-8.", error.valid_up_to() + 1)
+    })?;
+    serde_json::from_str(json).map_err(|_may_quote_content| describe_invalid(json))
+}
+
+fn describe_invalid(json: &str) -> String {
+    let fields: BTreeMap<String, &RawValue> = match serde_json::from_str(json) {
+        Ok(fields) => fields,
+        Err(error) => {
+            let reason = error.to_string().replace(" at line 1 column ", " at column ");
+            return format!("The line is not valid JSON: {reason}. Each line must hold one whole object.");
+        }
+    };
+    let problem = |name: &str| match fields.get(name) {
+        None => Some(format!("`{name}` is missing; a line has `custom_id`, `method`, `url` and `body`.")),
+        Some(value) if name != "body" && serde_json::from_str::<String>(value.get()).is_err() => {
+            Some(format!("`{name}` must be a string; put it in quotes."))
+        }
+        Some(_valid) => None,
+    };
+    let first = ["custom_id", "method", "url", "body"].into_iter().find_map(problem);
+    first.unwrap_or_else(|| "A field is given more than once; send it once.".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LINE: &str =
+        r#"{"custom_id":"a","method":"POST","url":"/v1/embeddings","body":{"input":"private"}}"#;
+
+    #[test]
+    fn each_broken_line_is_told_its_own_cause() {
+        let message =
+            |text: &[u8]| validate_line(text, "/v1/embeddings", &mut BTreeSet::new()).map(|(_, why)| why);
+        assert_eq!(message(format!("\u{feff}\r\n{LINE}\r\n").as_bytes()), None);
+        for (line, expected) in [
+            (LINE.replace("\"a\"", "1").into_bytes(), "`custom_id` must be a string"),
+            (LINE.replace("\"url\"", "\"uri\"").into_bytes(), "`url` is missing"),
+            (LINE.replace("embeddings", "responses").into_bytes(), "endpoint, /v1/embeddings"),
+            (LINE.replace(",\"method", " \"method").into_bytes(), "expected `,` or `}` at column 18"),
+            (
+                LINE.replace("{\"input\":\"private\"}", "\"private\"").into_bytes(),
+                "`body` must be a JSON object",
+            ),
+            (LINE.replace("\"url\"", "\"method\":\"POST\",\"url\"").into_bytes(), "more than once"),
+            (format!("[{LINE}]").into_bytes(), "no array"),
+            (LINE.encode_utf16().flat_map(u16::to_le_bytes).collect(), "UTF-16"),
+            (b"{\"\xFC\":1}".to_vec(), "not UTF-8 at byte 3"),
+            (b"\n".to_vec(), "is empty"),
+        ] {
+            let message = message(&line).unwrap();
+            assert!(message.contains(expected) && !message.contains("private"), "{message}");
+        }
     }
 }

@@ -27,7 +27,7 @@ pub(super) async fn tls_config(host: &Host, driver: &PlacementDriver) -> Result<
         PlacementDriver::Process { .. } => None,
     };
     let Some(file) = file else { return UpstreamTls::new(host, b"").map_err(|bad| bad.to_string()) };
-    let pem = host.disk().read(file).await.map_err(|error| format!("{}: {error}", file.display()))?;
+    let pem = runtime::read_text(host, file).await.map_err(|error| format!("{}: {error}", file.display()))?;
     UpstreamTls::new(host, &pem).map_err(|bad| format!("{}: {bad}", file.display()))
 }
 
@@ -103,11 +103,7 @@ impl PlacementAgent {
             if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let mut request = Request::builder().method(&method).uri(path).header(CONTENT_TYPE, media_type);
         if let Some(file) = &api.token_file {
-            let token = self
-                .edge
-                .host
-                .disk()
-                .read(file)
+            let token = runtime::read_text(&self.edge.host, file)
                 .await
                 .map_err(|error| format!("{}: {error}", file.display()))?;
             request = request.header(AUTHORIZATION, [b"Bearer ", token.trim_ascii()].concat());

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
+use wire::catalog::Operation;
 
 use crate::identity;
 use crate::ingress::headers::user_hash;
@@ -13,7 +14,7 @@ use crate::pipeline::idempotency;
 use crate::pipeline::observe::RequestDetails;
 use crate::pipeline::references::{self, References};
 use crate::pipeline::services::Edge;
-use crate::pipeline::upload::{MultipartForm, end_user};
+use crate::pipeline::upload::{MultipartForm, end_user, json_text};
 use crate::rejection::Rejection;
 
 /// Reads the complete request body within its limits and parses it.
@@ -38,9 +39,17 @@ pub(crate) async fn read_call(
         convert::check_json_headers(headers)?;
         let mut body = read_body(edge, caller, headers, body).await?;
         details.bytes_in = body.len() as u64;
+        // Tensors may follow the JSON, at an offset that a header gives.
+        if arrival.operation != Operation::Infer {
+            body = json_text::without_mark(body);
+            if let Some(copy) = json_text::with_integers(&body) {
+                body = replace(edge, caller, body, copy)?;
+            }
+        }
         details.body_user = end_user::from_json(target.form.api, &body);
         if let Some(deployment) = target.deployment() {
-            body = with_model(edge, caller, body, deployment)?;
+            let copy = dialect::openai::with_model(&body, deployment).map_err(convert::ParseError::Body)?;
+            body = replace(edge, caller, body, copy)?;
         }
         (references::read_call(edge, arrival, caller, &body).await?, body)
     };
@@ -53,9 +62,8 @@ pub(crate) async fn read_call(
     Ok((call, references))
 }
 
-/// Sets the model of a JSON body. The copy replaces the original in the memory budget.
-fn with_model(edge: &Edge, caller: &identity::Caller, body: Bytes, model: &str) -> Result<Bytes, Rejection> {
-    let copy = dialect::openai::with_model(&body, model).map_err(convert::ParseError::Body)?;
+/// Replaces a body by its edited copy, also in the memory budget.
+fn replace(edge: &Edge, caller: &identity::Caller, body: Bytes, copy: Bytes) -> Result<Bytes, Rejection> {
     drop(body);
     let mut held = edge.body_memory.for_tenant(&caller.principal().tenant).buffer();
     held.push(copy).map_err(BodyError::from)?;
