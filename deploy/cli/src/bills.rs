@@ -5,12 +5,21 @@
 //! ([`reconcile()`]). This module does no I/O.
 
 mod bill;
+mod columns;
+mod exports;
+mod lines;
 mod names;
+mod numbers;
 mod reconcile;
 mod sheet;
+mod spelling;
 #[cfg(test)]
 mod tests;
+mod times;
 
-pub(crate) use bill::{Bill, ColumnMapping, Granularity, LineKey, Quantity};
+pub(crate) use bill::{Bill, LineKey, Quantity};
+pub(crate) use columns::{ColumnMapping, is_standard_name};
 pub(crate) use names::ModelNameMap;
+pub(crate) use numbers::DecimalMark;
 pub(crate) use reconcile::{AmountComparison, ComparedLine, MatchState, RecordedUsage, Tolerance, reconcile};
+pub(crate) use times::{DateOrder, Granularity};

@@ -6,7 +6,7 @@ use base::Name;
 use clap::{Args, Subcommand};
 
 use super::{OutputFormat, ReportArgs};
-use crate::bills::Tolerance;
+use crate::bills::{DateOrder, DecimalMark, Tolerance};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BillsCommand {
@@ -16,7 +16,7 @@ pub(crate) enum BillsCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct BillsCheckArgs {
-    /// CSV file with a header row. Columns: day or hour, model, key, requests, `input_tokens`, `uncached_input_tokens`,
+    /// CSV export of OpenAI, Anthropic, Azure or AWS, or a file with these columns: day or hour, model, key, requests, `input_tokens`, `uncached_input_tokens`,
     /// `cached_tokens`, `output_tokens`, cost (in dollars)
     pub(crate) file: PathBuf,
     /// Provider that issued the bill
@@ -40,6 +40,12 @@ pub(crate) struct BillsCheckArgs {
     /// Map a model name in the bill to a configured model; can be repeated
     #[arg(long, value_name = "THEIRS=OURS")]
     pub(crate) model: Vec<String>,
+    /// Order of dates that do not begin with the year
+    #[arg(long, value_enum, value_name = "ORDER")]
+    pub(crate) date_order: Option<DateOrder>,
+    /// Decimal mark of the bill's numbers [default: as the bill shows]
+    #[arg(long, value_enum, value_name = "MARK")]
+    pub(crate) decimal: Option<DecimalMark>,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub(crate) format: OutputFormat,

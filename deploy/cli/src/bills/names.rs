@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::bill::{Bill, LineKey};
+use super::bill::{Bill, BilledLine, LineKey};
+use super::exports::Export;
+use super::spelling::{ModelSpelling, split_date};
 
 /// Maps catalog names and names on a bill to the provider's model names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,26 +28,54 @@ impl ModelNameMap {
         self.upstream_names.get(model).cloned().unwrap_or_else(|| model.to_owned())
     }
 
-    /// The provider's name for a model on the bill. A name that the provider does not use is looked up as a catalog
-    /// name.
-    pub(crate) fn for_billed_model(&self, model: &str) -> String {
-        let model = self.aliases.get(model).map_or(model, String::as_str);
-        if self.known.contains(model) { model.to_owned() } else { self.for_catalog_model(model) }
+    /// The provider's name for a charge on the bill. The operator's aliases come first, then exact names, then names
+    /// without their date, then other spellings.
+    fn for_charge(&self, charge: &str, export: Option<Export>) -> String {
+        let model = export.map_or_else(|| charge.to_owned(), |export| export.model(charge));
+        let names = [charge, model.as_str(), split_date(&model).map_or(model.as_str(), |(base, _day)| base)];
+        let resolve = |name: &str| match self.aliases.get(name) {
+            Some(alias) => Some(self.exact(alias).unwrap_or(alias)),
+            None => self.exact(name),
+        };
+        let found = names.into_iter().find_map(resolve).or_else(|| self.spelled_differently(&model));
+        found.cloned().unwrap_or(model)
+    }
+
+    /// A name that the provider does not use is looked up as a catalog name.
+    fn exact(&self, model: &str) -> Option<&String> {
+        self.known.get(model).or_else(|| self.upstream_names.get(model))
+    }
+
+    /// The one model that `name` is another spelling of. A model of the same snapshot is preferred.
+    fn spelled_differently(&self, name: &str) -> Option<&String> {
+        let billed = ModelSpelling::of(name);
+        let mut candidates = Vec::new();
+        for (ours, theirs) in &self.upstream_names {
+            let (by_ours, by_theirs) = (ModelSpelling::of(ours), ModelSpelling::of(theirs));
+            // The provider's name decides the snapshot, even where only the catalog's name is recognizable.
+            let both_are_dated = billed.snapshot.is_some() && by_theirs.snapshot.is_some();
+            if billed.matches(&by_theirs) || (billed.matches(&by_ours) && !both_are_dated) {
+                candidates.push((theirs, by_theirs.snapshot == billed.snapshot));
+            }
+        }
+        let has_best = candidates.iter().any(|(_name, is_best)| *is_best);
+        candidates.retain(|(_name, is_best)| *is_best == has_best);
+        let (first, _is_best) = *candidates.first()?;
+        candidates.iter().all(|(name, _is_best)| *name == first).then_some(first)
     }
 }
 
 impl Bill {
     /// Converts model names to the provider's, and sums lines that then have the same key.
     pub(crate) fn with_provider_names(self, names: &ModelNameMap) -> Self {
-        let mut lines = BTreeMap::new();
+        let (mut lines, mut resolved) = (BTreeMap::<LineKey, BilledLine>::new(), BTreeMap::new());
         for (subject, billed) in self.lines {
-            let subject = LineKey { model: names.for_billed_model(&subject.model), ..subject };
-            let sum: &mut super::bill::BilledLine = lines.entry(subject).or_default();
-            sum.lines.extend(billed.lines);
-            for (figure, value) in billed.quantities {
-                sum.quantities.entry(figure).or_default().add(value);
-            }
+            let model = resolved
+                .entry(subject.model)
+                .or_insert_with_key(|charge| names.for_charge(charge, self.export));
+            lines.entry(LineKey { model: model.clone(), ..subject }).or_default().add(billed);
         }
+        lines.values_mut().for_each(|billed| billed.lines.sort_unstable());
         Self { lines, ..self }
     }
 }

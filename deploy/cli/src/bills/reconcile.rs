@@ -93,7 +93,8 @@ impl MatchState {
 /// A billed amount and the corresponding recorded amount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AmountComparison {
-    pub(crate) billed: u64,
+    /// A credit is negative.
+    pub(crate) billed: i64,
     pub(crate) counted: u64,
     /// Whether they match, allowing for rounding and the tolerance.
     pub(crate) agrees: bool,
@@ -156,11 +157,11 @@ fn line(
     };
     let quantities: BTreeMap<Quantity, AmountComparison> =
         bill.quantities.iter().filter_map(quantity).collect();
-    let nothing = |of: fn(&AmountComparison) -> u64| quantities.values().all(|quantity| of(quantity) == 0);
+    let nothing = |is_zero: fn(&AmountComparison) -> bool| quantities.values().all(is_zero);
     let state = match billed {
-        None if nothing(|quantity| quantity.counted) => return None,
+        None if nothing(|quantity| quantity.counted == 0) => return None,
         None => MatchState::NotBilled,
-        Some(_) if counted.is_none() && !nothing(|quantity| quantity.billed) => MatchState::NotOurs,
+        Some(_) if counted.is_none() && !nothing(|quantity| quantity.billed == 0) => MatchState::NotOurs,
         Some(_) if quantities.values().all(|quantity| quantity.agrees) => MatchState::Agrees,
         Some(_) => MatchState::Differs,
     };
@@ -180,7 +181,7 @@ fn compare_amount(
         Quantity::Cost => billed.rounding_error.saturating_add(recorded.0.calls),
         Quantity::Requests | Quantity::Input | Quantity::Uncached | Quantity::Cached | Quantity::Output => 0,
     };
-    let difference = billed.amount.abs_diff(counted);
-    let tolerated = u128::from(difference) * WHOLE <= u128::from(tolerance) * u128::from(counted);
-    AmountComparison { billed: billed.amount, counted, agrees: difference <= slack || tolerated }
+    let difference = i128::from(billed.amount).abs_diff(i128::from(counted));
+    let tolerated = difference * WHOLE <= u128::from(tolerance) * u128::from(counted);
+    AmountComparison { billed: billed.amount, counted, agrees: difference <= u128::from(slack) || tolerated }
 }

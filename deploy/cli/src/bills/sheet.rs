@@ -18,16 +18,26 @@ pub(super) struct Broken {
     pub(super) column: u32,
 }
 
+/// The place and form of the table in a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SheetStart {
+    /// Number of lines before the header row.
+    pub(super) skipped_lines: usize,
+    pub(super) separator: u8,
+}
+
 /// Parses rows of cells, skipping blank rows.
-pub(super) fn rows(text: &str) -> Result<Vec<Vec<Cell>>, Broken> {
+pub(super) fn rows(text: &str, start: SheetStart) -> Result<Vec<Vec<Cell>>, Broken> {
     let text = text.trim_start_matches('\u{feff}');
+    let mut cursor = Cursor { rest: text, line: 1, column: 1 };
+    cursor.advance(text.split_inclusive('\n').take(start.skipped_lines).map(str::len).sum());
     // The `\r` of a CRLF stays in the last field and is trimmed with it, so each separator is one byte.
     let reader = ReaderBuilder::new()
         .has_headers(false)
         .flexible(true)
+        .delimiter(start.separator)
         .terminator(Terminator::Any(b'\n'))
-        .from_reader(text.as_bytes());
-    let mut cursor = Cursor { rest: text, line: 1, column: 1 };
+        .from_reader(cursor.rest.as_bytes());
     let mut rows = Vec::new();
     for record in reader.into_records() {
         // The reader skips empty lines.
@@ -99,9 +109,11 @@ impl Cursor<'_> {
 mod tests {
     use super::*;
 
+    const COMMAS: SheetStart = SheetStart { skipped_lines: 0, separator: b',' };
+
     #[test]
     fn positions_count_characters_across_quotes_and_empty_lines() {
-        let rows = rows("\u{feff}é,\"a\"\"\nb\" ,c\r\n\n\r\n\"\",d").unwrap();
+        let rows = rows("\u{feff}é,\"a\"\"\nb\" ,c\r\n\n\r\n\"\",d", COMMAS).unwrap();
         let cells: Vec<_> = rows.iter().flatten().map(|cell| (&*cell.text, cell.line, cell.column)).collect();
         assert_eq!(cells, [("é", 1, 1), ("a\"\nb", 1, 3), ("c", 2, 5), ("", 5, 1), ("d", 5, 4)]);
     }
@@ -113,7 +125,7 @@ mod tests {
             ("a,\"", 3, "this quotation"),
             ("a,\"b\"c\",d", 6, "something follows"),
         ] {
-            let broken = rows(text).unwrap_err();
+            let broken = rows(text, COMMAS).unwrap_err();
             assert_eq!((broken.line, broken.column), (1, column), "{text}");
             assert!(broken.what.starts_with(what), "{text}: {broken:?}");
         }

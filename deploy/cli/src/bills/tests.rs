@@ -1,5 +1,7 @@
 //! Tests with bills generated from recorded usage and then altered.
 
+mod exports;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -76,7 +78,7 @@ proptest! {
 
     #[test]
     fn what_is_spoiled_is_found_where_it_is_and_by_how_much(
-        books in recorded_usage(), chosen: prop::sample::Index, more in 1u64..1_000, what in 0usize..3
+        books in recorded_usage(), chosen: prop::sample::Index, more in 1i64..1_000, what in 0usize..3
     ) {
         let at = chosen.index(books.len());
         let mut bill = read(&matching_bill(&books)).unwrap();
@@ -103,12 +105,12 @@ proptest! {
             prop_assert_eq!(lines[at].quantities[&Quantity::Output].excess(), i128::from(more));
         }
         // Whatever their state, the lines add up to the full billed and recorded amounts.
-        let sum = |of: fn(&AmountComparison) -> u64| -> u64 {
+        let sum = |of: fn(&AmountComparison) -> i128| -> i128 {
             lines.iter().map(|line| of(&line.quantities[&Quantity::Cost])).sum()
         };
-        prop_assert_eq!(sum(|figure| figure.counted), counted.values().map(|one| one.0.cost).sum::<u64>());
+        prop_assert_eq!(sum(|figure| figure.counted.into()), counted.values().map(|one| i128::from(one.0.cost)).sum::<i128>());
         let billed = bill.lines.values().map(|billed| billed.quantities[&Quantity::Cost].amount);
-        prop_assert_eq!(sum(|figure| figure.billed), billed.sum::<u64>());
+        prop_assert_eq!(sum(|figure| figure.billed.into()), i128::from(billed.sum::<i64>()));
     }
 
     #[test]
@@ -137,19 +139,19 @@ proptest! {
 
 #[test]
 fn mistakes_are_told_all_at_once_with_place_and_mend() {
-    let told = read("day,model,Cost,requests,requests\n").unwrap_err();
+    let told = read("day,model,Paid,requests,requests\n").unwrap_err();
     assert!(
-        told[0].starts_with("bill.csv:1:11: Cost: unknown column; expected day or hour, model"),
+        told[0].starts_with("bill.csv:1:11: Paid: unknown column; expected day or hour, model"),
         "{told:?}"
     );
-    assert!(told[0].ends_with("map it with --column NAME=Cost, or skip it with --ignore Cost"), "{told:?}");
+    assert!(told[0].ends_with("map it with --column NAME=Paid, or skip it with --ignore Paid"), "{told:?}");
     assert!(told[1].starts_with("bill.csv:1:25: requests: duplicate column"), "{told:?}");
-    let text = "day,model,requests,cost\n2026-01-01,m,7,0.1\n2026-13-01,m,-7,$1\n2026-01-01,,1,1\n2026-01-01,m,1,1\n2026-01-02,m,1\n";
+    let text = "day,model,requests,cost\n2026-01-01,m,7,0.1\n2026-13-01,m,-7,€1\n2026-01-01,,1,1\n2026-01-01,m,1,1\n2026-01-02,m,1\n";
     let told = read(text).unwrap_err();
     for expected in [
         "bill.csv:3:1: day: \"2026-13-01\" is not a valid time; use a day such as 2026-01-31",
         "bill.csv:3:14: requests: \"-7\" is not a whole number",
-        "bill.csv:3:17: cost: \"$1\" is not an amount of dollars",
+        "bill.csv:3:17: cost: \"€1\" is not an amount of dollars",
         "bill.csv:4:12: model: is empty",
         "bill.csv:5:1: has the same time, model and key as line 2; merge the lines",
         "bill.csv:6:1: has 3 cells, but the header has 4",
@@ -180,6 +182,7 @@ fn columns_and_models_may_have_the_providers_names() {
             ("Date".to_owned(), "day".to_owned()),
         ]),
         ignored: ["Project".to_owned()].into(),
+        ..ColumnMapping::default()
     };
     let text = "Date,Project,model,Usage (in)\n2026-01-01,x,large-2026,3\n2026-01-01,y,fast,4\n2026-01-01,z,vendor/large,5\n";
     let bill = Bill::parse("f", text, &columns).unwrap();

@@ -12,7 +12,7 @@ use super::usage::{self, QueryString};
 use crate::args::{BillsCheckArgs, OutputFormat};
 use crate::bills::{
     AmountComparison, Bill, ColumnMapping, ComparedLine, Granularity, LineKey, MatchState, ModelNameMap,
-    Quantity, RecordedUsage, Tolerance, reconcile,
+    Quantity, RecordedUsage, Tolerance, is_standard_name, reconcile,
 };
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
@@ -37,12 +37,20 @@ pub(super) async fn check(admin: &AdminClient, options: &BillsCheckArgs) -> CliR
     let columns = ColumnMapping {
         renamed: pairs(&options.column)?.into_iter().map(|(ours, theirs)| (theirs, ours)).collect(),
         ignored: options.ignore.iter().cloned().collect(),
+        date_order: options.date_order,
+        decimal_mark: options.decimal,
     };
+    if let Some(ours) = columns.renamed.values().find(|ours| !is_standard_name(ours)) {
+        let message = format!("--column: {ours:?} is not a standard column");
+        return Err(CliError::new(ExitReason::Invalid, message)
+            .hint("put the standard name first, as in cost=Amount"));
+    }
     let file = options.file.display().to_string();
     let bill = Bill::parse(&file, &text, &columns).map_err(|faults| {
         CliError::new(ExitReason::Invalid, format!("the bill is invalid:\n{}", list_faults(&faults)))
     })?;
-    let names = names(admin, &options.provider, pairs(&options.model)?).await?;
+    describe(&bill);
+    let names = names(admin, &options.provider, pairs(&options.model)?.into_iter().collect()).await?;
     let compared = compare(admin, options, bill, &names).await?;
     match options.format() {
         OutputFormat::Json => super::print_json(&compared.json(options))?,
@@ -54,13 +62,32 @@ pub(super) async fn check(admin: &AdminClient, options: &BillsCheckArgs) -> CliR
         return Ok(());
     }
     let message = format!("{mismatches} of {} lines do not agree", compared.lines.len());
+    if compared.count(MatchState::NotOurs) > 0 && compared.count(MatchState::NotBilled) > 0 {
+        let hint = "if the bill has another name for a model, map it with --model THEIRS=OURS";
+        return Err(CliError::new(ExitReason::CheckFailed, message).hint(hint));
+    }
     Err(CliError::new(ExitReason::CheckFailed, message).hint(
         "`portolan receipts --provider NAME --since TIME --until TIME` lists the calls; add `--kind overhead` for failed attempts, which were already charged to budgets; `portolan budgets correct` charges or credits a budget",
     ))
 }
 
+/// Reports how the file was read.
+fn describe(bill: &Bill) {
+    if let Some(export) = bill.export {
+        out::stderr_line(format_args!("reading the bill as {}", export.as_str()));
+    }
+    for (reason, lines) in &bill.skipped {
+        let first = lines.first().copied().unwrap_or_default();
+        out::stderr_line(format_args!(
+            "lines skipped as {}: {}, from line {first}",
+            reason.as_str(),
+            lines.len()
+        ));
+    }
+}
+
 /// Parses `A=B` option values.
-fn pairs(given: &[String]) -> Result<BTreeMap<String, String>, CliError> {
+fn pairs(given: &[String]) -> Result<Vec<(String, String)>, CliError> {
     let pair = |text: &String| {
         let split = text.split_once('=').map(|(one, other)| (one.to_owned(), other.to_owned()));
         split
@@ -199,6 +226,7 @@ impl BillComparison {
             "until": self.bill.granularity.format(self.until),
             "tolerance_millionths": millionths,
             "lines_outside": self.outside,
+            "lines_skipped": self.bill.skipped.values().map(Vec::len).sum::<usize>(),
             "states": states,
             "totals": figures_json(&self.totals()),
             "rows": self.lines.iter().map(|line| json!({
@@ -299,13 +327,13 @@ fn csv_cells(one: Option<&AmountComparison>, _figure: Quantity) -> Vec<String> {
 
 /// A billed cost, the recorded cost and their difference, in dollars.
 fn dollar_cells(cost: &AmountComparison) -> [String; 3] {
-    let dollars = |amount: u64| decimal::text(base::NanoUsd(amount));
-    let sign = if cost.excess() < 0 { "-" } else { "" };
-    [
-        dollars(cost.billed),
-        dollars(cost.counted),
-        format!("{sign}{}", dollars(cost.billed.abs_diff(cost.counted))),
-    ]
+    [cost.billed.into(), cost.counted.into(), cost.excess()].map(|nano| dollars(nano, ""))
+}
+
+/// Formats nano-dollars, with `unit` after the sign.
+fn dollars(nano: i128, unit: &str) -> String {
+    let size = base::NanoUsd(u64::try_from(nano.unsigned_abs()).unwrap_or(u64::MAX));
+    format!("{}{unit}{}", if nano < 0 { "-" } else { "" }, decimal::text(size))
 }
 
 fn table_cells(one: Option<&AmountComparison>, figure: Quantity) -> Vec<String> {
@@ -314,17 +342,21 @@ fn table_cells(one: Option<&AmountComparison>, figure: Quantity) -> Vec<String> 
 
 /// Formats the billed amount, followed by the recorded amount and the difference if they differ.
 fn format_amounts(one: &AmountComparison, figure: Quantity) -> String {
-    let amount = |amount: u64| match figure {
-        Quantity::Cost => format!("${}", decimal::text(base::NanoUsd(amount))),
+    let amount = |amount: i128| match figure {
+        Quantity::Cost => dollars(amount, "$"),
         _count => amount.to_string(),
     };
     if one.excess() == 0 {
-        return amount(one.billed);
+        return amount(one.billed.into());
     }
     let sign = if one.excess() < 0 { '-' } else { '+' };
-    let difference = amount(one.billed.abs_diff(one.counted));
+    let difference = amount(one.excess().abs());
     let percent = one.percent().map(|percent| format!(", {percent} %")).unwrap_or_default();
-    format!("{} billed, {} recorded ({sign}{difference}{percent})", amount(one.billed), amount(one.counted))
+    format!(
+        "{} billed, {} recorded ({sign}{difference}{percent})",
+        amount(one.billed.into()),
+        amount(one.counted.into())
+    )
 }
 
 #[cfg(test)]

@@ -1,0 +1,215 @@
+//! Parses the times of a bill, and converts between times and periods.
+
+use time::format_description::well_known::Rfc3339;
+use time::{Date, Month, OffsetDateTime, Time, UtcOffset};
+
+const HOUR_S: i64 = 3_600;
+const DAY_S: i64 = 24 * HOUR_S;
+
+const MONTHS: [&str; 12] = [
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+];
+
+/// The period that one line of a bill covers, in UTC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Granularity {
+    Hour,
+    Day,
+}
+
+/// The order of a date that does not begin with its year.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum DateOrder {
+    /// Month first, as in 12/31/2026
+    Mdy,
+    /// Day first, as in 31.12.2026
+    Dmy,
+}
+
+impl Granularity {
+    /// The dimension's name in the usage API.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Hour => "hour",
+            Self::Day => "day",
+        }
+    }
+
+    const fn seconds(self) -> i64 {
+        match self {
+            Self::Hour => HOUR_S,
+            Self::Day => DAY_S,
+        }
+    }
+
+    /// Parses the start of a period, a timestamp or a date, into its index since 1970.
+    ///
+    /// # Errors
+    /// A message if the text is invalid or not the start of a period.
+    pub(crate) fn parse(self, text: &str) -> Result<i64, String> {
+        self.starting_at(instant(text, None)?).ok_or_else(|| self.not_a_start(text))
+    }
+
+    /// The index of the period that starts at `at`.
+    pub(super) fn starting_at(self, at: OffsetDateTime) -> Option<i64> {
+        (at.nanosecond() == 0 && at.unix_timestamp().rem_euclid(self.seconds()) == 0)
+            .then(|| self.containing(at))
+    }
+
+    /// The index of the period that `at` is in.
+    pub(super) const fn containing(self, at: OffsetDateTime) -> i64 {
+        at.unix_timestamp().div_euclid(self.seconds())
+    }
+
+    pub(super) fn not_a_start(self, text: &str) -> String {
+        format!("{text:?} is not the start of {} in UTC", if self == Self::Day { "a day" } else { "an hour" })
+    }
+
+    /// Formats the start of a period in the form that [`Self::parse`] accepts.
+    pub(crate) fn format(self, number: i64) -> String {
+        let start = OffsetDateTime::from_unix_timestamp(number.saturating_mul(self.seconds())).ok();
+        let text = start.and_then(|start| start.format(&Rfc3339).ok()).unwrap_or_else(|| number.to_string());
+        match self {
+            Self::Hour => text,
+            Self::Day => text.split('T').next().unwrap_or_default().to_owned(),
+        }
+    }
+}
+
+/// Parses a date with an optional time of day, or Unix seconds. A time without an offset is in UTC.
+pub(super) fn instant(text: &str, order: Option<DateOrder>) -> Result<OffsetDateTime, String> {
+    parse(text, order).ok_or_else(|| {
+        let orders = [DateOrder::Mdy, DateOrder::Dmy];
+        if orders.into_iter().any(|order| parse(text, Some(order)).is_some()) {
+            format!("{text:?} begins with its month or its day; say which with --date-order mdy or --date-order dmy")
+        } else {
+            format!(
+                "{text:?} is not a valid time; use a day such as 2026-01-31 or an hour such as 2026-01-31T13:00:00Z"
+            )
+        }
+    })
+}
+
+fn parse(text: &str, order: Option<DateOrder>) -> Option<OffsetDateTime> {
+    let text = text.to_ascii_lowercase();
+    if let Ok(unix) = text.strip_suffix(".0").unwrap_or(&text).parse::<i64>() {
+        match unix {
+            1_000_000_000..10_000_000_000 => return OffsetDateTime::from_unix_timestamp(unix).ok(),
+            1_000_000_000_000..10_000_000_000_000 => {
+                return OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix) * 1_000_000).ok();
+            }
+            _other => {}
+        }
+    }
+    let Some((before, _after)) = text.split_once(':') else {
+        return Some(date(text.trim_end_matches('z'), order)?.midnight().assume_utc());
+    };
+    let (day, clock) = text.split_at(before.trim_end_matches(|c: char| c.is_ascii_digit()).len());
+    let (clock, offset) = split_offset(clock)?;
+    Some(date(day.strip_suffix(['t', ' '])?, order)?.with_time(time_of_day(clock)?).assume_offset(offset))
+}
+
+fn date(text: &str, order: Option<DateOrder>) -> Option<Date> {
+    let parts: Vec<_> = text.split(['-', '/', '.', ',', ' ']).filter(|part| !part.is_empty()).collect();
+    let (year, month, day) = match (parts.as_slice(), order) {
+        (&[digits], _) if digits.len() == 8 => (digits.get(..4)?, digits.get(4..6)?, digits.get(6..)?),
+        (&[year, month, day], _) if year.len() == 4 && month_named(year).is_none() => (year, month, day),
+        (&[day, month, year], _) if month_named(month).is_some() => (year, month, day),
+        (&[month, day, year], _) if month_named(month).is_some() => (year, month, day),
+        (&[month, day, year], Some(DateOrder::Mdy)) | (&[day, month, year], Some(DateOrder::Dmy)) => {
+            (year, month, day)
+        }
+        _other => return None,
+    };
+    let year = match year.len() {
+        2 => 2000 + year.parse::<i32>().ok()?,
+        4 => year.parse().ok()?,
+        _other => return None,
+    };
+    let month = month_named(month).or_else(|| month.parse().ok())?;
+    Date::from_calendar_date(year, Month::try_from(month).ok()?, day.parse().ok()?).ok()
+}
+
+/// The number of a month that is given by at least three letters of its English name.
+fn month_named(text: &str) -> Option<u8> {
+    MONTHS
+        .iter()
+        .zip(1..)
+        .find_map(|(name, number)| (text.len() >= 3 && name.starts_with(text)).then_some(number))
+}
+
+fn split_offset(clock: &str) -> Option<(&str, UtcOffset)> {
+    let clock = clock.trim_end_matches("utc").trim_end_matches("gmt").trim_end_matches('z').trim_end();
+    let Some((time, offset)) = clock.split_once(['+', '-']) else { return Some((clock, UtcOffset::UTC)) };
+    let digits = offset.replace(':', "");
+    let (hours, minutes) = digits.split_at_checked(2)?;
+    let sign = if clock.contains('-') { -1 } else { 1 };
+    let part = |digits: &str| i8::try_from(digits.parse::<u8>().ok()?).ok().map(|number| sign * number);
+    let minutes = if minutes.is_empty() { 0 } else { part(minutes)? };
+    Some((time.trim_end(), UtcOffset::from_hms(part(hours)?, minutes, 0).ok()?))
+}
+
+fn time_of_day(text: &str) -> Option<Time> {
+    let twelve_hour = text.strip_suffix("am").zip(Some(0)).or_else(|| text.strip_suffix("pm").zip(Some(12)));
+    let text = twelve_hour.map_or(text, |(text, _half)| text.trim_end());
+    let (text, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let parts: Vec<u8> = text.split(':').map(|part| part.parse().ok()).collect::<Option<_>>()?;
+    let (hour, minute, second) = match *parts.as_slice() {
+        [hour, minute] => (hour, minute, 0),
+        [hour, minute, second] => (hour, minute, second),
+        [..] => return None,
+    };
+    let hour = match twelve_hour {
+        Some((_text, half)) => (1..=12).contains(&hour).then_some(hour % 12 + half)?,
+        None => hour,
+    };
+    Time::from_hms_nano(hour, minute, second, format!("{fraction:0<9}").get(..9)?.parse().ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_unambiguous_spelling_of_a_time_is_read() {
+        for text in [
+            "2026-06-02",
+            "2026/6/2",
+            "20260602",
+            "2026-06-02T00:00:00",
+            "2026-06-02 00:00:00.000 UTC",
+            "2026-06-02T02:00+02:00",
+            "2026-06-01 19:00:00 -0500",
+            "June 2, 2026 12:00:00 AM",
+            "02-Jun-26",
+            "1780358400",
+            "1780358400000",
+        ] {
+            assert_eq!(Granularity::Day.parse(text), Ok(20_606), "{text}");
+            assert_eq!(Granularity::Hour.parse(text), Ok(20_606 * 24), "{text}");
+        }
+        assert_eq!(Granularity::Hour.parse("2026-06-02 1:00 PM"), Ok(20_606 * 24 + 13));
+        for bad in ["", "2026-02-30", "46175", "2026-06", "2026-06-02 00:00 PST", "2026-06-02T00:00:00.5Z"] {
+            assert!(Granularity::Day.parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_order_of_day_and_month_is_never_guessed() {
+        let day = |text, order| instant(text, order).map(|at| at.date().to_string());
+        assert!(day("12/26/2026", None).unwrap_err().contains("--date-order"));
+        assert_eq!(day("1/2/2026 0:00", Some(DateOrder::Mdy)).unwrap(), "2026-01-02");
+        assert_eq!(day("01.02.26", Some(DateOrder::Dmy)).unwrap(), "2026-02-01");
+    }
+}
