@@ -338,7 +338,7 @@ async fn tls_with_cas(host: &Host, authorities: Option<&Path>) -> Result<Upstrea
     let extra = match authorities {
         Some(path) => {
             let failed = |error| CentralNodeError::Tls(format!("{}: {error}", path.display()));
-            host.disk().read(path).await.map_err(failed)?
+            runtime::read_text(host, path).await.map_err(failed)?
         }
         None => bytes::Bytes::new(),
     };
