@@ -1,4 +1,4 @@
-"""Imitates the scheduler, the kubelet and DNS of a cluster, so that the pods of a real API server run as local processes.
+"""Imitates a cluster's scheduler, kubelet and DNS, so that the pods of a real API server run as local processes.
 
 Usage: kubelet.py DIRECTORY EXECUTABLE. kubernetes.sh starts it as root, in the API server's network namespace.
 
@@ -22,7 +22,6 @@ import subprocess
 import sys
 import threading
 import time
-import traceback
 from base64 import b64decode
 from collections.abc import Iterator
 from pathlib import Path
@@ -46,7 +45,7 @@ def api(method: str, path: str, body: Object | None = None) -> Object:
     media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
     headers = {"authorization": "Bearer test-token", "content-type": media_type}
     with contextlib.closing(http.client.HTTPSConnection(*API_SERVER, context=TLS)) as connection:
-        connection.request(method, f"/api/v1/{path}", body and json.dumps(body), headers)
+        connection.request(method, f"/api/v1/{path}", None if body is None else json.dumps(body), headers)
         response = connection.getresponse()
         found: Object = json.load(response)
     if response.status == 404:
@@ -101,21 +100,17 @@ class Pod(threading.Thread):
         self.is_ready = False
 
     def run(self) -> None:
-        try:
-            api("POST", f"{self.path}/binding", {"metadata": {"name": self.name}, "target": {"name": "local"}})
-            self.connect()
-            for container in self.spec.get("initContainers", []):
-                while not self.deleted.is_set() and self.run_container(container) != 0:
-                    self.deleted.wait(1)
-            (container,) = self.spec["containers"]
-            while not self.deleted.is_set():
-                self.run_container(container)
+        api("POST", f"{self.path}/binding", {"metadata": {"name": self.name}, "target": {"name": "local"}})
+        self.connect()
+        for container in self.spec.get("initContainers", []):
+            while not self.deleted.is_set() and self.run_container(container) != 0:
                 self.deleted.wait(1)
-            subprocess.run(["ip", "netns", "delete", self.network], check=True)
-            api("DELETE", self.path, {"gracePeriodSeconds": 0})
-        except Exception:
-            traceback.print_exc()
-            os._exit(1)
+        (container,) = self.spec["containers"]
+        while not self.deleted.is_set():
+            self.run_container(container)
+            self.deleted.wait(1)
+        subprocess.run(["ip", "netns", "delete", self.network], check=True)
+        api("DELETE", self.path, {"gracePeriodSeconds": 0})
 
     def connect(self) -> None:
         name = self.network
@@ -201,7 +196,8 @@ class Pod(threading.Thread):
         """Volumes belong to root and to the pod's `fsGroup`. A claim's directory outlives the pod."""
         group = self.spec["securityContext"].get("fsGroup", 0)
         claim = volume.get("persistentVolumeClaim")
-        path = DIRECTORY / "claims" / self.namespace / claim["claimName"] if claim else self.directory / volume["name"]
+        parent: Path = DIRECTORY / "claims" / self.namespace if claim else self.directory
+        path: Path = parent / (claim["claimName"] if claim else volume["name"])
         path.mkdir(parents=True, exist_ok=True)
         os.chown(path, 0, group)
         path.chmod(0o2775)
@@ -227,7 +223,9 @@ class Pod(threading.Thread):
                 return {}
             data = {key: b64decode(value) for key, value in secret["data"].items()}
         elif given := source.get("configMap"):
-            data = {key: text.encode() for key, text in api("GET", f"{base}/configmaps/{given['name']}")["data"].items()}
+            data = {
+                key: text.encode() for key, text in api("GET", f"{base}/configmaps/{given['name']}")["data"].items()
+            }
         else:
             return {}
         return {item["path"]: data[item["key"]] for item in given["items"]} if "items" in given else data

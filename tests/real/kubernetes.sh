@@ -3,6 +3,7 @@
 # pod standard enforced. kubelet.py runs the pods as local processes. Needs root; nothing has a route out of its namespaces.
 #
 # Usage: kubernetes.sh [chart | placement]     (default: both)
+# shellcheck disable=SC2329 # `await` and `check` call functions by name.
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
 # shellcheck source=tests/real/peers/lib.sh
 . tests/real/peers/lib.sh
@@ -23,7 +24,8 @@ if [ $$ != 1 ]; then
         data=$(mktemp -d)
         # All processes end with the PID namespace.
         unshare --net --mount --pid --fork --kill-child --mount-proc env -i "PATH=$tools/bin:$PATH" "HOME=$data" \
-            "REAL_HOME=$REAL_HOME" "PORTOLAN=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}")" \
+            "REAL_HOME=$REAL_HOME" "REAL_WAIT=$REAL_WAIT" \
+            "PORTOLAN=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}")" \
             tests/real/kubernetes.sh "$part" || die "logs are kept in $data/log"
         rm -rf "$data"
     done
@@ -180,7 +182,7 @@ YAML
     test_scale_down
     test_upgrade
     test_new_addresses
-    check "every node exited with code 0" awk '$3 != "join" && $4 != 0 { print; failed = 1 } END { exit failed }' exits
+    check "every node exited with code 0" test -z "$(grep -Ev ' (join [0-9-]+|0)$' exits)"
 }
 
 test_scale_down() {
