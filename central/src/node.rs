@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use base::{NodeId, Role};
 use egress::{Egress, UpstreamTls};
+use futures_util::future::BoxFuture;
 use mesh::{CredentialsError, MeshEndpoint, MeshError, NodeCredentials, NodeIdentity};
 use runtime::{AbortOnDrop, Host, StopHandle, StopToken, StreamListener};
 use telemetry::trace::{self, TraceError, Tracer};
@@ -161,7 +162,13 @@ impl CentralNode {
     ///
     /// # Errors
     /// [`CentralNodeError`].
-    pub async fn start(host: &Host, config: CentralConfig) -> Result<Self, CentralNodeError> {
+    #[must_use]
+    pub fn start(host: &Host, config: CentralConfig) -> BoxFuture<'_, Result<Self, CentralNodeError>> {
+        // Boxed here, so that the node is compiled in this package and not again in each one that awaits it.
+        Box::pin(Self::start_components(host, config))
+    }
+
+    async fn start_components(host: &Host, config: CentralConfig) -> Result<Self, CentralNodeError> {
         let credentials = NodeCredentials::load_node(host, &config.mesh.credentials, &config.data).await?;
         check_identity(&credentials.identity(), &config)?;
         let keys = match &config.seal_keys {

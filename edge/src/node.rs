@@ -20,6 +20,7 @@ use std::time::Duration;
 use base::{Epoch, Role};
 use edge_core::limits::Limiter;
 use egress::{Egress, EgressOptions, MemoryBudget};
+use futures_util::future::BoxFuture;
 use mesh::{CredentialsError, MeshEndpoint, MeshError, NodeCredentials, NodeIdentity};
 use runtime::{Host, JoinError, Lock, StopHandle, StopToken, Task};
 use telemetry::failures::FailureLog;
@@ -119,7 +120,7 @@ impl NodeError {
 /// # Errors
 /// [`NodeError`] when it cannot start, or when another process took over its identity.
 pub async fn run(host: Host, config: Config, stop: StopToken) -> Result<(), NodeError> {
-    Box::pin(BoundEdge::bind(host, config).await?.run(stop)).await
+    BoundEdge::bind(host, config).await?.run(stop).await
 }
 
 /// An edge whose addresses are bound and not yet served.
@@ -183,7 +184,13 @@ impl BoundEdge {
     ///
     /// # Errors
     /// [`NodeError`] when a part cannot start, or when another process took over the node's identity.
-    pub async fn run(self, stop: StopToken) -> Result<(), NodeError> {
+    #[must_use]
+    pub fn run(self, stop: StopToken) -> BoxFuture<'static, Result<(), NodeError>> {
+        // Boxed here, so that the edge is compiled in this package and not again in each one that awaits it.
+        Box::pin(self.serve_and_drain(stop))
+    }
+
+    async fn serve_and_drain(self, stop: StopToken) -> Result<(), NodeError> {
         let (draining, drain) = StopHandle::new();
         // Stops the background tasks that outlive the last call.
         let (background, background_stop) = StopHandle::new();

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use demo::DemoOptions;
+use futures_util::future::LocalBoxFuture;
 use runtime::{Host, StopHandle, StopToken};
 use telemetry::logs::Format;
 use tokio::signal::unix::{SignalKind, signal};
@@ -26,7 +27,10 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Re
         .enable_all()
         .build()
         .map_err(|error| CliError::local(format!("cannot start the runtime: {error}")))?;
-    let result = runtime.block_on(work);
+    // The type is erased so that the commands share one copy of the runtime's code.
+    let mut result = Err(CliError::local("the command did not finish"));
+    let work: LocalBoxFuture<'_, ()> = Box::pin(async { result = work.await });
+    runtime.block_on(work);
     runtime.shutdown_timeout(Duration::from_millis(100));
     result
 }

@@ -60,7 +60,7 @@ async fn serve(arguments: &Serve) -> CliResult {
 
     // Each node tracks the format level by itself.
     let central_host = host.clone().supporting(NEWEST_LEVEL);
-    let starting = Box::pin(CentralNode::start(&central_host, configs.central.clone()));
+    let starting = CentralNode::start(&central_host, configs.central.clone());
     let central_failed = |error: central::node::CentralNodeError| node::failed(&error, error.hint());
     let central = central_host.scope(starting).await.map_err(central_failed)?;
     state.save(&dir)?;

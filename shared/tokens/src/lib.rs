@@ -8,6 +8,7 @@ mod cache;
 pub mod estimate;
 mod file;
 mod tokenizer;
+mod vocabulary;
 
 pub use cache::{ContentDigest, TokenCountCache};
 pub use estimate::TokenEstimator;

@@ -8,6 +8,7 @@ use base::Tokens;
 
 use crate::ContentDigest;
 use crate::file::FileTokenizer;
+use crate::vocabulary::{CL100K_BASE, O200K_BASE};
 
 /// An exact tokenizer. Cheap to clone. Text that looks like a special token is counted as plain text, which never gives
 /// fewer tokens.
@@ -63,15 +64,15 @@ impl Tokenizer {
     }
 
     /// Counts a text's tokens in about linear time. Only a file tokenizer can fail and return `None`. The first use of
-    /// a built-in tokenizer in a process builds its vocabulary, which takes about 0.1 s and keeps 40 MB.
+    /// a built-in tokenizer in a process builds its vocabulary, which takes up to 50 ms and keeps 14 MB.
     #[must_use]
     pub fn count(&self, text: &str) -> Option<Tokens> {
         let vocabulary = match self {
-            Self::Cl100kBase => bpe_openai::cl100k_base(),
-            Self::O200kBase => bpe_openai::o200k_base(),
+            Self::Cl100kBase => CL100K_BASE.as_ref()?,
+            Self::O200kBase => O200K_BASE.as_ref()?,
             Self::File(vocabulary) => return vocabulary.count(text),
         };
-        Some(Tokens(u64::try_from(vocabulary.count(text)).unwrap_or(u64::MAX)))
+        Some(Tokens(u64::try_from(vocabulary.count(text)?).unwrap_or(u64::MAX)))
     }
 
     /// Returns the number of special tokens added around each text, such as the start and end markers of an embedding

@@ -32,6 +32,7 @@ const PURE: [&str; 13] = [
 /// any node, and tests that use real I/O.
 const BAN_EXEMPT_FILES: &[&str] = &[
     "central/usage/src/tests.rs",
+    "deploy/cli/build.rs",
     "deploy/cli/src/environment.rs",
     "deploy/cli/src/files.rs",
     "deploy/cli/tests/it/commands.rs",
