@@ -15,6 +15,7 @@ mod members;
 mod models;
 mod nodes;
 mod pki;
+mod probe;
 pub(crate) mod regions;
 mod serve;
 mod usage;
@@ -37,6 +38,7 @@ pub(crate) use members::Members;
 pub(crate) use models::ModelsCommand;
 pub(crate) use nodes::{Config, Demo, Node, Up};
 pub(crate) use pki::Pki;
+pub(crate) use probe::ProbeArgs;
 pub(crate) use serve::{Init, Serve};
 pub(crate) use usage::{OutputFormat, Receipts, Usage, UsageFilterArgs};
 pub(crate) use validate::{SchemaArgs, SchemaKind, ValidateArgs};
@@ -79,6 +81,8 @@ pub(crate) enum Command {
     Serve(Serve),
     /// Check ports, certificates, clocks, disk and reachability, and show how to fix problems
     Doctor(Doctor),
+    /// Request a URL and exit with 0 if its status is 2xx, as a health check for containers
+    Probe(ProbeArgs),
     /// Run an edge node (data plane): serves client requests in one region
     Edge(Node),
     /// Run a central node (control plane): configuration, budgets and provider credentials

@@ -22,7 +22,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         &["get", "plan", "apply", "validate", "schema", "set", "delete", "epochs", "rollback", "keys"],
     ),
     ("Usage and budgets", &["usage", "receipts", "budgets", "leases", "ledger", "bills"]),
-    ("Troubleshooting", &["doctor", "explain", "explain-refusal", "config", "models", "dialects"]),
+    ("Troubleshooting", &["doctor", "probe", "explain", "explain-refusal", "config", "models", "dialects"]),
     ("Regions and traffic", &["regions", "drain", "shift", "latch", "return", "placement"]),
     (
         "Nodes",

@@ -20,6 +20,7 @@ mod models;
 mod node;
 mod out;
 mod pki;
+mod probe;
 mod schemas;
 mod serve;
 mod sources;
@@ -60,6 +61,7 @@ fn run(arguments: CliArgs) -> CliResult {
             Ok(())
         }
         Command::Doctor(arguments) => doctor::run(&arguments),
+        Command::Probe(arguments) => probe::run(&arguments),
         Command::Edge(arguments) => node::edge(&arguments),
         Command::Central(arguments) => node::central(&arguments),
         Command::Up(arguments) => up::run(&arguments),

@@ -1,0 +1,25 @@
+//! Options of `portolan probe`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+const EXAMPLES: &str = "Examples:
+  portolan probe http://127.0.0.1:8080/readyz
+  portolan probe https://api.example.com/healthz --ca ca.pem --timeout 5s";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ProbeArgs {
+    /// URL to GET; proxies are not used and redirects are not followed
+    pub(crate) url: String,
+    /// Time allowed for the name look-up, the connection and the response
+    #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = super::regions::seconds)]
+    pub(crate) timeout: u64,
+    /// CA certificates (PEM) to trust besides the public ones and the system's
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ca: Option<PathBuf>,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
