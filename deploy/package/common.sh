@@ -1,0 +1,35 @@
+# shellcheck shell=bash
+# Sourced by the scripts that build the packages and the image.
+repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+umask 022
+
+fail() {
+    echo "error: $1" >&2
+    exit "${2:-1}"
+}
+
+require() {
+    for program; do command -v "$program" >/dev/null || fail "$program is not installed"; done
+}
+
+# Writes a stripped copy of the executable $1 to $2. If $1 is empty, builds the release first.
+stage_executable() {
+    local executable=$1
+    if [ -z "$executable" ]; then
+        executable=$(cd "$repository" && cargo build --release --locked -p portolan --message-format json-render-diagnostics |
+            sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
+    fi
+    [[ -f $executable && -x $executable ]] || fail "$executable is not an executable file"
+    mkdir -p "$(dirname "$2")"
+    strip -o "$2" -- "$executable"
+    chmod 755 "$2"
+    [[ $("$2" --version) == "portolan "* ]] || fail "$executable is not portolan, or is for another machine"
+}
+
+version_of() { "$1" --version | cut -d' ' -f2; }
+
+# Writes the licence of Portolan, and those of the code in it, to the directory $1.
+stage_licences() {
+    install -D -m 644 "$repository/LICENSE" "$1/LICENSE"
+    (cd "$repository" && python3 deploy/package/notices.py) >"$1/THIRD-PARTY-LICENSES"
+}

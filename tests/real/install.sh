@@ -1,0 +1,178 @@
+#!/usr/bin/env bash
+# Builds the packages and the image from $PORTOLAN, and serves a request from each, outside the checkout.
+# Arguments choose parts: tarball deb image compose. Nothing is installed into this machine but the tools.
+set -euo pipefail
+# shellcheck source=tests/real/install/common.sh
+source "$(dirname "${BASH_SOURCE[0]}")/install/common.sh"
+compose_prefix=${REAL_HOME:-$HOME/.cache/portolan/peers}/compose
+
+check_tarball() {
+    (cd dist && sha256sum --quiet -c SHA256SUMS)
+    mkdir prefix
+    tar -xzf dist/*.tar.gz -C prefix --strip-components 1
+    serves_once prefix/bin/portolan
+    grep -q '^ExecStart=/usr/local/bin/portolan ' prefix/lib/systemd/system/portolan.service
+    grep -q '^rustls v' prefix/share/doc/portolan/THIRD-PARTY-LICENSES
+    echo "PASS the tarball serves a request"
+}
+
+# Starts the command of portolan.service with its user and environment, but without its sandbox.
+start_service() {
+    local command
+    command=$(sed -n 's/^ExecStart=//p' /usr/lib/systemd/system/portolan.service)
+    # shellcheck disable=SC2046
+    env -i $(grep '^[A-Z]' /etc/portolan/serve.env) setpriv --reuid portolan --regid portolan --clear-groups --no-new-privs \
+        /bin/sh -c "cd /var/lib/portolan && umask 077 && exec $command" 2>>serve.log &
+    service=$!
+}
+
+stop_service() { kill "$service" && wait "$service"; }
+
+check_deb() {
+    # From here on, changes to the system go to memory, and only this namespace sees them.
+    mkdir layers
+    mount -t tmpfs tmpfs layers
+    for directory in etc usr var; do
+        mkdir layers/$directory{,.work}
+        mount -t overlay overlay -o "lowerdir=/$directory,upperdir=layers/$directory,workdir=layers/$directory.work" /$directory
+    done
+    mount -t tmpfs tmpfs /run
+    local dpkg=(dpkg --no-triggers --path-include '/usr/share/*') deb=(dist/*.deb)
+    "${dpkg[@]}" -i "${deb[0]}" >>dpkg.log
+    [ "$(stat -c '%U %a' /var/lib/portolan /etc/portolan/serve.env | xargs)" = "portolan 700 root 600" ]
+    zgrep -q '^\.TH' /usr/share/man/man1/portolan-serve.1.gz
+    bash -n /usr/share/bash-completion/completions/portolan
+    for unit in /usr/lib/systemd/system/portolan{,-edge,-central}.service; do
+        systemd-analyze verify --man=no --recursive-errors=no "$unit"
+        systemd-analyze security --offline=true --threshold=20 "$unit" | tail -1
+    done
+    echo "PASS the units are valid, with an exposure of at most 2.0"
+
+    # Without keys, the service must end with the code that stops systemd from restarting it.
+    redirect_provider /etc/portolan/config.yaml http://127.0.0.1:8000
+    local status=0
+    start_service
+    wait "$service" || status=$?
+    [ "$status" = 3 ]
+    sed -i "s/^OPENAI_API_KEY=/&$OPENAI_API_KEY/; s/^PORTOLAN_KEY=/&$PORTOLAN_KEY/" /etc/portolan/serve.env
+    local operator=(env PORTOLAN_MESH=/var/lib/portolan /usr/bin/portolan)
+    start_service
+    serves "${operator[@]}"
+    echo "PASS the .deb serves a request"
+
+    cp -a /etc/portolan edited
+    dpkg-deb -R "${deb[0]}" layers/newer
+    sed -i 's/^Version: .*/&.1/' layers/newer/DEBIAN/control
+    dpkg-deb -Znone -b layers/newer layers/newer.deb >>dpkg.log
+    "${dpkg[@]}" -i layers/newer.deb >>dpkg.log
+    serves "${operator[@]}"
+    stop_service
+    "${dpkg[@]}" --remove portolan >>dpkg.log
+    [ ! -e /usr/bin/portolan ]
+    diff -r edited /etc/portolan
+    "${dpkg[@]}" --purge portolan >>dpkg.log
+    [ ! -e /etc/portolan ]
+    "${dpkg[@]}" -i layers/newer.deb >>dpkg.log
+    cp -a edited/. /etc/portolan
+    start_service
+    serves "${operator[@]}"
+    stop_service
+    echo "PASS an upgrade, a removal and a purge keep the spending"
+}
+
+# The containers share the test's network, because a bridge would need firewall rules.
+prepare_container() {
+    cp "$repository/deploy/config.yaml" config.yaml
+    redirect_provider config.yaml https://provider.test:8443
+    echo 'nameserver 127.0.0.1' >resolv.conf
+}
+
+check_image() {
+    prepare_container
+    local run=(./podman run --pull=never --network host --read-only --read-only-tmpfs=false --cap-drop all
+        --security-opt no-new-privileges -v "$work/resolv.conf:/etc/resolv.conf:ro")
+    # The certificate is trusted only through the image's CA file, and the name is known only to DNS.
+    "${run[@]}" -d --name gateway -e OPENAI_API_KEY -e PORTOLAN_KEY -v "$work/config.yaml:/etc/portolan/config.yaml:ro" \
+        -v data:/var/lib/portolan localhost/portolan:test >/dev/null
+    serves ./podman exec -e PORTOLAN_MESH=/var/lib/portolan gateway portolan
+    local process status=0
+    process=/proc/$(./podman inspect -f '{{.State.Pid}}' gateway)
+    grep -qP '^Uid:\t65532\t65532' "$process/status"
+    grep -qE '^[^ ]+ / [^ ]+ ro[, ]' "$process/mounts"
+    echo "PASS the image serves a request through DNS and TLS, read-only and not as root"
+    ./podman exec gateway portolan probe http://localhost:8080/readyz >/dev/null
+    ./podman exec gateway portolan probe https://provider.test:8443/ >/dev/null
+    for url in http://localhost:8080/missing http://unknown.test:8000/ https://localhost:8443/ http://localhost:8001/; do
+        ./podman exec gateway portolan probe "$url" 2>>probe.log && status=0 || status=$?
+        [ "$status" = 1 ]
+    done
+    ./podman stop -t 60 gateway >/dev/null
+    [ "$(./podman inspect -f '{{.State.ExitCode}}' gateway)" = 0 ]
+    ./podman rm gateway >/dev/null
+    echo "PASS the probe tells healthy from unhealthy, and the container stops cleanly"
+}
+
+check_compose() {
+    prepare_container
+    cp "$repository/deploy/compose.yaml" .
+    cat >compose.override.yaml <<'EOF'
+services:
+  gateway:
+    network_mode: host
+    ports: !reset []
+    volumes: [./resolv.conf:/etc/resolv.conf:ro]
+EOF
+    ./podman system service --time 0 "unix://$work/podman.sock" 2>>podman.log &
+    await test -S podman.sock
+    local compose=(env "HOME=$work" "DOCKER_HOST=unix://$work/podman.sock" "$compose_prefix/bin/docker-compose" --progress quiet)
+    [ "$("${compose[@]}" -f compose.yaml config --images)" = "localhost/portolan:$(./podman inspect \
+        -f '{{index .Labels "org.opencontainers.image.version"}}' localhost/portolan:test)" ]
+    export PORTOLAN_IMAGE=localhost/portolan:test
+    for _ in first again; do
+        "${compose[@]}" up -d --pull never
+        serves "${compose[@]}" exec -T gateway portolan
+        ./podman healthcheck run portolan-gateway-1
+        "${compose[@]}" down
+    done
+    echo "PASS the Compose file serves a request, passes its health check and keeps its data"
+}
+
+# Builds the image with a podman whose state is all in $work.
+build_image() {
+    printf '[containers]\ndefault_ulimits = ["nofile=4096:4096", "nproc=4096:4096"]\ncgroups = "disabled"\n' >"$work/containers.conf"
+    cat >"$work/podman" <<EOF
+#!/bin/sh
+CONTAINERS_CONF='$work/containers.conf' exec podman --root '$work/storage' --runroot '$work/run' --tmpdir '$work/tmp' \\
+    --network-config-dir '$work/networks' --storage-driver vfs --cgroup-manager cgroupfs --events-backend none --runtime runc "\$@"
+EOF
+    chmod +x "$work/podman"
+    cat /etc/ssl/certs/ca-certificates.crt "$work/provider.pem" >"$work/authorities.pem"
+    CA_BUNDLE=$work/authorities.pem BUILDAH_LAYERS=false "$repository/deploy/image/build.sh" --executable "$portolan" \
+        --engine "$work/podman" --tag localhost/portolan:test >"$work/image.log" 2>&1
+}
+
+if [ "${1:-}" = --inside ]; then
+    work=$2
+    start_provider
+    "check_$3"
+    exit
+fi
+
+portolan=${PORTOLAN:?name the executable in PORTOLAN}
+[ $# -gt 0 ] || set -- tarball deb image compose
+for program in podman runc systemd-analyze ip jq openssl; do
+    command -v "$program" >/dev/null || apt-get install -y -qq --no-install-recommends podman runc systemd iproute2 jq openssl
+done
+create_work_directory
+for part; do
+    case $part in
+    tarball | deb) [ -d "$work/dist" ] || "$repository/deploy/package/build.sh" --executable "$portolan" --out "$work/dist" >/dev/null ;;
+    image | compose) [ -e "$work/podman" ] || build_image ;;
+    *) echo "unknown part $part; the parts are tarball, deb, image and compose" && exit 2 ;;
+    esac
+    if [ "$part" = compose ] && [ ! -x "$compose_prefix/bin/docker-compose" ]; then
+        command -v micromamba >/dev/null || { echo "SKIPPED compose: micromamba is needed to install it" && continue; }
+        micromamba create -y -q -p "$compose_prefix" -c conda-forge docker-compose
+    fi
+    isolate "$part"
+done
