@@ -260,7 +260,7 @@ same "a revoked edge exits" "$code $(state e1)" "1 revoked"
 refused "an earlier token does not bring it back" "revoked after this token" join token e1 other
 refused "its credit blocks its removal" "leases lost" operate nodes remove e1 --yes
 {
-    operate leases lost e1 --reason revoked
+    operate leases lost e1 --reason revoked --yes
     operate nodes remove e1 --yes
     operate nodes revoke bob --role operator --yes
 } >>pki.log
