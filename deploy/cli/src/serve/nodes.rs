@@ -47,7 +47,6 @@ impl NodeConfigs {
     ) -> Result<Self, CliError> {
         let (edge, mut central) =
             (edge_config(dir, state, arguments)?, central_config(dir, state, arguments)?);
-        central.seal_keys.get_or_insert_with(|| dir.seal_keys());
         if arguments.metrics_listen.is_some() && central.metrics.is_none() {
             let free = host.listen(ANY_LOCAL_PORT).await.and_then(|listener| listener.local_addr());
             central.metrics =
@@ -107,8 +106,12 @@ fn central_config(
         let message = format!("{} has an [acme] table; remove it or the --acme options", file.name);
         return Err(CliError::new(ExitReason::Invalid, message));
     }
+    let seal_keys = match file.has("seal_keys") {
+        true => String::new(),
+        false => format!("seal_keys = {}\n", quoted(&dir.seal_keys())?),
+    };
     let head = format!(
-        "{acme}data = {data}\nid = 1\nmesh = {{ listen = \"{listen}\", credentials = {credentials} }}\n\
+        "{acme}{seal_keys}data = {data}\nid = 1\nmesh = {{ listen = \"{listen}\", credentials = {credentials} }}\n\
          admin = {{ listen = \"{admin}\" }}\n\
          members = [{{ id = 1, name = \"{name}\", region = \"{region}\", mesh = \"{advertise}\" }}]\n",
         data = quoted(&dir.data(Role::Central))?,

@@ -189,6 +189,17 @@ fn node_settings_are_checked_with_their_own_line_numbers() {
 }
 
 #[test]
+fn acme_uses_the_sealing_key_of_the_data_directory() {
+    let site = Site::new();
+    site.configure(&[("k", "sk-a-key-for-this-test-0123456789")]);
+    let certificates = "[{ name = 'api', domains = ['a.test'] }]";
+    let acme = format!("directory = '{}', accept_terms = true, certificates = {certificates}", site.provider);
+    site.write("central.toml", &format!("acme = {{ {acme} }}"));
+    let _running = site.serve("--central-config central.toml");
+    assert_eq!(site.key_names(), ["k"]);
+}
+
+#[test]
 fn doctor_finds_a_taken_port_and_missing_credentials_in_a_node_file() {
     let (site, taken) = (Site::new(), TcpListener::bind("127.0.0.1:0").unwrap());
     let node =
