@@ -246,6 +246,8 @@ impl ControlClient {
         self.session.leave();
         match self.host.timeout(LEAVE_TIMEOUT, session).await {
             Ok(ended) => ended,
+            // A final stop attaches again.
+            Err(runtime::Elapsed) if self.options.deregister.is_some() => SessionEnd::Left,
             Err(runtime::Elapsed) => {
                 tracing::warn!(
                     "left central before everything was acknowledged; the rest is reported at the next start"
