@@ -15,6 +15,7 @@ mod members;
 mod models;
 mod nodes;
 mod pki;
+mod prices;
 mod probe;
 pub(crate) mod regions;
 mod serve;
@@ -38,6 +39,7 @@ pub(crate) use members::Members;
 pub(crate) use models::ModelsCommand;
 pub(crate) use nodes::{Config, Demo, Node, Up};
 pub(crate) use pki::Pki;
+pub(crate) use prices::{ImportCommand, ImportLitellmArgs, PricedModelArgs, PricesCommand, PricesImportArgs};
 pub(crate) use probe::ProbeArgs;
 pub(crate) use serve::{Init, Serve};
 pub(crate) use usage::{OutputFormat, Receipts, Usage, UsageFilterArgs};
@@ -113,6 +115,16 @@ pub(crate) enum Command {
     Validate(ValidateArgs),
     /// Print the JSON Schema of a configuration file, for editors
     Schema(SchemaArgs),
+    /// Import prices from public catalogues, and check them for drift
+    Prices {
+        #[command(subcommand)]
+        command: PricesCommand,
+    },
+    /// Convert another gateway's configuration, keys and budgets
+    Import {
+        #[command(subcommand)]
+        command: ImportCommand,
+    },
     /// Apply configuration files atomically, as a new epoch (configuration version)
     Apply {
         #[command(flatten)]

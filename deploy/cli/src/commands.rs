@@ -170,7 +170,7 @@ pub(crate) fn members(command: args::Members) -> CliResult {
 }
 
 /// Runs `work` with an admin client for the selected mesh.
-fn with_admin<F: Future<Output = CliResult>>(
+pub(crate) fn with_admin<F: Future<Output = CliResult>>(
     reach: &AdminArgs,
     work: impl FnOnce(AdminClient) -> F,
 ) -> CliResult {

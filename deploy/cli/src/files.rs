@@ -9,7 +9,7 @@
 use std::fmt::Display;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use crate::failure::{CliError, ExitReason};
@@ -46,6 +46,21 @@ pub(crate) fn write(path: &Path, text: &str, access: ReadAccess) -> Result<(), C
         OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside).map_err(failed)?;
     file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
     fs::rename(&beside, path).map_err(failed)
+}
+
+/// Replaces a user's file atomically. It may hold secrets, so it keeps its owner and mode; a symbolic link stays one.
+pub(crate) fn rewrite(path: &Path, text: &str) -> Result<(), CliError> {
+    let replace = || -> io::Result<()> {
+        let target = fs::canonicalize(path)?;
+        let old = fs::metadata(&target)?;
+        let mut new = tempfile::NamedTempFile::new_in(target.parent().unwrap_or(&target))?;
+        fchown(new.as_file(), Some(old.uid()), Some(old.gid()))?;
+        new.as_file().set_permissions(old.permissions())?;
+        new.write_all(text.as_bytes())?;
+        new.as_file().sync_all()?;
+        new.persist(&target).map(drop).map_err(|failed| failed.error)
+    };
+    replace().map_err(|error| CliError::local(format!("cannot write {}: {error}", path.display())))
 }
 
 /// Creates a file that is readable by all. An existing file is an error, and stays as it is.
@@ -208,6 +223,8 @@ mod tests {
         write(&path, "secret", ReadAccess::Owner).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(read(&path).unwrap(), "secret");
+        rewrite(&path, "edited").unwrap();
+        assert_eq!((mode(&path), read(&path).unwrap().as_str()), (0o600, "edited"));
         assert_eq!(list(dir.path()).unwrap(), ["node.key"]);
         assert!(list(&dir.path().join("absent")).unwrap().is_empty());
     }

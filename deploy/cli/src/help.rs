@@ -16,12 +16,12 @@ use crate::out;
 
 /// The headings of the top-level help, and their commands in order.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Getting started", &["init", "serve", "up", "context", "status"]),
+    ("Getting started", &["init", "import", "serve", "up", "context", "status"]),
     (
         "Configuration",
         &["get", "plan", "apply", "validate", "schema", "set", "delete", "epochs", "rollback", "keys"],
     ),
-    ("Usage and budgets", &["usage", "receipts", "budgets", "leases", "ledger", "bills"]),
+    ("Usage and budgets", &["usage", "receipts", "budgets", "leases", "ledger", "bills", "prices"]),
     ("Troubleshooting", &["doctor", "probe", "explain", "explain-refusal", "config", "models", "dialects"]),
     ("Regions and traffic", &["regions", "drain", "shift", "latch", "return", "placement"]),
     (

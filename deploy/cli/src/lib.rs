@@ -11,15 +11,18 @@ mod confirm;
 mod context;
 mod doctor;
 mod environment;
+mod exact_json;
 mod failure;
 mod files;
 mod help;
 mod init;
 mod join;
+mod litellm;
 mod models;
 mod node;
 mod out;
 mod pki;
+mod prices;
 mod probe;
 mod schemas;
 mod serve;
@@ -27,6 +30,7 @@ mod sources;
 mod tokenizer;
 mod up;
 mod validate;
+mod yaml_text;
 
 use std::process::ExitCode;
 
@@ -60,6 +64,8 @@ fn run(arguments: CliArgs) -> CliResult {
             out::raw(schemas::text(arguments.kind));
             Ok(())
         }
+        Command::Prices { command } => prices::run(&command),
+        Command::Import { command } => litellm::run(&command),
         Command::Doctor(arguments) => doctor::run(&arguments),
         Command::Probe(arguments) => probe::run(&arguments),
         Command::Edge(arguments) => node::edge(&arguments),

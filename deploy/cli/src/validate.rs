@@ -63,6 +63,12 @@ pub(crate) fn check(request: &ApplyRequest) -> Vec<SettingError> {
     examine(&request.files, &request.secrets, false).faults
 }
 
+/// The errors in generated configuration. No secret is read.
+pub(crate) fn check_text(text: &str, is_partial: bool) -> Vec<SettingError> {
+    let file = SourceFile { name: "generated".to_owned(), text: text.to_owned() };
+    examine(&[file], &ResolvedSecrets::default(), is_partial).faults
+}
+
 fn examine(files: &[SourceFile], secrets: &ResolvedSecrets, is_partial: bool) -> ValidationReport {
     let hash =
         |secret: &[u8]| KeyHash::of_digest(ring::digest::digest(&ring::digest::SHA256, secret).as_ref());

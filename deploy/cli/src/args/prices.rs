@@ -1,0 +1,91 @@
+//! Options of the commands that import prices and other gateways' configuration.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::ReportArgs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PricesCommand {
+    /// Add the price, context and output cap from a public catalogue to hosted models that lack them
+    Import(PricesImportArgs),
+    /// Compare configured prices with public catalogues, and the catalogues with each other
+    #[command(after_help = "Examples:
+  portolan prices check --from models.dev --from litellm
+  portolan prices check -f portolan.yaml --from api.json")]
+    Check(PricedModelArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PricedModelArgs {
+    /// Only these models; `MODEL=PROVIDER/ID` names the catalogue's entry for a model
+    #[arg(value_name = "MODEL")]
+    pub(crate) models: Vec<String>,
+    /// Catalogue: a file, a URL, or models.dev, genai-prices or litellm for its public URL; can be repeated
+    #[arg(long, value_name = "SOURCE", default_value = "models.dev")]
+    pub(crate) from: Vec<String>,
+    /// Configuration file, directory, or - for standard input; can be repeated. Without it, the mesh's models are used
+    #[arg(short = 'f', long = "file")]
+    pub(crate) files: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  portolan prices import -f portolan.yaml --write
+  portolan prices import -f portolan.yaml --write prod-gpt=azure/gpt-4.1
+  portolan prices import --update --from genai-prices | portolan plan -f -")]
+pub(crate) struct PricesImportArgs {
+    #[command(flatten)]
+    pub(crate) chosen: PricedModelArgs,
+    /// Change the files instead of printing them
+    #[arg(long, short, requires = "files")]
+    pub(crate) write: bool,
+    /// Also add a new version to each price that differs from the catalogue
+    #[arg(long)]
+    pub(crate) update: bool,
+    /// Accept prices of zero, which no budget in usd limits
+    #[arg(long)]
+    pub(crate) allow_zero: bool,
+    /// Import a price although the catalogue lists a charge that it cannot express
+    #[arg(long)]
+    pub(crate) allow_partial: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ImportCommand {
+    #[command(
+        about = "Convert LiteLLM's config.yaml and its exported keys, teams and budgets, and grade every field"
+    )]
+    Litellm(ImportLitellmArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  portolan import litellm config.yaml --prices litellm
+  portolan import litellm config.yaml keys.json teams.json budgets.json --dry-run")]
+pub(crate) struct ImportLitellmArgs {
+    /// config.yaml, and exports of keys, teams, users and budgets as JSON or CSV, in any order
+    #[arg(value_name = "FILE", required = true)]
+    pub(crate) files: Vec<PathBuf>,
+    /// File to create. Literal provider secrets go to a directory beside it
+    #[arg(long, short, value_name = "FILE", default_value = "portolan.yaml")]
+    pub(crate) out: PathBuf,
+    /// Price catalogue, as for `prices import --from`; can be repeated
+    #[arg(long, value_name = "SOURCE")]
+    pub(crate) prices: Vec<String>,
+    /// Import keys although the restriction in this field, such as expires, is then not enforced; can be repeated
+    #[arg(long, value_name = "FIELD", value_delimiter = ',')]
+    pub(crate) waive: Vec<String>,
+    /// Print the report and write nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Also list the fields that are converted exactly
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Print the report of all fields as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}

@@ -1,0 +1,160 @@
+//! `portolan import litellm`: converts `LiteLLM`'s configuration and database exports, and grades every field.
+
+mod access;
+mod input;
+mod models;
+mod output;
+mod report;
+mod routes;
+mod sections;
+mod terms;
+#[cfg(test)]
+mod tests;
+mod upstream;
+
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use crate::args::{ImportCommand, ImportLitellmArgs};
+use crate::failure::{CliError, CliResult, ExitReason};
+use crate::files::{self, ReadAccess};
+use crate::prices::source::PriceSource;
+use crate::{out, sources, validate};
+use input::{InputFile, ProxyConfig};
+use output::ImportedConfig;
+use report::{FieldGrades, Grade, ReportRow};
+
+/// The inputs of a conversion besides `LiteLLM`'s files.
+#[derive(Clone, Copy)]
+struct ImportOptions<'a> {
+    prices: &'a [PriceSource],
+    /// The restrictions that do not keep a key from being imported.
+    waived: &'a [String],
+    /// RFC 3339.
+    now: &'a str,
+    /// The directory for literal secrets, relative to the written file.
+    secrets_dir: &'a str,
+    variable: &'a dyn Fn(&str) -> Option<String>,
+}
+
+/// The state that all steps of a conversion share.
+struct Conversion<'a> {
+    options: ImportOptions<'a>,
+    config: ProxyConfig<'a>,
+    grades: FieldGrades,
+    output: ImportedConfig,
+}
+
+pub(crate) fn run(command: &ImportCommand) -> CliResult {
+    let ImportCommand::Litellm(arguments) = command;
+    let inputs = input::read_all(&arguments.files)?;
+    let stem = arguments.out.file_stem().unwrap_or_default().to_string_lossy();
+    let options = ImportOptions {
+        prices: &PriceSource::load_all(&arguments.prices)?,
+        waived: &arguments.waive,
+        now: &crate::prices::now(),
+        secrets_dir: &format!("{stem}.secrets"),
+        variable: &sources::variable,
+    };
+    let (output, rows) = convert(&inputs, options)?;
+    let text = output.to_yaml(options.prices);
+    // Keys that are imported alone refer to the models of a mesh.
+    let faults = validate::check_text(&text, !inputs.iter().any(InputFile::is_config));
+    if !faults.is_empty() {
+        let lines: Vec<_> =
+            faults.iter().map(|fault| format!("\n  {}: {}", fault.field, fault.what)).collect();
+        let message = format!("the converted configuration is not valid:{}", lines.concat());
+        return Err(
+            CliError::new(ExitReason::Invalid, message).hint("correct that setting; nothing was written")
+        );
+    }
+    let secrets_dir = arguments.out.with_file_name(options.secrets_dir);
+    if !arguments.dry_run {
+        write(&arguments.out, &text, &secrets_dir, &output)?;
+    }
+    print_report(arguments, &output, &rows, secrets_dir);
+    Ok(())
+}
+
+fn convert<'a>(
+    inputs: &'a [InputFile],
+    options: ImportOptions<'a>,
+) -> Result<(ImportedConfig, Vec<ReportRow>), CliError> {
+    let config = ProxyConfig::new(inputs);
+    let mut conversion =
+        Conversion { options, config, grades: FieldGrades::default(), output: ImportedConfig::default() };
+    sections::grade_settings(&conversion);
+    let deployments = models::convert(&mut conversion);
+    let names = routes::convert(&mut conversion, deployments);
+    access::convert(&mut conversion, inputs, &names)?;
+    let rows = conversion.grades.rows(inputs);
+    Ok((conversion.output, rows))
+}
+
+fn write(path: &Path, text: &str, secrets_dir: &Path, output: &ImportedConfig) -> CliResult {
+    if !output.secrets.is_empty() && files::exists(secrets_dir) {
+        let message = format!("{} already exists", secrets_dir.display());
+        return Err(CliError::local(message).hint("remove it, or name another file with --out"));
+    }
+    files::create(path, text).map_err(|error| error.hint("name a new file with --out"))?;
+    let written = output.secrets.iter().try_for_each(|(name, secret)| {
+        files::make_private_dir(secrets_dir)?;
+        files::write(&secrets_dir.join(name), secret, ReadAccess::Owner)
+    });
+    written.inspect_err(|_error| drop(files::remove(path)))
+}
+
+fn print_report(
+    arguments: &ImportLitellmArgs,
+    output: &ImportedConfig,
+    rows: &[ReportRow],
+    secrets_dir: PathBuf,
+) {
+    let count =
+        |grade: Grade| rows.iter().filter(|row| row.grade == grade).map(|row| row.count).sum::<usize>();
+    let unenforced = rows.iter().filter(|row| row.note.starts_with(report::NOT_ENFORCED)).count();
+    let secrets_dir = (!output.secrets.is_empty() && !arguments.dry_run).then_some(secrets_dir);
+    if arguments.json {
+        return out::json(&json!({
+            "file": (!arguments.dry_run).then(|| arguments.out.to_string_lossy()),
+            "secrets": secrets_dir.as_deref().map(Path::to_string_lossy),
+            "objects": output.counts().collect::<Value>(),
+            "keys_left_out": output.keys_left_out,
+            "not_enforced": unenforced,
+            "totals": Grade::ALL.into_iter().map(|grade| (grade.as_str(), count(grade))).collect::<Value>(),
+            "fields": rows,
+        }));
+    }
+    let mut table = out::Table::new(&["grade", "place", "field", "note"]);
+    let mut shown: Vec<_> = rows.iter().filter(|row| arguments.all || row.grade != Grade::Exact).collect();
+    shown.sort_by_key(|row| row.grade);
+    for row in shown {
+        let place = row.line.map_or_else(|| row.file.clone(), |line| format!("{}:{line}", row.file));
+        let field =
+            if row.count > 1 { format!("{} ({} times)", row.field, row.count) } else { row.field.clone() };
+        table.row(vec![row.grade.as_str().to_owned(), place, field, row.note.clone()]);
+    }
+    if !table.is_empty() {
+        table.print(0);
+    }
+    let totals = Grade::ALL.map(|grade| format!("{} {}", count(grade), grade.as_str()));
+    out::line(format_args!("fields: {}", totals.join(", ")));
+    let objects: Vec<_> = output.counts().map(|(list, count)| format!("{list}: {count}")).collect();
+    let verb = if arguments.dry_run { "would write" } else { "wrote" };
+    out::line(format_args!("{verb} {} ({})", arguments.out.display(), objects.join(", ")));
+    if let Some(dir) = secrets_dir {
+        out::line(format_args!(
+            "wrote the literal secrets to {}; keep it out of version control",
+            dir.display()
+        ));
+    }
+    if output.keys_left_out > 0 {
+        out::stderr_line(format_args!("warning: keys that were left out: {}", output.keys_left_out));
+    }
+    if unenforced > 0 {
+        out::stderr_line(format_args!(
+            "warning: restrictions that are not enforced: {unenforced}; read their rows"
+        ));
+    }
+}

@@ -1,0 +1,227 @@
+//! Conversions of small configurations and exports. Every result is validated.
+
+use serde_json::{Value, json};
+
+use super::report::{Grade, NOT_ENFORCED, ReportRow};
+use super::{ImportOptions, InputFile, convert};
+use crate::exact_json::from_yaml;
+use crate::prices::source::sha256_hex;
+
+const CONFIG: &str = "
+model_list:
+  - model_name: gpt
+    litellm_params: {model: openai/gpt-x, api_key: os.environ/KEY_A, weight: 0.75, input_cost_per_token: 2.5e-06, output_cost_per_token: 1e-5}
+    model_info: {access_groups: [fast, partial]}
+  - model_name: gpt
+    litellm_params: {model: azure/prod, litellm_credential_name: eu, weight: 0.25, novelty: canary-1}
+    model_info: {access_groups: [fast]}
+  - model_name: claude
+    litellm_params: {model: claude-x, api_key: canary-2, extra_headers: {x-token: canary-3}}
+  - model_name: local
+    litellm_params: {model: hosted_vllm/qwen, api_base: 'http://10.0.0.1/api'}
+  - model_name: '*'
+    litellm_params: {model: 'openai/*'}
+credential_list:
+  - {credential_name: eu, credential_values: {api_base: os.environ/BASE, api_key: os.environ/KEY_B, api_version: '2024-10-21'}}
+router_settings:
+  model_group_alias: {smart: gpt}
+  fallbacks: [{gpt: [claude]}, {claude: [local, gpt]}]
+  redis_password: canary-4
+general_settings: {master_key: sk-canary-5-long-enough-for-a-key, allowed_ips: [10.0.0.2], 'api_key:canary-6': 1}
+";
+
+struct Imported {
+    /// With numbers as strings.
+    config: Value,
+    text: String,
+    rows: Vec<ReportRow>,
+    secrets: Vec<String>,
+}
+
+impl Imported {
+    fn named(&self, list: &str, name: &str) -> &Value {
+        let mut all = self.config[list].as_array().into_iter().flatten();
+        all.find(|one| one["name"] == name).unwrap_or(&Value::Null)
+    }
+
+    fn row(&self, field: &str) -> &ReportRow {
+        self.rows.iter().find(|row| row.field == field).unwrap_or_else(|| panic!("{field}: {:#?}", self.rows))
+    }
+}
+
+fn try_import(texts: &[&str], waived: &[&str]) -> Result<Imported, String> {
+    let inputs: Result<Vec<_>, _> = texts.iter().map(|text| InputFile::parse("input", text)).collect();
+    let inputs = inputs.map_err(|error| error.to_string())?;
+    let options = ImportOptions {
+        prices: &[],
+        waived: &waived.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>(),
+        now: "2026-06-01T12:00:00Z",
+        secrets_dir: "out.secrets",
+        variable: &|name| (name == "BASE").then(|| "https://acme.openai.azure.com/".to_owned()),
+    };
+    let (output, rows) = convert(&inputs, options).map_err(|error| error.to_string())?;
+    let text = output.to_yaml(&[]);
+    assert_eq!(crate::validate::check_text(&text, false), [], "{text}");
+    let config = from_yaml(&settings::yaml(&text).unwrap());
+    Ok(Imported { config, text, rows, secrets: output.secrets.into_values().collect() })
+}
+
+fn import(texts: &[&str]) -> Imported {
+    try_import(texts, &[]).unwrap()
+}
+
+fn key(alias: &str, fields: &Value) -> Value {
+    let mut key =
+        json!({"token": sha256_hex(alias), "key_alias": alias, "blocked": null, "models": [], "spend": 0.0});
+    key.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    key
+}
+
+#[test]
+fn deployments_become_weighted_groups_behind_routes_with_their_fallbacks() {
+    let imported = import(&[CONFIG]);
+    let weights = json!([{"model": "gpt@1", "weight": "3"}, {"model": "gpt@2", "weight": "1"}]);
+    assert_eq!(imported.named("groups", "gpt@pool1")["models"], weights);
+    assert_eq!(imported.named("routes", "gpt")["targets"], json!(["gpt@pool1", "claude@1", "local"]));
+    assert_eq!(imported.named("routes", "smart")["targets"], json!(["gpt@pool1"]));
+    assert_eq!(imported.named("models", "gpt@1")["price"], json!({"input": "2.5", "output": "10"}));
+    let path = "/openai/deployments/{{model}}/chat/completions?api-version=2024-10-21";
+    assert_eq!(imported.named("models", "gpt@2")["request"], json!({"chat_path": path}));
+    assert_eq!(imported.named("providers", "azure")["base_url"], "https://acme.openai.azure.com");
+    assert_eq!(imported.named("providers", "azure")["credential"], json!({"env": "KEY_B"}));
+    assert_eq!(imported.named("models", "local")["request"], json!({"chat_path": "/chat/completions"}));
+}
+
+#[test]
+fn unknown_fields_and_lost_restrictions_are_reported_and_secrets_are_not() {
+    let imported = import(&[CONFIG]);
+    let novelty = imported.row("model_list[1].litellm_params.novelty");
+    assert_eq!((novelty.grade, novelty.line), (Grade::Unsupported, Some(7)));
+    assert_eq!(imported.row("model_list[0].litellm_params.api_key").grade, Grade::Exact);
+    assert!(imported.row("model_list[4]").note.contains("wildcards"));
+    assert!(imported.row("general_settings.allowed_ips").note.starts_with(NOT_ENFORCED));
+    assert!(!format!("{:?}{}", imported.rows, imported.text).contains("canary"));
+    assert_eq!(imported.secrets, ["canary-2"]);
+    let hash = format!("sha256:{}", sha256_hex("sk-canary-5-long-enough-for-a-key"));
+    assert_eq!(imported.named("keys", "master")["hash"], hash);
+}
+
+#[test]
+fn every_converted_service_gives_a_valid_model() {
+    let params = [
+        "model: bedrock/converse/m, aws_region_name: eu-west-1",
+        "model: bedrock/m, aws_region_name: r, aws_access_key_id: os.environ/A, aws_secret_access_key: os.environ/B",
+        "model: bedrock/m, aws_region_name: r, api_key: k",
+        "model: vertex_ai/claude-x, vertex_project: p, vertex_location: global",
+        "model: vertex_ai/gemini-x, vertex_project: p, vertex_location: us-east5",
+        "model: gemini/gemini-embedding, api_base: 'http://h/g'",
+        "model: ollama_chat/m, timeout: 0.5, stream_timeout: 9",
+        "model: cohere/rerank-x",
+        "model: azure/whisper, api_base: 'https://h/openai/'",
+        "model: azure/m, api_base: 'https://h', api_version: v1",
+        "model: deepinfra/a/m, max_parallel_requests: 3",
+        "model: text-completion-openai/m, organization: org-1",
+        "model: mistral/m, max_tokens: 100",
+    ];
+    let entry = |(at, params)| format!("  - {{model_name: m{at}, litellm_params: {{{params}}}}}\n");
+    let imported =
+        import(&[&format!("model_list:\n{}", params.iter().enumerate().map(entry).collect::<String>())]);
+    assert_eq!(imported.config["models"].as_array().unwrap().len(), params.len(), "{:#?}", imported.rows);
+    assert_eq!(imported.named("providers", "bedrock-2")["credential"], "${A}:${B}");
+}
+
+#[test]
+fn a_key_that_does_not_work_or_would_lose_a_restriction_is_left_out() {
+    let teams = json!([{"team_id": "stopped", "blocked": true}, {"team_id": "narrow", "models": ["local"]}]);
+    for (fields, waiver) in [
+        (json!({"blocked": true}), None),
+        (json!({"blocked": "maybe"}), None),
+        (json!({"expires": "2026-06-01T13:00:00+02:00"}), None),
+        (json!({"expires": "soon"}), None),
+        (json!({"rpm_limit": 0}), None),
+        (json!({"max_budget": "1,5"}), None),
+        (json!({"models": ["absent"]}), None),
+        (json!({"models": ["partial"]}), None),
+        (json!({"models": "gpt"}), None),
+        (json!({"token": "sk-...abcd"}), None),
+        (json!({"team_id": "stopped"}), None),
+        (json!({"team_id": "narrow", "models": ["gpt"]}), None),
+        (json!({"team_id": "litellm-dashboard"}), None),
+        (json!({"expires": "2026-06-01 12:00:01.5"}), Some("expires")),
+        (json!({"team_id": "absent"}), Some("team_id")),
+        (json!({"budget_id": "absent"}), Some("budget_id")),
+        (json!({"allowed_routes": ["management_routes"]}), Some("allowed_routes")),
+        (json!({"metadata": {"model_rpm_limit": {"gpt": 1}}}), Some("model_rpm_limit")),
+        (json!({"new_restriction": 1}), Some("new_restriction")),
+    ] {
+        let texts = [CONFIG, &json!({"keys": [key("k", &fields)]}).to_string(), &teams.to_string()];
+        let imported = import(&texts);
+        assert!(
+            imported.named("keys", "k").is_null() && imported.row("keys[0]").note.contains("left out"),
+            "{fields}"
+        );
+        let waived = try_import(&texts, &[waiver.unwrap_or("expires"), "blocked"]).unwrap();
+        assert_eq!(waived.named("keys", "k").is_null(), waiver.is_none(), "{fields}");
+    }
+    let copies = json!([key("k", &json!({"key_name": "x"})), key("k", &json!({"blocked": true}))]);
+    assert!(import(&[CONFIG, &copies.to_string()]).named("keys", "k").is_null());
+}
+
+#[test]
+fn teams_members_users_and_budgets_keep_their_terms() {
+    let keys = json!({"total_count": 4, "keys": [
+        key("ci runner", &json!({"team_id": "t", "user_id": "ann", "models": ["all-team-models"], "max_budget": 10, "spend": 2.5})),
+        key("tier", &json!({"budget_id": "b", "rpm_limit": 7, "models": ["cl*"]})),
+        key("own", &json!({"user_id": "bob"})),
+    ]});
+    let teams = json!([{"team_id": "t", "team_alias": "Search", "models": ["fast"], "max_budget": 100, "budget_duration": "30d",
+        "spend": 40, "team_memberships": [{"user_id": "ann", "team_id": "t", "budget_id": "b"}]}]);
+    let budgets = json!([{"budget_id": "b", "max_budget": 5, "budget_duration": "2d", "rpm_limit": 60}]);
+    let users = json!({"users": [{"user_id": "bob", "user_role": "internal_user", "models": ["local"]}]});
+    let texts = [keys, teams, budgets, users].map(|export| export.to_string());
+    let imported = import(&[CONFIG, &texts[0], &texts[1], &texts[2], &texts[3]]);
+    let hash = format!("sha256:{}", sha256_hex("ci runner"));
+    let expected = json!({"name": "ci-runner", "tenant": "Search", "app": "ann", "hash": hash, "models": ["gpt", "smart"]});
+    assert_eq!(*imported.named("keys", "ci-runner"), expected);
+    assert_eq!(imported.named("keys", "tier")["limits"], json!({"requests_per_min": "7"}));
+    assert_eq!(imported.named("keys", "tier")["models"], json!(["claude"]));
+    assert_eq!(imported.named("keys", "own")["models"], json!(["local"]));
+    for (name, window, limit) in [
+        ("key-ci-runner", "total", "7.5"),
+        ("tenant-Search", "month", "100"),
+        ("app-ann", "rolling 172800s", "5"),
+        ("key-tier", "rolling 172800s", "5"),
+    ] {
+        let budget = imported.named("budgets", name);
+        assert_eq!([&budget["window"], &budget["limit"]], [window, limit], "{name}");
+    }
+    assert!(imported.row("[0].spend").note.contains("correct tenant-Search --charge 40"));
+    assert_eq!(imported.row("total_count").grade, Grade::Manual);
+}
+
+#[test]
+fn database_rows_are_read_from_csv() {
+    let [a, b] = ["a", "b"].map(sha256_hex);
+    let csv = format!(
+        "token,key_alias,models,blocked,metadata,max_budget,spend\n{a},a,\"{{local,claude}}\",f,{{}},1,3\n{b},b,{{}},t,{{}},,0\n"
+    );
+    let imported = import(&[CONFIG, &csv]);
+    assert_eq!(imported.named("keys", "a")["models"], json!(["claude", "local"]));
+    assert_eq!(imported.named("budgets", "key-a")["limit"], "0");
+    assert!(imported.named("keys", "b").is_null());
+}
+
+#[test]
+fn files_that_hide_restrictions_or_are_something_else_are_errors() {
+    let hashes = json!({"keys": [sha256_hex("a")]}).to_string();
+    for (text, message) in [
+        (hashes.as_str(), "return_full_object"),
+        ("token,blocked\nabc\n", "row 1 has 1 cells"),
+        ("[{\"team_id\": \"t\"}, {\"team_id\": \"t\", \"blocked\": true}]", "the same team_id"),
+        ("models: []", "is neither"),
+        ("{\"keys\": [", "not valid JSON"),
+        (" ", "empty"),
+    ] {
+        assert!(try_import(&[text], &[]).is_err_and(|error| error.contains(message)), "{text}");
+    }
+}

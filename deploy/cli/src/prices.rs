@@ -1,0 +1,33 @@
+//! `portolan prices`: imports prices from public catalogues into configuration, and checks them for drift.
+//!
+//! Only these commands read a catalogue. Nodes never do, so a price changes only with an `apply`.
+
+mod check;
+mod configured;
+mod edit;
+mod genai;
+mod import;
+pub(crate) mod listing;
+pub(crate) mod litellm;
+mod models_dev;
+pub(crate) mod rates;
+pub(crate) mod services;
+pub(crate) mod source;
+#[cfg(test)]
+mod tests;
+
+use crate::args::PricesCommand;
+use crate::failure::CliResult;
+
+pub(crate) fn run(command: &PricesCommand) -> CliResult {
+    match command {
+        PricesCommand::Import(options) => import::run(options),
+        PricesCommand::Check(options) => check::run(options),
+    }
+}
+
+/// The current time in RFC 3339 and UTC. Such times sort as text.
+pub(crate) fn now() -> String {
+    let now = crate::node::block_on(async { Ok(runtime::Host::real().wall().as_millis()) });
+    crate::out::utc(now.unwrap_or_default()).replace(' ', "T")
+}
