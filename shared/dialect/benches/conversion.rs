@@ -59,11 +59,11 @@ fn calls(criterion: &mut Criterion) {
             for (kind, asked) in [("", &asked), (" with tools", &with_tools)] {
                 criterion.bench_function(&format!("call/{api:?} at {target:?}{kind}"), |bencher| {
                     bencher.iter(|| {
-                        shape::check(asked, shape::ShapeCheck::UniqueKeys).unwrap();
                         let mut losses = api.losses();
                         let mut call = api
                             .read_call(UrlParams { model: "m", stream: false }, asked, &mut losses)
                             .unwrap();
+                        shape::check_after_reading(asked, &losses).unwrap();
                         fit_call(&mut call, FitTarget { client: api, dialect, traits: &traits }, &mut losses)
                             .unwrap();
                         target.write_call(&call, None, &mut losses).unwrap()

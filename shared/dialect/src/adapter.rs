@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use wire::catalog::{Dialect, Mapping, Operation};
 
 use crate::canon::{
-    ChatCall, ChatEvent, ChatResponse, ContentPart, ConversionError, EventBuilder, FeatureSupport,
+    ChatCall, ChatEvent, ChatResponse, ContentPart, ConversionError, EventBuilder, FeatureSupport, JsonText,
     LossReport, ResponseAssembler, ToolChoice, ToolDefinition,
 };
 use crate::openai::chat::{OpenaiResponseDefaults, write_response};
@@ -213,7 +213,10 @@ pub(crate) fn openai_messages(call: &ChatCall, losses: &LossReport) -> Result<Ve
 pub(crate) fn openai_functions(call: &ChatCall) -> Value {
     let is_allowed = |tool: &&ToolDefinition| !matches!(&call.tool_choice, Some(ToolChoice::Named(names)) if names.len() == 1 && !names.contains(&tool.name));
     let function = |tool: &ToolDefinition| {
-        let schema = tool.schema.clone().unwrap_or_else(|| json!({"type": "object", "properties": {}}));
+        let schema = tool
+            .schema
+            .as_ref()
+            .map_or_else(|| json!({"type": "object", "properties": {}}), JsonText::to_value);
         let function = json::object([
             ("name", json!(tool.name)),
             ("description", json!(tool.description)),

@@ -23,7 +23,7 @@ mod to_events;
 mod usage;
 mod usage_tracker;
 
-pub use crate::tree::{Json, Object};
+pub use crate::tree::{Json, JsonText, Object};
 pub use assemble::{EventOrderError, ResponseAssembler};
 pub use call::{
     ChatCall, ChatRole, ChatTurn, Effort, ReasoningConfig, ResponseFormat, SamplingParams, Schema,
@@ -37,7 +37,7 @@ pub(crate) use event_builder::EventBuilder;
 pub(crate) use features::{media_feature, reasoning_feature};
 pub use json_path::JsonPath;
 pub use loss::{ApiFeature, ConversionError, FeatureSupport, FieldLoss, FieldPaths, LossReport};
-pub(crate) use object_reader::with_paths;
+pub(crate) use object_reader::not_an_object;
 pub use object_reader::{ArrayItems, ObjectReader};
 pub use part::{ContentPart, Media, MediaKind, MediaSource, ToolCall, ToolResult};
 pub use response::{ChatChoice, ChatResponse, StopReason};

@@ -151,7 +151,7 @@ fn is_filled(value: &Json<'_>) -> bool {
     match value {
         Json::Null => false,
         Json::Bool(flag) => *flag,
-        Json::Number(_) => true,
+        Json::Number(_) | Json::Written(_) => true,
         Json::String(text) => !text.is_empty(),
         Json::Array(items) => items.iter().any(is_filled),
         Json::Object(members) => members.0.iter().any(|(_name, value)| is_filled(value)),

@@ -1,13 +1,11 @@
-//! Limits on a client's JSON, checked before it is parsed. One pass that builds no tree and leaves syntax to the
-//! parser.
+//! Limits on a client's JSON. The check is one pass that builds no tree and leaves syntax to the parser, so it can run
+//! before a large body is parsed.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use memchr::memchr2;
-
-use crate::canon::ConversionError;
-use crate::tree::plain_len;
+use crate::canon::{ConversionError, LossReport};
+use crate::tree::{after_string, plain_len};
 
 /// Deepest nesting of arrays and objects accepted. JSON parsers of model servers recurse, and real calls (tool schemas
 /// included) stay below 40.
@@ -23,11 +21,8 @@ const OBJECT_BYTES: usize = 640;
 /// Length up to which no body can exceed the limit on the tree's memory.
 pub(crate) const ALWAYS_SMALL_BYTES: usize = MAX_TREE_BYTES / OBJECT_BYTES;
 
-/// Keys per object that are compared one by one. Further keys go into a set.
+/// Keys per object that are compared one by one. A larger object gets a set.
 const MAX_LISTED_KEYS: usize = 16;
-
-/// Length up to which scanning a string is faster than starting a vectorized search.
-const SHORT_STRING_BYTES: usize = 24;
 
 /// The checks to apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,11 +42,21 @@ pub enum ShapeCheck {
 /// [`ConversionError`] names the exceeded limit and gives a hint.
 pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ConversionError> {
     let refused = |what: &str| Err(ConversionError::new("", format!("the body {what}")));
-    let (mut rest, mut text, mut depth, mut tree) = (body, &[][..], 0_usize, 0);
+    let (mut rest, mut depth, mut tree) = (body, 0_usize, 0);
     let (mut objects, mut in_inputs, mut in_data) = (OpenObjects::default(), false, false);
+    // The last string with its quotes, and whether it has no escapes.
+    let (mut text, mut is_plain) = (&[][..], true);
     while let Some((byte, mut tail)) = rest.split_first() {
         match byte {
-            b'"' => (text, tail) = rest.split_at(rest.len() - after_string(tail).len()),
+            b'"' => {
+                let (_plain, end) = tail.split_at(plain_len(tail));
+                (tail, is_plain) = match end {
+                    [b'"', after @ ..] => (after, true),
+                    _escaped => (after_string(end), false),
+                };
+                (text, rest) = rest.split_at(rest.len() - tail.len());
+                continue;
+            }
             b'{' => {
                 (depth, tree) = (depth + 1, tree + OBJECT_BYTES);
                 if mode != ShapeCheck::Size {
@@ -67,10 +72,11 @@ pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ConversionError> {
             b',' if !in_data => tree += 32,
             b':' => {
                 tree += 64;
-                in_inputs =
-                    mode == ShapeCheck::Tensors && if depth == 1 { text == b"\"inputs\"" } else { in_inputs };
-                in_data = in_inputs && depth == 3 && text == b"\"data\"";
-                if objects.is_repeated(std::mem::take(&mut text)) {
+                if mode == ShapeCheck::Tensors {
+                    in_inputs = if depth == 1 { text == b"\"inputs\"" } else { in_inputs };
+                    in_data = in_inputs && depth == 3 && text == b"\"data\"";
+                }
+                if objects.is_repeated(std::mem::take(&mut text), is_plain) {
                     return refused(&format!(
                         "has a duplicate key in an object (byte {}); send it once",
                         body.len() - rest.len()
@@ -90,67 +96,68 @@ pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ConversionError> {
     Ok(())
 }
 
-/// A key in quotes, without escapes.
-type Key<'a> = Cow<'a, [u8]>;
+/// Applies [`ShapeCheck::UniqueKeys`] to a body after an attempt to read it as a call, with the `losses` of that attempt.
+/// The readers enforce the limits and notice duplicate keys as they parse, so a valid body needs no second pass.
+///
+/// # Errors
+/// [`ConversionError`], as for [`check`].
+pub fn check_after_reading(body: &[u8], losses: &LossReport) -> Result<(), ConversionError> {
+    if losses.is_shape_checked() { Ok(()) } else { check(body, ShapeCheck::UniqueKeys) }
+}
 
-/// The keys of the objects that are open. They share one list, so that a small object allocates nothing.
+/// The keys, in quotes, of the objects that are open. They share one list, so that a small object allocates nothing.
 #[derive(Default)]
 struct OpenObjects<'a> {
-    listed: Vec<Key<'a>>,
-    /// The start of each object's keys in the list, and its further keys.
-    objects: Vec<(usize, Option<BTreeSet<Key<'a>>>)>,
+    listed: Vec<&'a [u8]>,
+    /// The start of each object's keys in the list.
+    starts: Vec<usize>,
+    /// All keys of the objects that have many keys or one with escapes, each after the level of its object.
+    sets: Vec<(usize, BTreeSet<Cow<'a, [u8]>>)>,
 }
 
 impl<'a> OpenObjects<'a> {
     fn open(&mut self) {
-        if self.objects.is_empty() {
+        if self.starts.is_empty() {
             // Enough for a typical call, which then needs no reallocation.
-            self.objects.reserve(8);
+            self.starts.reserve(8);
             self.listed.reserve(2 * MAX_LISTED_KEYS);
         }
-        self.objects.push((self.listed.len(), None));
+        self.starts.push(self.listed.len());
     }
 
     fn close(&mut self) {
-        if let Some((start, _further)) = self.objects.pop() {
+        if self.has_set() {
+            self.sets.pop();
+        }
+        if let Some(start) = self.starts.pop() {
             self.listed.truncate(start);
         }
     }
 
-    /// Adds a key to the innermost object, and returns whether that had it already.
-    fn is_repeated(&mut self, quoted: &'a [u8]) -> bool {
-        let Some((start, further)) = self.objects.last_mut() else { return false };
-        let (key, listed) = (name(quoted), self.listed.get(*start..).unwrap_or_default());
-        if listed.contains(&key) {
-            return true;
-        }
-        if listed.len() >= MAX_LISTED_KEYS {
-            return !further.get_or_insert_default().insert(key);
-        }
-        self.listed.push(key);
-        false
+    /// Whether the keys of the innermost object are in a set.
+    fn has_set(&self) -> bool {
+        self.sets.last().is_some_and(|(level, _keys)| *level == self.starts.len())
     }
-}
 
-/// Returns the bytes after the string whose opening quote precedes `text`. Strings make up most of a real body and are
-/// skipped at memory speed.
-pub(crate) fn after_string(text: &[u8]) -> &[u8] {
-    let (_plain, mut rest) = text.split_at(plain_len(text.get(..SHORT_STRING_BYTES).unwrap_or(text)));
-    if let [b'"', after @ ..] = rest {
-        return after;
-    }
-    while let Some(at) = memchr2(b'"', b'\\', rest) {
-        let escape = rest.get(at) == Some(&b'\\');
-        rest = rest.get(at + if escape { 2 } else { 1 }..).unwrap_or_default();
-        if !escape {
-            return rest;
+    /// Adds a key to the innermost object, and returns whether that had it already.
+    fn is_repeated(&mut self, quoted: &'a [u8], is_plain: bool) -> bool {
+        let Some(listed) = self.starts.last().and_then(|start| self.listed.get(*start..)) else {
+            return false;
+        };
+        if !self.has_set() {
+            if is_plain && listed.len() < MAX_LISTED_KEYS {
+                let is_repeated = listed.contains(&quoted);
+                self.listed.push(quoted);
+                return is_repeated;
+            }
+            self.sets.push((self.starts.len(), listed.iter().copied().map(Cow::Borrowed).collect()));
         }
+        self.sets.last_mut().is_some_and(|(_level, keys)| !keys.insert(name(quoted)))
     }
-    &[]
 }
 
 /// Normalizes a quoted key by resolving its escapes.
-fn name(quoted: &[u8]) -> Key<'_> {
+fn name(quoted: &[u8]) -> Cow<'_, [u8]> {
     let unescaped = quoted.contains(&b'\\').then(|| serde_json::from_slice::<String>(quoted).ok()).flatten();
     unescaped.map_or_else(|| quoted.into(), |name| format!("\"{name}\"").into_bytes().into())
 }
@@ -167,6 +174,32 @@ mod tests {
                 check(twice.as_bytes(), ShapeCheck::UniqueKeys).is_err()
                     && check(twice.as_bytes(), ShapeCheck::Size).is_ok()
             );
+        }
+    }
+
+    #[test]
+    fn a_duplicate_key_is_found_in_an_object_of_any_size() {
+        for count in 1..40 {
+            let members: String = (0..count).map(|nth| format!(r#""k{nth}":{{"k0":0,"\n":0}},"#)).collect();
+            let is_valid = |last: &str| {
+                check(format!(r#"{{{members}"{last}":0}}"#).as_bytes(), ShapeCheck::UniqueKeys).is_ok()
+            };
+            assert!(is_valid("k") && is_valid(r"\n"));
+            assert!(
+                (0..count).all(|nth| !is_valid(&format!("k{nth}")) && !is_valid(&format!(r"\u006b{nth}")))
+            );
+        }
+    }
+
+    #[test]
+    fn reading_a_call_does_not_lift_the_limits() {
+        let deep = format!("{}{}", "[".repeat(MAX_DEPTH), "]".repeat(MAX_DEPTH));
+        for value in [deep, format!("[{}0]", "{},".repeat(110_000))] {
+            let (body, api) = (format!(r#"{{"model":"m","x":{value}}}"#), crate::ClientApi::Anthropic);
+            let mut losses = api.losses();
+            assert!(api.read_call(crate::UrlParams::default(), body.as_bytes(), &mut losses).is_err());
+            let error = check_after_reading(body.as_bytes(), &losses).unwrap_err();
+            assert_eq!(Err(error), check(body.as_bytes(), ShapeCheck::UniqueKeys));
         }
     }
 

@@ -3,22 +3,25 @@
 //! Unlike [`Value`], it borrows its strings and keeps an object's members in a list, so an object costs one allocation
 //! and no hashing. It parses and prints exactly as [`Value`] does.
 
+mod compact;
 mod convert;
 mod parse;
 mod string;
+mod text;
 
 use std::borrow::Cow;
 
-use serde::{Serialize, Serializer};
 use serde_json::{Number, Value};
 
-pub(crate) use parse::{Members, parse};
-pub(crate) use string::plain_len;
+pub(crate) use parse::{Members, parse, parse_members, parse_object, parse_written};
 use string::write_string;
+pub(crate) use string::{after_string, plain_len};
+pub use text::JsonText;
 
 /// A JSON value that may borrow its strings.
-#[derive(Clone, Debug, Default, Serialize)]
-#[serde(untagged)]
+#[derive(Clone, Debug, Default)]
+// With a smaller tag the contents are unaligned, and each move of a value takes several times as long.
+#[repr(u64)]
 pub enum Json<'a> {
     /// `null`.
     #[default]
@@ -33,6 +36,9 @@ pub enum Json<'a> {
     Array(Vec<Self>),
     /// An object.
     Object(Object<'a>),
+    /// A value as the compact text that the tree writes for it. Only the parsing of request bodies and of tool
+    /// arguments yields one, and only for an object.
+    Written(&'a str),
 }
 
 /// An object's members in order, with unique names. Each lookup is linear, so do not make one per member.
@@ -59,6 +65,11 @@ pub(crate) use {members, object};
 impl<'a> Json<'a> {
     pub(crate) const fn is_null(&self) -> bool {
         matches!(self, Self::Null)
+    }
+
+    /// Whether a parsed value is an object, as a tree or as text.
+    pub(crate) const fn is_object(&self) -> bool {
+        matches!(self, Self::Object(_) | Self::Written(_))
     }
 
     pub(crate) fn as_str(&self) -> Option<&str> {
@@ -120,35 +131,47 @@ impl<'a> Json<'a> {
 
     /// Like [`Self::to_bytes`], as a string.
     pub(crate) fn to_text(&self) -> String {
-        // Only strings and ASCII are written.
-        String::from_utf8(self.to_bytes()).unwrap_or_default()
+        match self {
+            Self::Written(text) => (*text).to_owned(),
+            // Only strings and ASCII are written.
+            tree => String::from_utf8(tree.to_bytes()).unwrap_or_default(),
+        }
     }
 
     /// Appends the compact text.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         match self {
+            Self::Null => out.extend_from_slice(b"null"),
+            Self::Bool(flag) => out.extend_from_slice(if *flag { b"true" } else { b"false" }),
             // Writing to a vector does not fail.
-            Self::Null | Self::Bool(_) | Self::Number(_) => drop(serde_json::to_writer(out, self)),
+            Self::Number(number) => drop(serde_json::to_writer(out, number)),
             Self::String(text) => write_string(text, out),
             Self::Array(items) => write_list(*b"[]", items, out, Self::write),
             Self::Object(members) => write_list(*b"{}", &members.0, out, |(name, value), out| {
                 write_string(name, out);
                 out.push(b':');
-                value.write(out);
+                match value {
+                    Self::String(text) => write_string(text, out),
+                    other => other.write(out),
+                }
             }),
+            Self::Written(text) => out.extend_from_slice(text.as_bytes()),
         }
     }
 
     /// The length of the text in bytes, with room for a few escapes.
     fn estimated_len(&self) -> usize {
+        let of_string = |text: &str| text.len() + text.len() / 16 + 3;
+        let of_member = |(name, value): &Member<'_>| match value {
+            Json::String(text) => name.len() + 3 + of_string(text),
+            other => name.len() + 3 + other.estimated_len(),
+        };
         match self {
             Self::Null | Self::Bool(_) | Self::Number(_) => 8,
-            Self::String(text) => text.len() + text.len() / 16 + 3,
+            Self::String(text) => of_string(text),
             Self::Array(items) => items.iter().map(Self::estimated_len).sum::<usize>() + 3,
-            Self::Object(members) => {
-                members.0.iter().map(|(name, value)| name.len() + 3 + value.estimated_len()).sum::<usize>()
-                    + 3
-            }
+            Self::Object(members) => members.0.iter().map(of_member).sum::<usize>() + 3,
+            Self::Written(text) => text.len() + 1,
         }
     }
 }
@@ -169,14 +192,20 @@ impl<'a> Object<'a> {
         Self(Vec::new())
     }
 
+    pub(crate) fn with_capacity(members: usize) -> Self {
+        Self(Vec::with_capacity(members))
+    }
+
     pub(crate) const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
+    #[inline]
     pub(crate) fn get(&self, name: &str) -> Option<&Json<'a>> {
         self.0.iter().find(|(key, _value)| key == name).map(|(_key, value)| value)
     }
 
+    #[inline]
     pub(crate) fn get_mut(&mut self, name: &str) -> Option<&mut Json<'a>> {
         self.0.iter_mut().find(|(key, _value)| key == name).map(|(_key, value)| value)
     }
@@ -200,6 +229,7 @@ impl<'a> Object<'a> {
     }
 
     /// Removes a member and keeps the order of the others.
+    #[inline]
     pub(crate) fn remove(&mut self, name: &str) -> Option<Json<'a>> {
         let at = self.0.iter().position(|(key, _value)| key == name)?;
         Some(self.0.remove(at).1)
@@ -218,20 +248,128 @@ impl<'a, N: Into<Cow<'a, str>>, V: Into<Json<'a>>> Extend<(N, V)> for Object<'a>
     }
 }
 
-impl Serialize for Object<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().map(|(name, value)| (name, value)))
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::ClientApi;
+    use crate::shape::{self, ShapeCheck};
+
+    /// Pieces of strings, of which the last seven are invalid.
+    const STRING_PIECES: [&str; 24] = [
+        "a",
+        "b",
+        "type",
+        "a longer run of plain text",
+        " ",
+        "é",
+        "😀",
+        "\u{7f}",
+        "{:",
+        r"\u0061",
+        r"\n",
+        r"\\",
+        r#"\""#,
+        r"\/\b\f\r\t",
+        r"\u0000",
+        r"\u00E9",
+        r"\ud83d\uDE00",
+        r"\ud83d",
+        r"\ude00",
+        r"\u+061",
+        r"\x",
+        "\\",
+        "\n",
+        "\"",
+    ];
+
+    /// JSON texts with whitespace, escapes and repeated names. Some are invalid.
+    fn texts() -> impl Strategy<Value = String> {
+        let piece = prop_oneof![60 => 0..17_usize, 1 => 17..24_usize].prop_map(|index| STRING_PIECES[index]);
+        let string = prop::collection::vec(piece, 0..4).prop_map(|pieces| format!("\"{}\"", pieces.concat()));
+        let number = r"-?(0|[1-9][0-9]{0,20})(\.[0-9]{1,20})?([eE][+-]?[0-9]{1,2})?";
+        let leaf =
+            prop_oneof![8 => string.clone(), 8 => number, 4 => "null|true|false", 1 => "[-+01.eEnul]{0,4}"];
+        let value = leaf.prop_recursive(4, 24, 6, move |inner| {
+            let spaced =
+                ("[ \t\r\n]?", inner, " ?").prop_map(|(before, value, after)| before + &value + &after);
+            let member =
+                (string.clone(), spaced.clone()).prop_map(|(name, value)| format!("{name} :{value}"));
+            prop_oneof![
+                prop::collection::vec(spaced, 0..7).prop_map(|items| format!("[{}]", items.join(","))),
+                prop::collection::vec(member, 0..7).prop_map(|members| format!("{{{}}}", members.join(", "))),
+            ]
+        });
+        (value, prop::option::weighted(0.3, (any::<prop::sample::Index>(), r#"[\[\]{},:" ]?"#))).prop_map(
+            |(text, damage)| {
+                let mut letters: Vec<_> = text.chars().collect();
+                if let Some((at, replacement)) = damage.filter(|_damage| !letters.is_empty()) {
+                    let at = at.index(letters.len());
+                    letters.splice(at..=at, replacement.chars());
+                }
+                String::from_iter(letters)
+            },
+        )
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_parsed_and_printed_as_value_does(text in texts()) {
+            let compact = text.replace([' ', '\t', '\r', '\n'], "");
+            for text in [format!(r#"{{"a":{compact}}}"#), compact, text] {
+                assert_same_as_value(&text);
+            }
+        }
+
+        #[test]
+        fn reading_a_call_finds_the_same_duplicate_keys_as_the_check(text in texts()) {
+            for body in [format!(r#"{{"model":"m","args":{{"a":{}}}}}"#, text.replace(' ', "")), text] {
+                for api in ClientApi::ALL {
+                    let mut losses = api.losses();
+                    drop(api.read_call(crate::UrlParams::default(), body.as_bytes(), &mut losses));
+                    let expected = shape::check(body.as_bytes(), ShapeCheck::UniqueKeys);
+                    let is_object = parse_object(&body).is_some();
+                    prop_assert_eq!(losses.is_shape_checked(), is_object && expected.is_ok());
+                    prop_assert_eq!(shape::check_after_reading(body.as_bytes(), &losses), expected);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_text_that_would_be_written_alike_is_copied() {
+        let is_copied = |value: &str| {
+            let text = format!(r#"{{"a":{value}}}"#);
+            assert_same_as_value(&text);
+            matches!(parse_object(&text), Some(Json::Written(_)))
+        };
+        assert!(is_copied(r#"[0,-1,999999999999999999,true,false,null,{},[],{"a":"é\n\"","b":""}]"#));
+        for value in
+            ["-0", "01", "1.0", "1e2", "-9999999999999999999", " 1", r#""\/""#, r#""\u0061""#, r#"1,"a":2"#]
+        {
+            assert!(!is_copied(value), "{value}");
+        }
+    }
+
+    #[test]
+    fn nesting_has_the_same_limit_as_in_value() {
+        for depth in 126..=129 {
+            assert_same_as_value(&format!("{}{}", "[".repeat(depth), "]".repeat(depth)));
+            let objects = format!("{}0{}", r#"{"a":"#.repeat(depth), "}".repeat(depth));
+            assert_same_as_value(&objects);
+            assert_eq!(parse_members(&objects, &["a"]).is_some(), depth < 128);
+        }
+    }
 
     fn assert_same_as_value(text: &str) {
         let (tree, value) = (parse(text.as_bytes()).ok(), serde_json::from_str::<Value>(text).ok());
         let expected = value.as_ref().map(Value::to_string);
         assert_eq!(tree.as_ref().map(Json::to_text), expected);
+        let object = value.as_ref().filter(|value| value.is_object());
+        assert_eq!(parse_object(text).map(|copied| copied.to_text()), object.map(Value::to_string));
+        assert_eq!(parse_object(text).map(Value::from).as_ref(), object);
+        assert_eq!(tree.clone().map(|tree| JsonText::from(tree).to_value()), value);
         assert_eq!(tree.map(|tree| Value::from(tree).to_string()), expected);
         assert_eq!(value.as_ref().map(|value| Json::from(value).to_text()), expected);
         assert_eq!(value.map(|value| Json::from(value).to_text()), expected);

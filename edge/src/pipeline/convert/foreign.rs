@@ -11,7 +11,7 @@ use dialect::canon::{
 use dialect::gemini::{self, EmbedMethod};
 use dialect::history::separate_issuers;
 use dialect::openai::InputSize;
-use dialect::shape::{self, ShapeCheck};
+use dialect::shape;
 use dialect::{ClientApi, PassthroughRequest, PricedFields, UnconvertedPart, UpstreamApi, UrlParams};
 use edge_core::bound::CostBound;
 use wire::catalog::{CallFeature, Dialect, Model};
@@ -49,11 +49,11 @@ impl ForeignCall {
     /// # Errors
     /// [`ConversionError`] names the invalid field in the client's terms.
     pub(super) fn parse_losses(target: &CallTarget, body: Bytes) -> Result<(Self, Bytes), ConversionError> {
-        shape::check(&body, ShapeCheck::UniqueKeys)?;
         let api = target.form.api;
         let mut parse_losses = api.losses();
         let place = UrlParams { model: &target.model, stream: target.verb == CallKind::ChatStream };
         let canonical = CanonicalRequest::read(target, place, &body, &mut parse_losses);
+        shape::check_after_reading(&body, &parse_losses)?;
         let mut openai_losses = parse_losses.clone();
         let form = match &canonical {
             Ok(CanonicalRequest::Chat(call)) => {

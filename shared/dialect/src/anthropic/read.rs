@@ -19,7 +19,7 @@ const PROVIDER_ONLY_FIELDS: [(&str, &str); 3] = [
 /// # Errors
 /// [`ConversionError`] names the field that is invalid or that no other API can express.
 pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
-    let mut body = parse_body(body)?;
+    let mut body = parse_body(body, losses)?;
     let max_tokens = body.count("max_tokens")?;
     let max_tokens = max_tokens.ok_or_else(|| ConversionError::new("max_tokens", "is missing"))?;
     if max_tokens == 0 {
@@ -38,11 +38,11 @@ pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, Conve
 /// # Errors
 /// [`ConversionError`], as for [`read_call`].
 pub fn read_count(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
-    read(parse_body(body)?, ChatCall::default(), losses)
+    read(parse_body(body, losses)?, ChatCall::default(), losses)
 }
 
-fn parse_body(body: &[u8]) -> Result<ObjectReader<'_>, ConversionError> {
-    ObjectReader::new("", scan::parse_body(body, &["model"])?)
+fn parse_body<'a>(body: &'a [u8], losses: &mut LossReport) -> Result<ObjectReader<'a>, ConversionError> {
+    ObjectReader::new("", scan::parse_body(body, &["model"], losses)?)
 }
 
 fn read(

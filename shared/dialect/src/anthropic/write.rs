@@ -164,7 +164,8 @@ struct AnthropicBodyBuilder<'a> {
 
 impl<'a> AnthropicBodyBuilder<'a> {
     fn new(model: &'a str, losses: &'a mut LossReport) -> Self {
-        let mut out = Self { fields: Object::new(), config: Map::new(), is_thinking: false, losses };
+        let mut out =
+            Self { fields: Object::with_capacity(8), config: Map::new(), is_thinking: false, losses };
         out.put("model", model);
         out
     }

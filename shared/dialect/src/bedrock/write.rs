@@ -7,8 +7,8 @@ use super::feature_support;
 use crate::adapter::json::{list, object};
 use crate::anthropic::write_claude_options;
 use crate::canon::{
-    ApiFeature, ChatCall, ChatRole, ContentPart, ConversionError, LossReport, ResponseFormat, ToolChoice,
-    ToolDefinition, reasoning_feature,
+    ApiFeature, ChatCall, ChatRole, ContentPart, ConversionError, JsonText, LossReport, ResponseFormat,
+    ToolChoice, ToolDefinition, reasoning_feature,
 };
 
 /// The signature family of the models that take Claude's fields.
@@ -80,7 +80,8 @@ fn tools(call: &ChatCall, losses: &LossReport) -> Result<Value, ConversionError>
 }
 
 fn tool(tool: &ToolDefinition) -> Value {
-    let schema = tool.schema.clone().unwrap_or_else(|| json!({"type": "object", "properties": {}}));
+    let schema =
+        tool.schema.as_ref().map_or_else(|| json!({"type": "object", "properties": {}}), JsonText::to_value);
     let spec = object([
         ("name", json!(tool.name)),
         ("description", json!(tool.description.as_ref().filter(|text| !text.is_empty()))),

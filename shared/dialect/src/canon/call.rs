@@ -6,7 +6,7 @@ use serde_json::{Map, Number, Value};
 pub use wire::catalog::traits::Effort;
 use wire::catalog::traits::ModelTraits;
 
-use super::{ApiFeature, ContentPart, ConversationOptions};
+use super::{ApiFeature, ContentPart, ConversationOptions, JsonText};
 
 /// An API-neutral chat request.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -99,14 +99,14 @@ impl ChatRole {
 }
 
 /// A function that the model may call.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ToolDefinition {
     /// The function name.
     pub name: String,
     /// A description for the model.
     pub description: Option<String>,
     /// JSON Schema of the arguments; `None` if there are none.
-    pub schema: Option<Value>,
+    pub schema: Option<JsonText>,
     /// Whether arguments must follow the schema.
     pub strict: Option<bool>,
     /// Whether the provider may cache the prompt up to this point.

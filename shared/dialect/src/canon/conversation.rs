@@ -63,8 +63,9 @@ const CHANGING_FIELDS: [&str; 9] = [
 /// Moves the fields that change from turn to turn to the end, so that consecutive requests share a prefix.
 pub(crate) fn put_conversation_last(body: &mut Object<'_>) {
     for name in CHANGING_FIELDS {
-        if let Some(value) = body.remove(name) {
-            body.insert(name, value);
+        if let Some(at) = body.0.iter().position(|(key, _value)| key == name) {
+            let member = body.0.remove(at);
+            body.0.push(member);
         }
     }
 }
@@ -73,10 +74,15 @@ pub(crate) fn put_conversation_last(body: &mut Object<'_>) {
 pub(crate) const ONE_HOUR_NOT_SENT: &str = "the provider decides how long it keeps the prompt";
 
 /// Takes an object's `cache_control` or `prompt_cache_breakpoint`, and returns whether it has one.
+#[inline]
 pub(crate) fn take_cache_mark(
     item: &mut ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<bool, ConversionError> {
+    if item.is_empty() { Ok(false) } else { read_cache_mark(item, losses) }
+}
+
+fn read_cache_mark(item: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<bool, ConversionError> {
     let mut mark = if let Some(mut mark) = item.object("cache_control")? {
         if mark.require_string("type")? != "ephemeral" {
             return Err(ConversionError::new(mark.path("type"), "must be \"ephemeral\""));

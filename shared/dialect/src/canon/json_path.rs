@@ -5,13 +5,15 @@
 use std::fmt;
 
 /// Longest path that is stored inline, in bytes. The parts and tool calls of a conversation fit.
-const MAX_INLINE_BYTES: usize = 54;
+const MAX_INLINE_BYTES: usize = 55;
 
 /// The path of a value; empty for the body itself.
 #[derive(Clone)]
 pub struct JsonPath(Storage);
 
 #[derive(Clone)]
+// Aligns the contents, so that a path is copied in whole words.
+#[repr(u64)]
 enum Storage {
     /// The first `len` bytes are UTF-8.
     Inline {
@@ -34,6 +36,7 @@ impl JsonPath {
     }
 
     /// Returns the path of this object's field.
+    #[inline]
     pub(crate) fn field(&self, name: &str) -> Self {
         let mut path = self.clone();
         if !self.is_empty() {
@@ -47,7 +50,10 @@ impl JsonPath {
     pub(crate) fn element(&self, index: usize) -> Self {
         let mut path = self.clone();
         path.push("[");
-        path.push_number(index);
+        if index >= 10 {
+            path.push_number(index / 10);
+        }
+        path.push_digit(index % 10);
         path.push("]");
         path
     }
@@ -64,7 +70,11 @@ impl JsonPath {
         if number >= 10 {
             self.push_number(number / 10);
         }
-        let digit = number % 10;
+        self.push_digit(number % 10);
+    }
+
+    #[inline]
+    fn push_digit(&mut self, digit: usize) {
         self.push("0123456789".get(digit..=digit).unwrap_or_default());
     }
 
@@ -90,9 +100,15 @@ impl JsonPath {
     }
 }
 
+impl Default for JsonPath {
+    fn default() -> Self {
+        Self(Storage::Inline { len: 0, bytes: [0; MAX_INLINE_BYTES] })
+    }
+}
+
 impl From<&str> for JsonPath {
     fn from(text: &str) -> Self {
-        let mut path = Self(Storage::Inline { len: 0, bytes: [0; MAX_INLINE_BYTES] });
+        let mut path = Self::default();
         path.push(text);
         path
     }

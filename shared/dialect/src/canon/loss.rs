@@ -216,13 +216,14 @@ pub struct LossReport {
     listed: Vec<FieldLoss>,
     unlisted: usize,
     has_opaque_content: bool,
+    is_shape_checked: bool,
 }
 
 impl LossReport {
     /// Creates an empty report for a client API with these field paths.
     #[must_use]
     pub const fn new(fields: FieldPaths) -> Self {
-        Self { fields, listed: Vec::new(), unlisted: 0, has_opaque_content: false }
+        Self { fields, listed: Vec::new(), unlisted: 0, has_opaque_content: false, is_shape_checked: false }
     }
 
     /// Returns a feature's field path in the client's API; empty if that API has no such field.
@@ -273,6 +274,17 @@ impl LossReport {
     #[must_use]
     pub const fn has_opaque_content(&self) -> bool {
         self.has_opaque_content
+    }
+
+    /// Records whether parsing showed the body to be within the limits of [`crate::shape`], with no value lost to a
+    /// duplicate key.
+    pub(crate) const fn set_shape_checked(&mut self, is_checked: bool) {
+        self.is_shape_checked = is_checked;
+    }
+
+    /// Whether the body was parsed, is within the limits and has no duplicate key.
+    pub(crate) const fn is_shape_checked(&self) -> bool {
+        self.is_shape_checked
     }
 
     /// Removes the losses with this note, because their fields are sent after all.

@@ -8,6 +8,8 @@ use super::{ConversionError, JsonPath, LossReport};
 use crate::tree::{Json, Object};
 
 /// The unread fields of a JSON object. A null field counts as absent.
+///
+/// The methods that take a field are inlined, because most fields are absent and their names are constants.
 #[derive(Clone, Debug)]
 pub struct ObjectReader<'a> {
     path: JsonPath,
@@ -15,19 +17,60 @@ pub struct ObjectReader<'a> {
 }
 
 /// The elements of an array, each with its path.
-pub type ArrayItems<'a> = Vec<(JsonPath, Json<'a>)>;
+#[derive(Clone, Debug, Default)]
+pub struct ArrayItems<'a> {
+    path: JsonPath,
+    /// The index of the next element.
+    index: usize,
+    remaining: std::vec::IntoIter<Json<'a>>,
+}
+
+impl<'a> ArrayItems<'a> {
+    /// Wraps the elements of the array at `path`.
+    pub(crate) fn new(path: JsonPath, items: Vec<Json<'a>>) -> Self {
+        Self { path, index: 0, remaining: items.into_iter() }
+    }
+
+    /// Returns the elements that are not taken yet.
+    pub(crate) fn remaining(&self) -> &[Json<'a>] {
+        self.remaining.as_slice()
+    }
+}
+
+impl<'a> Iterator for ArrayItems<'a> {
+    type Item = (JsonPath, Json<'a>);
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        let item = self.remaining.next()?;
+        self.index += 1;
+        Some((self.path.element(self.index - 1), item))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.remaining.size_hint()
+    }
+}
+
+impl ExactSizeIterator for ArrayItems<'_> {}
 
 impl<'a> ObjectReader<'a> {
     /// Wraps the object `value` located at `path`, which is empty for the body itself.
     ///
     /// # Errors
     /// [`ConversionError`] if `value` is not an object.
+    #[inline]
     pub fn new(path: impl Into<JsonPath>, value: impl Into<Json<'a>>) -> Result<Self, ConversionError> {
         let path = path.into();
         match value.into() {
             Json::Object(remaining) => Ok(Self { path, remaining }),
-            other => Err(ConversionError::new(path, format!("must be an object, not {}", type_name(&other)))),
+            other => Err(not_an_object(path, &other)),
         }
+    }
+
+    /// Wraps an object located at `path`.
+    pub(crate) const fn of(path: JsonPath, remaining: Object<'a>) -> Self {
+        Self { path, remaining }
     }
 
     /// Returns the path of a field.
@@ -37,6 +80,7 @@ impl<'a> ObjectReader<'a> {
     }
 
     /// Like [`Self::path`], without allocating for a short path.
+    #[inline]
     pub(crate) fn field_path(&self, name: &str) -> JsonPath {
         self.path.field(name)
     }
@@ -47,18 +91,26 @@ impl<'a> ObjectReader<'a> {
         self.path.as_str()
     }
 
+    /// Whether every field was taken.
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.remaining.is_empty()
+    }
+
     /// Whether a field is present and not null.
     #[must_use]
+    #[inline]
     pub fn has(&self, name: &str) -> bool {
         self.remaining.get(name).is_some_and(|value| !value.is_null())
     }
 
     /// Takes a field of any type.
+    #[inline]
     pub fn take(&mut self, name: &str) -> Option<Value> {
         self.take_json(name).map(Value::from)
     }
 
     /// Like [`Self::take`], without converting the field.
+    #[inline]
     pub(crate) fn take_json(&mut self, name: &str) -> Option<Json<'a>> {
         self.remaining.remove(name).filter(|value| !value.is_null())
     }
@@ -72,19 +124,22 @@ impl<'a> ObjectReader<'a> {
     }
 
     /// Like [`Self::require`], without converting the field.
+    #[inline]
     pub(crate) fn require_json(&mut self, name: &str) -> Result<Json<'a>, ConversionError> {
-        self.take_json(name).ok_or_else(|| ConversionError::new(self.path(name), "is missing"))
+        self.take_json(name).ok_or_else(|| self.missing_error(name))
     }
 
     /// Takes a string field.
     ///
     /// # Errors
     /// [`ConversionError`] if the field has another type.
+    #[inline]
     pub fn string(&mut self, name: &str) -> Result<Option<String>, ConversionError> {
         Ok(self.text(name)?.map(Cow::into_owned))
     }
 
     /// Like [`Self::string`], without copying the field.
+    #[inline]
     pub(crate) fn text(&mut self, name: &str) -> Result<Option<Cow<'a, str>>, ConversionError> {
         match self.take_json(name) {
             None => Ok(None),
@@ -97,19 +152,22 @@ impl<'a> ObjectReader<'a> {
     ///
     /// # Errors
     /// [`ConversionError`] if it is missing or has another type.
+    #[inline]
     pub fn require_string(&mut self, name: &str) -> Result<String, ConversionError> {
         self.require_text(name).map(Cow::into_owned)
     }
 
     /// Like [`Self::require_string`], without copying the field.
+    #[inline]
     pub(crate) fn require_text(&mut self, name: &str) -> Result<Cow<'a, str>, ConversionError> {
-        self.text(name)?.ok_or_else(|| ConversionError::new(self.path(name), "is missing"))
+        self.text(name)?.ok_or_else(|| self.missing_error(name))
     }
 
     /// Takes a number field without converting it.
     ///
     /// # Errors
     /// [`ConversionError`] if the field has another type.
+    #[inline]
     pub fn number(&mut self, name: &str) -> Result<Option<Number>, ConversionError> {
         match self.take_json(name) {
             None => Ok(None),
@@ -122,6 +180,7 @@ impl<'a> ObjectReader<'a> {
     ///
     /// # Errors
     /// [`ConversionError`] if the field has another type.
+    #[inline]
     pub fn count(&mut self, name: &str) -> Result<Option<u64>, ConversionError> {
         match self.take_json(name) {
             None => Ok(None),
@@ -136,6 +195,7 @@ impl<'a> ObjectReader<'a> {
     ///
     /// # Errors
     /// [`ConversionError`] if the field has another type.
+    #[inline]
     pub fn flag(&mut self, name: &str) -> Result<Option<bool>, ConversionError> {
         match self.take_json(name) {
             None => Ok(None),
@@ -148,6 +208,7 @@ impl<'a> ObjectReader<'a> {
     ///
     /// # Errors
     /// [`ConversionError`] if the field has another type.
+    #[inline]
     pub fn object(&mut self, name: &str) -> Result<Option<Self>, ConversionError> {
         self.take_json(name).map(|value| Self::new(self.field_path(name), value)).transpose()
     }
@@ -156,10 +217,11 @@ impl<'a> ObjectReader<'a> {
     ///
     /// # Errors
     /// [`ConversionError`] if the field has another type.
+    #[inline]
     pub fn items(&mut self, name: &str) -> Result<ArrayItems<'a>, ConversionError> {
         match self.take_json(name) {
-            None => Ok(Vec::new()),
-            Some(Json::Array(items)) => Ok(with_paths(&self.field_path(name), items)),
+            None => Ok(ArrayItems::default()),
+            Some(Json::Array(items)) => Ok(ArrayItems::new(self.field_path(name), items)),
             Some(other) => Err(self.type_error(name, "an array", &other)),
         }
     }
@@ -168,12 +230,13 @@ impl<'a> ObjectReader<'a> {
     ///
     /// # Errors
     /// [`ConversionError`] if the field has another type.
+    #[inline]
     pub fn strings(&mut self, name: &str) -> Result<Vec<String>, ConversionError> {
         let text = |(path, value)| match value {
             Json::String(text) => Ok(text.into_owned()),
             other => Err(ConversionError::new(path, format!("must be a string, not {}", type_name(&other)))),
         };
-        self.items(name)?.into_iter().map(text).collect()
+        if self.has(name) { self.items(name)?.map(text).collect() } else { Ok(Vec::new()) }
     }
 
     /// Returns the unread fields unchanged.
@@ -189,21 +252,33 @@ impl<'a> ObjectReader<'a> {
 
     /// Records every unread, non-null field as a loss.
     pub fn finish(self, losses: &mut LossReport) {
-        for (name, value) in &self.remaining.0 {
-            if !value.is_null() {
-                losses.drop(self.path(name), "");
-            }
-        }
+        self.unread_paths().for_each(|path| losses.drop(path, ""));
     }
 
+    /// Returns the path of every unread, non-null field.
+    pub(crate) fn unread_paths(&self) -> impl Iterator<Item = String> {
+        self.remaining
+            .0
+            .iter()
+            .filter(|(_name, value)| !value.is_null())
+            .map(|(name, _value)| self.path(name))
+    }
+
+    #[cold]
+    fn missing_error(&self, name: &str) -> ConversionError {
+        ConversionError::new(self.path(name), "is missing")
+    }
+
+    #[cold]
     fn type_error(&self, name: &str, wanted: &str, got: &Json<'_>) -> ConversionError {
         ConversionError::new(self.path(name), format!("must be {wanted}, not {}", type_name(got)))
     }
 }
 
-/// Pairs each element of the array at `path` with its own path.
-pub(crate) fn with_paths<'a>(path: &JsonPath, items: Vec<Json<'a>>) -> ArrayItems<'a> {
-    items.into_iter().enumerate().map(|(index, item)| (path.element(index), item)).collect()
+/// The error for a value at `path` that should be an object.
+#[cold]
+pub(crate) fn not_an_object(path: JsonPath, value: &Json<'_>) -> ConversionError {
+    ConversionError::new(path, format!("must be an object, not {}", type_name(value)))
 }
 
 pub(crate) const fn type_name(value: &Json<'_>) -> &'static str {
@@ -213,7 +288,7 @@ pub(crate) const fn type_name(value: &Json<'_>) -> &'static str {
         Json::Number(_) => "a number",
         Json::String(_) => "a string",
         Json::Array(_) => "an array",
-        Json::Object(_) => "an object",
+        Json::Object(_) | Json::Written(_) => "an object",
     }
 }
 
@@ -239,7 +314,7 @@ mod tests {
     #[test]
     fn a_wrong_type_is_told_with_its_place() {
         let mut body = ObjectReader::new("", json!({"messages": [{"role": 7}]})).unwrap();
-        let (path, item) = body.items("messages").unwrap().remove(0);
+        let (path, item) = body.items("messages").unwrap().next().unwrap();
         let error = ObjectReader::new(path, item).unwrap().string("role").unwrap_err();
         assert_eq!(error.to_string(), "`messages[0].role` must be a string, not a number");
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{finish, logprobs, media, names, usage};
-use crate::canon::{ConversionError, Media, ObjectReader, ReportedUsage, StopReason};
+use crate::canon::{ConversionError, Media, ObjectReader, ReportedUsage, StopReason, not_an_object};
 use crate::tree::Json;
 
 /// Maximum number of choices tracked per response.
@@ -148,10 +148,11 @@ fn read_call(mut call: ObjectReader<'_>, signature: Option<String>) -> Result<Fu
 
 /// Returns the `args` of a tool call as JSON text.
 pub(super) fn arguments(call: &mut ObjectReader<'_>) -> Result<String, ConversionError> {
-    Ok(match call.object("args")? {
-        Some(args) => Json::from(args.into_object()).to_text(),
-        None => "{}".to_owned(),
-    })
+    match call.take_json("args") {
+        Some(args) if args.is_object() => Ok(args.to_text()),
+        Some(other) => Err(not_an_object(call.field_path("args"), &other)),
+        None => Ok("{}".to_owned()),
+    }
 }
 
 /// Generates ids for the tool calls of one choice that have none. Ids differ between responses, so they are unique in a

@@ -33,11 +33,11 @@ pub fn read_embeddings_call(
     body: &[u8],
     losses: &mut LossReport,
 ) -> Result<EmbeddingsCall, ConversionError> {
-    let mut body = names::body(body)?;
+    let mut body = names::body(body, losses)?;
     let requests = match batch {
         EmbedMethod::Single => vec![body],
         EmbedMethod::Batch => {
-            let requests = names::objects(&mut body, "requests")?;
+            let requests = names::objects(&mut body, "requests")?.collect();
             body.finish(losses);
             requests
         }

@@ -3,13 +3,16 @@
 
 use std::borrow::Cow;
 
-use crate::canon::{ConversionError, JsonPath, ObjectReader};
+use crate::canon::{ConversionError, JsonPath, LossReport, ObjectReader, not_an_object};
 use crate::openai::scan;
-use crate::tree::{Json, Members};
+use crate::tree::{Json, Members, Object};
 
 /// Parses a request body as an object.
-pub(super) fn body(bytes: &[u8]) -> Result<ObjectReader<'_>, ConversionError> {
-    open("", scan::parse_body(bytes, &["contents"])?)
+pub(super) fn body<'a>(
+    bytes: &'a [u8],
+    losses: &mut LossReport,
+) -> Result<ObjectReader<'a>, ConversionError> {
+    open("", scan::parse_body(bytes, &["contents"], losses)?)
 }
 
 /// Wraps the object `value`, normalizing its field names to `camelCase`.
@@ -18,19 +21,12 @@ pub(super) fn open<'a>(
     value: impl Into<Json<'a>>,
 ) -> Result<ObjectReader<'a>, ConversionError> {
     let (path, mut value) = (path.into(), value.into());
-    if let Json::Object(fields) = &mut value
-        && fields.0.iter().any(|(name, _value)| name.bytes().any(|byte| byte == b'_'))
-    {
-        let renamed = Members(fields.0.drain(..).map(|(name, value)| (camel(name), value)).collect());
-        if let Some(name) = renamed.first_repeated() {
-            return Err(ConversionError::new(path.field(name), "is given more than once; send it once"));
-        }
-        fields.0 = renamed.0;
-    }
+    normalize(&mut value, || path.clone())?;
     ObjectReader::new(path, value)
 }
 
 /// Takes an object field.
+#[inline]
 pub(super) fn object<'a>(
     of: &mut ObjectReader<'a>,
     name: &str,
@@ -39,20 +35,38 @@ pub(super) fn object<'a>(
 }
 
 /// Takes an array of objects; empty if it is absent.
+#[inline]
 pub(super) fn objects<'a>(
     of: &mut ObjectReader<'a>,
     name: &str,
-) -> Result<Vec<ObjectReader<'a>>, ConversionError> {
-    let Some(value) = of.take_json(name) else { return Ok(Vec::new()) };
-    let path = of.field_path(name);
-    match value {
-        Json::Array(items) => {
-            let numbered = items.into_iter().enumerate();
-            numbered.map(|(index, item)| open(path.element(index), item)).collect()
-        }
-        Json::Object(one) => Ok(vec![open(path, one)?]),
-        _other => Err(ConversionError::new(path, "must be an array of objects")),
+) -> Result<impl ExactSizeIterator<Item = ObjectReader<'a>> + use<'a>, ConversionError> {
+    let (mut items, is_array) = match of.take_json(name) {
+        None => (Vec::new(), true),
+        Some(Json::Array(items)) => (items, true),
+        Some(one @ Json::Object(_)) => (vec![one], false),
+        Some(_other) => return Err(ConversionError::new(of.path(name), "must be an array of objects")),
+    };
+    let path = if items.is_empty() { JsonPath::default() } else { of.field_path(name) };
+    let path_of = move |index| if is_array { path.element(index) } else { path.clone() };
+    for (index, item) in items.iter_mut().enumerate() {
+        normalize(item, || path_of(index))?;
     }
+    Ok(items.into_iter().enumerate().map(move |(index, item)| {
+        ObjectReader::of(path_of(index), if let Json::Object(fields) = item { fields } else { Object::new() })
+    }))
+}
+
+/// Checks that `value` is an object, and changes its field names to `camelCase`.
+fn normalize(value: &mut Json<'_>, path: impl FnOnce() -> JsonPath) -> Result<(), ConversionError> {
+    let Json::Object(fields) = value else { return Err(not_an_object(path(), value)) };
+    if fields.0.iter().any(|(name, _value)| name.bytes().any(|byte| byte == b'_')) {
+        let renamed = Members(fields.0.drain(..).map(|(name, value)| (camel(name), value)).collect());
+        if let Some(name) = renamed.first_repeated() {
+            return Err(ConversionError::new(path().field(name), "is given more than once; send it once"));
+        }
+        fields.0 = renamed.0;
+    }
+    Ok(())
 }
 
 fn camel(name: Cow<'_, str>) -> Cow<'_, str> {
@@ -85,7 +99,7 @@ mod tests {
         let mut body = open("", json!({"system_instruction": {"parts": {"text": "a"}}})).unwrap();
         let mut inner = object(&mut body, "systemInstruction").unwrap().unwrap();
         let mut parts = objects(&mut inner, "parts").unwrap();
-        assert_eq!(parts[0].string("text"), Ok(Some("a".to_owned())));
+        assert_eq!(parts.next().unwrap().string("text"), Ok(Some("a".to_owned())));
         let twice = open("", json!({"top_p": 1, "topP": 1}));
         assert_eq!(twice.unwrap_err().to_string(), "`topP` is given more than once; send it once");
     }
@@ -93,7 +107,7 @@ mod tests {
     #[test]
     fn a_list_is_a_list() {
         let mut body = open("", json!({"contents": "hi"})).unwrap();
-        let error = objects(&mut body, "contents").unwrap_err();
+        let error = objects(&mut body, "contents").err().unwrap();
         assert_eq!(error.to_string(), "`contents` must be an array of objects");
     }
 }

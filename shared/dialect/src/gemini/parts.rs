@@ -1,6 +1,6 @@
 //! Builds the JSON parts of a Gemini content.
 
-use crate::tree::{Json, Object, object};
+use crate::tree::{Json, Object, object, parse_object};
 
 /// Builds a text part.
 pub(super) fn text(content: &str) -> Json<'_> {
@@ -14,11 +14,15 @@ pub(super) fn reasoning(content: &str) -> Json<'_> {
 
 /// Builds a function call part; `None` if the arguments are not an object.
 pub(super) fn call<'a>(id: Option<&'a str>, name: &'a str, arguments: &'a str) -> Option<Json<'a>> {
-    let mut call = Object::new();
-    call.extend(id.map(|id| ("id", id)));
-    call.insert("name", name.into());
-    call.insert("args", parse_arguments(arguments)?);
-    Some(object! {"functionCall": call})
+    let args = parse_arguments(arguments)?;
+    let call = match id {
+        Some(id) => object! {"id": id, "name": name, "args": args},
+        None => object! {"name": name, "args": args},
+    };
+    // Leaves room for a signature.
+    let mut part = Object::with_capacity(2);
+    part.0.push(("functionCall".into(), call));
+    Some(part.into())
 }
 
 /// Parses tool arguments as an object. Blank arguments become an empty one.
@@ -26,7 +30,7 @@ fn parse_arguments(arguments: &str) -> Option<Json<'_>> {
     if arguments.trim().is_empty() {
         return Some(object! {});
     }
-    serde_json::from_str(arguments).ok().filter(|parsed| matches!(parsed, Json::Object(_)))
+    parse_object(arguments)
 }
 
 /// Adds the signature, if any, to a part.

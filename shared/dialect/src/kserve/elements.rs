@@ -9,7 +9,7 @@ use wire::catalog::schema::Datatype::{
 };
 
 use super::proto::TensorContents;
-use crate::shape::after_string;
+use crate::tree::after_string;
 
 pub(super) fn count(datatype: Datatype, data: &[u8]) -> Option<usize> {
     match datatype.width() {

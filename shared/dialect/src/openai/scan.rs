@@ -4,12 +4,16 @@ use std::fmt;
 use std::ops::Range;
 
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::BadRequestError;
-use crate::canon::ConversionError;
+use crate::canon::{ConversionError, LossReport};
 use crate::shape::{self, ShapeCheck};
-use crate::tree::{Json, Members};
+use crate::tree::{self, Json, Object};
+
+/// The members that hold tool arguments and schemas in the request APIs. Readers copy them or convert them to [`Value`].
+const COPIED_MEMBERS: [&str; 5] = ["args", "input", "input_schema", "parameters", "parametersJsonSchema"];
 
 /// The values of the requested fields, in request order. `None` means absent; null is a value.
 pub(crate) type ScannedFields<'a, const N: usize> = [Option<&'a RawValue>; N];
@@ -29,6 +33,7 @@ pub(crate) fn object<'a, const N: usize>(
 pub(crate) fn parse_body<'a>(
     body: &'a [u8],
     names: &'static [&'static str; 1],
+    losses: &mut LossReport,
 ) -> Result<Json<'a>, ConversionError> {
     let scan = || {
         object(body, names).map_err(|bad| ConversionError::new(bad.param.unwrap_or_default(), bad.message))
@@ -37,17 +42,21 @@ pub(crate) fn parse_body<'a>(
     if body.len() > shape::ALWAYS_SMALL_BYTES && shape::check(body, ShapeCheck::Size).is_err() {
         scan()?;
     }
-    let members: Members<'_> = str::from_utf8(body)
-        .map_or_else(|_not_utf8| serde_json::from_slice(body), serde_json::from_str)
-        .or_else(|error| {
-            scan()?;
-            Err(ConversionError::new("", format!("the body is not valid JSON: {error}")))
-        })?;
+    let parsed = str::from_utf8(body).ok().and_then(|text| tree::parse_members(text, &COPIED_MEMBERS));
+    let Some((members, has_unique_names)) = parsed else {
+        scan()?;
+        let why = serde_json::from_slice::<Value>(body).err().map(|error| format!(": {error}"));
+        return Err(ConversionError::new(
+            "",
+            format!("the body is not valid JSON{}", why.unwrap_or_default()),
+        ));
+    };
     let mut found = members.0.iter().filter_map(|(key, _value)| KeyMatcher { names, more: &[] }.find(key));
     if !matches!((found.next(), found.next()), (None | Some((_, true)), None)) {
         scan()?;
     }
-    Ok(members.into_object().into())
+    losses.set_shape_checked(has_unique_names);
+    Ok(if has_unique_names { Object(members.0) } else { members.merge_repeated() }.into())
 }
 
 /// Like [`object`], but also reads the `more` names in the same pass.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde_json::{Map, Number, Value};
 
-use super::{Json, Object};
+use super::{Json, JsonText, Object, parse_written};
 
 macro_rules! from {
     ($($variant:ident: $($source:ty),+;)+) => {$($(
@@ -21,6 +21,12 @@ from! {
     Number: u8, u32, u64, usize, Number;
     String: &'a str, &'a String, String, Cow<'a, str>;
     Object: Object<'a>, Map<String, Value>;
+}
+
+impl<'a> From<&'a JsonText> for Json<'a> {
+    fn from(text: &'a JsonText) -> Self {
+        Self::Written(text.as_str())
+    }
 }
 
 impl<T: Into<Self>> From<Option<T>> for Json<'_> {
@@ -78,6 +84,7 @@ impl From<Json<'_>> for Value {
             Json::String(text) => text.into(),
             Json::Array(items) => items.into(),
             Json::Object(members) => Self::Object(members.into()),
+            Json::Written(text) => parse_written(text).into(),
         }
     }
 }

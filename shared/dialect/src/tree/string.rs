@@ -1,41 +1,110 @@
-//! Scans and writes JSON strings eight bytes at a time.
+//! Scans and writes JSON strings several bytes at a time.
+
+use memchr::memchr;
 
 /// A word with the lowest bit of each byte set.
 const ONES: u64 = u64::from_le_bytes([1; 8]);
 
-/// Returns the number of bytes before the first quote, backslash or control character.
-#[inline]
-pub(crate) fn plain_len(bytes: &[u8]) -> usize {
-    let (words, tail) = bytes.as_chunks::<8>();
-    for (index, word) in words.iter().enumerate() {
-        let word = u64::from_le_bytes(*word);
-        let equal = |byte: u8| bytes_below(word ^ (ONES * u64::from(byte)), 1);
-        let found = bytes_below(word, b' ') | equal(b'"') | equal(b'\\');
-        if found != 0 {
-            return index * 8 + found.trailing_zeros() as usize / 8;
-        }
-    }
-    words.len() * 8 + tail.iter().take_while(|byte| !matches!(byte, 0..b' ' | b'"' | b'\\')).count()
+/// The size of the vector registers that every supported processor has.
+const BLOCK_BYTES: usize = 16;
+
+/// Whether a byte cannot stand for itself in a string. Without branches, a loop over it compiles to vector instructions.
+const fn is_special(byte: u8) -> bool {
+    // Flipping one bit swaps the quote and the space, so that quotes and control characters are one range.
+    (byte ^ 2 <= b' ') | (byte == b'\\')
 }
 
-/// Sets the high bit of the first byte that is below `limit`, which is at most 128. Later bits are not meaningful,
-/// because the subtraction borrows from them.
-fn bytes_below(word: u64, limit: u8) -> u64 {
-    word.wrapping_sub(ONES * u64::from(limit)) & !word & (ONES << 7)
+/// Returns the position of the first special byte of a word.
+#[inline]
+fn find_special(bytes: [u8; 8]) -> Option<usize> {
+    let word = u64::from_le_bytes(bytes);
+    // A subtraction sets the high bit of the first byte that is too small. Later bits are not meaningful.
+    let quote_or_control = (word ^ (ONES * 2)).wrapping_sub(ONES * 0x21);
+    let backslash = (word ^ (ONES * 0x5c)).wrapping_sub(ONES);
+    let found = (quote_or_control | backslash) & !word & (ONES << 7);
+    (found != 0).then(|| found.trailing_zeros() as usize / 8)
+}
+
+/// Returns the position of the first special byte of a block.
+#[inline(always)]
+fn find_in_block(block: &[u8; BLOCK_BYTES]) -> Option<usize> {
+    find_special(*block.first_chunk()?).or_else(|| Some(8 + find_special(*block.last_chunk()?)?))
+}
+
+/// Returns the number of bytes before the first quote, backslash or control character.
+#[inline(always)]
+pub(crate) fn plain_len(bytes: &[u8]) -> usize {
+    // Most strings are short.
+    if let Some(block) = bytes.first_chunk()
+        && let Some(len) = find_in_block(block)
+    {
+        return len;
+    }
+    long_plain_len(bytes)
+}
+
+/// Like [`plain_len`], for text that is likely to be long.
+#[inline(never)]
+pub(super) fn long_plain_len(bytes: &[u8]) -> usize {
+    let (blocks, tail) = bytes.as_chunks::<BLOCK_BYTES>();
+    for (index, block) in blocks.iter().enumerate() {
+        if block.iter().fold(false, |found, byte| found | is_special(*byte)) {
+            return index * BLOCK_BYTES + find_in_block(block).unwrap_or_default();
+        }
+    }
+    // The last block overlaps bytes that are known to be plain.
+    if let Some(last) = bytes.last_chunk() {
+        return bytes.len() - BLOCK_BYTES + find_in_block(last).unwrap_or(BLOCK_BYTES);
+    }
+    tail.iter().take_while(|byte| !is_special(**byte)).count()
+}
+
+/// Returns the bytes after the string whose opening quote precedes `text`; empty if it does not end.
+pub(crate) fn after_string(text: &[u8]) -> &[u8] {
+    let mut rest = text;
+    while let Some((before, [_quote, after @ ..])) = memchr(b'"', rest).map(|at| rest.split_at(at)) {
+        if before.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 0 {
+            return after;
+        }
+        rest = after;
+    }
+    &[]
+}
+
+/// Whether a string fits a block and needs no escape. Its start and its end are tested, and may overlap.
+#[inline]
+fn is_short_and_plain(bytes: &[u8]) -> bool {
+    if let (Some(start), Some(end)) = (bytes.first_chunk(), bytes.last_chunk()) {
+        bytes.len() <= BLOCK_BYTES && find_special(*start).is_none() && find_special(*end).is_none()
+    } else if let (Some(start), Some(end)) = (bytes.first_chunk(), bytes.last_chunk()) {
+        let word = u64::from(u32::from_le_bytes(*start)) << 32 | u64::from(u32::from_le_bytes(*end));
+        find_special(word.to_le_bytes()).is_none()
+    } else {
+        !bytes.iter().copied().any(is_special)
+    }
 }
 
 /// Appends a string in quotes, with the same escapes as `serde_json`.
+#[inline(always)]
 pub(super) fn write_string(text: &str, out: &mut Vec<u8>) {
     out.push(b'"');
-    let mut rest = text.as_bytes();
+    if is_short_and_plain(text.as_bytes()) {
+        out.extend_from_slice(text.as_bytes());
+    } else {
+        write_escaped(text.as_bytes(), out);
+    }
+    out.push(b'"');
+}
+
+#[inline(never)]
+fn write_escaped(mut rest: &[u8], out: &mut Vec<u8>) {
     loop {
-        let (plain, tail) = rest.split_at(plain_len(rest));
+        let (plain, tail) = rest.split_at(long_plain_len(rest));
         out.extend_from_slice(plain);
         let Some((byte, tail)) = tail.split_first() else { break };
         write_escape(*byte, out);
         rest = tail;
     }
-    out.push(b'"');
 }
 
 fn write_escape(byte: u8, out: &mut Vec<u8>) {
@@ -64,10 +133,28 @@ mod tests {
             for (offset, filler) in (0..18).flat_map(|offset| [" ", "#", "]", "¢"].map(|one| (offset, one)))
             {
                 let text = format!("{}{letter}{}{letter}", filler.repeat(offset), filler.repeat(9));
-                let mut written = Vec::new();
-                write_string(&text, &mut written);
-                assert_eq!(written, serde_json::to_vec(&text).unwrap(), "{text:?}");
+                assert_written_as_by_serde_json(&text);
             }
         }
+    }
+
+    #[test]
+    fn an_escape_is_found_at_every_offset_of_a_short_string() {
+        for (before, after) in (0..18).flat_map(|before| (0..18).map(move |after| (before, after))) {
+            for letter in ['"', '\\', '\0', '\u{1f}', 'é'] {
+                assert_written_as_by_serde_json(&format!(
+                    "{}{letter}{}",
+                    " ".repeat(before),
+                    "!".repeat(after)
+                ));
+            }
+        }
+    }
+
+    fn assert_written_as_by_serde_json(text: &str) {
+        let mut written = Vec::new();
+        write_string(text, &mut written);
+        assert_eq!(written, serde_json::to_vec(text).unwrap(), "{text:?}");
+        assert_eq!(after_string(&[&written[1..], b",\"\""].concat()), b",\"\"");
     }
 }

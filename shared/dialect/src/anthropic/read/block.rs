@@ -6,21 +6,23 @@ use serde_json::Value;
 
 use crate::canon::{
     ArrayItems, ContentPart, ConversionError, JsonPath, LossReport, Media, MediaKind, MediaSource,
-    ObjectReader, ToolCall, ToolResult, take_cache_mark, with_paths,
+    ObjectReader, ToolCall, ToolResult, take_cache_mark,
 };
 use crate::history::flatten;
 use crate::tree::{Json, object};
 
 const PROVIDER_ONLY_BLOCK: &str = "is a provider-specific block; remove it or use that provider's model";
 
-/// Returns the blocks of a content value. A bare string is one text block.
-pub(super) fn items<'a>(path: JsonPath, content: Json<'a>) -> Result<ArrayItems<'a>, ConversionError> {
+/// Returns the parts of a content value that need no reading, and the blocks that do. A bare string is one text part.
+pub(super) fn items<'a>(
+    path: JsonPath,
+    content: Json<'a>,
+) -> Result<(Vec<ContentPart>, ArrayItems<'a>), ConversionError> {
     match content {
-        Json::String(text) => Ok(vec![(path, object! {"type": "text", "text": text})]),
-        Json::Array(items) => Ok(with_paths(&path, items)),
-        Json::Null | Json::Bool(_) | Json::Number(_) | Json::Object(_) => {
-            Err(ConversionError::new(path, "must be a string or an array of blocks"))
-        }
+        Json::String(text) if text.is_empty() => Ok(Default::default()),
+        Json::String(text) => Ok((vec![ContentPart::text(text)], ArrayItems::default())),
+        Json::Array(items) => Ok((Vec::with_capacity(items.len()), ArrayItems::new(path, items))),
+        _other => Err(ConversionError::new(path, "must be a string or an array of blocks")),
     }
 }
 
@@ -30,8 +32,8 @@ pub(super) fn texts(
     content: Json<'_>,
     losses: &mut LossReport,
 ) -> Result<Vec<ContentPart>, ConversionError> {
-    let mut parts = Vec::new();
-    for (path, item) in items(path, content)? {
+    let (mut parts, blocks) = items(path, content)?;
+    for (path, item) in blocks {
         let mut item = ObjectReader::new(path, item)?;
         if item.require_text("type")? != "text" {
             return Err(ConversionError::new(item.path("type"), "must be \"text\""));
@@ -124,16 +126,17 @@ fn tool_call(item: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<Too
 }
 
 fn tool_result(item: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<ToolResult, ConversionError> {
-    let mut parts = Vec::new();
-    if let Some(content) = item.take_json("content") {
-        for (path, inner) in items(item.field_path("content"), content)? {
-            let mut inner = ObjectReader::new(path, inner)?;
-            let kind = inner.require_text("type")?;
-            if matches!(&*kind, "tool_use" | "tool_result" | "thinking" | "redacted_thinking") {
-                return Err(ConversionError::new(inner.path("type"), "is not allowed in a tool result"));
-            }
-            parts.extend(part(&kind, false, inner, losses)?);
+    let (mut parts, blocks) = match item.take_json("content") {
+        Some(content) => items(item.field_path("content"), content)?,
+        None => Default::default(),
+    };
+    for (path, inner) in blocks {
+        let mut inner = ObjectReader::new(path, inner)?;
+        let kind = inner.require_text("type")?;
+        if matches!(&*kind, "tool_use" | "tool_result" | "thinking" | "redacted_thinking") {
+            return Err(ConversionError::new(inner.path("type"), "is not allowed in a tool result"));
         }
+        parts.extend(part(&kind, false, inner, losses)?);
     }
     Ok(ToolResult {
         id: item.require_string("tool_use_id")?,

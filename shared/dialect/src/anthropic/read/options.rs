@@ -40,14 +40,14 @@ fn tool(mut item: ObjectReader<'_>, losses: &mut LossReport) -> Result<ToolDefin
             return Err(ConversionError::new(item.path("type"), hint));
         }
     }
-    let schema = item.require("input_schema")?;
+    let schema = item.require_json("input_schema")?;
     if !schema.is_object() {
         return Err(ConversionError::new(item.path("input_schema"), "must be an object"));
     }
     let tool = ToolDefinition {
         name: item.require_string("name")?,
         description: item.string("description")?,
-        schema: Some(schema),
+        schema: Some(schema.into()),
         strict: item.flag("strict")?,
         cache: take_cache_mark(&mut item, losses)?,
     };

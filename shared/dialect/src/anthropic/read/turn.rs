@@ -16,8 +16,8 @@ pub(super) fn turns(
     losses: &mut LossReport,
 ) -> Result<Vec<ChatTurn>, ConversionError> {
     let last = messages.len().saturating_sub(1);
-    let mut turns = Vec::new();
-    for (index, (path, message)) in messages.into_iter().enumerate() {
+    let mut turns = Vec::with_capacity(messages.len());
+    for (index, (path, message)) in messages.enumerate() {
         let before = turns.len();
         let mut message = ObjectReader::new(path, message)?;
         let role = role(&mut message)?;
@@ -58,8 +58,8 @@ fn read_content(
     turns: &mut Vec<ChatTurn>,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
-    let mut parts = Vec::new();
-    for (path, item) in block::items(path, content)? {
+    let (mut parts, blocks) = block::items(path, content)?;
+    for (path, item) in blocks {
         let mut item = ObjectReader::new(path, item)?;
         let kind = item.require_text("type")?;
         if kind == "mid_conv_system" {

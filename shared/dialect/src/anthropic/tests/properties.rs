@@ -197,7 +197,7 @@ fn options() -> impl Strategy<Value = ChatCall> {
             tools: vec![ToolDefinition {
                 name: "f".to_owned(),
                 description: Some("d".to_owned()),
-                schema: Some(json!({"type": "object"})),
+                schema: Some(json!({"type": "object"}).into()),
                 strict,
                 cache: stream,
             }],

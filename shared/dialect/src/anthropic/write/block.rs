@@ -10,7 +10,7 @@ use crate::anthropic::support::feature_support;
 use crate::canon::{
     ApiFeature, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ToolCall, ToolResult,
 };
-use crate::tree::{Json, object};
+use crate::tree::{Json, object, parse_object};
 
 const UNKNOWN_FILE: &str = "is neither PDF nor plain text; send one of these";
 const UNKNOWN_IMAGE: &str = "is an image of unknown type; specify its media type";
@@ -102,8 +102,7 @@ fn input<'a>(name: &str, arguments: &'a str) -> Result<Json<'a>, ConversionError
     if arguments.trim().is_empty() {
         return Ok(object! {});
     }
-    let object = serde_json::from_str(arguments).ok().filter(|parsed| matches!(parsed, Json::Object(_)));
-    object.ok_or_else(|| {
+    parse_object(arguments).ok_or_else(|| {
         ConversionError::new(
             "messages",
             format!("contains a call of `{name}` whose arguments are not a JSON object"),
@@ -116,7 +115,10 @@ fn tool_result<'a>(result: &'a ToolResult, losses: &mut LossReport) -> Result<Js
     if parts.iter().any(|part| matches!(part, ContentPart::Media(_))) {
         check_feature(ApiFeature::ToolResultMedia, losses)?;
     }
-    let given = content(blocks(parts, losses)?);
+    let given = match parts.as_slice() {
+        [ContentPart::Text { text, cache: false }] if !text.trim().is_empty() => text.into(),
+        parts => content(blocks(parts, losses)?),
+    };
     let mut block = object! {"type": "tool_result", "tool_use_id": escape::id(id), "content": given};
     if let (Some(failed), Some(fields)) = (failed, block.as_object_mut())
         && check_feature(ApiFeature::ToolFailed, losses)?

@@ -9,7 +9,7 @@ use super::block::with_cache_control;
 use crate::canon::{
     ApiFeature, ConversionError, ResponseFormat, SamplingParams, Schema, ToolChoice, ToolDefinition,
 };
-use crate::tree::{Json, Object, object};
+use crate::tree::{Json, JsonText, Object, object, parse_written};
 
 const NO_TOOL: &str = "requires a tool call, but no tools are defined; add `tools`";
 const BLANK_STOPS: &str = "blank stop sequences are removed: this API rejects them";
@@ -39,7 +39,7 @@ impl<'a> AnthropicBodyBuilder<'a> {
         self.check_feature(ApiFeature::Tools)?;
         let tools = offered.into_iter().map(|tool| self.tool(tool)).collect::<Result<Vec<_>, _>>()?;
         self.put("tools", tools);
-        self.choice(choice, parallel)
+        if choice.is_none() && parallel.is_none() { Ok(()) } else { self.choice(choice, parallel) }
     }
 
     /// Checks the tool choice when no tools are offered. The API rejects a choice in that case.
@@ -94,9 +94,7 @@ impl<'a> AnthropicBodyBuilder<'a> {
         {
             fields.insert("disable_parallel_tool_use".to_owned(), (!parallel).into());
         }
-        if choice.is_some() || parallel.is_some() {
-            self.put("tool_choice", choice_json);
-        }
+        self.put("tool_choice", choice_json);
         Ok(())
     }
 
@@ -241,12 +239,16 @@ impl<'a> AnthropicBodyBuilder<'a> {
 }
 
 /// The API requires an object schema, even for tools without arguments.
-fn input_schema(schema: Option<&Value>) -> Json<'_> {
-    let mut schema = schema.map_or_else(|| object! {"properties": object! {}}, Json::from);
-    if let Some(fields) = schema.as_object_mut().filter(|fields| fields.get("type").is_none()) {
+fn input_schema(schema: Option<&JsonText>) -> Json<'_> {
+    let mut tree = match schema {
+        Some(schema) if schema.as_str().starts_with(r#"{"type":"#) => return schema.into(),
+        Some(schema) => parse_written(schema.as_str()),
+        None => object! {"properties": object! {}},
+    };
+    if let Some(fields) = tree.as_object_mut().filter(|fields| fields.get("type").is_none()) {
         fields.insert("type", "object".into());
     }
-    schema
+    tree
 }
 
 /// Returns the schema with its description embedded. The name is a label that the model does not need, and the API is

@@ -1,5 +1,6 @@
 //! Reads the system instruction and the contents as canonical turns.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::Value;
@@ -18,13 +19,22 @@ const SERVER_TOOL_PARTS: [&str; 4] = ["executableCode", "codeExecutionResult", "
 /// The tool calls of a conversation so far. Calls without an id get a generated one. Results are matched by id, or else
 /// by name in call order.
 #[derive(Debug, Default)]
-struct ToolCallIndex {
-    /// Each call's id, and whether it has a result.
-    entries: Vec<(String, bool)>,
+struct ToolCallIndex<'a> {
+    entries: Vec<KnownCall<'a>>,
     /// Index of the latest call with each id.
-    by_id: BTreeMap<String, usize>,
-    /// Indices of the calls with each name, oldest first.
-    by_name: BTreeMap<String, VecDeque<usize>>,
+    by_id: BTreeMap<Cow<'a, str>, usize>,
+    /// Indices of the calls with each name, oldest first. It is filled only when a result has no known id.
+    by_name: BTreeMap<Cow<'a, str>, VecDeque<usize>>,
+    /// Number of entries that are in `by_name` or can no longer be matched by name.
+    named_count: usize,
+}
+
+/// An earlier tool call.
+#[derive(Debug)]
+struct KnownCall<'a> {
+    id: Cow<'a, str>,
+    name: Cow<'a, str>,
+    has_result: bool,
 }
 
 /// The texts of a system instruction.
@@ -44,17 +54,17 @@ pub(super) fn instructions(
 }
 
 /// Reads all contents, in order.
-pub(super) fn turns(
-    contents: Vec<ObjectReader<'_>>,
+pub(super) fn turns<'a>(
+    contents: impl ExactSizeIterator<Item = ObjectReader<'a>>,
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
-    if contents.is_empty() {
+    if contents.len() == 0 {
         return Err(ConversionError::new("contents", "is empty; send at least one content"));
     }
     let mut calls = ToolCallIndex::default();
     call.turns.reserve(contents.len());
-    for (number, content) in contents.into_iter().enumerate() {
+    for (number, content) in contents.enumerate() {
         let continues = call.turns.last().is_some_and(|turn| turn.role == ChatRole::Assistant);
         let turn = turn(number, continues, content, &mut calls, losses)?;
         match call.turns.last_mut() {
@@ -71,11 +81,11 @@ pub(super) fn turns(
 }
 
 /// Reads one content. `follows_model` is whether the model wrote the one before it.
-fn turn(
+fn turn<'a>(
     number: usize,
     follows_model: bool,
-    mut content: ObjectReader<'_>,
-    calls: &mut ToolCallIndex,
+    mut content: ObjectReader<'a>,
+    calls: &mut ToolCallIndex<'a>,
     losses: &mut LossReport,
 ) -> Result<ChatTurn, ConversionError> {
     let role = match content.text("role")?.as_deref() {
@@ -86,10 +96,11 @@ fn turn(
     if role == ChatRole::Assistant && !follows_model {
         // A later result does not answer a call that was left without one.
         calls.by_name.clear();
+        calls.named_count = calls.entries.len();
     }
     let given = names::objects(&mut content, "parts")?;
     let mut parts = Vec::with_capacity(given.len());
-    for (index, mut part) in given.into_iter().enumerate() {
+    for (index, mut part) in given.enumerate() {
         if let Some(name) = SERVER_TOOL_PARTS.into_iter().find(|name| part.has(name)) {
             if let Some(Value::Object(block)) = part.take(name) {
                 parts.extend(flatten::to_text(name, &block, &format!("contents[].parts[].{name}"), losses));
@@ -108,10 +119,10 @@ fn turn(
     Ok(ChatTurn { role, name: None, parts })
 }
 
-fn model(
+fn model<'a>(
     (number, index): (usize, usize),
-    part: &mut ObjectReader<'_>,
-    calls: &mut ToolCallIndex,
+    part: &mut ObjectReader<'a>,
+    calls: &mut ToolCallIndex<'a>,
     parts: &mut Vec<ContentPart>,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -138,9 +149,9 @@ fn model(
     Ok(())
 }
 
-fn user(
-    part: &mut ObjectReader<'_>,
-    calls: &mut ToolCallIndex,
+fn user<'a>(
+    part: &mut ObjectReader<'a>,
+    calls: &mut ToolCallIndex<'a>,
     parts: &mut Vec<ContentPart>,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
@@ -169,24 +180,22 @@ fn data(
     Ok(())
 }
 
-impl ToolCallIndex {
+impl<'a> ToolCallIndex<'a> {
     fn call(
         &mut self,
         (number, index): (usize, usize),
-        mut call: ObjectReader<'_>,
+        mut call: ObjectReader<'a>,
         signature: Option<String>,
         losses: &mut LossReport,
     ) -> Result<ToolCall, ConversionError> {
-        let given = call.string("id")?.filter(|id| !id.is_empty());
-        let id = given.unwrap_or_else(|| format!("call_{number}_{index}"));
-        let name = call.require_string("name")?;
+        let given = call.text("id")?.filter(|id| !id.is_empty());
+        let id = given.unwrap_or_else(|| format!("call_{number}_{index}").into());
+        let name = call.require_text("name")?;
         let arguments = chunk::arguments(&mut call)?;
         call.finish(losses);
-        let place = self.entries.len();
-        self.entries.push((id.clone(), false));
-        self.by_id.insert(id.clone(), place);
-        self.by_name.entry(name.clone()).or_default().push_back(place);
-        Ok(ToolCall { id, name, arguments, signature, cache: false })
+        self.by_id.insert(id.clone(), self.entries.len());
+        self.entries.push(KnownCall { id: id.clone(), name: name.clone(), has_result: false });
+        Ok(ToolCall { id: id.into_owned(), name: name.into_owned(), arguments, signature, cache: false })
     }
 
     fn result(
@@ -200,8 +209,9 @@ impl ToolCallIndex {
             Some(object) => read_tool_output(object.into_object()),
             None => (String::new(), None),
         };
-        let mut parts = Vec::new();
-        for mut part in names::objects(&mut response, "parts")? {
+        let given = names::objects(&mut response, "parts")?;
+        let mut parts = Vec::with_capacity(given.len() + 1);
+        for mut part in given {
             data(&mut part, &mut parts, losses)?;
             part.finish(losses);
         }
@@ -219,14 +229,18 @@ impl ToolCallIndex {
             Some(place) => *place,
             None => self.first_unmatched(name)?,
         };
-        let (id, done) = self.entries.get_mut(place)?;
-        *done = true;
-        Some(id.clone())
+        let call = self.entries.get_mut(place)?;
+        call.has_result = true;
+        Some(call.id.as_ref().to_owned())
     }
 
     fn first_unmatched(&mut self, name: &str) -> Option<usize> {
+        for (place, call) in self.entries.iter().enumerate().skip(self.named_count) {
+            self.by_name.entry(call.name.clone()).or_default().push_back(place);
+        }
+        self.named_count = self.entries.len();
         let places = self.by_name.get_mut(name)?;
-        let done = |place: usize| self.entries.get(place).is_none_or(|(_id, done)| *done);
+        let done = |place: usize| self.entries.get(place).is_none_or(|call| call.has_result);
         while let Some(place) = places.pop_front() {
             if !done(place) {
                 return Some(place);

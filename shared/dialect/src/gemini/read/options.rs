@@ -37,13 +37,12 @@ fn require_text_output(config: &mut ObjectReader<'_>) -> Result<(), ConversionEr
 fn limits(config: &mut ObjectReader<'_>, call: &mut ChatCall) -> Result<(), ConversionError> {
     call.max_tokens = config.count("maxOutputTokens")?;
     call.stops = config.strings("stopSequences")?;
-    let place = config.path("candidateCount");
     call.choice_count = match config.count("candidateCount")? {
         None => 1,
         Some(count) => u32::try_from(count)
             .ok()
             .filter(|count| *count > 0)
-            .ok_or_else(|| ConversionError::new(place, "must be 1 or more"))?,
+            .ok_or_else(|| ConversionError::new(config.path("candidateCount"), "must be 1 or more"))?,
     };
     Ok(())
 }
@@ -60,35 +59,39 @@ fn sampling(config: &mut ObjectReader<'_>, call: &mut ChatCall) -> Result<(), Co
 }
 
 fn format(config: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<ResponseFormat, ConversionError> {
-    let place = config.path("responseSchema");
     let subset = config.take("responseSchema");
-    let subset = subset.map(|subset| schema::from_subset(subset, &place, losses)).transpose()?;
+    let subset = subset
+        .map(|subset| schema::from_subset(subset, &config.path("responseSchema"), losses))
+        .transpose()?;
     let given = [config.take("responseJsonSchema"), config.take("_responseJsonSchema"), subset];
     let mut given = given.into_iter().flatten();
     let schema = given.next();
     if given.next().is_some() {
-        return Err(ConversionError::new(place, "and `responseJsonSchema` are both set; send only one"));
+        return Err(ConversionError::new(
+            config.path("responseSchema"),
+            "and `responseJsonSchema` are both set; send only one",
+        ));
     }
-    let kind = config.path("responseMimeType");
-    match (config.string("responseMimeType")?.as_deref(), schema) {
+    let kind = config.text("responseMimeType")?;
+    let invalid = |hint| Err(ConversionError::new(config.path("responseMimeType"), hint));
+    match (kind.as_deref(), schema) {
         (None | Some("" | "text/plain"), None) => Ok(ResponseFormat::Text),
         (None | Some("" | "text/plain"), Some(_schema)) => {
-            Err(ConversionError::new(kind, "must be application/json where there is a schema"))
+            invalid("must be application/json where there is a schema")
         }
         (Some("application/json"), None) => Ok(ResponseFormat::Json),
         (Some("application/json"), Some(schema)) => {
             let strict = Some(true);
             Ok(ResponseFormat::Schema(Schema { name: String::new(), description: None, schema, strict }))
         }
-        (Some(_other), _) => Err(ConversionError::new(kind, "must be text/plain or application/json")),
+        (Some(_other), _) => invalid("must be text/plain or application/json"),
     }
 }
 
 fn logprobs(config: &mut ObjectReader<'_>) -> Result<Option<u8>, ConversionError> {
-    let place = config.path("logprobs");
     let top = config.count("logprobs")?;
     let top = u8::try_from(top.unwrap_or(0)).ok().filter(|top| *top <= 20);
-    let top = top.ok_or_else(|| ConversionError::new(place, "must be 0 to 20"))?;
+    let top = top.ok_or_else(|| ConversionError::new(config.path("logprobs"), "must be 0 to 20"))?;
     Ok(config.flag("responseLogprobs")?.unwrap_or(false).then_some(top))
 }
 

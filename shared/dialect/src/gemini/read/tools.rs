@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::canon::{ChatCall, ConversionError, LossReport, ObjectReader, ToolChoice, ToolDefinition};
+use crate::canon::{
+    ChatCall, ConversionError, JsonText, LossReport, ObjectReader, ToolChoice, ToolDefinition,
+};
 use crate::gemini::{names, schema};
 
 /// Reads the tools and the choice among them.
@@ -15,12 +17,8 @@ pub(super) fn tools(
         for declared in names::objects(&mut tool, "functionDeclarations")? {
             call.tools.push(function(declared, losses)?);
         }
-        let place = tool.own_path().to_owned();
-        if let Some((name, _built_in)) =
-            tool.into_remaining().into_iter().find(|(_name, value)| !value.is_null())
-        {
-            let hint = "is a provider-specific tool; remove it";
-            return Err(ConversionError::new(format!("{place}.{name}"), hint));
+        if let Some(path) = tool.unread_paths().next() {
+            return Err(ConversionError::new(path, "is a provider-specific tool; remove it"));
         }
     }
     if let Some(mut config) = names::object(body, "toolConfig")? {
@@ -36,17 +34,18 @@ fn function(
     mut declared: ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<ToolDefinition, ConversionError> {
-    let place = declared.path("parameters");
     let subset = declared.take("parameters");
-    let subset = subset.map(|subset| schema::from_subset(subset, &place, losses)).transpose()?;
-    let schema = declared.take("parametersJsonSchema");
+    let subset =
+        subset.map(|subset| schema::from_subset(subset, &declared.path("parameters"), losses)).transpose()?;
+    let schema = declared.take_json("parametersJsonSchema");
     if schema.is_some() && subset.is_some() {
-        return Err(ConversionError::new(place, "and `parametersJsonSchema` are both set; send only one"));
+        let hint = "and `parametersJsonSchema` are both set; send only one";
+        return Err(ConversionError::new(declared.path("parameters"), hint));
     }
     let tool = ToolDefinition {
         name: declared.require_string("name")?,
         description: declared.string("description")?,
-        schema: schema.or(subset),
+        schema: schema.map(JsonText::from).or_else(|| subset.map(JsonText::from)),
         strict: None,
         cache: false,
     };

@@ -116,7 +116,13 @@ fn conversation() -> impl Strategy<Value = Vec<ChatTurn>> {
 
 fn tools() -> impl Strategy<Value = (Vec<ToolDefinition>, Option<ToolChoice>)> {
     let tool = (name(), option::of(words()), option::of(object())).prop_map(|(name, description, schema)| {
-        ToolDefinition { name, description, schema: schema.map(Value::Object), strict: None, cache: false }
+        ToolDefinition {
+            name,
+            description,
+            schema: schema.map(|fields| Value::Object(fields).into()),
+            strict: None,
+            cache: false,
+        }
     });
     let choice = prop_oneof![
         Just(ToolChoice::Auto),

@@ -21,7 +21,7 @@ fn asked(turns: Vec<ChatTurn>) -> ChatCall {
 }
 
 fn tool(name: &str) -> ToolDefinition {
-    let schema = Some(json!({"type": "object", "properties": {"a": {"type": "integer"}}}));
+    let schema = Some(json!({"type": "object", "properties": {"a": {"type": "integer"}}}).into());
     ToolDefinition { name: name.to_owned(), description: None, schema, strict: None, cache: false }
 }
 

@@ -10,7 +10,7 @@ use crate::canon::{
 use crate::gemini::support::feature_support;
 use crate::gemini::{GeminiModelProfile, ModelFamily, media, parts};
 use crate::history::PLACEHOLDER_SIGNATURE;
-use crate::tree::{Json, Object, object};
+use crate::tree::{Json, object};
 
 /// Returns the parts of the system instruction, and the contents.
 pub(super) fn contents<'a>(
@@ -70,7 +70,10 @@ impl<'a> GeminiContent<'a> {
             return self.rest;
         }
         self.results.sort_by_key(|(place, _result)| *place);
-        self.results.into_iter().map(|(_place, result)| result).chain(self.rest).collect()
+        let mut parts = Vec::with_capacity(self.results.len() + self.rest.len());
+        parts.extend(self.results.into_iter().map(|(_place, result)| result));
+        parts.append(&mut self.rest);
+        parts
     }
 }
 
@@ -86,10 +89,10 @@ impl<'a> ContentsWriter<'a, '_> {
         Ok(())
     }
 
-    /// Returns the last content if it has this role, or else starts a new one.
-    fn content(&mut self, role: &'static str) -> &mut GeminiContent<'a> {
-        if self.contents.last().is_none_or(|content| content.role != role) {
-            self.contents.push(GeminiContent { role, results: Vec::new(), rest: Vec::new() });
+    /// Returns the last content if it is the user's, or else starts a new one.
+    fn user_content(&mut self) -> &mut GeminiContent<'a> {
+        if self.contents.last().is_none_or(|content| content.role != "user") {
+            self.contents.push(GeminiContent { role: "user", results: Vec::new(), rest: Vec::new() });
         }
         let last = self.contents.len().saturating_sub(1);
         #[expect(clippy::indexing_slicing, reason = "an element was just pushed if there was none")]
@@ -122,12 +125,12 @@ impl<'a> ContentsWriter<'a, '_> {
                     self.check_cache_mark(*cache)?;
                     // The API rejects empty text next to other parts.
                     if !text.is_empty() || parts.len() == 1 {
-                        self.content("user").rest.push(parts::text(text));
+                        self.user_content().rest.push(parts::text(text));
                     }
                 }
                 ContentPart::Media(media) => {
                     let part = media::write(media, self.losses)?.into();
-                    self.content("user").rest.push(part);
+                    self.user_content().rest.push(part);
                 }
                 ContentPart::ToolResult(result) => self.result(result)?,
                 ContentPart::ToolCall(_)
@@ -168,14 +171,12 @@ impl<'a> ContentsWriter<'a, '_> {
             return Err(ConversionError::new(self.losses.field_path(ApiFeature::Tools), hint));
         }
         let key = if *failed == Some(true) { "error" } else { "output" };
-        let mut response = Object::new();
-        if !self.target.no_ids {
-            response.insert("id", id.as_str().into());
-        }
-        response.insert("name", name.into());
         let (text, media_parts) = self.split_tool_output(parts)?;
-        response.insert("response", object! {key: text});
-        let content = self.content("user");
+        let response = match self.target.no_ids {
+            true => object! {"name": name, "response": object! {key: text}},
+            false => object! {"id": id, "name": name, "response": object! {key: text}},
+        };
+        let content = self.user_content();
         content.results.push((place, object! {"functionResponse": response}));
         content.rest.extend(media_parts);
         Ok(())
@@ -186,6 +187,9 @@ impl<'a> ContentsWriter<'a, '_> {
         &mut self,
         parts: &'a [ContentPart],
     ) -> Result<(Cow<'a, str>, Vec<Json<'a>>), ConversionError> {
+        if let [ContentPart::Text { text, cache: false }] = parts {
+            return Ok((text.into(), Vec::new()));
+        }
         let (mut texts, mut media_parts) = (Vec::new(), Vec::new());
         for part in parts {
             match part {
@@ -209,7 +213,7 @@ impl<'a> ContentsWriter<'a, '_> {
     }
 
     fn model(&mut self, parts: &'a [ContentPart]) -> Result<(), ConversionError> {
-        let mut model_parts = Vec::new();
+        let mut model_parts = Vec::with_capacity(parts.len());
         let mut called = false;
         for part in parts {
             match part {
@@ -242,8 +246,12 @@ impl<'a> ContentsWriter<'a, '_> {
                 ContentPart::ToolResult(_) => return Err(self.misplaced_part_error()),
             }
         }
-        if !model_parts.is_empty() {
-            self.content("model").rest.extend(model_parts);
+        match self.contents.last_mut() {
+            _any if model_parts.is_empty() => {}
+            Some(last) if last.role == "model" => last.rest.extend(model_parts),
+            Some(_) | None => {
+                self.contents.push(GeminiContent { role: "model", results: Vec::new(), rest: model_parts })
+            }
         }
         Ok(())
     }

@@ -79,7 +79,7 @@ fn declaration<'a>(
         }
         (Some(schema), SchemaForm::Subset) => {
             let place = format!("{}.{name}", losses.field_path(ApiFeature::Tools));
-            let subset = schema::to_subset(schema, &place, *strict == Some(true), losses)?;
+            let subset = schema::to_subset(&schema.to_value(), &place, *strict == Some(true), losses)?;
             // The API rejects an object schema without properties. Omitting `parameters` declares a function without
             // arguments.
             let has_properties =

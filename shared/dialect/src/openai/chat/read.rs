@@ -27,7 +27,7 @@ const REJECTED_FIELDS: [(&str, &str); 4] = [
 /// # Errors
 /// [`ConversionError`] names the field that is invalid or that no other API can express.
 pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, ConversionError> {
-    let mut body = ObjectReader::new("", parse_body(body)?)?;
+    let mut body = ObjectReader::new("", parse_body(body, losses)?)?;
     for (name, hint) in REJECTED_FIELDS {
         if body.has(name) {
             return Err(ConversionError::new(name, hint));
@@ -58,8 +58,8 @@ pub fn read_call(body: &[u8], losses: &mut LossReport) -> Result<ChatCall, Conve
     Ok(call)
 }
 
-pub(crate) fn parse_body(body: &[u8]) -> Result<Json<'_>, ConversionError> {
-    scan::parse_body(body, &["model"])
+pub(crate) fn parse_body<'a>(body: &'a [u8], losses: &mut LossReport) -> Result<Json<'a>, ConversionError> {
+    scan::parse_body(body, &["model"], losses)
 }
 
 /// Only text output can be converted.

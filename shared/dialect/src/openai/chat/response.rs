@@ -78,7 +78,7 @@ fn parts(message: &mut ObjectReader<'_>) -> Result<Vec<ContentPart>, ConversionE
     parts.extend(images::take(message).into_iter().map(ContentPart::Media));
     let refusal = message.string("refusal")?.filter(|text| !text.is_empty());
     parts.extend(refusal.map(|text| ContentPart::Refusal { text }));
-    for (index, (path, item)) in message.items("tool_calls")?.into_iter().enumerate() {
+    for (index, (path, item)) in message.items("tool_calls")?.enumerate() {
         parts.push(ContentPart::ToolCall(tool_call(index, &mut ObjectReader::new(path, item)?)?));
     }
     Ok(parts)
@@ -185,7 +185,7 @@ pub fn write_response(answer: &ChatResponse, stamp: &OpenaiResponseDefaults<'_>)
 
 fn choice_object(index: usize, choice: &ChatChoice) -> Value {
     let ChatChoice { parts, stop, logprobs } = choice;
-    let mut object = json!({"index": index, "message": message(parts), "logprobs": logprobs});
+    let mut object = json!({"index": index, "message": Map::from(message(parts)), "logprobs": logprobs});
     if let Some(fields) = object.as_object_mut() {
         add_finish(fields, stop.as_ref());
     }

@@ -63,7 +63,7 @@ pub fn write_call(
     } = call;
     let messages = message::messages(system, turns, conversation.chat, losses)?;
     let marks_tools = conversation.chat.cache_marks == Some(CacheMarkField::CacheControl);
-    let mut body = OpenaiBodyBuilder { fields: Object::new(), marks_tools, losses };
+    let mut body = OpenaiBodyBuilder { fields: Object::with_capacity(8), marks_tools, losses };
     body.put("model", model.as_str());
     body.put("messages", messages);
     if *stream {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::response::merge_objects;
 use super::tools::ClientTools;
-use crate::canon::{ChatCall, ToolChoice, ToolDefinition};
+use crate::canon::{ChatCall, JsonText, ToolChoice, ToolDefinition};
 
 /// The settings that a response repeats; empty by default. Stored as JSON text to minimize memory during a stream.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +39,7 @@ impl EchoedSettings {
 
 fn tool(tool: &ToolDefinition) -> Value {
     let ToolDefinition { name, description, schema, strict, cache: _ } = tool;
+    let schema = schema.as_ref().map(JsonText::to_value);
     json!({"type": "function", "name": name, "description": description, "parameters": schema, "strict": strict})
 }
 

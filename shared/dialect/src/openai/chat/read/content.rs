@@ -4,8 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::canon::{
-    ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader, take_cache_mark,
-    with_paths,
+    ArrayItems, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader,
+    take_cache_mark,
 };
 use crate::history::flatten;
 use crate::tree::Json;
@@ -46,7 +46,7 @@ fn content(
         Some(Json::String(text)) if text.is_empty() => Ok(Vec::new()),
         Some(Json::String(text)) => Ok(vec![ContentPart::text(text)]),
         Some(Json::Array(items)) => {
-            let items = with_paths(&message.field_path("content"), items);
+            let items = ArrayItems::new(message.field_path("content"), items);
             let read = |(path, item)| {
                 let mut part = ObjectReader::new(path, item)?;
                 let kind = part.require_text("type")?;
@@ -60,7 +60,7 @@ fn content(
                 part.finish(losses);
                 Ok(Some(read))
             };
-            items.into_iter().map(read).filter_map(Result::transpose).collect()
+            items.map(read).filter_map(Result::transpose).collect()
         }
         Some(_other) => {
             Err(ConversionError::new(message.path("content"), "must be a string or a list of parts"))

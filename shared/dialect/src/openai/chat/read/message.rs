@@ -15,9 +15,10 @@ pub(super) fn messages(
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
-    if items.is_empty() {
+    if items.remaining().is_empty() {
         return Err(ConversionError::new("messages", "is empty; send at least one message"));
     }
+    call.turns.reserve(items.len());
     for (path, item) in items {
         let mut message = ObjectReader::new(path, item)?;
         match message.require_text("role")?.as_ref() {

@@ -18,9 +18,8 @@ pub(super) fn tools(
     for (path, item) in body.items("tools")? {
         call.tools.push(tool(ObjectReader::new(path, item)?, losses)?);
     }
-    let place = body.path("tool_choice");
     if let Some(value) = body.take("tool_choice") {
-        choice(&place, value, call)?;
+        choice("tool_choice", value, call)?;
     }
     call.parallel_tools = body.flag("parallel_tool_calls")?;
     Ok(())
@@ -33,7 +32,7 @@ fn tool(mut item: ObjectReader<'_>, losses: &mut LossReport) -> Result<ToolDefin
     let tool = ToolDefinition {
         name: function.require_string("name")?,
         description: function.string("description")?,
-        schema: function.take("parameters"),
+        schema: function.take_json("parameters").map(Into::into),
         strict: function.flag("strict")?,
         cache: take_cache_mark(&mut item, losses)? | take_cache_mark(&mut function, losses)?,
     };
@@ -77,7 +76,7 @@ fn function_name(item: &mut ObjectReader<'_>) -> Result<String, ConversionError>
 
 fn names(allowed: &mut ObjectReader<'_>) -> Result<Vec<String>, ConversionError> {
     let read = |(path, item)| function_name(&mut ObjectReader::new(path, item)?);
-    let names: Vec<_> = allowed.items("tools")?.into_iter().map(read).collect::<Result<_, _>>()?;
+    let names: Vec<_> = allowed.items("tools")?.map(read).collect::<Result<_, _>>()?;
     if names.is_empty() {
         return Err(ConversionError::new(
             allowed.path("tools"),
@@ -154,8 +153,8 @@ pub(super) fn output(
     call: &mut ChatCall,
     losses: &mut LossReport,
 ) -> Result<(), ConversionError> {
-    let place = body.path("reasoning_effort");
-    call.thinking = body.string("reasoning_effort")?.map(|word| thinking(&place, &word)).transpose()?;
+    call.thinking =
+        body.string("reasoning_effort")?.map(|word| thinking("reasoning_effort", &word)).transpose()?;
     if let Some(mut format) = body.object("response_format")? {
         call.format = self::format(&mut format, losses)?;
         format.finish(losses);

@@ -100,6 +100,11 @@ fn tool<'a>(
     losses: &mut LossReport,
 ) -> Result<Json<'a>, ConversionError> {
     let ToolResult { id, name: _, parts, failed, cache } = result;
+    if let ([ContentPart::Text { text, .. }], None | Some(false), false, None) =
+        (&parts[..], failed, cache, marks)
+    {
+        return Ok(object! {"role": "tool", "tool_call_id": id, "content": text});
+    }
     let mut text = String::new();
     if *failed == Some(true) && check_feature(ApiFeature::ToolFailed, losses)? {
         text.push_str("error: ");

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use crate::canon::{
-    ChatRole, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource, ObjectReader,
-    take_cache_mark, with_paths,
+    ArrayItems, ChatRole, ContentPart, ConversionError, LossReport, Media, MediaKind, MediaSource,
+    ObjectReader, take_cache_mark,
 };
 use crate::openai::chat::read::content::{data_url, decode_base64};
 use crate::tree::Json;
@@ -19,9 +19,10 @@ pub(super) fn parts(
     let mut parts = Vec::new();
     match item.take_json(name) {
         None => {}
-        Some(Json::String(text)) => parts.push(ContentPart::text(text)),
+        Some(Json::String(text)) => parts = vec![ContentPart::text(text)],
         Some(Json::Array(items)) => {
-            for (path, one) in with_paths(&item.field_path(name), items) {
+            parts.reserve_exact(items.len());
+            for (path, one) in ArrayItems::new(item.field_path(name), items) {
                 parts.extend(part(ObjectReader::new(path, one)?, role, losses)?);
             }
         }
@@ -78,7 +79,7 @@ fn text(part: &mut ObjectReader<'_>, losses: &mut LossReport) -> Result<ContentP
     // SDKs add a parsed copy of the text.
     part.take("parsed");
     for name in ["annotations", "logprobs"] {
-        if !part.items(name)?.is_empty() {
+        if !part.items(name)?.remaining().is_empty() {
             losses.drop(part.path(name), "");
         }
     }

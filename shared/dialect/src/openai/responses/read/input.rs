@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::content;
 use super::tools::{ToolReader, identity};
 use crate::canon::{
-    ChatCall, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, ObjectReader, ToolCall,
-    ToolResult, fill_tool_result_names, signature, with_paths,
+    ArrayItems, ChatCall, ChatRole, ChatTurn, ContentPart, ConversionError, LossReport, ObjectReader,
+    ToolCall, ToolResult, fill_tool_result_names, signature,
 };
 use crate::openai::responses::item::{ENCRYPTED_TAG, SIGNATURE_TAG, TOOL_SIGNATURE_TAG};
 use crate::openai::responses::tools::{ToolKind, builtin, custom};
@@ -42,8 +42,9 @@ pub(super) fn read(
         Json::Array(items) => items,
         _other => return Err(ConversionError::new("input", "must be a string or a list of items")),
     };
+    call.turns.reserve(items.len());
     let mut reader = InputReader { call, tools, losses, signature: None };
-    for (path, item) in with_paths(&"input".into(), items) {
+    for (path, item) in ArrayItems::new("input".into(), items) {
         reader.item(ObjectReader::new(path, item)?)?;
     }
     reader.drop_signature();
@@ -90,8 +91,10 @@ impl InputReader<'_> {
             _ if item.has("content") => self.unknown_message(&mut item),
             _ => return self.skip(&item, "only a Responses model reads this type of item"),
         }
-        for name in BOOKKEEPING_FIELDS {
-            item.take_json(name);
+        if !item.is_empty() {
+            for name in BOOKKEEPING_FIELDS {
+                item.take_json(name);
+            }
         }
         item.finish(self.losses);
         Ok(())
@@ -141,7 +144,7 @@ impl InputReader<'_> {
 
     fn reasoning_text(&mut self, item: &mut ObjectReader<'_>) -> Result<String, ConversionError> {
         let mut texts = Vec::new();
-        for (path, part) in item.items("summary")?.into_iter().chain(item.items("content")?) {
+        for (path, part) in item.items("summary")?.chain(item.items("content")?) {
             let mut part = ObjectReader::new(path, part)?;
             part.take("type");
             texts.push(part.require_string("text")?);
@@ -168,7 +171,7 @@ impl InputReader<'_> {
             if kind == ToolKind::Computer && !item.has("actions") { ToolKind::ComputerPreview } else { kind };
         let id = call_id(item, kind == ToolKind::LocalShell)?;
         let id = id.ok_or_else(|| ConversionError::new(item.path("call_id"), "is missing"))?;
-        let name = self.tools.function_name(&identity(kind, item)?);
+        let name = self.tools.function_name(identity(kind, item)?);
         let arguments = match kind {
             ToolKind::Function => match item.take("arguments") {
                 Some(Value::String(text)) if !text.trim().is_empty() => text,

@@ -35,9 +35,10 @@ impl ToolReader {
     /// Reads the request's `tools`.
     pub(super) fn new(tools: ArrayItems<'_>, losses: &mut LossReport) -> Result<Self, ConversionError> {
         let is_plain = tools
+            .remaining()
             .iter()
-            .all(|(_path, tool)| tool.get("type").is_none_or(|kind| kind.as_str() == Some("function")));
-        let declared = (!is_plain).then(|| tools.iter().map(|(_path, tool)| tool.clone()).collect());
+            .all(|tool| tool.get("type").is_none_or(|kind| kind.as_str() == Some("function")));
+        let declared = (!is_plain).then(|| tools.remaining().iter().cloned().collect());
         let mut reader = Self { declared, ..Self::default() };
         reader.add(tools, losses)?;
         Ok(reader)
@@ -101,9 +102,13 @@ impl ToolReader {
             ToolKind::Function | ToolKind::Custom => {
                 let own = item.string("description")?;
                 let read = if tool.kind == ToolKind::Custom {
-                    (custom::description(own, item.take("format").as_ref()), Some(custom::schema()), None)
+                    (
+                        custom::description(own, item.take("format").as_ref()),
+                        Some(custom::schema().into()),
+                        None,
+                    )
                 } else {
-                    (own, item.take("parameters"), item.flag("strict")?)
+                    (own, item.take_json("parameters").map(Into::into), item.flag("strict")?)
                 };
                 item.finish(losses);
                 read
@@ -114,7 +119,7 @@ impl ToolReader {
                     return Ok(self.drop_hosted(path, losses));
                 }
                 let (description, schema) = builtin::function(kind, &fields);
-                (Some(description), Some(schema), None)
+                (Some(description), Some(schema.into()), None)
             }
         };
         let name = self.find_name(&tool).ok_or_else(|| {
@@ -135,14 +140,19 @@ impl ToolReader {
     /// The function name that a tool has, or else the first that is free.
     fn find_name(&self, tool: &ClientTool) -> Option<String> {
         let preferred = tool.preferred_name();
-        let numbered = (2..=MAX_SAME_NAME).map(|number| format!("{preferred}_{number}"));
-        let mut names = [preferred.clone()].into_iter().chain(numbered);
-        names.find(|name| self.by_function.get(name).is_none_or(|known| known == tool))
+        let is_usable = |name: &String| self.by_function.get(name).is_none_or(|known| known == tool);
+        if is_usable(&preferred) {
+            return Some(preferred);
+        }
+        (2..=MAX_SAME_NAME).map(|number| format!("{preferred}_{number}")).find(is_usable)
     }
 
     /// The function name of a tool that a call or a choice names, whether or not the request offers it.
-    pub(super) fn function_name(&self, tool: &ClientTool) -> String {
-        self.find_name(tool)
+    pub(super) fn function_name(&self, tool: ClientTool) -> String {
+        if self.by_function.get(&tool.name) == Some(&tool) && tool.namespace.is_none() {
+            return tool.name;
+        }
+        self.find_name(&tool)
             .filter(|name| self.by_function.contains_key(name))
             .unwrap_or_else(|| tool.preferred_name())
     }
@@ -198,7 +208,7 @@ impl ToolReader {
         choice.take("type");
         let mode = mode(&choice.path("mode"), &choice.require_string("mode")?)?;
         let (allowed, mut names) = (choice.items("tools")?, Vec::new());
-        if allowed.is_empty() {
+        if allowed.remaining().is_empty() {
             return Err(ConversionError::new(
                 choice.path("tools"),
                 "is empty; name the tools that may be called",
@@ -224,8 +234,9 @@ impl ToolReader {
     ) -> Result<Option<String>, ConversionError> {
         let Some(tool) = read_identity(&mut choice)? else { return Ok(None) };
         choice.finish(losses);
-        let name = self.function_name(&tool);
-        Ok((tool.kind.builtin_name().is_none() || self.by_function.contains_key(&name)).then_some(name))
+        let is_builtin = tool.kind.builtin_name().is_some();
+        let name = self.function_name(tool);
+        Ok((!is_builtin || self.by_function.contains_key(&name)).then_some(name))
     }
 }
 

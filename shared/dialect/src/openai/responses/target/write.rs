@@ -22,11 +22,13 @@ pub(crate) fn write_call<'a>(
     if marks.is_some() {
         losses.retract(losses.field_path(ApiFeature::CacheMark));
     }
-    let turns = call.turns.iter().flat_map(|turn| items(turn.role, &turn.parts, marks));
+    let mut input = Vec::with_capacity(call.turns.len() + 1);
+    input.extend(items(ChatRole::System, &call.system, marks));
+    call.turns.iter().for_each(|turn| input.extend(items(turn.role, &turn.parts, marks)));
     let tools: Vec<_> = call.offered_tools().map(tool).collect();
     let body = members! {
         "model": &call.model,
-        "input": items(ChatRole::System, &call.system, marks).chain(turns).collect::<Json<'_>>(),
+        "input": Json::Array(input),
         "store": false,
         "include": call.traits.may_reason().then(|| vec!["reasoning.encrypted_content"]),
         "prompt_cache_key": call.conversation.cache_key.as_ref(),
