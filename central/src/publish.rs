@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::{Mono, Stamp};
 use central_core::StateEffect;
 use runtime::{Host, Lock, StopToken};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use wire::catalog::{CatalogObject, Change, ObjectId};
 use wire::control::ToEdge;
 
@@ -136,8 +136,17 @@ const fn affects_upstreams(change: &Change) -> bool {
     )
 }
 
-/// The time of the last quorum confirmation, and the newest stamp that it covers.
-type LastConfirmation = Arc<Lock<Option<(Mono, Stamp)>>>;
+/// Interval between the first quorum checks after a start. Edges are refused until one succeeds.
+const START_RETRY_INTERVAL: Duration = Duration::from_millis(25);
+
+/// The last quorum confirmation.
+#[derive(Default)]
+struct LastConfirmation {
+    /// The time of the confirmation, and the newest stamp that it covers.
+    value: Lock<Option<(Mono, Stamp)>>,
+    /// Notified of the first one.
+    first: Notify,
+}
 
 /// Sends heartbeats to the edges while this node is confirmed to be up to date.
 pub(crate) async fn send_heartbeats(
@@ -147,13 +156,13 @@ pub(crate) async fn send_heartbeats(
     published: watch::Receiver<Stamp>,
     stop: StopToken,
 ) {
-    let confirmed = LastConfirmation::default();
+    let confirmed = Arc::<LastConfirmation>::default();
     let confirming = confirm_loop(host.clone(), consensus.clone(), published, Arc::clone(&confirmed));
     let _confirming = host.spawn("confirm", confirming).abort_on_drop();
     let mut serves = false;
     while !stop.is_requested() {
         let trusted = |at| host.now().since(at) <= CONFIRMATION_TTL || base::mutant!(CutOffKeepsEdges);
-        let last = confirmed.lock().filter(|(at, _stamp)| trusted(*at));
+        let last = confirmed.value.lock().filter(|(at, _stamp)| trusted(*at));
         let why = match last {
             // A departing node's state may still be current, but it can deliver no further updates.
             Some(_) | None if consensus.is_leaving() => "this node is removed from central",
@@ -161,7 +170,7 @@ pub(crate) async fn send_heartbeats(
             Some((_at, stamp)) => {
                 serves = true;
                 sessions.heartbeat(stamp);
-                wait(&host, &stop).await;
+                wait(&host, &stop, &confirmed).await;
                 continue;
             }
         };
@@ -169,14 +178,15 @@ pub(crate) async fn send_heartbeats(
             tracing::warn!(why, "redirecting edges to other central nodes");
         }
         sessions.stop_serving(why);
-        wait(&host, &stop).await;
+        wait(&host, &stop, &confirmed).await;
     }
 }
 
-async fn wait(host: &Host, stop: &StopToken) {
+async fn wait(host: &Host, stop: &StopToken, confirmed: &LastConfirmation) {
     tokio::select! {
         biased;
         () = stop.requested() => {}
+        () = confirmed.first.notified() => {}
         () = host.sleep(HEARTBEAT_INTERVAL) => {}
     }
 }
@@ -185,15 +195,20 @@ async fn confirm_loop(
     host: Host,
     consensus: Consensus,
     mut published: watch::Receiver<Stamp>,
-    confirmed: LastConfirmation,
+    confirmed: Arc<LastConfirmation>,
 ) {
+    let began = host.now();
     loop {
         let started = host.now();
         if let Ok(Some(stamp)) = host.timeout(CONFIRMATION_TTL, confirm(&consensus, &mut published)).await {
-            *confirmed.lock() = Some((started, stamp));
+            let is_first = confirmed.value.lock().replace((started, stamp)).is_none();
+            if is_first {
+                confirmed.first.notify_one();
+            }
             host.sleep_until(started + CONFIRM_INTERVAL).await;
         } else {
-            host.sleep(HEARTBEAT_INTERVAL).await;
+            let is_starting = started.since(began) < CONFIRM_INTERVAL;
+            host.sleep(if is_starting { START_RETRY_INTERVAL } else { HEARTBEAT_INTERVAL }).await;
         }
     }
 }

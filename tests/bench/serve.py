@@ -90,11 +90,13 @@ def main() -> None:
         for name, samples in times.items():
             measured = f"median {statistics.median(samples):.2f} s, slowest of {ROUNDS} {max(samples):.2f} s"
             verdicts.check(f"{name}: first answer within {READY_S} s", max(samples) <= READY_S, measured)
-        with gateway(portolan, config, Path(home, "idle"), signal.SIGTERM) as (node, _took):
-            before = node.cpu_s()
-            time.sleep(IDLE_S)
-            memory, share = node.memory_mib(), (node.cpu_s() - before) / IDLE_S
-            verdicts.check(f"idle in under {IDLE_MIB} MiB", memory < IDLE_MIB, f"{memory} MiB, {share:.1%} of a core")
+        for name in ("first start", "restart"):
+            with gateway(portolan, config, Path(home, "idle"), signal.SIGTERM) as (node, _took):
+                before = node.cpu_s()
+                time.sleep(IDLE_S)
+                memory, share = node.memory_mib(), (node.cpu_s() - before) / IDLE_S
+                measured = f"{memory} MiB, of which {node.memory_mib('RssAnon')} anonymous; {share:.1%} of a core"
+                verdicts.check(f"{name}: idle in under {IDLE_MIB} MiB", memory < IDLE_MIB, measured)
     verdicts.finish()
 
 

@@ -50,7 +50,7 @@ async fn read(
         let timeout = if session.is_welcomed() { SILENCE_TIMEOUT } else { WELCOME_TIMEOUT };
         let frame = match host.timeout(timeout, receiver.recv()).await {
             Ok(Ok(Some(frame))) => frame,
-            Ok(Ok(None)) if session.has_left() => return SessionEnd::Left,
+            Ok(Ok(None) | Err(_)) if session.has_left() => return SessionEnd::Left,
             Ok(Ok(None)) => return SessionEnd::Lost("central ended the session".to_owned()),
             Ok(Err(error)) => return SessionEnd::Lost(error.to_string()),
             Err(runtime::Elapsed) => {

@@ -60,10 +60,13 @@ impl AdminClient {
                 Ok(download) if download.status.is_success() => return Ok(download),
                 Ok(download) => {
                     let (status, body) = (download.status, download.error_body().await);
-                    if status != StatusCode::SERVICE_UNAVAILABLE {
-                        return Err(response_error(status, &body));
-                    }
-                    tried.push(format!("{node}: {}", error_message(status, &body)));
+                    let why = match status {
+                        StatusCode::SERVICE_UNAVAILABLE => error_message(status, &body),
+                        // During a rolling upgrade, another node may have the route.
+                        StatusCode::NOT_FOUND => format!("its release has no {path}; upgrade it first"),
+                        _other => return Err(response_error(status, &body)),
+                    };
+                    tried.push(format!("{node}: {why}"));
                 }
                 Err(NodeRequestError { message, is_certificate_error }) => {
                     certificates += usize::from(is_certificate_error);

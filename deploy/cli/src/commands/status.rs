@@ -198,6 +198,14 @@ fn key_state(suspended_ms: Option<u64>, waits_ms: Option<u64>, label: &str) -> S
     }
 }
 
+/// A budget's window, as configuration files spell it.
+fn window_name(window: wire::catalog::Window) -> String {
+    if let wire::catalog::Window::Rolling { seconds } = window {
+        return format!("rolling {seconds}s");
+    }
+    format!("{window:?}").to_lowercase()
+}
+
 fn budgets_table(budgets: &[BudgetRow]) -> Table {
     let heading = ["budget", "scope", "window", "limit", "spent", "at edges", "remaining"];
     let mut table = Table::new(&heading);
@@ -206,7 +214,7 @@ fn budgets_table(budgets: &[BudgetRow]) -> Table {
         table.row(vec![
             budget.name.to_string(),
             budget.scope.clone(),
-            format!("{:?}", budget.window).to_lowercase(),
+            window_name(budget.window),
             of(budget.limit),
             of(budget.spent),
             of(budget.held),
@@ -254,6 +262,12 @@ mod tests {
         assert_eq!(amount(Unit::NanoUsd, 12_500_000_001), "$12.500000001");
         assert_eq!(amount(Unit::NanoUsd, 0), "$0.00");
         assert_eq!(amount(Unit::Tokens, 7), "7 tokens");
+    }
+
+    #[test]
+    fn windows_are_spelled_as_in_files() {
+        let windows = [wire::catalog::Window::Month, wire::catalog::Window::Rolling { seconds: 60 }];
+        assert_eq!(windows.map(window_name), ["month", "rolling 60s"]);
     }
 
     #[test]

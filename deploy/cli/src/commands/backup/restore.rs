@@ -120,9 +120,10 @@ async fn serve_directory(host: &Host, data: &Path, backup: &VerifiedBackup) -> R
     let (directory, name) = (ServeDirectory::at(data)?, node_name(Role::Central)?);
     let region = match NodeCredentials::load(host, &directory.credentials(Role::Central)).await {
         Ok(credentials) => credentials.identity().region,
-        Err(_new_directory) => match backup.member(&name) {
-            Some(member) => member.region.clone(),
-            None => "local".parse().map_err(CliError::local)?,
+        Err(_new_directory) => match (ServeState::load(&directory)?, backup.member(&name)) {
+            (Some(saved), _member) => saved.region,
+            (None, Some(member)) => member.region.clone(),
+            (None, None) => "local".parse().map_err(CliError::local)?,
         },
     };
     let mesh =
@@ -178,6 +179,7 @@ fn show(report: &RestoreReport, arguments: &RestoreArgs) {
     for line in [
         "  - Revoked keys work again, except those that an edge reports when it attaches. Revoke the others again.",
         "  - Spending is recovered as far as edges remember it. The receipts that central accepted since are lost.",
+        "  - Credit that an edge held then, and no longer remembers, counts as spent: see `portolan ledger check`.",
         "  - New keys, budgets, provider credentials and other changes are lost. Apply your files again.",
         "  - Node certificates and join tokens that were revoked since are valid again. Revoke them again.",
     ] {
@@ -194,6 +196,11 @@ fn show(report: &RestoreReport, arguments: &RestoreArgs) {
             names.join(", ")
         ));
         out::line("For one that is gone, run `portolan leases lost EDGE --reason WHY`.");
+    }
+    if arguments.data.is_some() {
+        return out::line(
+            "\nNext: start `portolan serve` on this directory. Keep any former central nodes stopped.",
+        );
     }
     out::line(
         "\nNext: keep the former members stopped and start this node. Add other central nodes with empty data directories and new ids.",
