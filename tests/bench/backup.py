@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""Measures a backup under load and its restore, with 100,000 keys and a million receipts by default.
+"""Backs up under load, destroys all of central, restores it and checks that no revoked key works.
+
+The default size is 100,000 keys and a million receipts.
 
 tests/bench/backup.py target/release/portolan [--keys N] [--receipts N]
 """
@@ -38,16 +40,21 @@ def call(edge: Node, key: int) -> int:
 def copy_receipts(store: Path, total: int) -> None:
     """Fills a stopped node's usage store up to `total` with copies of its receipts, spread over its log entries."""
     with closing(sqlite3.connect(store)) as database, database:
+        database.execute("PRAGMA synchronous = OFF")
         (entries,) = database.execute("SELECT head FROM meta").fetchone()
         cursor = database.execute("SELECT * FROM receipts")
         columns, real = [column[0] for column in cursor.description], cursor.fetchall()
-        place, identifier, count = columns.index("place"), columns.index("request"), total - len(real)
+        place, at, identifier = (columns.index(name) for name in ("place", "at", "request"))
+        count = total - len(real)
+        first_ms = min(row[at] for row in real) - count
 
         def copy(number: int) -> list[object]:
             row = list(real[number % len(real)])
             entry = 1 + number * entries // count
             row[place] = (entry << PLACE_BITS) + (1 << (PLACE_BITS - 1)) + number % (1 << (PLACE_BITS - 1))
-            row[identifier] = row[identifier][:6] + os.urandom(10)
+            # Like real receipts, the copies ascend in time, and so do their request IDs.
+            row[at] = first_ms + number
+            row[identifier] = (first_ms + number).to_bytes(6) + os.urandom(10)
             return row
 
         insert = f"INSERT INTO receipts VALUES ({', '.join('?' * len(columns))})"
@@ -148,7 +155,9 @@ def measure(binary: str, keys: int, receipts: int, verdicts: Verdicts) -> None:
             list(pool.map(lambda key: call(edge, key), range(0, keys, ACTIVE_SHARE)))
         wait_for("a receipt", lambda: mesh.query("receipts", "--limit", "1")["receipts"])
         mesh.stop(central)
+        began = time.monotonic()
         copy_receipts(mesh.data / "data" / central.name / "usage.db", receipts)
+        print(f"loaded {receipts} receipts in {time.monotonic() - began:.1f} s")
         mesh.start(central)
         wait_for("the node", lambda: all(member["reachable"] for member in mesh.query("status")["members"]), 120, 0.5)
         time.sleep(5)
