@@ -263,6 +263,11 @@ impl ParsedCall {
         self.foreign.as_ref().is_some_and(ForeignCall::is_compaction)
     }
 
+    /// Whether an output cap can be sent with the call.
+    pub(crate) fn accepts_cap(&self) -> bool {
+        self.operation.is_capped() && !self.is_compaction()
+    }
+
     /// The fields that affect the request's price.
     fn priced(&self) -> &PricedFields {
         self.foreign.as_ref().map_or(&self.scanned.priced, ForeignCall::priced)

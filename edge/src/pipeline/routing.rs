@@ -315,7 +315,7 @@ impl CallRoute {
     /// Applies threshold downgrades: a smaller output cap, disabled features, or only the cheapest models.
     pub(crate) fn apply_downgrade(&mut self, call: &ParsedCall, downgrade: &Downgrade) {
         self.is_downgraded |= *downgrade != Downgrade::default();
-        let cap = downgrade.output_cap.filter(|_| call.operation().is_capped());
+        let cap = downgrade.output_cap.filter(|_| call.accepts_cap());
         if cap.is_some() || !downgrade.disabled_features.is_empty() {
             self.recompute_bounds(call, cap);
         }

@@ -28,12 +28,13 @@ impl ParsedCall {
         ResponseTagger::new(target(self.form.api, model))
     }
 
-    /// Whether the models of `offer` that would be sent a signature belong to several families.
+    /// Whether the models of `offer` and of its fallback that would be sent a signature belong to several families.
     pub(super) fn mixes_issuers(&self, offer: &ResolvedRoute) -> bool {
         // A chat completion passes through with its signatures, even to a model that takes no reasoning.
         let is_chat = self.form.api == ClientApi::Openai;
         let mut issuers = offer
             .candidates()
+            .chain(offer.last_resort().into_iter().flat_map(|fallback| fallback.candidates()))
             .map(|candidate| if is_chat { candidate } else { self.other_api(candidate).unwrap_or(candidate) })
             .map(|candidate| target(self.form.api, &candidate.model))
             .filter(|target| is_chat || target.takes_reasoning())

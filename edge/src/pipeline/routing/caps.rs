@@ -11,7 +11,7 @@ impl CallRoute {
     /// The most output tokens that any of the route's models may write; zero if the call takes no output cap.
     pub(crate) fn max_output(&self, call: &ParsedCall) -> Tokens {
         let outputs = self.bounds.iter().filter_map(|(_model, bound)| bound.output);
-        outputs.max().filter(|_most| call.operation().is_capped()).unwrap_or_default()
+        outputs.max().filter(|_most| call.accepts_cap()).unwrap_or_default()
     }
 
     /// Whether a budget pays for only some of the route's models, so that the call can continue without that budget.

@@ -11,7 +11,8 @@ const TOO_LONG: Behaviour =
     Behaviour::Fail(400, r#"{"error":{"code":"context_length_exceeded","message":"long"}}"#);
 const WORDS: Behaviour = Behaviour::Words(&["hello"]);
 
-/// An edge with the models `m0`, `m1`, …, which have these fields, and the route `all` over them.
+/// An edge with the models `m0`, `m1`, …, which have these fields, the route `all` over them, and the route `first` over
+/// `m0` with `m1` as its last resort.
 async fn start<const N: usize>(models: [(&str, Behaviour); N]) -> (TestEdge, Vec<MockServer>) {
     let (mut servers, mut yaml, mut names) = (Vec::new(), "models:\n".to_owned(), Vec::new());
     for (nth, (fields, behaviour)) in models.into_iter().enumerate() {
@@ -24,7 +25,8 @@ async fn start<const N: usize>(models: [(&str, Behaviour); N]) -> (TestEdge, Vec
         names.push(format!("m{nth}"));
         servers.push(server);
     }
-    yaml += &format!("routes: [{{name: all, targets: [{}]}}]", names.join(", "));
+    let first = if N > 1 { ", {name: first, targets: [m0], last_resort: m1}" } else { "" };
+    yaml += &format!("routes: [{{name: all, targets: [{}]}}{first}]", names.join(", "));
     (TestEdge::start(&servers[0].url, |_config, catalog| *catalog = stage::catalog(&yaml)).await, servers)
 }
 
@@ -148,7 +150,9 @@ async fn a_chat_signature_returns_only_to_its_family_and_errors_still_pass() {
     let (world, servers) = start(models.map(|fields| (fields, Behaviour::Fail(200, ANSWER)))).await;
     let caller = world.caller();
     assert_eq!(caller.chat(chat("m0", 1, "")).await.text(), ANSWER);
-    assert_eq!(caller.chat(chat("all", 1, "")).await.text(), ANSWER.replace("R0xN", "by:glm:R0xN"));
+    for route in ["all", "first"] {
+        assert_eq!(caller.chat(chat(route, 1, "")).await.text(), ANSWER.replace("R0xN", "by:glm:R0xN"));
+    }
     let earlier = r#""messages":[{"role":"assistant","content":"so","reasoning_details":[{"type":"reasoning.encrypted","data":"by:glm:R0xN"}]},"#;
     let next = || chat("all", 1, "").replace(r#""messages":["#, earlier);
     servers[0].does(Behaviour::Fail(400, REFUSAL));

@@ -70,6 +70,17 @@ async fn a_compaction_passes_without_a_cap_and_is_charged() {
 }
 
 #[tokio::test]
+async fn a_strict_budget_must_hold_the_context_as_the_output_of_a_compaction() {
+    for (context, words) in [(", context: 1000", "budget_exceeded"), ("", "which bounds `compaction`")] {
+        let model = format!("{PRICE}, dialect: responses, output_cap: 50{context}");
+        let stage = Box::pin(TwoEdgeSetup::with(&model, "http", 5_000, |_config| {})).await;
+        stage.here.host.formats().raise(2);
+        let refused = stage.ask(stage.post(COMPACT, r#"{"model":"m","input":"hi"}"#)).await;
+        assert!(refused.text().contains(words) && stage.is_unasked().await, "{refused:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_compaction_is_refused_where_it_would_be_converted() {
     for (dialect, level) in [("openai", 2), ("responses", 1)] {
         let stage = start(&format!("{PRICE}, dialect: {dialect}"), level).await;

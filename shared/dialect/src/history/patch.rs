@@ -35,6 +35,9 @@ pub fn patch(body: &Bytes, target: HistoryTarget<'_>, losses: &mut LossReport) -
         ClientApi::Responses => {}
     }
     let mut edited = editor.finish();
+    if target.client == ClientApi::Gemini {
+        edited = gemini::remove_empty(&edited, losses);
+    }
     if target.is_repaired() {
         edited = media::correct_types(&edited, target.client, losses);
         edited = orphans::to_text(&edited, target.client, losses);

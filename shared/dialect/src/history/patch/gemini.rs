@@ -1,5 +1,7 @@
 //! Fits the history of a passthrough call of Gemini's API.
 
+use bytes::Bytes;
+use memchr::memmem;
 use serde_json::value::RawValue;
 
 use super::editor::{JsonEditor, RawObject};
@@ -7,6 +9,7 @@ use super::mentions;
 use crate::canon::signature::GEMINI;
 use crate::canon::{ApiFeature, LossReport};
 use crate::history::bundle::MARKER;
+use crate::history::repair::EMPTY_MESSAGE;
 use crate::history::{HistoryTarget, OTHER_FAMILY, PLACEHOLDER_SIGNATURE};
 
 const CALL_FIELDS: [&str; 2] = ["functionCall", "function_call"];
@@ -20,6 +23,34 @@ pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, loss
     if replace_signatures(editor, target, |value| value.starts_with(MARKER)) {
         losses.drop(losses.field_path(ApiFeature::ThoughtSignature), OTHER_FAMILY);
     }
+}
+
+/// Removes the earlier contents without parts, which clients keep from an empty response and the API rejects.
+pub(super) fn remove_empty(body: &Bytes, losses: &mut LossReport) -> Bytes {
+    const KEY: &str = "\"parts\"";
+    let has_no_parts = |at: usize| {
+        let rest = body.get(at + KEY.len()..).unwrap_or_default();
+        rest.iter().filter(|byte| !byte.is_ascii_whitespace()).take(3).eq(b":[]")
+    };
+    // A content can also lack the member. Each has a role, except perhaps the system instruction.
+    let count = |key| memmem::find_iter(body, key).count();
+    let contents = count("\"role\"") + count("\"systemInstruction\"") + count("\"system_instruction\"");
+    if contents <= count(KEY) && !memmem::find_iter(body, KEY).any(has_no_parts) {
+        return body.clone();
+    }
+    let mut editor = JsonEditor::new(body);
+    let contents = editor.root().items("contents");
+    let mut later = contents.len();
+    let left = editor.remove_items(&contents, |_editor, content| {
+        later -= 1;
+        let content = RawObject::of(content);
+        let is_empty = |parts: &RawValue| parts.get().starts_with('[') && content.items("parts").is_empty();
+        later > 0 && content.is("role", "model") && content.get("parts").is_none_or(is_empty)
+    });
+    if left < contents.len() {
+        losses.drop("contents[]", EMPTY_MESSAGE);
+    }
+    editor.finish()
 }
 
 /// Removes the signatures that are `unusable` and the thoughts of their turns, and signs calls with the placeholder.

@@ -257,6 +257,15 @@ fn a_gemini_call_is_followed_by_a_result_in_its_order() {
 }
 
 #[test]
+fn an_empty_turn_of_gemini_is_left_out() {
+    let go = json!({"role": "user", "parts": [{"text": "go"}]});
+    for empty in [json!({"role": "model", "parts": []}), json!({"role": "model"})] {
+        let body = json!({"contents": [go, empty, go]});
+        assert_eq!(sent(&Target::gemini(), ClientApi::Gemini, &body)["contents"], json!([go, go]));
+    }
+}
+
+#[test]
 fn a_responses_call_gets_an_output_unless_it_may_have_one_elsewhere() {
     let input =
         |items: &Value| sent(&Target::gpt(), ClientApi::Responses, &json!({"input": items}))["input"].take();
