@@ -69,7 +69,11 @@ fn parts(message: &mut ObjectReader<'_>) -> Result<Vec<ContentPart>, ConversionE
     let mut parts = reasoning::read_reasoning(message)?;
     let text = match message.take("content") {
         Some(Value::String(text)) => text,
-        Some(Value::Array(items)) => items.iter().filter_map(|item| item.get("text")?.as_str()).collect(),
+        Some(Value::Array(items)) => {
+            let text = reasoning::text_of_thinking_parts(&items);
+            parts.extend((!text.is_empty()).then_some(ContentPart::Reasoning { text, signature: None }));
+            items.iter().filter_map(|item| item.get("text")?.as_str()).collect()
+        }
         Some(_) | None => String::new(),
     };
     if !text.is_empty() {

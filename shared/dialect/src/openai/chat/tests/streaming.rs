@@ -52,6 +52,8 @@ fn thinking_parts_of_the_content_are_reasoning() {
         [ContentPart::Reasoning { text: "hm".to_owned(), signature: None }, ContentPart::text("so")];
     let streamed = gathered(events(&[choice(json!({"content": content}), json!("stop"))]));
     assert_eq!(streamed.choices[0].parts, expected);
+    let whole = json!({"choices": [{"message": {"content": content}}]}).to_string();
+    assert_eq!(read_response(whole.as_bytes()).unwrap().choices[0].parts, expected);
 }
 
 #[test]
