@@ -6,13 +6,27 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/install/common.sh"
 compose_prefix=${REAL_HOME:-$HOME/.cache/portolan/peers}/compose
 
+# Sends later changes of the system to memory, where only this namespace sees them.
+overlay_system() {
+    mkdir -p layers
+    mount -t tmpfs tmpfs layers
+    for directory in etc usr var; do
+        mkdir layers/$directory{,.work}
+        mount -t overlay overlay -o "lowerdir=/$directory,upperdir=layers/$directory,workdir=layers/$directory.work" /$directory
+    done
+    mount -t tmpfs tmpfs /run
+}
+
 check_tarball() {
     (cd dist && sha256sum --quiet -c SHA256SUMS)
-    mkdir prefix
-    tar -xzf dist/*.tar.gz -C prefix --strip-components 1
-    serves_once prefix/bin/portolan
-    grep -q '^ExecStart=/usr/local/bin/portolan ' prefix/lib/systemd/system/portolan.service
-    grep -q '^rustls v' prefix/share/doc/portolan/THIRD-PARTY-LICENSES
+    overlay_system
+    tar -xzf dist/*.tar.gz -C /usr/local --strip-components 1 --no-overwrite-dir
+    systemd-sysusers 2>>sysusers.log
+    getent passwd portolan >/dev/null
+    systemd-analyze verify --man=no --recursive-errors=no /usr/local/lib/systemd/system/portolan.service
+    cmp /usr/local/share/portolan/config.yaml "$repository/deploy/config.yaml"
+    grep -q '^rustls v' /usr/local/share/doc/portolan/THIRD-PARTY-LICENSES
+    serves_once /usr/local/bin/portolan
     echo "PASS the tarball serves a request"
 }
 
@@ -29,14 +43,7 @@ start_service() {
 stop_service() { kill "$service" && wait "$service"; }
 
 check_deb() {
-    # From here on, changes to the system go to memory, and only this namespace sees them.
-    mkdir layers
-    mount -t tmpfs tmpfs layers
-    for directory in etc usr var; do
-        mkdir layers/$directory{,.work}
-        mount -t overlay overlay -o "lowerdir=/$directory,upperdir=layers/$directory,workdir=layers/$directory.work" /$directory
-    done
-    mount -t tmpfs tmpfs /run
+    overlay_system
     local dpkg=(dpkg --no-triggers --path-include '/usr/share/*') deb=(dist/*.deb)
     "${dpkg[@]}" -i "${deb[0]}" >>dpkg.log
     [ "$(stat -c '%U %a' /var/lib/portolan /etc/portolan/serve.env | xargs)" = "portolan 700 root 600" ]
@@ -139,7 +146,7 @@ EOF
 
 # Builds the image with a podman whose state is all in $work.
 build_image() {
-    printf '[containers]\ndefault_ulimits = ["nofile=4096:4096", "nproc=4096:4096"]\ncgroups = "disabled"\n' >"$work/containers.conf"
+    printf '[containers]\ndefault_ulimits = ["nofile=4096:4096", "nproc=4096:4096"]\n' >"$work/containers.conf"
     cat >"$work/podman" <<EOF
 #!/bin/sh
 CONTAINERS_CONF='$work/containers.conf' exec podman --root '$work/storage' --runroot '$work/run' --tmpdir '$work/tmp' \\
