@@ -278,8 +278,9 @@ echo "-- the CA is rotated"
 umount e2
 {
     "$PORTOLAN" pki rotate --authority
-    "$PORTOLAN" pki rotate --trust-only --credentials c1 c2 c3 e2 alice
-} &>>pki.log
+    "$PORTOLAN" pki rotate --trust-only --credentials c1 c2 c3 alice
+} >>pki.log 2>&1 || die "pki rotate failed: $(tail -2 pki.log)"
+cp pki/ca.pem e2
 await operate pki delegate
 has_new_ca() { isolated openssl x509 -in pki/ca.pem -out new-ca.pem && isolated openssl verify -CAfile new-ca.pem {c1,c2,c3,e2}/node.pem; }
 await has_new_ca

@@ -24,9 +24,9 @@ cleanup() {
 trap cleanup EXIT
 mkdir "$data/home" "$data/tls"
 
-read -r vault_port gateway_port provider_port < <(python3 -c '
+read -r vault_port gateway_port metrics_port provider_port < <(python3 -c '
 import socket
-held = [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]
+held = [socket.create_server(("127.0.0.1", 0)) for _ in range(4)]
 print(*(one.getsockname()[1] for one in held))')
 address=https://127.0.0.1:$vault_port
 isolated=(env -i "HOME=$data/home" "VAULT_ADDR=$address" "VAULT_CACERT=$data/tls/vault-ca.pem" VAULT_TOKEN=root
@@ -92,7 +92,7 @@ start() { # the line of [vault] that selects the authentication, and optionally 
     printf '[vault]\nurl = "%s"\nprefix = "secret/portolan"\nrefresh_s = 1\n%s\n%s\n' "$address" "$1" \
         "${2-authorities = \"tls/vault-ca.pem\"}" >"$data/central.toml"
     "$portolan" serve -f "$data/config.yaml" --data "$data/mesh" --listen "127.0.0.1:$gateway_port" \
-        --central-config "$data/central.toml" >>"$data/portolan.log" 2>&1 &
+        --metrics-listen "127.0.0.1:$metrics_port" --central-config "$data/central.toml" >>"$data/portolan.log" 2>&1 &
     gateway=$!
 }
 sends() { # the credential that the provider must get
@@ -101,7 +101,7 @@ sends() { # the credential that the provider must get
         [ "$(cat "$data/seen")" = "Bearer $1" ]
 }
 failing() { # the expected number of credentials that cannot be refreshed
-    curl -fsS --noproxy '*' "http://127.0.0.1:$gateway_port/metrics/central" | grep "^portolan_vault_failing_credentials $1"
+    curl -fsS --noproxy '*' "http://127.0.0.1:$metrics_port/metrics/central" | grep "^portolan_vault_failing_credentials $1"
 }
 
 version=0
