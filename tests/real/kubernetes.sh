@@ -2,7 +2,7 @@
 # The Helm chart and the Kubernetes placement driver against a real API server, etcd and controller manager, with the restricted
 # pod standard enforced. kubelet.py runs the pods as local processes. Needs root; nothing has a route out of its namespaces.
 #
-# Usage: kubernetes.sh [chart | placement]     (default: both)
+# Usage: kubernetes.sh [templates] [chart] [placement]     (default: all)
 # shellcheck disable=SC2329 # `await` and `check` call functions by name.
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
 # shellcheck source=tests/real/peers/lib.sh
@@ -19,7 +19,7 @@ if [ $$ != 1 ]; then
             kubernetes-helm kubernetes-server kubernetes-client etcd
         touch "$tools/installed"
     fi
-    [ $# != 0 ] || set -- chart placement
+    [ $# != 0 ] || set -- templates chart placement
     for part in "$@"; do
         data=$(mktemp -d)
         # All processes end with the PID namespace.
@@ -115,10 +115,12 @@ create_secrets() { # region, members
     done
 } >/dev/null
 
+create_token() { portolan tokens create --role edge --region "$1" --ttl 365d >token; }
+
 admit_edges() { # regions
     await "central has a leader, and signs certificates" portolan pki delegate --dir pki
     for region in "$@"; do
-        portolan tokens create --role edge --region "$region" --ttl 365d >token 2>/dev/null
+        await "a token for $region" create_token "$region"
         kubectl -n "$region" create secret generic portolan-join-token --from-file token >/dev/null
     done
     await "all pods are ready" is_rolled_out
@@ -134,7 +136,7 @@ budgets: [{name: b, tenant: t, unit: usd, window: month, limit: 100}]
 YAML
 }
 
-check_templates() {
+test_templates() {
     local all=edge.autoscaling.enabled=true,edge.tls.acme=api,ipv6=true,edge.service.type=LoadBalancer,placement.enabled=true
     all+=',placement.nodes[0].name=a,placement.nodes[0].gpus=8,edge.meshServices.enabled=true,edge.meshServices.domain=mesh.test'
     check "the chart lints" helm lint --strict "$chart"
@@ -156,7 +158,6 @@ CASES
 }
 
 test_chart() {
-    check_templates
     cat >mesh.yaml <<'YAML'
 members:
   - {id: 1, name: central-eu-1, region: eu, address: "central-eu-1.mesh.test:7400"}
@@ -174,7 +175,7 @@ YAML
     release us --set edge.replicas=1
     admit_edges eu us
     lan "$PORTOLAN" demo --listen 10.244.0.1:8000 --tokens-per-s 20 &>log/demo.log &
-    apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
+    await "central accepts a model" apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
     await "an edge serves" serves eu edge-1
     await "another region's edge serves through it" serves us edge-0
     await "the disruption budgets allow one pod each" has '[.items[].status.disruptionsAllowed] == [1, 1, 1, 1]' \
@@ -188,7 +189,7 @@ YAML
 test_scale_down() {
     local edge stream metric
     edge=$(address eu edge-1)
-    metric=$(awk '$1 == "metric:" { getline; print $2 }' all.yaml)
+    metric=$(helm template p "$chart" --set edge.autoscaling.enabled=true | awk '$1 == "metric:" { getline; print $2 }')
     is_counted() { lan curl -fsS "http://$edge:9100/metrics" | grep -x "$metric 1"; }
     await "the edge holds credit" shows '[.. | objects | select(.edge? == "edge-eu-1")] | length > 0' leases
     request "http://$edge:8080" '"model": "m", "stream": true, "max_tokens": 100' >stream &
@@ -198,9 +199,9 @@ test_scale_down() {
     wait "$stream"
     check "a stream outlasts the scale-down" grep -F '[DONE]' stream
     await "the edge is scaled away" is_rolled_out
-    check "it has left the mesh" shows '[.. | strings | select(. == "edge-eu-1")] == []' status
-    check "it has returned its credit" shows '[.. | objects | select(.edge? == "edge-eu-1")] == []' leases
-    check "the ledger balances" portolan ledger check
+    await "it has left the mesh" shows '[.. | strings | select(. == "edge-eu-1")] == []' status
+    await "it has returned its credit" shows '[.. | objects | select(.edge? == "edge-eu-1")] == []' leases
+    await "the ledger balances" portolan ledger check
     rm -r claims/eu/data-portolan-edge-1
     kubectl -n eu scale statefulset portolan-edge --replicas 2 >/dev/null
     await "it joins again with an empty volume, and serves" serves eu edge-1
@@ -241,7 +242,7 @@ test_new_addresses() {
     await "central accepts a change" apply 'output_cap: 512, replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
     await "an edge serves again" serves eu edge-0
     await "another region's edge serves again" serves us edge-0
-    check "the ledger balances" portolan ledger check
+    await "the ledger balances" portolan ledger check
 }
 
 test_placement() {
@@ -314,9 +315,9 @@ YAML
 }
 
 case $1 in
-chart | placement)
+templates | chart | placement)
     start_cluster
     "test_$1"
     ;;
-*) die "usage: $0 [chart | placement]" ;;
+*) die "usage: $0 [templates] [chart] [placement]" ;;
 esac
