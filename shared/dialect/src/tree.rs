@@ -162,8 +162,8 @@ impl<'a> Json<'a> {
     /// The length of the text in bytes, with room for a few escapes.
     fn estimated_len(&self) -> usize {
         let of_string = |text: &str| text.len() + text.len() / 16 + 3;
-        let of_member = |(name, value): &Member<'_>| match value {
-            Json::String(text) => name.len() + 3 + of_string(text),
+        let of_member = |(name, value): &Member<'a>| match value {
+            Self::String(text) => name.len() + 3 + of_string(text),
             other => name.len() + 3 + other.estimated_len(),
         };
         match self {
