@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::{NanoUsd, NodeId, RequestId, Role};
 use central_core::ReplicatedState;
 use runtime::Host;
-use usage_store::{BackfillPage, EntryReceipts, RevisionRange, StoreLocation, UsageStore};
+use usage_store::{BackfillPage, EntryReceipts, RevisionRange, StoreLocation, UsageQuery, UsageStore};
 use wire::codec;
 use wire::control::NodeAddr;
 use wire::ledger::{Receipt, ReceiptKind};
@@ -50,9 +50,7 @@ async fn newer_formats_are_named_and_gaps_are_counted() {
 async fn a_restore_keeps_the_former_data_and_never_touches_a_running_node() {
     let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
     let (data, bytes) = (dir.path().join("data"), file(1, &[page(0, 4), page(4, 9)]));
-    let (name, region, mesh) = ("c".parse().unwrap(), "eu".parse().unwrap(), ([127, 0, 0, 1], 7).into());
-    let node = NodeAddr { name, role: Role::Central, region, mesh };
-    let target = RestoreTarget { data: data.clone(), id: NodeId(4), node };
+    let target = target(&data);
     let run = async || {
         let backup = check(&host, dir.path(), &bytes).await.unwrap();
         Box::pin(restore(&host, backup, &target, &mut |_done, _size| {})).await
@@ -74,6 +72,34 @@ async fn a_restore_keeps_the_former_data_and_never_touches_a_running_node() {
     let aside = run().await.unwrap().replaced.unwrap();
     assert_eq!(fs::read(aside.join("state.snapshot")).unwrap(), snapshot);
     assert!(has_data(&host, &aside).await);
+}
+
+/// The frozen file is of a mesh that release 0.1.0 filled from `catalog.yaml`, and holds only formats of level 1.
+#[tokio::test]
+async fn the_frozen_backup_restores_with_its_keys_credentials_ledger_and_usage() {
+    const SPENT: u64 = 3_855_000;
+    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let frozen = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compat/level-1");
+    let backup =
+        Box::pin(verify(&host, &frozen.join("portolan.backup"), &mut |_done, _size| {})).await.unwrap();
+    assert_eq!((backup.summary.manifest.level, &backup.summary.seal_keys[..]), (1, &[1][..]));
+    backup.check_seal_keys(&host, &frozen.join("backup-seal.keys")).await.unwrap();
+    let catalog = backup.state.catalog();
+    assert_eq!(["acme", "leaked"].map(|key| catalog.keys[key].revoked), [false, true]);
+    let account = backup.state.ledger().current_row(catalog.budgets["acme"].id).unwrap();
+    assert_eq!((account.spent.0, account.balanced), (SPENT, true));
+
+    let report = Box::pin(restore(&host, backup, &target(dir.path()), &mut |_done, _size| {})).await.unwrap();
+    assert_eq!((report.epoch, report.level, report.era > Era(0)), (Epoch(4), 2, true));
+    let store = UsageStore::open(&StoreLocation::File(dir.path().join("usage.db"))).unwrap();
+    let totals = store.view().totals(&UsageQuery { limit: 1, ..UsageQuery::default() }).unwrap();
+    assert_eq!((totals.groups[0].total.calls, totals.groups[0].total.cost), (9, SPENT));
+}
+
+fn target(data: &Path) -> RestoreTarget {
+    let (name, region, mesh) = ("c".parse().unwrap(), "eu".parse().unwrap(), ([127, 0, 0, 1], 7).into());
+    let node = NodeAddr { name, role: Role::Central, region, mesh };
+    RestoreTarget { data: data.to_owned(), id: NodeId(4), node }
 }
 
 async fn check(host: &Host, dir: &Path, bytes: &[u8]) -> Result<VerifiedBackup, BackupError> {
