@@ -106,6 +106,11 @@ fn settle_buffered(mut state: CallState, tail: CallTail, body: Bytes, headers: &
     state.count_buffered(&body, &tail);
     let charge = state.settle(tail);
     headers.extend(charge.header().map(|cost| (headers::COST, cost)));
+    // A short stream can arrive whole. It ends like any other.
+    let body = match charge.comment().filter(|_comment| is_event_stream(headers)) {
+        Some(comment) => [body, comment].concat().into(),
+        None => body,
+    };
     let Some(usage) = charge.estimate else { return body };
     headers.extend(usage_header(&usage).map(|value| (headers::USAGE_HEADER, value)));
     has_usage.then(|| estimated::response_with_usage(api, &body, &usage)).flatten().unwrap_or(body)
