@@ -84,7 +84,11 @@ fn setting_a_field_changes_no_other() {
     ] {
         assert_eq!(set(&catalog, kind, name, &[field]), Ok(vec![changed.to_owned()]), "{field}");
     }
-    for object in catalog.objects() {
+    // The budgets behind a provider's limits are edited through the provider.
+    let limits = ["vendor.requests_per_min", "vendor.tokens_per_min"];
+    assert!(limits.iter().all(|&name| edit::find(&catalog, "budget", &[name.to_owned()]).is_err()));
+    let is_limit = |id: String| limits.iter().any(|name| id == format!("budget {name}"));
+    for object in catalog.objects().filter(|object| !is_limit(object.id().to_string())) {
         let file = edit::edited_file(&catalog, &object.id(), &[]).unwrap();
         assert_eq!(resolved(&catalog, &file.text, false).changes, [], "{}", file.text);
     }
