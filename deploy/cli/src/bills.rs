@@ -22,4 +22,4 @@ pub(crate) use columns::{ColumnMapping, is_standard_name};
 pub(crate) use names::ModelNameMap;
 pub(crate) use numbers::DecimalMark;
 pub(crate) use reconcile::{AmountComparison, ComparedLine, MatchState, RecordedUsage, Tolerance, reconcile};
-pub(crate) use times::{DateOrder, Granularity};
+pub(crate) use times::{DateOrder, Granularity, as_rfc3339};

@@ -72,7 +72,7 @@ pub(crate) fn central_config(file: &Path) -> Result<central::config::CentralConf
 fn load_edge(file: &Path) -> Result<(edge::config::Config, ResolvedPaths), CliError> {
     let text = files::read(file)?;
     let mut config = edge::config::Config::parse(&file.display().to_string(), &text)
-        .map_err(|error| CliError::new(ExitReason::Invalid, error))?;
+        .map_err(|error| invalid(file, &text, &error))?;
     let tokenizers_in_data = config.tokenizers == config.data.join("tokenizers");
     let resolved = paths::resolve(file, &text, paths::of_edge(&mut config))?;
     if tokenizers_in_data {
@@ -84,9 +84,17 @@ fn load_edge(file: &Path) -> Result<(edge::config::Config, ResolvedPaths), CliEr
 fn load_central(file: &Path) -> Result<(central::config::CentralConfig, ResolvedPaths), CliError> {
     let text = files::read(file)?;
     let mut config = central::config::CentralConfig::parse(&file.display().to_string(), &text)
-        .map_err(|error| CliError::new(ExitReason::Invalid, error))?;
+        .map_err(|error| invalid(file, &text, &error))?;
     let resolved = paths::resolve(file, &text, paths::of_central(&mut config))?;
     Ok((config, resolved))
+}
+
+fn invalid(file: &Path, text: &str, error: &dyn Error) -> CliError {
+    let failure = CliError::new(ExitReason::Invalid, error);
+    match crate::sources::paste_warning(&file.display().to_string(), text) {
+        Some(hint) => failure.hint(hint),
+        None => failure,
+    }
 }
 
 /// Logs the warnings about a configuration's paths, and returns the configuration.

@@ -60,6 +60,24 @@ fn collect(dir: &Path, depth: usize, entries: &mut usize, found: &mut Vec<PathBu
     Ok(())
 }
 
+/// Reports the first remnant of copying from a web page, for which a parser's own error misses the cause.
+pub(crate) fn paste_warning(name: &str, text: &str) -> Option<String> {
+    text.lines().zip(1_usize..).find_map(|(line, number)| {
+        let is_syntax = |before: &&str| {
+            before.trim_start_matches([' ', '-']).is_empty() || before.trim_end().ends_with([':', '='])
+        };
+        let (before, what) = match line.split_once('\u{a0}').map(|(before, _after)| before).filter(is_syntax)
+        {
+            Some(before) => (before, "a no-break space does not count as a space; replace it"),
+            None if line.starts_with("```") => {
+                ("", "a Markdown code fence is no part of the configuration; remove it")
+            }
+            None => return None,
+        };
+        Some(format!("{name}:{number}:{}: {what}", before.chars().count() + 1))
+    })
+}
+
 /// A variable of this process. Bytes that are not UTF-8 are replaced, and then fail the check of the secret's format.
 pub(crate) fn variable(name: &str) -> Option<String> {
     environment::variable(name).map(|value| value.to_string_lossy().into_owned())
@@ -115,6 +133,14 @@ mod tests {
 
     use super::*;
     use crate::files::ReadAccess;
+
+    #[test]
+    fn remnants_of_a_web_page_are_named_at_their_place() {
+        let warning = |text: &str| paste_warning("f", text);
+        assert!(warning("a:\n  b:\u{a0}1").unwrap().starts_with("f:2:5: a no-break space"));
+        assert!(warning("```yaml\na: 1").unwrap().starts_with("f:1:1: a Markdown code fence"));
+        assert_eq!(warning("a: 5\u{a0}km"), None);
+    }
 
     #[test]
     fn a_directory_gives_its_configuration_files_in_order_without_hidden_ones() {

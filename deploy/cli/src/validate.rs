@@ -23,6 +23,9 @@ struct ValidationReport {
     faults: Vec<SettingError>,
     /// Each as `OBJECT: warning`.
     warnings: Vec<String>,
+    /// Whether `--partial` would drop an error.
+    #[serde(skip)]
+    may_rely_on_mesh: bool,
 }
 
 pub(crate) fn run(options: &ValidateArgs) -> CliResult {
@@ -43,8 +46,7 @@ pub(crate) fn run(options: &ValidateArgs) -> CliResult {
     report.warnings.iter().for_each(|warning| out::line(format_args!("! {warning}")));
     if !report.valid {
         let error = sources::invalid(&report.faults);
-        let needs_mesh = report.objects > 0 && !options.partial;
-        return Err(if needs_mesh {
+        return Err(if report.may_rely_on_mesh {
             error.hint("if the files rely on a mesh's other objects, add --partial")
         } else {
             error
@@ -85,8 +87,16 @@ fn examine(files: &[SourceFile], secrets: &ResolvedSecrets, is_partial: bool) ->
     let steps = resolved.plan.steps.iter();
     let warnings =
         steps.flat_map(|step| step.warnings.iter().map(move |warning| format!("{}: {warning}", step.object)));
-    let faults = if is_partial { Vec::new() } else { resolved.faults };
-    ValidationReport { valid: faults.is_empty(), objects, warnings: warnings.collect(), faults }
+    let mut warnings: Vec<_> = warnings.collect();
+    warnings.extend(
+        (objects == 0).then(|| "the files hold no object, so applying them changes nothing".to_owned()),
+    );
+    // A wrong URL is wrong in every mesh.
+    let is_of_url = |fault: &SettingError| fault.field.ends_with("url");
+    let mut faults = resolved.faults;
+    faults.retain(|fault| !is_partial || is_of_url(fault));
+    let may_rely_on_mesh = !faults.iter().all(is_of_url);
+    ValidationReport { valid: faults.is_empty(), objects, warnings, faults, may_rely_on_mesh }
 }
 
 #[cfg(test)]
@@ -118,5 +128,9 @@ keys: [{name: a, secret: {env: A}}, {name: b, hash: {vault: secret/b#hash}}]
         );
         assert!(report(&other, true).valid);
         assert!(!report(&other.replace("output_cap", "cap"), true).valid);
+        assert!(report(&other, false).may_rely_on_mesh);
+        let wrong_url = "providers: [{name: p, base_url: 'https://p/v1/chat/completions', credential: x}]";
+        assert!(!report(wrong_url, true).valid && !report(wrong_url, false).may_rely_on_mesh);
+        assert!(report("# nothing", false).warnings[0].contains("no object"));
     }
 }

@@ -11,6 +11,9 @@ use super::times::{DateOrder, Granularity};
 /// In order of preference.
 const SEPARATORS: [u8; 4] = *b",;\t|";
 
+/// Headings of free text that people add. Any other unknown heading is an error, since it may be a mistyped quantity.
+const REMARKS: [&str; 7] = ["note", "notes", "remark", "remarks", "comment", "comments", "description"];
+
 /// Maximum number of lines before the header row, such as titles.
 const MAX_TITLE_LINES: usize = 50;
 
@@ -106,7 +109,9 @@ impl HeaderRow {
             let column = match (*meaning, standard(&cell.text)) {
                 (Some(column), _) => column,
                 (None, Some(column)) if !is_taken(column) => column,
-                (None, _) if export.is_some() => Column::Ignored,
+                (None, _) if export.is_some() || REMARKS.contains(&compact(&cell.text).as_str()) => {
+                    Column::Ignored
+                }
                 (None, found) => {
                     let what =
                         if found.is_some() { "duplicate column".to_owned() } else { unknown(&cell.text) };

@@ -169,6 +169,25 @@ impl<'a> RowReader<'a> {
             errors.add_at_cell(cell, "model", "is empty; export the bill grouped by model or line item");
             return Ok(None);
         }
+        // A line with only `NaN` or `N/A` would agree with anything.
+        let mut figures = self
+            .header
+            .columns
+            .iter()
+            .zip(row)
+            .filter(|((_name, column), _cell)| matches!(column, Column::Quantity(_)));
+        if is_valid
+            && !is_unused
+            && billed.quantities.is_empty()
+            && let Some(((name, _column), cell)) =
+                figures.find(|(_column, cell)| cell.text.contains(char::is_alphabetic))
+        {
+            errors.add_at_cell(
+                cell,
+                name,
+                format!("{:?} leaves nothing to compare; write a number", cell.text),
+            );
+        }
         Ok((is_valid && !is_unused).then_some((subject, billed)))
     }
 

@@ -101,6 +101,12 @@ pub(super) fn instant(text: &str, order: Option<DateOrder>) -> Result<OffsetDate
     })
 }
 
+/// Rewrites a date with a time of day in RFC 3339. Any other text stays as it is.
+pub(crate) fn as_rfc3339(text: &str) -> String {
+    let at = parse(text, None).filter(|_at| text.contains(':'));
+    at.and_then(|at| at.format(&Rfc3339).ok()).unwrap_or_else(|| text.to_owned())
+}
+
 fn parse(text: &str, order: Option<DateOrder>) -> Option<OffsetDateTime> {
     let text = text.to_ascii_lowercase();
     if let Ok(unix) = text.strip_suffix(".0").unwrap_or(&text).parse::<i64>() {
@@ -203,6 +209,13 @@ mod tests {
         for bad in ["", "2026-02-30", "46175", "2026-06", "2026-06-02 00:00 PST", "2026-06-02T00:00:00.5Z"] {
             assert!(Granularity::Day.parse(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_time_without_an_offset_is_in_utc() {
+        let written =
+            ["2026-06-02 10:00", "2026-06-02T10:00:00.25+02:00", "2026-06-02", "24h"].map(as_rfc3339);
+        assert_eq!(written, ["2026-06-02T10:00:00Z", "2026-06-02T10:00:00.25+02:00", "2026-06-02", "24h"]);
     }
 
     #[test]

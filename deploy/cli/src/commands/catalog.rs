@@ -162,8 +162,13 @@ pub(crate) fn read_sources(paths: &[PathBuf]) -> Result<Vec<SourceFile>, CliErro
 }
 
 fn source(path: &Path) -> Result<SourceFile, CliError> {
-    if path != Path::new("-") {
-        return Ok(SourceFile { name: path.display().to_string(), text: files::read(path)? });
+    let source = if path == Path::new("-") {
+        SourceFile { name: "standard input".to_owned(), text: files::read_stdin()? }
+    } else {
+        SourceFile { name: path.display().to_string(), text: files::read(path)? }
+    };
+    if let Some(warning) = sources::paste_warning(&source.name, &source.text) {
+        out::stderr_line(format_args!("warning: {warning}"));
     }
-    Ok(SourceFile { name: "standard input".to_owned(), text: files::read_stdin()? })
+    Ok(source)
 }

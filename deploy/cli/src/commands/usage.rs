@@ -6,6 +6,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::status::amount;
 use crate::args::{OutputFormat, Usage, UsageFilterArgs};
+use crate::bills;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
@@ -161,8 +162,8 @@ impl QueryString {
     /// Builds the query for the given filters.
     pub(super) fn from_filter(filter: &UsageFilterArgs) -> Self {
         let given = [
-            ("since", &filter.since),
-            ("until", &filter.until),
+            ("since", &filter.since.as_deref().map(bills::as_rfc3339)),
+            ("until", &filter.until.as_deref().map(bills::as_rfc3339)),
             ("tenant", &filter.tenant),
             ("app", &filter.app),
             ("key", &filter.key),

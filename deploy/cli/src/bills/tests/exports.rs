@@ -98,6 +98,7 @@ fn the_reports_of_azure_and_aws_need_no_options_and_other_services_are_skipped()
 fn a_bill_that_went_through_a_spreadsheet_reads_like_the_clean_one() {
     for text in [
         "day,model,input_tokens,cost\n2026-01-02,large,2000,1234.5\n",
+        "day,model,input_tokens,requests,cost,Remarks\n2026-01-02,large,2000,N/A,1234.5,checked\n",
         "sep=;\nDay;Model;Input Tokens;Cost;\n2026-01-02;large;2.000;1.234,50 $;\n;;;;\nTotal;;2.000;1.234,50;\n",
         "Bill for \"January\n\nDATE\tMODEL\tinput-tokens\tCost (USD)\n2 Jan 2026\tlarge\t2,000\t$1,234.50\n\t\t2,000\t1234.5\n",
         ",day,model,input_tokens,cost\n0,2026-01-02 00:00:00,large,2000.0,1.2345e3\nExported on Monday\n",
@@ -105,6 +106,7 @@ fn a_bill_that_went_through_a_spreadsheet_reads_like_the_clean_one() {
         assert_eq!(sums(text), ["2026-01-02 gpt-4.1 2000 $1234500000"], "{text}");
     }
     assert!(read("day,model,cost,\n2026-01-02,m,1,234.5\n").unwrap_err()[0].contains("without a heading"));
+    assert!(read("day,model,cost\n2026-01-02,m,NaN\n").unwrap_err()[0].contains("nothing to compare"));
     assert!(read("day,model,cost (€)\n").unwrap_err()[0].contains("unknown column"));
 }
 
