@@ -1,4 +1,4 @@
-"""Compares the upstream requests of LiteLLM's proxy with those of Portolan on the imported configuration. See litellm-import.sh."""
+"""Compares the upstream requests of LiteLLM and of Portolan on one configuration. See litellm-import.sh."""
 
 import contextlib
 import functools
@@ -17,7 +17,7 @@ import urllib.error
 import urllib.parse
 import urllib.request
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -25,8 +25,27 @@ CONFIG = Path(__file__).resolve().parent / "peers/conf/litellm-import.yaml"
 MASTER_KEY = "sk-master-canary-0123456789"
 KEYS = {name: f"sk-{name}-canary-0123456789" for name in ("ci", "blocked", "expired", "spent")}
 # The path of each upstream's `api_base`.
-BASES = {"OPENAI": "/v1", "AZURE": "", "ANTHROPIC": "", "GEMINI": "/v1beta", "BEDROCK": "", "VLLM": "/serve", "GROQ": "/openai/v1", "DOWN": "/v1"}
-SECRETS = ["OPENAI_KEY_A", "OPENAI_KEY_B", "AZURE_KEY", "ANTHROPIC_API_KEY", "GOOGLE_KEY", "BEDROCK_ID", "BEDROCK_SECRET", "VLLM_KEY", "GROQ_KEY"]
+BASES = {
+    "OPENAI": "/v1",
+    "AZURE": "",
+    "ANTHROPIC": "",
+    "GEMINI": "/v1beta",
+    "BEDROCK": "",
+    "VLLM": "/serve",
+    "GROQ": "/openai/v1",
+    "DOWN": "/v1",
+}
+SECRETS = [
+    "OPENAI_KEY_A",
+    "OPENAI_KEY_B",
+    "AZURE_KEY",
+    "ANTHROPIC_API_KEY",
+    "GOOGLE_KEY",
+    "BEDROCK_ID",
+    "BEDROCK_SECRET",
+    "VLLM_KEY",
+    "GROQ_KEY",
+]
 # With weights of 3 to 1, the share of the heavier deployment leaves these bounds in fewer than one of 10,000 runs.
 WEIGHTED_REQUESTS, HEAVY_SHARE = 120, (0.58, 0.91)
 START_TIMEOUT_S = 300
@@ -56,25 +75,48 @@ def answer(path: str) -> dict[str, Any]:
     if path.endswith("/messages"):
         content = [{"type": "text", "text": "hi"}]
         usage = {"input_tokens": 5, "output_tokens": 1}
-        return {"id": "m", "type": "message", "role": "assistant", "model": "m", "content": content, "stop_reason": "end_turn", "usage": usage}
+        return {
+            "id": "m",
+            "type": "message",
+            "role": "assistant",
+            "model": "m",
+            "content": content,
+            "stop_reason": "end_turn",
+            "usage": usage,
+        }
     if ":generateContent" in path:
         candidate = {"content": {"role": "model", "parts": [{"text": "hi"}]}, "finishReason": "STOP"}
-        return {"candidates": [candidate], "usageMetadata": {"promptTokenCount": 5, "candidatesTokenCount": 1, "totalTokenCount": 6}}
+        return {
+            "candidates": [candidate],
+            "usageMetadata": {"promptTokenCount": 5, "candidatesTokenCount": 1, "totalTokenCount": 6},
+        }
     if path.endswith("/converse"):
         output = {"message": {"role": "assistant", "content": [{"text": "hi"}]}}
-        return {"output": output, "stopReason": "end_turn", "usage": {"inputTokens": 5, "outputTokens": 1, "totalTokens": 6}}
+        return {
+            "output": output,
+            "stopReason": "end_turn",
+            "usage": {"inputTokens": 5, "outputTokens": 1, "totalTokens": 6},
+        }
     if path.endswith("/embeddings"):
         data = [{"object": "embedding", "index": 0, "embedding": [0.5]}]
         return {"object": "list", "model": "m", "data": data, "usage": {"prompt_tokens": 5, "total_tokens": 5}}
     choice = {"index": 0, "message": {"role": "assistant", "content": "hi"}, "finish_reason": "stop"}
     usage = {"prompt_tokens": 5, "completion_tokens": 1, "total_tokens": 6}
-    return {"id": "c", "object": "chat.completion", "created": 1, "model": "m", "choices": [choice], "usage": usage, "service_tier": "on_demand"}
+    return {
+        "id": "c",
+        "object": "chat.completion",
+        "created": 1,
+        "model": "m",
+        "choices": [choice],
+        "usage": usage,
+        "service_tier": "on_demand",
+    }
 
 
 class Quiet(http.server.SimpleHTTPRequestHandler):
     """Serves files without logging."""
 
-    def log_message(self, format: str, *args: Any) -> None:
+    def log_message(self, format: str, *args: object) -> None:
         pass
 
 
@@ -82,10 +124,14 @@ def upstream(name: str) -> type[Quiet]:
     class Upstream(Quiet):
         def do_POST(self) -> None:
             body = json.loads(self.rfile.read(int(self.headers["content-length"])))
-            header = next((one for one in ("api-key", "x-api-key", "x-goog-api-key", "authorization") if one in self.headers), "")
+            header = next(
+                (one for one in ("api-key", "x-api-key", "x-goog-api-key", "authorization") if one in self.headers), ""
+            )
             # A SigV4 signature covers the time, so only its key id and scope are compared.
             credential = re.sub(r"/\d{8}/|, ?SignedHeaders.*", " ", self.headers.get(header, ""))
-            SEEN.append(Seen(name, urllib.parse.unquote(self.path), body.get("model", ""), f"{header}: {credential}".strip()))
+            SEEN.append(
+                Seen(name, urllib.parse.unquote(self.path), body.get("model", ""), f"{header}: {credential}".strip())
+            )
             reply = json.dumps({"error": {"message": "down"}} if name == "DOWN" else answer(self.path)).encode()
             self.send_response(503 if name == "DOWN" else 200)
             self.send_header("content-type", "application/json")
@@ -96,7 +142,7 @@ def upstream(name: str) -> type[Quiet]:
     return Upstream
 
 
-def serve(handler: Any) -> str:
+def serve(handler: Callable[..., Quiet]) -> str:
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     return f"http://127.0.0.1:{server.server_port}"
@@ -125,7 +171,11 @@ def gateway(command: list[str], ready_url: str, log: Path) -> Iterator[None]:
 
 def send(url: str, model: str, key: str = MASTER_KEY) -> tuple[int, list[Seen]]:
     """The status, and the distinct upstream requests in order. Retries of one upstream count once."""
-    path, fields = ("embeddings", {"input": "hi"}) if model == "embed" else ("chat/completions", {"messages": [{"role": "user", "content": "hi"}]})
+    path, fields = (
+        ("embeddings", {"input": "hi"})
+        if model == "embed"
+        else ("chat/completions", {"messages": [{"role": "user", "content": "hi"}]})
+    )
     headers = {"authorization": f"Bearer {key}", "content-type": "application/json"}
     request = urllib.request.Request(f"{url}/v1/{path}", json.dumps({"model": model, **fields}).encode(), headers)
     SEEN.clear()
@@ -138,12 +188,20 @@ def send(url: str, model: str, key: str = MASTER_KEY) -> tuple[int, list[Seen]]:
 
 
 def compare(theirs: str, ours: str) -> None:
-    for model in ["mini", "claude", "smart", "gemini", "nova", "embed", "qwen", "tiered", "unreliable"]:
+    for model in ["mini", "claude", "smart", "gemini", "nova", "embed", "qwen", "tiered", "unreliable", "shaky"]:
+        # An alias does not inherit the fallbacks of its target.
+        status = 503 if model == "shaky" else 200
         expected, found = send(theirs, model), send(ours, model)
-        check(model, expected == found and found[0] == 200, found if expected == found else f"\n  LiteLLM  {expected}\n  Portolan {found}")
+        check(
+            model,
+            expected == found and found[0] == status,
+            found if expected == found else f"\n  LiteLLM  {expected}\n  Portolan {found}",
+        )
     counts = [Counter(seen for _ in range(WEIGHTED_REQUESTS) for seen in send(url, "gpt")[1]) for url in (theirs, ours)]
     check("gpt reaches the same two deployments", set(counts[0]) == set(counts[1]) and len(counts[0]) == 2, counts)
-    shares = [sum(count for seen, count in one.items() if seen.upstream == "OPENAI") / WEIGHTED_REQUESTS for one in counts]
+    shares = [
+        sum(count for seen, count in one.items() if seen.upstream == "OPENAI") / WEIGHTED_REQUESTS for one in counts
+    ]
     check("gpt is weighted 3 to 1", all(HEAVY_SHARE[0] <= share <= HEAVY_SHARE[1] for share in shares), shares)
 
 
@@ -155,16 +213,38 @@ def write_exports() -> None:
         "expired": {"expires": "2020-01-01T00:00:00Z"},
         "spent": {"max_budget": 5.0, "spend": 5.01},
     }
-    keys = [{"token": hashlib.sha256(KEYS[name].encode()).hexdigest(), "key_alias": name, **own} for name, own in terms.items()]
-    Path("keys.json").write_text(json.dumps({"keys": keys, "total_count": len(keys), "current_page": 1, "total_pages": 1}))
-    team = {"team_id": "t-1", "team_alias": "Search", "models": ["chat", "claude"], "max_budget": 100.0, "budget_duration": "30d"}
+    keys = [
+        {"token": hashlib.sha256(KEYS[name].encode()).hexdigest(), "key_alias": name, **own}
+        for name, own in terms.items()
+    ]
+    Path("keys.json").write_text(
+        json.dumps({"keys": keys, "total_count": len(keys), "current_page": 1, "total_pages": 1})
+    )
+    team = {
+        "team_id": "t-1",
+        "team_alias": "Search",
+        "models": ["chat", "claude"],
+        "max_budget": 100.0,
+        "budget_duration": "30d",
+    }
     Path("teams.json").write_text(json.dumps([team]))
 
 
 def check_keys(ours: str) -> None:
-    for name, model, expected in [("ci", "gpt", 200), ("ci", "smart", 200), ("ci", "mini", 403), ("blocked", "gpt", 401), ("expired", "gpt", 401), ("spent", "gpt", 402)]:
+    for name, model, expected in [
+        ("ci", "gpt", 200),
+        ("ci", "smart", 200),
+        ("ci", "mini", 403),
+        ("blocked", "gpt", 401),
+        ("expired", "gpt", 401),
+        ("spent", "gpt", 402),
+    ]:
         status, seen = send(ours, model, KEYS[name])
-        check(f"the key {name} gets {expected} for {model}", status == expected and bool(seen) == (expected == 200), status)
+        check(
+            f"the key {name} gets {expected} for {model}",
+            status == expected and bool(seen) == (expected == 200),
+            status,
+        )
 
 
 def check_prices(portolan: str, catalogue: str, ours: str) -> None:
@@ -173,8 +253,15 @@ def check_prices(portolan: str, catalogue: str, ours: str) -> None:
 
     mesh = ("--mesh", "data")
     Path("more.yaml").write_text("models:\n  - name: claude-sonnet-4-5\n    provider: anthropic\n")
-    steps = [run("prices", "import", "-f", "more.yaml", "--write", "--from", catalogue), run("apply", "-f", "more.yaml", *mesh)]
-    check("three lines and one apply add a model", all(step.returncode == 0 for step in steps), "".join(step.stderr for step in steps if step.returncode))
+    steps = [
+        run("prices", "import", "-f", "more.yaml", "--write", "--from", catalogue),
+        run("apply", "-f", "more.yaml", *mesh),
+    ]
+    check(
+        "three lines and one apply add a model",
+        all(step.returncode == 0 for step in steps),
+        "".join(step.stderr for step in steps if step.returncode),
+    )
     deadline = time.monotonic() + 10
     while (status := send(ours, "claude-sonnet-4-5")[0]) == 404 and time.monotonic() < deadline:
         time.sleep(0.1)
@@ -184,7 +271,10 @@ def check_prices(portolan: str, catalogue: str, ours: str) -> None:
     run("set", "model", "claude", "price.output=1", *mesh)
     check("a changed price does", run(*drift).returncode == 6)
     Path("update.yaml").write_text(run("prices", "import", "claude", "--update", "--from", catalogue, *mesh).stdout)
-    check("an update removes the drift", run("apply", "-f", "update.yaml", *mesh).returncode == 0 and run(*drift).returncode == 0)
+    check(
+        "an update removes the drift",
+        run("apply", "-f", "update.yaml", *mesh).returncode == 0 and run(*drift).returncode == 0,
+    )
 
 
 def main(portolan: str, venv: Path) -> None:
@@ -196,7 +286,9 @@ def main(portolan: str, venv: Path) -> None:
     command = [portolan, "import", "litellm", str(CONFIG), "keys.json", "teams.json", "--prices", catalogue, "--all"]
     report = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
     check("no secret is in the report or the file", "canary" not in report + Path("portolan.yaml").read_text())
-    check("the file is valid", subprocess.run([portolan, "validate", "-f", "portolan.yaml"], check=False).returncode == 0)
+    check(
+        "the file is valid", subprocess.run([portolan, "validate", "-f", "portolan.yaml"], check=False).returncode == 0
+    )
     their_port, our_port = free_port(), free_port()
     theirs, ours = f"http://127.0.0.1:{their_port}", f"http://127.0.0.1:{our_port}"
     litellm = [str(venv / "bin/litellm"), "--config", str(CONFIG), "--host", "127.0.0.1", "--port", str(their_port)]
@@ -207,7 +299,9 @@ def main(portolan: str, venv: Path) -> None:
         check_keys(ours)
         check_prices(portolan, catalogue, ours)
     if FAILURES:
-        sys.exit(f"{Path('litellm.log').read_text()[-2000:]}\n{Path('portolan.log').read_text()[-2000:]}\nfailed: {FAILURES}")
+        sys.exit(
+            f"{Path('litellm.log').read_text()[-2000:]}\n{Path('portolan.log').read_text()[-2000:]}\nfailed: {FAILURES}"
+        )
 
 
 if __name__ == "__main__":

@@ -120,6 +120,7 @@ fn print_report(
             "file": (!arguments.dry_run).then(|| arguments.out.to_string_lossy()),
             "secrets": secrets_dir.as_deref().map(Path::to_string_lossy),
             "objects": output.counts().collect::<Value>(),
+            "deployments_left_out": output.deployments_left_out,
             "keys_left_out": output.keys_left_out,
             "not_enforced": unenforced,
             "totals": Grade::ALL.into_iter().map(|grade| (grade.as_str(), count(grade))).collect::<Value>(),
@@ -147,6 +148,12 @@ fn print_report(
         out::line(format_args!(
             "wrote the literal secrets to {}; keep it out of version control",
             dir.display()
+        ));
+    }
+    if output.deployments_left_out > 0 {
+        out::stderr_line(format_args!(
+            "warning: deployments that were left out: {}",
+            output.deployments_left_out
         ));
     }
     if output.keys_left_out > 0 {

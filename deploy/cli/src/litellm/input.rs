@@ -27,7 +27,7 @@ const CONFIG_SECTIONS: [&str; 7] = [
     "include",
 ];
 
-const ID_COLUMNS: [&str; 4] = ["token", "team_id", "user_id", "budget_id"];
+const ID_COLUMNS: [&str; 5] = ["token", "key_alias", "team_id", "user_id", "budget_id"];
 
 #[derive(Debug)]
 pub(super) struct InputFile {
@@ -42,11 +42,12 @@ impl InputFile {
         let text = text.trim_start_matches('\u{feff}');
         let invalid = |why: String| CliError::new(ExitReason::Invalid, format!("{name}{why}"));
         let file = |root, positions| Ok(Self { name: name.to_owned(), root, positions });
-        let is_yaml = [".yaml", ".yml"].iter().any(|end| name.to_ascii_lowercase().ends_with(end));
+        let is_named = |ends: [&str; 2]| ends.iter().any(|end| name.to_ascii_lowercase().ends_with(end));
+        let is_yaml = is_named([".yaml", ".yml"]);
         if text.trim().is_empty() {
             return Err(invalid(": the file is empty".to_owned()));
         }
-        if text.trim_start().starts_with(['{', '[']) && !is_yaml {
+        if is_named([".json", ".jsonl"]) || text.trim_start().starts_with(['{', '[']) && !is_yaml {
             let values =
                 exact_json::parse(text).map_err(|error| invalid(format!(": not valid JSON: {error}")))?;
             return file(<[Value; 1]>::try_from(values).map_or_else(Value::Array, |[only]| only), None);

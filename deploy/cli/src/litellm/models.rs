@@ -101,7 +101,8 @@ pub(super) fn convert<'a>(conversion: &mut Conversion<'a>) -> Vec<Deployment<'a>
                 deployments.push(Deployment { public_name, fields, params, access_groups });
             }
             Err(reason) => {
-                conversion.grades.set(entry, Manual, format!("the deployment is left out: {reason}"))
+                conversion.grades.set(entry, Manual, format!("the deployment is left out: {reason}"));
+                conversion.output.deployments_left_out += 1;
             }
         }
     }
@@ -137,7 +138,14 @@ fn read(
     let generates_text = ["chat", "completions"].contains(&operation);
     let mut missing = model.token_limits(&mut fields, &upstream, generates_text);
     match model.price(generates_text) {
-        Ok(price) => drop(fields.insert("price".to_owned(), price)),
+        Ok(price) => {
+            fields.insert("price".to_owned(), price);
+            if generates_text
+                && ["context", "output_cap"].iter().all(|name| fields.get(*name).is_none_or(Value::is_null))
+            {
+                missing.push("no `output_cap`, so a budget rejects requests without max_tokens".to_owned());
+            }
+        }
         Err(reason) => missing.push(format!("no price ({reason}), so a budget in usd rejects it")),
     }
     if !missing.is_empty() {
@@ -290,7 +298,10 @@ impl ModelReader<'_> {
             "output_cap".to_owned(),
             json!(cap.or(guessed).map(|cap| cap.min(context.unwrap_or(cap)))),
         );
-        guessed.map(|cap| format!("output_cap is set to {cap}, which may be too low")).into_iter().collect()
+        guessed
+            .map(|cap| format!("output_cap is set to {cap} and `prices import` keeps it; raise or remove it"))
+            .into_iter()
+            .collect()
     }
 
     fn price(&self, generates_text: bool) -> Result<Value, String> {

@@ -18,6 +18,7 @@ pub(super) struct ImportedConfig {
     names: BTreeSet<(&'static str, String)>,
     /// By file name.
     pub(super) secrets: BTreeMap<String, String>,
+    pub(super) deployments_left_out: usize,
     pub(super) keys_left_out: usize,
 }
 

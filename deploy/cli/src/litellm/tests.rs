@@ -62,7 +62,7 @@ fn try_import(texts: &[&str], waived: &[&str]) -> Result<Imported, String> {
     let (output, rows) = convert(&inputs, options).map_err(|error| error.to_string())?;
     let text = output.to_yaml(&[]);
     assert_eq!(crate::validate::check_text(&text, false), [], "{text}");
-    let config = from_yaml(&settings::yaml(&text).unwrap());
+    let config = from_yaml(&settings::yaml(&text).map_err(|error| error.message)?);
     Ok(Imported { config, text, rows, secrets: output.secrets.into_values().collect() })
 }
 

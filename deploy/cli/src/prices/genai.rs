@@ -34,8 +34,8 @@ pub(super) fn find(root: &Value, provider: &str, model: &str, today: &str) -> Op
         let exact = models.iter().find(|entry| text(entry, "id") == Some(model));
         Some((owner, exact.or_else(|| models.iter().find(|entry| matches(entry.get("match"), &lower)))?))
     })?;
-    let conditional = items(entry.get("prices")).iter().chain(items(entry.get("price_variants")));
-    let dates: BTreeSet<_> = conditional.filter_map(start_date).filter(|date| *date > today).collect();
+
+    let dates: BTreeSet<_> = start_dates(entry).filter(|date| *date > today).collect();
     let scheduled = dates.into_iter().take(MAX_SCHEDULED);
     Some(Listing {
         id: format!("{}/{}", text(owner, "id")?, text(entry, "id")?),
@@ -63,6 +63,10 @@ fn matches(clause: Option<&Value>, model: &str) -> bool {
     })
 }
 
+fn start_dates(entry: &Value) -> impl Iterator<Item = &str> {
+    items(entry.get("prices")).iter().chain(items(entry.get("price_variants"))).filter_map(start_date)
+}
+
 fn start_date(conditional: &Value) -> Option<&str> {
     text(conditional.get("constraint")?, "start_date")
 }
@@ -71,6 +75,11 @@ fn start_date(conditional: &Value) -> Option<&str> {
 fn price_on(entry: &Value, day: &str) -> ListedPrice {
     let mut price = ListedPrice::default();
     let has_started = |one: &&Value| start_date(one).is_none_or(|date| date <= day);
+    // Dates are compared as text.
+    let is_date = |date: &str| date.len() == 10 && date.split('-').map(str::len).eq([4, 2, 2]);
+    if !start_dates(entry).all(is_date) {
+        price.reject("start_date");
+    }
     add_rates(&mut price, "", entry.get("prices"));
     // The last price that applies wins, so one that lasts all day hides all earlier ones.
     for one in items(entry.get("prices")).iter().rev().filter(has_started) {

@@ -154,6 +154,11 @@ impl RateTable {
             return Some(raised(*rate, leading, RateKey { above: own.above, ..leading }));
         }
         let standard = self.charged(RateKey { service: "", ..key })?;
+        // A rate that merely restates the standard input or output rate follows the tier's.
+        let is_restated = listed.listed(RateKey { service: "", ..leading }) == Some(standard);
+        if let Some(own) = listed.0.get(&leading).filter(|_own| is_restated) {
+            return Some(listed.listed(key).unwrap_or_default().max(*own));
+        }
         let estimate = raised(standard, RateKey { above: 0, ..leading }, RateKey::base(leading.field));
         Some(estimate.max(listed.listed(key).unwrap_or_default()))
     }

@@ -145,6 +145,24 @@ fn genai_prices_gives_the_peak_rates_of_today_and_announced_versions() {
 }
 
 #[test]
+fn a_date_in_another_format_gives_no_price() {
+    let import = import_with(
+        &GENAI.replace("2026-01-01", "01/01/2027"),
+        "name: dated, provider: a",
+        PriceConsent::default(),
+    );
+    assert!(import.problem.unwrap().contains("start_date is not valid"));
+}
+
+#[test]
+fn a_reasoning_rate_that_equals_the_output_rate_gets_a_tiers_discount() {
+    let source = r#"{"m": {"litellm_provider": "openai", "input_cost_per_token": 2e-06, "output_cost_per_token": 4e-06,
+        "output_cost_per_reasoning_token": 4e-06, "input_cost_per_token_flex": 1e-06, "output_cost_per_token_flex": 2e-06}}"#;
+    let flex = json!({"input": "1", "output": "2", "reasoning": "2"});
+    assert_eq!(imported(source, "name: m, provider: a")["price"]["service_tiers"]["flex"], flex);
+}
+
+#[test]
 fn an_update_adds_a_version_and_keeps_the_rates_that_the_source_lacks() {
     let fields = "name: big, provider: a, price: {input: 1, audio_input: 40, output: 10}";
     assert_eq!(

@@ -29,6 +29,7 @@ model_list:
       api_key: os.environ/VLLM_KEY
       input_cost_per_token: 1.0e-07
       output_cost_per_token: 3.0e-07
+    model_info: {max_input_tokens: 32768, max_output_tokens: 8192}
   - model_name: tiered
     litellm_params: {model: groq/openai/gpt-oss-20b, api_base: os.environ/GROQ_BASE, api_key: os.environ/GROQ_KEY, order: 1}
   - model_name: tiered
@@ -45,7 +46,7 @@ router_settings:
   routing_strategy: simple-shuffle
   enable_pre_call_checks: true
   num_retries: 0
-  model_group_alias: {smart: claude}
+  model_group_alias: {smart: claude, shaky: unreliable}
   fallbacks: [{unreliable: [claude]}]
 
 litellm_settings:
