@@ -159,6 +159,10 @@ fn edit_call(
     let is_known = target.traits.family.is_some() || target.traits.service.is_some();
     let is_foreign = |value: &mut String| match signature::untag(value) {
         (None, _) if target.issuer() == GEMINI || !(is_known || is_translated) => false,
+        (Some(family), own) if family == target.issuer() && !rejects_reasoning(target) => {
+            *value = own.to_owned();
+            false
+        }
         _other => !untag_if_own(value, GEMINI, target),
     };
     if wanted.take_if(is_foreign).is_some() {

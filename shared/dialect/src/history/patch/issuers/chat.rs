@@ -39,33 +39,34 @@ pub(super) struct ChatSignature<'a> {
     value: String,
     /// The family that the signature's field implies.
     implied: Option<&'static str>,
+    is_on_call: bool,
 }
 
 /// Finds the signatures of a message or delta, and of its tool calls.
 pub(super) fn signatures<'a>(message: &RawObject<'a>) -> Vec<ChatSignature<'a>> {
     let mut found = Vec::new();
-    let mut add = |object: RawObject<'a>, names: &[&'static str], implied| {
+    let mut add = |object: RawObject<'a>, names: &[&'static str], implied, is_on_call| {
         let signed = |name: &&'static str| {
             let value =
                 object.string(name).filter(|value| !value.is_empty() && value != PLACEHOLDER_SIGNATURE);
             Some((*name, value?))
         };
         if let Some((name, value)) = names.iter().find_map(signed) {
-            found.push(ChatSignature { object, name, value, implied });
+            found.push(ChatSignature { object, name, value, implied, is_on_call });
         }
     };
     let google = |of: &RawObject<'a>| of.object("extra_content").object("google");
-    add(google(message), &[CALL_SIGNATURE], Some(GEMINI));
+    add(google(message), &[CALL_SIGNATURE], Some(GEMINI), false);
     for call in message.items("tool_calls") {
-        add(google(&RawObject::of(call)), &[CALL_SIGNATURE], Some(GEMINI));
+        add(google(&RawObject::of(call)), &[CALL_SIGNATURE], Some(GEMINI), true);
     }
     for detail in message.items("reasoning_details").into_iter().map(RawObject::of) {
         let format = detail.string("format").unwrap_or_default();
         let named = FORMATS.into_iter().find(|(start, _family)| format.starts_with(start));
-        add(detail, &["signature", "data"], named.map(|(_start, family)| family));
+        add(detail, &["signature", "data"], named.map(|(_start, family)| family), false);
     }
     for block in message.items("thinking_blocks") {
-        add(RawObject::of(block), &["signature", "data"], Some(ANTHROPIC));
+        add(RawObject::of(block), &["signature", "data"], Some(ANTHROPIC), false);
     }
     found
 }
@@ -87,7 +88,8 @@ pub(super) fn separate(
             }
             continue;
         }
-        for one in &found {
+        // Once untagged, the signature of a call would count as Gemini's, so the history patch untags it.
+        for one in found.iter().filter(|one| !one.is_on_call) {
             if let Some(value) = one.as_issued(target) {
                 editor.set(&one.object, one.name, value);
             }
