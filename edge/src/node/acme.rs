@@ -33,6 +33,9 @@ const MISSING_WARNING_DELAY: Duration = Duration::from_secs(30);
 
 type Certificates = BTreeMap<Name, ListenerKeyPair>;
 
+/// The version and the challenges of each central node's last update.
+type Challenges = BTreeMap<Name, (u64, Vec<ChallengeResponse>)>;
+
 impl SealedContent for Certificates {
     const PURPOSE: &'static [u8] = b"portolan listener certificates 1";
 
@@ -47,8 +50,8 @@ pub(super) struct AcmeResponder {
     listeners: AcmeSlots,
     zone: Option<LiveZone>,
     certificates: watch::Sender<Arc<Certificates>>,
-    /// The last challenges from each central node. They outlast its stream, which may fail during a validation.
-    challenges: Lock<BTreeMap<Name, Vec<ChallengeResponse>>>,
+    /// A node's challenges outlast its stream, which may fail during a validation.
+    challenges: Lock<Challenges>,
 }
 
 impl AcmeResponder {
@@ -158,19 +161,27 @@ impl AcmeResponder {
         };
         loop {
             let AcmeUpdate { version, challenges, certificates } = update;
-            self.edit_challenges(|all| drop(all.insert(connection.peer().node.clone(), challenges)));
+            self.accept_challenges(&connection.peer().node, version, challenges);
             self.offer(certificates);
             sender.send(FrameKind::RPC_REQUEST, &AcmeAck { version }).await?;
             update = receiver.expect(FrameKind::RPC_REPLY).await?;
         }
     }
 
+    /// Drops the challenges of older versions too, because a node that has failed cannot withdraw its own.
+    fn accept_challenges(&self, central: &Name, version: u64, challenges: Vec<ChallengeResponse>) {
+        self.edit_challenges(|all| {
+            all.retain(|_central, (known, _challenges)| *known >= version);
+            all.insert(central.clone(), (version, challenges));
+        });
+    }
+
     /// When this returns, the edited challenges are being answered.
-    fn edit_challenges(&self, edit: impl FnOnce(&mut BTreeMap<Name, Vec<ChallengeResponse>>)) {
+    fn edit_challenges(&self, edit: impl FnOnce(&mut Challenges)) {
         let mut all = self.challenges.lock();
-        let before: BTreeSet<_> = all.values().flatten().cloned().collect();
+        let before: BTreeSet<_> = all.values().flat_map(|(_version, some)| some).cloned().collect();
         edit(&mut all);
-        let after: BTreeSet<_> = all.values().flatten().cloned().collect();
+        let after: BTreeSet<_> = all.values().flat_map(|(_version, some)| some).cloned().collect();
         if after != before {
             self.listeners.set_challenges(&after);
             if let Some(zone) = &self.zone {
@@ -203,6 +214,20 @@ mod tests {
 
     use super::*;
     use crate::config::{IngressConfig, TlsSource};
+
+    #[test]
+    fn a_newer_update_withdraws_the_challenges_of_a_failed_node_and_an_older_one_does_not() {
+        let responder = AcmeResponder::new(AcmeSlots::new(&[]), None);
+        let location = wire::acme::ChallengeLocation::Http;
+        let challenge = ChallengeResponse { location, token: "t".to_owned(), value: "v".to_owned() };
+        let answered_after = |central: &str, version, challenges| {
+            responder.accept_challenges(&central.parse().unwrap(), version, challenges);
+            responder.challenges.lock().values().map(|(_version, some)| some.len()).sum::<usize>()
+        };
+        assert_eq!(answered_after("c1", 5, vec![challenge]), 1);
+        assert_eq!(answered_after("c2", 4, Vec::new()), 1);
+        assert_eq!(answered_after("c2", 6, Vec::new()), 0);
+    }
 
     #[test]
     fn a_certificate_is_replaced_only_by_a_newer_usable_one() {
