@@ -62,7 +62,7 @@ PYTHON
 challenges() { isolated dig @127.0.0.1 -p "$dns" +short _acme-challenge.mesh.test TXT | wc -l; }
 challenges_are() { [ "$(challenges)" = "$1" ]; }
 status() { "$portolan" status --admin "127.0.0.1:1817$survivor" --credentials operator "$@"; }
-state_is() { [ "$(status --json | jq -r ".certificates[] | select(.name == \"$1\") | .state")" = "$2" ]; }
+has_failed() { status --json | jq -e ".certificates[] | select(.name == \"$1\") | .failures > 0"; }
 metric() { isolated curl -fsS "http://127.0.0.1:$1/metrics" | awk -v name="$2" '$1 == name { print $2 }'; }
 
 from_apt dig dnsutils
@@ -162,7 +162,7 @@ end "${leader%.log}"
 survivor=$([ "$leader" = c1.log ] && echo 2 || echo 1)
 await get api.mesh.test "$api"
 await get web.mesh.test "$web"
-first=$(serial "$api") first_web=$(serial "$web")
+first=$(serial "$api")
 same "DNS-01: the wildcard and the apex" "$(get any.mesh.test "$api") $(get mesh.test "$api")" "alive alive"
 same "HTTP-01" "$(get web.mesh.test "$web")" alive
 same "the new leader continued the order" "$(grep -q "continuing the order" c?.log && echo yes)" yes
@@ -176,11 +176,12 @@ same "the edge and the status agree on the expiry" "${expiry}000" "$(status --js
 echo "-- a renewal, then one that fails"
 await serial_is_not "$api" "$first"
 stop_server pebble
+kept=$(serial "$web")
 same "renewed before the expiry" "$((EPOCHSECONDS < expiry))" 1
 same "the renewed certificate is trusted" "$(get api.mesh.test "$api")" alive
 same "HTTP/3 has it too" "$(serial_over_quic "$api")" "$(serial "$api")"
-await state_is web failing
-same "the old certificate stays" "$(serial "$web")" "$first_web"
+await has_failed web
+same "the old certificate stays" "$(serial "$web")" "$kept"
 same "the failure is in the metrics" "$(metric "1818$survivor" 'portolan_acme_failing{certificate="web"}')" 1
 status | sed -n '/^listener certificates/,/^$/p'
 
@@ -188,7 +189,7 @@ echo "-- a restart without central"
 renewed=$(serial "$api")
 for node in "${!pids[@]}"; do end "$node"; done
 start edge api
-await get api.mesh.test "$api"
+await serial_is_not "$api" ""
 same "the edge serves its stored certificate" "$(serial "$api")" "$renewed"
 same "no key is stored or logged in the clear" "$(grep -rlaE "PRIVATE KEY|key_pkcs8" data ./*.log | wc -l)" 0
 

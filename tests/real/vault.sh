@@ -65,6 +65,8 @@ provider=$!
     -dev-no-store-token >"$data/vault.log" 2>&1 &
 server=$!
 await vault kv put secret/other api_key=canary-other
+# Vault deletes its own copy when it stops.
+cp "$data/tls/vault-ca.pem" "$data/ca.pem"
 echo 'path "secret/data/portolan/*" { capabilities = ["read"] }' | vault policy write portolan - >/dev/null
 vault token create -policy=portolan -field=token >"$data/token"
 vault auth enable approle >/dev/null
@@ -90,7 +92,7 @@ EOF
 start() { # the line of [vault] that selects the authentication, and optionally the line that replaces the trusted CA
     end "$gateway"
     printf '[vault]\nurl = "%s"\nprefix = "secret/portolan"\nrefresh_s = 1\n%s\n%s\n' "$address" "$1" \
-        "${2-authorities = \"tls/vault-ca.pem\"}" >"$data/central.toml"
+        "${2-authorities = \"ca.pem\"}" >"$data/central.toml"
     "$portolan" serve -f "$data/config.yaml" --data "$data/mesh" --listen "127.0.0.1:$gateway_port" \
         --metrics-listen "127.0.0.1:$metrics_port" --central-config "$data/central.toml" >>"$data/portolan.log" 2>&1 &
     gateway=$!
