@@ -22,9 +22,9 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[tokio::test]
 async fn one_order_survives_a_restart_and_a_refused_renewal_keeps_the_certificate() {
-    let world = TestMesh::start().await;
-    let ca = TestAuthority::start(&world.host).await;
-    let world = world.restart_with_acme(config(&ca)).await;
+    let ca = TestAuthority::start(&runtime::Host::real()).await;
+    let acme = config(&ca);
+    let world = TestMesh::configured(&|node| node.acme = Some(acme.clone())).await;
 
     // The name server gets the challenge and does not confirm it.
     let mut silent = Subscriber::open(&world, "edge/eu/ns", Some("mesh.test"), &[]).await;
@@ -38,7 +38,9 @@ async fn one_order_survives_a_restart_and_a_refused_renewal_keeps_the_certificat
     let mut allowed = Subscriber::open(&world, "edge/eu/a", None, &["api"]).await;
     let mut excluded = Subscriber::open(&world, "edge/us/b", None, &["api"]).await;
     let done = loop {
-        let update = server.until(&world, |_update| true).await;
+        // An update without challenges may precede the replay of the log.
+        let is_current = |update: &AcmeUpdate| !update.challenges.is_empty() || ca.requests().validations > 0;
+        let update = server.until(&world, is_current).await;
         if update.challenges.is_empty() {
             break update;
         }
@@ -69,7 +71,7 @@ async fn one_order_survives_a_restart_and_a_refused_renewal_keeps_the_certificat
 
 #[tokio::test]
 async fn a_name_server_keeps_no_stream_while_acme_is_off() {
-    let world = TestMesh::start().await;
+    let world = TestMesh::configured(&|_node| ()).await;
     let mut server = Subscriber::open(&world, "edge/eu/ns", Some("mesh.test"), &[]).await;
     assert!(server.receiver.recv().await.unwrap().is_none());
     // Another leader may order the certificate that a listener names.

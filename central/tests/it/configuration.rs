@@ -77,7 +77,7 @@ async fn applying_a_credential_again_seals_it_under_the_newest_key() {
 
 #[tokio::test]
 async fn a_replaced_credential_is_listed_as_an_epoch() {
-    let world = TestMesh::start().await;
+    let world = TestMesh::configured(&|_node| ()).await;
     let provider =
         |secret: &str| format!("providers: [{{name: p, base_url: 'http://p', credential: {secret}}}]");
     apply(&world, &provider("one")).await.unwrap();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Only;
 use central::api;
 use central::vault::{VaultAuth, VaultConfig};
 use http::{Method, Request, Response, StatusCode};
@@ -11,10 +12,12 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use runtime::{AbortOnDrop, Host, Lock};
 use serde_json::{Value, json};
-use wire::control::ToEdge;
+use wire::control::StreamPurpose;
+use wire::credentials::CredentialSet;
+use wire::frame::FrameKind;
 
 use crate::files;
-use crate::world::{EdgeSession, TestMesh};
+use crate::world::TestMesh;
 
 #[derive(Default)]
 struct FakeVault {
@@ -31,7 +34,7 @@ async fn a_credential_follows_vault_and_outlasts_an_outage() {
     let (port, _server) = serve(&host, &vault).await;
     let secret_id_file = dir.path().join("secret-id");
     runtime::write_atomic(host.disk().as_ref(), &secret_id_file, "the-secret-id\n".into()).await.unwrap();
-    let world = TestMesh::with_vault(VaultConfig {
+    let config = VaultConfig {
         url: format!("http://127.0.0.1:{port}").parse().unwrap(),
         prefix: "secret/gateway".to_owned(),
         mount: "secret".to_owned(),
@@ -39,9 +42,8 @@ async fn a_credential_follows_vault_and_outlasts_an_outage() {
         authorities: None,
         refresh: Duration::from_millis(20),
         auth: VaultAuth::AppRole { mount: "approle".to_owned(), role_id: "role".to_owned(), secret_id_file },
-    })
-    .await;
-    let mut edge = world.edge("e1", 1, None).await;
+    };
+    let world = TestMesh::configured(&|node| node.vault = Some(config.clone())).await;
     let apply = async |credential: &str| {
         let text =
             format!("providers: [{{name: p, base_url: 'http://p', direct: [eu], credential: {credential}}}]");
@@ -59,24 +61,35 @@ async fn a_credential_follows_vault_and_outlasts_an_outage() {
     }
     let reference = "{vault: secret/gateway/p#key}";
     assert!(apply(reference).await.unwrap().changed);
-    receive(&mut edge, "sk-first").await;
+    receive(&world, "sk-first").await;
     assert_eq!(vault.lock().logins, 1, "the token is reused");
 
     // A new version, and a revoked token.
     *vault.lock() = FakeVault { secret: "sk-second", is_sealed: false, logins: 7 };
-    receive(&mut edge, "sk-second").await;
+    receive(&world, "sk-second").await;
 
     vault.lock().is_sealed = true;
     assert!(!apply(reference).await.unwrap().changed);
     assert!(apply("{vault: secret/gateway/new#key}").await.unwrap_err().contains("Vault is unavailable"));
-    receive(&mut world.edge("e2", 2, None).await, "sk-second").await;
+    receive(&world, "sk-second").await;
     assert!(apply("sk-second").await.unwrap().changed, "the same secret no longer follows Vault");
     world.stop().await;
 }
 
-async fn receive(edge: &mut EdgeSession, secret: &str) {
-    let has_it = |message: &ToEdge| json!(message).to_string().contains(secret);
-    edge.until(has_it).await;
+/// Waits until central sends an edge `secret`.
+async fn receive(world: &TestMesh, secret: &str) {
+    let (_endpoint, connection) = world.connect("edge/eu/e1").await;
+    let (_sender, mut receiver) = connection.open(StreamPurpose::Credentials(Only(()))).await.unwrap();
+    let receiving = async {
+        loop {
+            let set: CredentialSet = receiver.expect(FrameKind::RPC_REPLY).await.unwrap();
+            let mut keys = set.upstreams.values().flat_map(|upstream| upstream.keys.values());
+            if keys.any(|key| key.secret.as_deref() == Some(secret)) {
+                return;
+            }
+        }
+    };
+    world.host.timeout(Duration::from_secs(20), Box::pin(receiving)).await.unwrap();
 }
 
 async fn serve(host: &Host, vault: &Arc<Lock<FakeVault>>) -> (u16, AbortOnDrop<()>) {

@@ -68,7 +68,24 @@ impl TestMesh {
         Self { host: Host::real(), ..old }.restart().await
     }
 
+    /// A new mesh whose node has its configuration edited, once it uses the newest format level.
+    pub(crate) async fn configured(edit: &(dyn Fn(&mut CentralConfig) + Sync)) -> Self {
+        let world = Self::start_with(Host::real(), edit).await;
+        let host = world.host.clone();
+        let raised = async {
+            while host.formats().in_force() < host.formats().supported() {
+                host.sleep(Duration::from_millis(10)).await;
+            }
+        };
+        host.timeout(TEST_TIMEOUT, raised).await.unwrap();
+        world
+    }
+
     async fn start_on(host: Host) -> Self {
+        Self::start_with(host, &|_config| ()).await
+    }
+
+    async fn start_with(host: Host, edit: &(dyn Fn(&mut CentralConfig) + Sync)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let authority = pki::create_authority(&host, &"test".parse().unwrap(), 10 * DAY).unwrap();
         let issued = issue(&host, &authority, "central/eu/c1");
@@ -82,7 +99,7 @@ impl TestMesh {
             let bytes = Bytes::from(text.clone());
             runtime::write_atomic(host.disk().as_ref(), &dir.path().join(file), bytes).await.unwrap();
         }
-        Self::run(host, dir, authority).await
+        Self::run_with(host, dir, authority, edit).await
     }
 
     async fn run(host: Host, dir: TempDir, authority: IssuedCertificate) -> Self {
@@ -111,20 +128,6 @@ impl TestMesh {
         let (stopper, stop) = StopHandle::new();
         let running = host.spawn("node", Box::pin(node.run_until(stop)));
         Self { host, dir, authority, mesh, admin, stopper, running }
-    }
-
-    /// A new mesh whose node reads secrets from `vault`.
-    pub(crate) async fn with_vault(vault: central::vault::VaultConfig) -> Self {
-        let Self { host, dir, authority, stopper, running, .. } = Self::start().await.led().await;
-        stopper.stop();
-        running.await.unwrap().unwrap();
-        Self::run_with(host, dir, authority, &|config| config.vault = Some(vault.clone())).await
-    }
-
-    /// Waits until the bootstrap is complete.
-    async fn led(self) -> Self {
-        self.edge("first", 1, None).await;
-        self
     }
 
     pub(crate) async fn restart(self) -> Self {
