@@ -218,7 +218,9 @@ fn blocking<'a, T: Send + 'static>(
     Box::pin(async move {
         match tokio::task::spawn_blocking(work).await {
             Ok(result) => result,
-            Err(_ended) => Err(io::Error::other("the blocking pool has shut down")),
+            // Only the runtime's shutdown cancels the work, and it drops this task next. An error would be logged as the disk's.
+            Err(error) if error.is_cancelled() => std::future::pending().await,
+            Err(_panicked) => Err(io::Error::other("the disk operation panicked")),
         }
     })
 }
