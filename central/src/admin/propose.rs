@@ -20,6 +20,7 @@ use crate::consensus::ProposeError;
 const MAX_ATTEMPTS: usize = 4;
 
 /// The result of planning one attempt.
+#[expect(clippy::large_enum_variant, reason = "one value per admin request, which is never stored")]
 pub(super) enum ChangeStep {
     /// Propose this command. The string describes it to the operator.
     Propose(Command, String),

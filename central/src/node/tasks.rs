@@ -86,7 +86,7 @@ impl NodeTasks {
             published,
             stop.clone(),
         );
-        let admin_state = AdminState {
+        let admin_state = Arc::new(AdminState {
             host: host.clone(),
             consensus: consensus.clone(),
             overview: overview.clone(),
@@ -98,7 +98,7 @@ impl NodeTasks {
             large_files: tokio::sync::Mutex::default(),
             backup_turn: Arc::default(),
             data: node.config.data.clone(),
-        };
+        });
         let mut others = vec![
             host.spawn("publish", effect_publisher.run(node.events, publisher)).abort_on_drop(),
             host.spawn("mesh-accept", acceptor.run()).abort_on_drop(),
@@ -116,8 +116,7 @@ impl NodeTasks {
         others.extend(start_reporting(&host, node.probes, node.sink, metrics, sources, stop));
         let (rotating, until, closed) = (credentials.clone(), stop.clone(), stop.clone());
         others.push(host.spawn("credentials", async move { rotating.watch(until).await }).abort_on_drop());
-        let serving =
-            async move { admin::serve(Arc::new(admin_state), node.admin, &credentials, closed).await };
+        let serving = async move { admin::serve(admin_state, node.admin, &credentials, closed).await };
         Self { admin: host.spawn("admin", serving), calls, level, trace_stopper, _others: others }
     }
 

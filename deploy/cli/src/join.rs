@@ -170,7 +170,7 @@ async fn resolve(host: &Host, central: &[HostPort]) -> (Vec<SocketAddr>, Vec<Str
     for node in central {
         match host.lookup(&node.host, node.port).await {
             Ok(found) => {
-                addresses.extend(found.into_iter().take(MAX_ADDRESSES).filter(|at| seen.insert(*at)))
+                addresses.extend(found.into_iter().take(MAX_ADDRESSES).filter(|at| seen.insert(*at)));
             }
             Err(error) => failures.push(format!("{node}: {error}")),
         }

@@ -100,7 +100,8 @@ async fn serve(arguments: &Serve) -> CliResult {
         () = interrupted => Err(CliError::local("a second signal stopped the gateway before it had drained")),
     };
     // Commands should not try to reach a stopped gateway.
-    ended.and(files::remove(&dir.running_info()))
+    let removed = files::remove(&dir.running_info());
+    ended.and(removed)
 }
 
 /// The edge and the configuration of a gateway whose central node runs.
@@ -183,7 +184,7 @@ impl Gateway<'_> {
             };
             match configured.await {
                 Err(failure) if failure.has_reason(ExitReason::Unreachable) => {
-                    self.host.sleep(RETRY_INTERVAL).await
+                    self.host.sleep(RETRY_INTERVAL).await;
                 }
                 done => return done,
             }

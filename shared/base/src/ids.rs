@@ -101,19 +101,19 @@ const PLAIN: fn(char) -> bool = |c| c.is_ascii_alphanumeric() || matches!(c, '-'
 
 name!(
     /// A name an operator gave to an app, provider, group, budget or node.
-    Name, 63, "letters, digits, '-', '_' and '.'", PLAIN
+    Name, 63, "ASCII letters, digits, '-', '_' and '.'", PLAIN
 );
 name!(
     /// A tenant's name; it is its identifier everywhere.
-    TenantName, 63, "letters, digits, '-', '_' and '.'", PLAIN
+    TenantName, 63, "ASCII letters, digits, '-', '_' and '.'", PLAIN
 );
 name!(
     /// A region's name, as in node certificates.
-    RegionName, 31, "letters, digits, '-', '_' and '.'", PLAIN
+    RegionName, 31, "ASCII letters, digits, '-', '_' and '.'", PLAIN
 );
 name!(
     /// A name that clients can request: a physical model, an alias, a route or a capability group.
-    ModelName, 127, "letters, digits and any of -_.:/@+",
+    ModelName, 127, "ASCII letters, digits and any of -_.:/@+",
     |c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '/' | '@' | '+')
 );
 

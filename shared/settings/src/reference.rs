@@ -456,6 +456,7 @@ mod tests {
         }
     }
 
+    #[expect(clippy::unwrap_in_result, reason = "a helper's failure is the test's failure")]
     fn resolve(written: &str) -> Result<String, String> {
         let ValueKind::Map(fields) = crate::yaml(&format!("a: {written}")).unwrap().kind else { panic!() };
         match secret(&fields[0].1)? {

@@ -113,6 +113,10 @@ async fn one_moves(world: World, level: u16, is_configured: bool) {
     assert_eq!(cluster.status().await.unwrap().level, level);
 }
 
+#[expect(
+    clippy::cognitive_complexity,
+    reason = "one sequence of steps, in which each assertion counts as a branch"
+)]
 async fn renewed_and_revoked(world: World) {
     let cluster = Cluster::single(&world, 2, 15 * SECOND).await;
     let issuer = json!({"authorities": cluster.ca.certificate, "key": cluster.ca.key, "validity_s": 20});
@@ -131,10 +135,14 @@ async fn renewed_and_revoked(world: World) {
     cluster.start_edge("e2", "");
     cluster.pays("e2").await;
     let stolen = cluster.credentials("e1").await;
-    let thief = MeshEndpoint::bind(&cluster.host, ([0, 0, 0, 0], 0).into(), stolen).unwrap();
+    let host = cluster.host.clone();
+    let bound = async move { MeshEndpoint::bind(&host, ([0, 0, 0, 0], 0).into(), stolen).unwrap() };
+    let thief = cluster.host.spawn("bind", bound).await.unwrap();
     let dial = async |node: &str, role| {
-        let at = cluster.pod(node).at(MESH_PORT);
-        thief.connect(at, &ExpectedPeer::role(role), ConnectionPurpose::Calls).await
+        let (thief, at) = (thief.clone(), cluster.pod(node).at(MESH_PORT));
+        let connected =
+            async move { thief.connect(at, &ExpectedPeer::role(role), ConnectionPurpose::Calls).await };
+        cluster.host.spawn("dial", connected).await.unwrap()
     };
     let open = dial("e2", base::Role::Edge).await.unwrap();
 
@@ -295,7 +303,10 @@ impl Cluster {
         let public_key = pki::public_key(&key).unwrap();
         let request =
             JoinRequest { name: node.parse().unwrap(), secret: token.secret().to_vec(), public_key };
-        match token.redeem(&self.host, self.pod("c1").at(MESH_PORT), &request).await.unwrap() {
+        // The handshake draws entropy, which only a host's task may do.
+        let (host, token, at) = (self.host.clone(), token.clone(), self.pod("c1").at(MESH_PORT));
+        let redeemed = self.host.spawn("join", async move { token.redeem(&host, at, &request).await });
+        match redeemed.await.unwrap().unwrap() {
             JoinResponse::Granted { certificate, authorities } => {
                 store(&self.volume(node), &IssuedCertificate { certificate, key }, &authorities).await;
                 Ok(())

@@ -209,7 +209,8 @@ impl Drill {
         let status = operator.status("central-eu").await.unwrap();
         assert!(status.era > Era(0) && status.awaited_edges.is_empty(), "{status:?}");
         assert!(self.edges_have(|at| at == status.epoch.0).await, "{status:?}");
-        let ((served, revoked), ledger) = (*self.served.lock(), operator.ledger("central-eu").await.unwrap());
+        let (served, revoked) = *self.served.lock();
+        let ledger = operator.ledger("central-eu").await.unwrap();
         assert_eq!(revoked, 0, "revoked keys were served");
         assert!(ledger.balanced && served <= LIMIT, "{served} calls: {ledger:?}");
         if exact {

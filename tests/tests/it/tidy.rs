@@ -31,10 +31,13 @@ const PURE: [&str; 13] = [
 /// The files that may use what `.clippy.toml` bans, in whole or in one place: the runtime itself, code that runs outside
 /// any node, and tests that use real I/O.
 const BAN_EXEMPT_FILES: &[&str] = &[
+    "central/src/backup/tests.rs",
     "central/usage/src/tests.rs",
     "deploy/cli/build.rs",
+    "deploy/cli/src/commands/backup.rs",
     "deploy/cli/src/environment.rs",
     "deploy/cli/src/files.rs",
+    "deploy/cli/src/join.rs",
     "deploy/cli/tests/it/commands.rs",
     "deploy/cli/tests/it/serve.rs",
     "deploy/cli/tests/it/up.rs",
@@ -66,8 +69,10 @@ const BAN_EXEMPT_FILES: &[&str] = &[
     "simulations/tests/it/engine.rs",
     "simulations/tests/it/whole_mesh.rs",
     "tests/src/lib.rs",
+    "tests/tests/it/backup.rs",
     "tests/tests/it/configuration.rs",
     "tests/tests/it/direct.rs",
+    "tests/tests/it/joining.rs",
     "tests/tests/it/layers.rs",
     "tests/tests/it/operating.rs",
     "tests/tests/it/rotation.rs",

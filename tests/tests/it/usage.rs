@@ -84,6 +84,11 @@ async fn every_node_tells_what_the_ledger_says_whatever_it_lost() {
         assert!(listed.len() >= ids.len());
         assert_eq!(listed.iter().map(|one| one["cost"].as_u64().unwrap()).sum::<u64>(), spent);
     }
+    check_formats_and_filters(&mesh, spent);
+}
+
+/// Checks CSV, grouping by user and month, and mistyped filters, for a tenant `billed` that has spent `spent`.
+fn check_formats_and_filters(mesh: &Mesh, spent: u64) {
     let csv = mesh.operate(&["usage", "--by", "tenant", "--tenant", "billed", "--format", "csv"]).unwrap();
     assert!(
         csv.starts_with("tenant,calls,attempts,estimated,input,cached_input,output,cost,cost_usd\nbilled,"),
@@ -95,7 +100,7 @@ async fn every_node_tells_what_the_ledger_says_whatever_it_lost() {
         "{csv}"
     );
     let by_user = ["usage", "--by", "user,month", "--tenant", "billed", "--since", "2020-01-01"];
-    let by_user = ask(&mesh, &mesh.facts.admin[0], &by_user).unwrap();
+    let by_user = ask(mesh, &mesh.facts.admin[0], &by_user).unwrap();
     let rows = by_user["rows"].as_array().unwrap();
     assert_eq!(rows.iter().map(|row| row["cost"].as_u64().unwrap()).sum::<u64>(), spent);
     let last = &rows.last().unwrap()["values"];

@@ -22,6 +22,7 @@ fn delete(catalog: &Catalog, kind: &str, names: &[&str]) -> String {
 }
 
 /// The fields that the assignments change, or the error.
+#[expect(clippy::unwrap_in_result, reason = "a helper's failure is the test's failure")]
 fn set(catalog: &Catalog, kind: &str, name: &str, fields: &[&str]) -> Result<Vec<String>, String> {
     let id = edit::find(catalog, kind, &[name.to_owned()]).unwrap().pop_first().unwrap();
     let assignments: Vec<_> = fields.iter().map(|field| field.parse()).collect::<Result<_, _>>()?;

@@ -47,7 +47,8 @@ pub(super) fn decimal_mark<'a>(cells: impl Iterator<Item = &'a str>, separator: 
 /// Parses a count of calls or tokens.
 pub(super) fn count(text: &str, mark: Option<DecimalMark>) -> Result<i64, String> {
     // Without a known mark, `2.000` and `2,000` are thousands: nobody writes a count with three decimals.
-    let mark = mark.unwrap_or(if text.contains('.') { DecimalMark::Comma } else { DecimalMark::Point });
+    let mark =
+        mark.unwrap_or_else(|| if text.contains('.') { DecimalMark::Comma } else { DecimalMark::Point });
     let count =
         parse(text, mark).filter(|_number| !text.contains('$')).and_then(|number| number.digits.parse().ok());
     count.filter(|count| *count >= 0).ok_or_else(|| format!("{text:?} is not a whole number, such as 1200"))

@@ -70,7 +70,7 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
     match &status.leader {
         Some(leader) => findings.ok(Area::Reachability, format!("central's leader is {leader}")),
         None => {
-            findings.problem(Area::Reachability, "central has no leader", "start a majority of its members")
+            findings.problem(Area::Reachability, "central has no leader", "start a majority of its members");
         }
     }
     for member in status.members.iter().filter(|member| !member.reachable) {

@@ -144,7 +144,7 @@ pub(super) async fn serve_directory(
                     format!("correct the files before the next start, and run `kill -HUP {}`", info.pid),
                 ),
                 None => {
-                    findings.ok(Area::Configuration, format!("process {} serves at {}", info.pid, info.url))
+                    findings.ok(Area::Configuration, format!("process {} serves at {}", info.pid, info.url));
                 }
             }
             cluster::check(host, (&info.admin, &info.operator), true, findings).await;

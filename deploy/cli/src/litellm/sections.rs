@@ -104,7 +104,7 @@ pub(super) fn grade_settings(conversion: &Conversion<'_>) {
                 (Some((_names, advice)), _) => grades.not_enforced(value, advice),
                 (None, Some((_names, grade, note))) => grades.set(value, *grade, *note),
                 (None, None) if name == "include" && value.is_array() => {
-                    grades.set(value, Exact, "the files are read")
+                    grades.set(value, Exact, "the files are read");
                 }
                 (None, None) => {}
             }

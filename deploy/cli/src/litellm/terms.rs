@@ -199,11 +199,11 @@ impl TermsReader<'_> {
         };
         match value.as_str().and_then(parse).zip(parse(self.conversion.options.now)) {
             Some((end, now)) if end > now => {
-                self.obstacle(terms, "expires", value, "keys do not expire, and must be revoked in time")
+                self.obstacle(terms, "expires", value, "keys do not expire, and must be revoked in time");
             }
             Some(_past) => self.refuse(terms, value, "it has expired".to_owned()),
             None => {
-                self.refuse(terms, value, "expires is not a time such as 2026-01-31T00:00:00Z".to_owned())
+                self.refuse(terms, value, "expires is not a time such as 2026-01-31T00:00:00Z".to_owned());
             }
         }
     }

@@ -366,7 +366,7 @@ impl Conversion<'_> {
         match part {
             SecretPart::Variable(_) => self.grades.set(value, Exact, "stays a reference"),
             SecretPart::Literal(_) => {
-                self.grades.set(value, Approximate, "the secret is kept out of the written file")
+                self.grades.set(value, Approximate, "the secret is kept out of the written file");
             }
         }
         Ok(part)

@@ -244,6 +244,7 @@ mod tests {
     use super::*;
 
     /// Resolves `data` and the credentials `pki` for a file in `etc` and a process in `run`, with `existing` filled.
+    #[expect(clippy::unwrap_in_result, reason = "a helper's failure is the test's failure")]
     fn resolved(data: &str, existing: &[&str]) -> Result<(String, String), String> {
         let root = tempfile::tempdir().unwrap();
         for dir in existing {

@@ -130,7 +130,7 @@ impl ImportRules<'_> {
         if generates_text && own("output_cap").is_none() {
             match found.iter().find_map(|origin| Some((origin, origin.1.output_cap?))) {
                 Some((origin, cap)) => {
-                    self.set(&mut import, "output_cap", json!(cap.min(context.unwrap_or(cap))), origin)
+                    self.set(&mut import, "output_cap", json!(cap.min(context.unwrap_or(cap))), origin);
                 }
                 None if found.is_empty() => {}
                 None => import.notes.push("no source lists an output cap; add a --from that does".to_owned()),

@@ -53,7 +53,7 @@ pub(crate) fn price(objects: &[&Value]) -> ListedPrice {
                 }
             }
             "off_peak_pricing" => {
-                entries(Some(value)).for_each(|(name, value)| add(&mut price, name, 0, value))
+                entries(Some(value)).for_each(|(name, value)| add(&mut price, name, 0, value));
             }
             "search_context_cost_per_query" => {
                 entries(Some(value)).for_each(|(_size, fee)| add(&mut price, name, 0, fee));

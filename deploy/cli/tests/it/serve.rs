@@ -26,6 +26,10 @@ const APPLIED_KEY: &str = "sk-applied-0123456789abcdef";
 const CALL_COST: u64 = 20_000;
 
 #[test]
+#[expect(
+    clippy::cognitive_complexity,
+    reason = "one sequence of steps, in which each assertion counts as a branch"
+)]
 fn a_gateway_follows_its_file_explains_requests_and_survives_signals() {
     let site = Site::new();
     site.write("config.yaml", "keys: [{name: broken");

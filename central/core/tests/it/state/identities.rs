@@ -75,7 +75,7 @@ impl Log {
     }
 
     fn issued(&self, node: &str) -> WallMs {
-        self.state.identities().names[node].joined.unwrap().issued
+        self.state.identities().names.get(node).unwrap().joined.unwrap().issued
     }
 }
 

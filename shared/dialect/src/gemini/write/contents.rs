@@ -250,7 +250,7 @@ impl<'a> ContentsWriter<'a, '_> {
             _any if model_parts.is_empty() => {}
             Some(last) if last.role == "model" => last.rest.extend(model_parts),
             Some(_) | None => {
-                self.contents.push(GeminiContent { role: "model", results: Vec::new(), rest: model_parts })
+                self.contents.push(GeminiContent { role: "model", results: Vec::new(), rest: model_parts });
             }
         }
         Ok(())

@@ -69,7 +69,7 @@ pub(super) fn replace_signatures(
         let is_foreign =
             turn.iter().any(|content| content.is("role", "model") && has_signature(content, unusable));
         has_foreign |= is_foreign;
-        let mut needs_signature = signs_calls.unwrap_or(is_foreign && target.issuer() == GEMINI);
+        let mut needs_signature = signs_calls.unwrap_or_else(|| is_foreign && target.issuer() == GEMINI);
         for content in turn {
             let parts = if content.is("role", "model") { content.items("parts") } else { Vec::new() };
             let left = editor.remove_items(&parts, |editor, part| {
