@@ -22,6 +22,7 @@ const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn an_edge_that_starts_without_central_spends_what_its_journal_proves_and_no_more() {
     for seed in 0..2 {
         run(&options(seed), alone).unwrap();
@@ -39,6 +40,7 @@ fn an_edge_is_attached_again_within_a_second_of_losing_its_central_node() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn an_edge_stays_attached_while_its_central_node_is_replaced() {
     for is_leader in [false, true] {
         run(&options(5), move |world| replaced(world, is_leader)).unwrap();
@@ -53,6 +55,7 @@ fn a_full_disk_stops_strict_calls_only_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn a_call_takes_the_other_path_when_one_is_cut() {
     run(&options(7), other_path).unwrap();
 }

@@ -34,6 +34,7 @@ fn no_call_is_refused_while_credit_lies_idle_elsewhere() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn an_edge_without_calls_gives_back_all_but_its_standing_credit() {
     run(&EngineOptions::seed(3), idle).unwrap();
 }
@@ -45,6 +46,7 @@ fn what_a_vanished_edge_strands_is_bounded_and_comes_back_with_it() {
 }
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn what_a_vanished_edge_strands_ends_with_the_window() {
     run(&EngineOptions::seed(5), forgotten).unwrap();
 }

@@ -13,6 +13,7 @@ use simulations::scenario::Scenario;
 use simulations::schedule::Schedule;
 
 #[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn the_level_rises_after_the_last_upgrade_and_reaches_every_node() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/rolling-upgrade.toml");
     let scenario = Arc::new(Scenario::load(&file).unwrap());

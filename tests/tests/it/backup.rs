@@ -20,6 +20,7 @@ const CENT: u64 = 10_000_000;
 const CENTRALS: [&str; 3] = ["central-eu", "central-us", "central-ap"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn after_a_restore_no_revoked_key_works_and_every_call_is_charged_once() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let (payer, [before, after]) = (configure(&mesh), ["before", "after"].map(TenantConfig::new));

@@ -23,6 +23,7 @@ const PROMISED: Duration = Duration::from_secs(1);
 const ROUNDS: usize = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn every_change_is_in_force_at_every_edge_within_a_second() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let server = FaultyUpstream::start().await;

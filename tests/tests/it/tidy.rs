@@ -213,8 +213,7 @@ fn every_selection_among_futures_is_in_order() {
     let mut faults = Vec::new();
     for file in all_sources() {
         let text = fs::read_to_string(&file).unwrap();
-        for (number, line) in (1..).zip(text.lines()) {
-            let next = text.lines().nth(number).unwrap_or_default();
+        for (number, (line, next)) in (1..).zip(text.lines().zip(text.lines().skip(1))) {
             if line.contains(select) && next.trim() != "biased;" {
                 faults.push(format!("{}:{number}", shown(&file)));
             }
