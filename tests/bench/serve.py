@@ -24,6 +24,8 @@ READY_S = 1.0
 IDLE_MIB = 80
 IDLE_S = 10
 ROUNDS = 5
+# The first start delegates its CA while central is still being initialized, so a race shows only in some starts.
+JOIN_ROUNDS = 60
 KEY = "sk-bench-0123456789abcdef"
 
 
@@ -69,6 +71,13 @@ def gateway(portolan: str, config: Path, data: Path, stop: signal.Signals) -> It
         process.wait()
 
 
+def accepts_joins(portolan: str, config: Path, data: Path) -> bool:
+    """Whether a gateway that starts in the new directory `data` issues a join token."""
+    with gateway(portolan, config, data, signal.SIGKILL):
+        command = [portolan, "tokens", "create", "--role", "edge", "--region", "us", "--mesh", str(data)]
+        return subprocess.run(command, capture_output=True, env={}, check=False).returncode == 0
+
+
 def main() -> None:
     """Starts gateways in new directories, after SIGTERM and after SIGKILL."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
@@ -90,6 +99,8 @@ def main() -> None:
         for name, samples in times.items():
             measured = f"median {statistics.median(samples):.2f} s, slowest of {ROUNDS} {max(samples):.2f} s"
             verdicts.check(f"{name}: first answer within {READY_S} s", max(samples) <= READY_S, measured)
+        joinable = sum(accepts_joins(portolan, config, Path(home, f"join-{n}")) for n in range(JOIN_ROUNDS))
+        verdicts.check("a new gateway issues join tokens", joinable == JOIN_ROUNDS, f"{joinable} of {JOIN_ROUNDS}")
         for name in ("first start", "restart"):
             with gateway(portolan, config, Path(home, "idle"), signal.SIGTERM) as (node, _took):
                 before = node.cpu_s()

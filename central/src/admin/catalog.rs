@@ -119,7 +119,7 @@ type ResolveResult = Result<ResolvedChange, Vec<SettingError>>;
 impl AdminState {
     /// Returns the current configuration with a linearizable read.
     pub(super) async fn current(&self) -> Result<Arc<Catalog>, AdminError> {
-        self.consensus.read_index().await?;
+        self.consensus.read_index_for_change().await?;
         Ok(self.consensus.read(central_core::ReplicatedState::shared_catalog))
     }
 

@@ -153,7 +153,7 @@ fn audited<T>(by: &OperatorName, action: &str, what: &str, done: Result<T, Admin
 
 impl AdminState {
     async fn read_current<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> Result<T, AdminError> {
-        self.consensus.read_index().await?;
+        self.consensus.read_index_for_change().await?;
         Ok(self.consensus.read(read))
     }
 

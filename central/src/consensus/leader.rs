@@ -226,6 +226,23 @@ impl Consensus {
         }
     }
 
+    /// [`Consensus::read_index`] for a caller that plans a change. In a new mesh it also waits until the first leader has
+    /// raised the format level, which it does before it records the members.
+    ///
+    /// # Errors
+    /// As for [`Consensus::read_index`].
+    pub(crate) async fn read_index_for_change(&self) -> Result<(), ReadError> {
+        self.read_index().await?;
+        let mut applied = self.applied();
+        let initialized = async {
+            while self.read(|state| state.registry().members.is_empty()) {
+                applied.changed().await.map_err(|_stopped| ReadError::Behind)?;
+            }
+            Ok(())
+        };
+        self.host().timeout(self.request_timeout(), initialized).await.unwrap_or(Err(ReadError::Behind))
+    }
+
     /// Confirms this node's leadership with a quorum, which takes one round trip. A leader whose checks keep failing
     /// transfers leadership.
     pub(super) async fn read_index_here(&self) -> Result<Revision, ReadError> {
