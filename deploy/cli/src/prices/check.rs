@@ -16,6 +16,7 @@ use crate::out;
 
 /// The findings that fail the check.
 const DRIFT: [&str; 3] = ["too low", "too high", "no price"];
+const NOT_LISTED: &str = "not listed";
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct PriceFinding {
@@ -33,6 +34,12 @@ pub(super) fn run(options: &PricedModelArgs) -> CliResult {
     let findings: Vec<_> = models.iter().flat_map(|model| compare(model, &sources, &now)).collect();
     let drifted = findings.iter().filter(|one| DRIFT.contains(&one.finding.as_str()));
     let drifted = drifted.map(|one| &one.model).collect::<BTreeSet<_>>().len();
+    let unlisted = findings.iter().filter(|one| one.finding == NOT_LISTED).count();
+    if unlisted > 0 {
+        out::stderr_line(format_args!(
+            "warning: models that no source lists were not checked: {unlisted}; name each one's entry as MODEL=PROVIDER/ID"
+        ));
+    }
     if options.report.json {
         let sources: Value = sources.iter().map(PriceSource::to_json).collect();
         out::json(
@@ -93,7 +100,7 @@ pub(super) fn compare(model: &ConfiguredModel, sources: &[PriceSource], now: &st
         tables.push(accepted.and_then(Result::ok).map(|price| price.listed).unwrap_or_default());
     }
     if listings.iter().all(Option::is_none) {
-        report("price", None, &nothing, "not listed");
+        report("price", None, &nothing, NOT_LISTED);
     }
     let keys: BTreeSet<RateKey> = tables.iter().flat_map(|table| table.0.keys().copied()).collect();
     for key in keys {
