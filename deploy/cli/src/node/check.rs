@@ -31,7 +31,15 @@ pub(crate) fn check(role: Role, file: &Path, as_json: bool) -> CliResult {
             Role::Edge => {
                 let (mut config, resolved) = load_edge(file)?;
                 for tls in config.ingress.iter().filter_map(|ingress| ingress.tls.as_ref()?.files()) {
-                    found.fault(edge::node::check_tls_files(&host, tls).await.err());
+                    // The start stops at the first unreadable file, but the check names each.
+                    let unreadable: Vec<_> = [&tls.certificate, &tls.key]
+                        .into_iter()
+                        .filter_map(|path| files::check_readable(path).err())
+                        .collect();
+                    if unreadable.is_empty() {
+                        found.fault(edge::node::check_tls_files(&host, tls).await.err());
+                    }
+                    found.faults.extend(unreadable.iter().map(|error| error.message().to_owned()));
                 }
                 found.credentials(&host, role, &config.mesh.credentials, &config.data).await;
                 found.other_files(&host, paths::of_edge(&mut config)).await;
