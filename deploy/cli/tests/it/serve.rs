@@ -115,8 +115,10 @@ fn a_gateway_grows_into_a_mesh_with_its_keys_and_its_spending() {
 
     let mut gateway = site.serve("--advertise 127.0.0.2:0");
     assert_eq!(chat(&gateway.url, KEY, "hi").0, 200);
-    let seed = site.json("status --json --mesh data")["members"][0]["mesh"].as_str().unwrap().to_owned();
-    assert!(seed.starts_with("127.0.0.2:"), "{seed}");
+    // The member corrects its stored address shortly after it starts.
+    let stored = || site.json("status --json --mesh data")["members"][0]["mesh"].as_str().unwrap().to_owned();
+    until(|| stored().starts_with("127.0.0.2:"));
+    let seed = stored();
     let join = |role: &str, region: &str, settings: String| {
         let name = format!("{role}-{region}");
         let token = site.run(&format!("tokens create --role {role} --region {region} --mesh data"));
