@@ -46,7 +46,7 @@ pub(crate) struct AcmeDelivery {
 /// The newest subscription of an edge.
 #[derive(Debug)]
 struct Subscriber {
-    /// Its address also identifies the stream.
+    /// The edge's subscription. The `Arc`'s address also identifies the stream.
     subscription: Arc<AcmeSubscription>,
     /// The newest version whose challenges the edge answers.
     confirmed: u64,

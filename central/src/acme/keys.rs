@@ -40,7 +40,7 @@ pub(super) fn signing_request(key: &str, domains: &BTreeSet<String>) -> Result<V
 pub(super) struct LeafCertificate {
     pub(super) begins: WallMs,
     pub(super) expires: WallMs,
-    /// Its ID for renewal information; `None` without an authority key identifier.
+    /// The certificate's ID for renewal information; `None` without an authority key identifier.
     pub(super) id: Option<CertificateIdentifier<'static>>,
     domains: BTreeSet<String>,
 }
