@@ -512,6 +512,7 @@ mod tests {
             limits: Limits::default(),
             serving: std::sync::Arc::default(),
             profile: base::Since::default(),
+            policy: base::Since::default(),
         }
     }
 }

@@ -140,6 +140,7 @@ impl Central {
                 priority: Priority::Interactive,
                 steering: std::sync::Arc::default(),
                 storage: base::Since::default(),
+                policy: base::Since::default(),
             }),
             CatalogObject::Budget(Budget {
                 id: BudgetId(0),

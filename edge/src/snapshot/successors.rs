@@ -55,8 +55,12 @@ fn one_more_key_leaves_other_holders_and_offers_as_they_are() {
 fn base() -> Catalog {
     let mut catalog = Catalog { keys: SharedMap::new(), budgets: SharedMap::new(), ..fixtures::catalog() };
     for name in ["t0", "t1"] {
-        let app =
-            App { tenant: name.parse().unwrap(), name: "a".parse().unwrap(), limits: Limits::default() };
+        let app = App {
+            tenant: name.parse().unwrap(),
+            name: "a".parse().unwrap(),
+            limits: Limits::default(),
+            policy: base::Since::default(),
+        };
         catalog.apply(tenant(name, 1));
         catalog.apply(Change::Put(CatalogObject::App(app)));
     }

@@ -78,14 +78,16 @@ fn catalog() -> Catalog {
             priority: Priority::Interactive,
             steering: Arc::default(),
             storage: base::Since::default(),
+            policy: base::Since::default(),
         },
     );
     let key: Name = "k1".parse().unwrap();
     let app: Name = "web".parse().unwrap();
     let limits = Limits::default();
-    catalog
-        .apps
-        .insert((tenant.clone(), app.clone()), App { tenant: tenant.clone(), name: app.clone(), limits });
+    catalog.apps.insert(
+        (tenant.clone(), app.clone()),
+        App { tenant: tenant.clone(), name: app.clone(), limits, policy: base::Since::default() },
+    );
     catalog.keys.insert(
         key.clone(),
         Key {
@@ -98,6 +100,7 @@ fn catalog() -> Catalog {
             debug: false,
             revoked: false,
             priority: Priority::Interactive,
+            policy: base::Since::default(),
         },
     );
     for (number, scope) in

@@ -28,9 +28,11 @@ pub(crate) fn catalog() -> Catalog {
             priority: Priority::Interactive,
             steering: std::sync::Arc::default(),
             storage: base::Since::default(),
+            policy: base::Since::default(),
         },
     );
-    let app = App { tenant: tenant.clone(), name: "web".parse().unwrap(), limits };
+    let app =
+        App { tenant: tenant.clone(), name: "web".parse().unwrap(), limits, policy: base::Since::default() };
     catalog.apps.insert((tenant.clone(), app.name.clone()), app);
     for (name, secret, revoked) in [("k1", "sk-test", false), ("k2", "sk-revoked", true)] {
         let name: Name = name.parse().unwrap();
@@ -44,6 +46,7 @@ pub(crate) fn catalog() -> Catalog {
             debug: true,
             revoked,
             priority: Priority::Interactive,
+            policy: base::Since::default(),
         };
         catalog.keys.insert(name, key);
     }
@@ -81,12 +84,14 @@ pub(crate) fn model(name: &str, url: &str) -> Model {
             requests_per_min: None,
             tokens_per_min: None,
             authenticated: false.into(),
+            policy: base::Since::default(),
         }],
         provider: None,
         timeouts: Timeouts::default(),
         limits: Limits::default(),
         serving: std::sync::Arc::default(),
         profile: base::Since::default(),
+        policy: base::Since::default(),
     }
 }
 

@@ -242,7 +242,12 @@ async fn a_model_over_its_limit_is_passed_over_while_its_route_has_others() {
         tiny.limits = Limits { requests_per_min: Some(1), ..Limits::default() };
         let models = vec![tiny.name.clone(), other.name.clone()];
         catalog.models.insert(other.name.clone(), other);
-        let both = ModelGroup { name: "both".parse().unwrap(), models, scoring: None };
+        let both = ModelGroup {
+            name: "both".parse().unwrap(),
+            models,
+            scoring: None,
+            policy: base::Since::default(),
+        };
         catalog.groups.insert(both.name.clone(), both);
     })
     .await;

@@ -225,7 +225,8 @@ fn catalog(there: &MockServer, here: &MockServer) -> Catalog {
         catalog.models.insert(model.name.clone(), model);
     }
     let models = vec!["remote".parse().unwrap(), "near".parse().unwrap()];
-    let any = ModelGroup { name: "any".parse().unwrap(), models, scoring: None };
+    let any =
+        ModelGroup { name: "any".parse().unwrap(), models, scoring: None, policy: base::Since::default() };
     catalog.groups.insert(any.name.clone(), any);
     catalog
 }

@@ -22,6 +22,7 @@ pub mod mapping;
 pub mod network;
 mod operation;
 mod overrides;
+pub mod policy;
 mod pricing;
 mod profile;
 pub mod response;
@@ -88,6 +89,9 @@ pub struct Tenant {
     /// What edges store for it, and which objects at providers it may use.
     #[serde(default)]
     pub storage: base::Since<2, Arc<storage::TenantStorage>>,
+    /// Labels and routing settings of all its calls.
+    #[serde(default)]
+    pub policy: base::Since<2, Arc<policy::TenantPolicy>>,
 }
 
 /// One of a tenant's applications.
@@ -99,6 +103,9 @@ pub struct App {
     pub name: Name,
     /// Per-edge limits on the app's calls.
     pub limits: Limits,
+    /// Labels and routing settings. They take precedence over the tenant's.
+    #[serde(default)]
+    pub policy: base::Since<2, Option<Arc<policy::CallerPolicy>>>,
 }
 
 /// An API key (virtual key). Only the hash of its secret is stored.
@@ -120,6 +127,9 @@ pub struct Key {
     pub revoked: bool,
     /// The highest priority that its calls may have.
     pub priority: Priority,
+    /// Labels and routing settings. They take precedence over the app's.
+    #[serde(default)]
+    pub policy: base::Since<2, Option<Arc<policy::CallerPolicy>>>,
 }
 
 /// A company whose models the mesh calls with its own credentials.
@@ -150,6 +160,9 @@ pub struct Provider {
     /// How it is reached.
     #[serde(default)]
     pub network: base::Since<2, network::ProviderNetwork>,
+    /// Routing settings of all its models.
+    #[serde(default)]
+    pub policy: base::Since<2, Arc<policy::ProviderPolicy>>,
 }
 
 impl Provider {
@@ -199,6 +212,9 @@ pub struct Replica {
     /// Whether the replica is called with a credential.
     #[serde(default)]
     pub authenticated: base::Since<2, bool>,
+    /// The replica's part in load balancing.
+    #[serde(default)]
+    pub policy: base::Since<2, Arc<policy::ReplicaPolicy>>,
 }
 
 /// The timeouts of a call, in milliseconds.
@@ -266,6 +282,9 @@ pub struct Model {
     /// What its upstreams accept, and how their responses are read.
     #[serde(default)]
     pub profile: base::Since<2, Arc<UpstreamProfile>>,
+    /// Routing and lifecycle settings.
+    #[serde(default)]
+    pub policy: base::Since<2, Arc<policy::ModelPolicy>>,
 }
 
 impl Model {
@@ -297,6 +316,9 @@ pub struct ModelGroup {
     pub models: Vec<ModelName>,
     /// If set, the models are ranked by score for each call.
     pub scoring: Option<Arc<GroupScoring>>,
+    /// The choice among the models.
+    #[serde(default)]
+    pub policy: base::Since<2, Arc<policy::GroupPolicy>>,
 }
 
 /// The order in which a route tries its targets.
@@ -333,6 +355,9 @@ pub struct Route {
     pub stale_if_error_s: Option<u32>,
     /// The fallback model, used when every target fails and no response is cached. Never one of the targets.
     pub last_resort: Option<ModelName>,
+    /// Rules that choose other targets for some calls.
+    #[serde(default)]
+    pub policy: base::Since<2, Arc<policy::RoutePolicy>>,
 }
 
 /// Any configured object. New variants go at the end.

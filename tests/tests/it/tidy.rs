@@ -12,7 +12,8 @@ use base::Code;
 use toml::{Table, Value};
 
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
-const PURE: [&str; 13] = [
+const PURE: [&str; 14] = [
+    "shared/rules",
     "shared/schema",
     "shared/base",
     "shared/wire",

@@ -40,7 +40,12 @@ pub(crate) fn add_owners(next: &mut Catalog, current: &Catalog, implied: &BTreeS
                 (CatalogObject::Tenant(principals::default_tenant(name.clone())), next.tenants.is_empty())
             }
             ObjectId::App(tenant, name) if next.tenants.contains_key(tenant) => {
-                let app = App { tenant: tenant.clone(), name: name.clone(), limits: Limits::default() };
+                let app = App {
+                    tenant: tenant.clone(),
+                    name: name.clone(),
+                    limits: Limits::default(),
+                    policy: base::Since::default(),
+                };
                 (CatalogObject::App(app), !with_apps.contains(tenant))
             }
             _other => continue,

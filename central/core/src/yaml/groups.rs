@@ -28,6 +28,7 @@ pub(super) fn read(
         name: name?,
         models: members.into_iter().map(|(model, _)| model).collect(),
         scoring: emphasis?.map(|emphasis| Arc::new(GroupScoring { score_weights: emphasis, ratings })),
+        policy: base::Since::default(),
     }))
 }
 
@@ -58,7 +59,7 @@ fn quality(value: &SettingValue) -> Result<u8, String> {
         .ok_or_else(|| "must be a whole number from 0 to 100".to_owned())
 }
 
-pub(super) fn to_json(ModelGroup { name, models, scoring }: &ModelGroup) -> serde_json::Value {
+pub(super) fn to_json(ModelGroup { name, models, scoring, .. }: &ModelGroup) -> serde_json::Value {
     let member = |model: &ModelName| match scoring.as_ref().and_then(|scoring| scoring.ratings.get(model)) {
         Some(ModelRating { quality, weight }) => {
             json!({ "model": model, "quality": quality, "weight": weight })

@@ -68,6 +68,7 @@ pub(super) fn provider(
         direct: Vec::from_iter(direct?.into_iter().flatten().collect::<BTreeSet<_>>()).into(),
         profile: profile?,
         network: network?.into(),
+        policy: base::Since::default(),
     }))
 }
 
@@ -149,6 +150,7 @@ pub(super) fn model(
         schema: Arc::new(schema?.unwrap_or_default()),
         serving: Arc::new(serving?.unwrap_or_default()),
         profile: profile?,
+        policy: base::Since::default(),
     }))
 }
 
@@ -231,6 +233,7 @@ fn replica(
         requests_per_min: requests_per_min?,
         tokens_per_min: tokens_per_min?,
         authenticated: authenticated.into(),
+        policy: base::Since::default(),
     };
     Some((replica, secret))
 }
@@ -252,6 +255,7 @@ pub(super) fn route(
         targets: targets?.into_iter().map(|(model, weight)| RouteTarget { model, weight }).collect(),
         stale_if_error_s: stale_if_error_s?,
         last_resort: last_resort?,
+        policy: base::Since::default(),
     }))
 }
 

@@ -40,6 +40,7 @@ pub(super) fn tenant(
         idempotency_fallback: idempotency_fallback?,
         steering: steering?.into(),
         storage: base::Since(storage?.into()),
+        policy: base::Since::default(),
     }))
 }
 
@@ -54,6 +55,7 @@ pub(super) fn default_tenant(name: TenantName) -> Tenant {
         idempotency_fallback: IdempotencyFallback::Refuse,
         steering: std::sync::Arc::default(),
         storage: base::Since::default(),
+        policy: base::Since::default(),
     }
 }
 
@@ -70,7 +72,12 @@ pub(super) fn app(fields: &mut FieldReader<'_, '_>, _context: &mut ReadContext<'
     let tenant = fields.required("tenant", word);
     let name = fields.required("name", word);
     let limits = limits(fields);
-    Some(CatalogObject::App(App { tenant: tenant?, name: name?, limits: limits? }))
+    Some(CatalogObject::App(App {
+        tenant: tenant?,
+        name: name?,
+        limits: limits?,
+        policy: base::Since::default(),
+    }))
 }
 
 pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_>) -> Option<CatalogObject> {
@@ -94,6 +101,7 @@ pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_
         debug: debug?,
         revoked: revoked?,
         priority: priority?,
+        policy: base::Since::default(),
     }))
 }
 

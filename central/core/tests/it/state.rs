@@ -63,6 +63,7 @@ fn tenant(name: &str) -> CatalogObject {
         priority: Priority::Interactive,
         steering: std::sync::Arc::default(),
         storage: base::Since::default(),
+        policy: base::Since::default(),
     })
 }
 
@@ -77,6 +78,7 @@ fn key(revoked: bool) -> CatalogObject {
         debug: false,
         revoked,
         priority: Priority::Interactive,
+        policy: base::Since::default(),
     })
 }
 
@@ -97,8 +99,12 @@ fn budget(unit: base::Unit, limit: u64) -> CatalogObject {
 }
 
 fn base_objects() -> Vec<Change> {
-    let app =
-        App { tenant: "acme".parse().unwrap(), name: "chat".parse().unwrap(), limits: Limits::default() };
+    let app = App {
+        tenant: "acme".parse().unwrap(),
+        name: "chat".parse().unwrap(),
+        limits: Limits::default(),
+        policy: base::Since::default(),
+    };
     vec![Change::Put(tenant("acme")), Change::Put(CatalogObject::App(app)), Change::Put(key(false))]
 }
 
@@ -274,6 +280,7 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
         profile: base::Since::default(),
         network: base::Since::default(),
         direct: Vec::new().into(),
+        policy: base::Since::default(),
     };
     let of = CredentialId::of_provider(name.clone(), "default".parse().unwrap());
     let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1, 2, 3], vault: None.into() };
@@ -365,6 +372,7 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
             profile: base::Since::default(),
             network: base::Since::default(),
             direct: Vec::new().into(),
+            policy: base::Since::default(),
         }))
     };
     let of = |key: &str| CredentialId::of_provider(name.clone(), key.parse().unwrap());

@@ -221,7 +221,12 @@ fn offers() -> RouteTable {
         catalog.models.insert(model.name.clone(), model);
     }
     catalog.models.insert(name("relayed"), model("relayed", &[], true));
-    let both = ModelGroup { name: name("both"), models: vec![name("big"), name("small")], scoring: None };
+    let both = ModelGroup {
+        name: name("both"),
+        models: vec![name("big"), name("small")],
+        scoring: None,
+        policy: base::Since::default(),
+    };
     catalog.groups.insert(both.name.clone(), both);
     let smart = route("smart", &["smart-alias"], RouteStrategy::Ordered, &[("both", 1)]);
     let relayed = route("relayed-first", &[], RouteStrategy::Ordered, &[("relayed", 1), ("small", 1)]);
@@ -245,6 +250,7 @@ fn route(title: &str, aliases: &[&str], strategy: RouteStrategy, targets: &[(&st
         targets: targets.iter().map(|&(model, weight)| RouteTarget { model: name(model), weight }).collect(),
         stale_if_error_s: None,
         last_resort: None,
+        policy: base::Since::default(),
     }
 }
 
@@ -258,6 +264,7 @@ fn model(title: &str, regions: &[&str], provider: bool) -> Model {
         requests_per_min: None,
         tokens_per_min: None,
         authenticated: false.into(),
+        policy: base::Since::default(),
     };
     Model {
         name: name(title),
@@ -280,5 +287,6 @@ fn model(title: &str, regions: &[&str], provider: bool) -> Model {
         limits: Limits::default(),
         serving: Arc::default(),
         profile: base::Since::default(),
+        policy: base::Since::default(),
     }
 }

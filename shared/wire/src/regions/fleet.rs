@@ -50,6 +50,7 @@ impl PlacedReplica {
             requests_per_min: None,
             tokens_per_min: None,
             authenticated: false.into(),
+            policy: base::Since::default(),
         }
     }
 }

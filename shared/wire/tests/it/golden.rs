@@ -505,6 +505,7 @@ fn group() -> ModelGroup {
             }
             .into(),
         ),
+        policy: base::Since::default(),
     }
 }
 
@@ -527,6 +528,7 @@ fn provider() -> Provider {
         }],
         region: None,
         direct: Vec::new().into(),
+        policy: base::Since::default(),
     }
 }
 
@@ -555,12 +557,14 @@ fn model() -> Model {
             requests_per_min: Some(60),
             tokens_per_min: Some(70_000),
             authenticated: false.into(),
+            policy: base::Since::default(),
         }],
         provider: Some("p".parse().unwrap()),
         timeouts: Timeouts::default(),
         limits: Limits { tokens_per_min: Some(90_000), ..Limits::default() },
         serving: std::sync::Arc::default(),
         profile: base::Since::default(),
+        policy: base::Since::default(),
     }
 }
 
@@ -602,11 +606,13 @@ fn all_objects() -> Vec<CatalogObject> {
             priority: Priority::Interactive,
             steering: std::sync::Arc::default(),
             storage: base::Since::default(),
+            policy: base::Since::default(),
         }),
         CatalogObject::App(App {
             tenant: "acme".parse().unwrap(),
             name: "chat".parse().unwrap(),
             limits: Limits { concurrency: Some(2), ..Limits::default() },
+            policy: base::Since::default(),
         }),
         CatalogObject::Key(Key {
             name: "k1".parse().unwrap(),
@@ -618,6 +624,7 @@ fn all_objects() -> Vec<CatalogObject> {
             debug: true,
             revoked: false,
             priority: Priority::Batch,
+            policy: base::Since::default(),
         }),
         CatalogObject::Provider(provider()),
         CatalogObject::Model(model()),
@@ -629,6 +636,7 @@ fn all_objects() -> Vec<CatalogObject> {
             targets: vec![RouteTarget { model: "g".parse().unwrap(), weight: 3 }],
             stale_if_error_s: Some(60),
             last_resort: Some("small".parse().unwrap()),
+            policy: base::Since::default(),
         }),
         budget(BudgetScope::Tenant("acme".parse().unwrap()), Window::Hour, Unit::Requests),
         budget(

@@ -1,0 +1,17 @@
+//! Routing and lifecycle settings of configured objects. All of them need format level 2, and every default means off.
+
+pub mod caller;
+pub mod group;
+pub mod model;
+pub mod provider;
+pub mod replica;
+pub mod route;
+pub mod tenant;
+
+pub use caller::CallerPolicy;
+pub use group::GroupPolicy;
+pub use model::ModelPolicy;
+pub use provider::ProviderPolicy;
+pub use replica::ReplicaPolicy;
+pub use route::RoutePolicy;
+pub use tenant::TenantPolicy;

@@ -1,0 +1,7 @@
+//! The routing settings of a route.
+
+use serde::{Deserialize, Serialize};
+
+/// The routing settings of a route.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutePolicy {}
