@@ -164,6 +164,8 @@ codes! {
     ResidencyDenied = "residency_denied", 403, Caller, No;
     /// No target is available within the tenant's allowed regions; the call was not sent elsewhere.
     ResidencyUnavailable = "residency_unavailable", 503, Upstream, Yes;
+    /// A routing rule rejects the call; the message names the rule.
+    RuleDenied = "rule_denied", 403, Caller, No;
 }
 
 #[cfg(test)]

@@ -34,8 +34,9 @@ impl BudgetTimeZone {
         spans.find(|(instant, to)| instant < to).map_or(local, |(instant, _to)| instant)
     }
 
-    /// The local time at an instant.
-    fn local(&self, at: u64) -> u64 {
+    /// The local time at an instant. Both are in milliseconds since 1970.
+    #[must_use]
+    pub fn local(&self, at: u64) -> u64 {
         let next = self.offsets.partition_point(|(from, _)| from.as_millis() <= at);
         let offset = self.offsets.get(next.saturating_sub(1)).map_or(0, |(_from, offset)| *offset);
         at.saturating_add_signed(millis(offset))

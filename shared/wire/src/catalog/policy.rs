@@ -6,6 +6,7 @@ pub mod model;
 pub mod provider;
 pub mod replica;
 pub mod route;
+pub mod rule;
 pub mod tenant;
 
 pub use caller::CallerPolicy;

@@ -4,4 +4,9 @@ use serde::{Deserialize, Serialize};
 
 /// The routing settings of a tenant, app or key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CallerPolicy {}
+pub struct CallerPolicy {
+    /// Free-form attributes for routing rules.
+    pub labels: std::collections::BTreeMap<String, String>,
+    /// The deployment stage, such as `production`, for routing rules.
+    pub environment: Option<base::Name>,
+}

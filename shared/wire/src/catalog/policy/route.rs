@@ -4,4 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The routing settings of a route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoutePolicy {}
+pub struct RoutePolicy {
+    /// Conditions under which a call is routed differently.
+    pub rules: super::rule::RouteRules,
+}
