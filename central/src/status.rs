@@ -391,6 +391,7 @@ pub(crate) fn scope(scope: &BudgetScope) -> String {
         BudgetScope::Model(None, model) => format!("model {model}"),
         BudgetScope::Provider(provider) => format!("provider {provider}"),
         BudgetScope::Overhead(provider) => format!("overhead at provider {provider}"),
+        BudgetScope::Shadow(model) => format!("shadow traffic to {}", model.0),
         BudgetScope::EachUser(tenant, None) => format!("each user of {tenant}"),
         BudgetScope::EachUser(tenant, Some(app)) => format!("each user of {tenant}/{app}"),
     }

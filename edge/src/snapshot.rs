@@ -119,7 +119,10 @@ impl ConfigSnapshot {
         let is_of_models = |budget: &Budget| {
             matches!(
                 budget.scope,
-                BudgetScope::Model(..) | BudgetScope::Provider(_) | BudgetScope::Overhead(_)
+                BudgetScope::Model(..)
+                    | BudgetScope::Provider(_)
+                    | BudgetScope::Overhead(_)
+                    | BudgetScope::Shadow(_)
             )
         };
         let changed =

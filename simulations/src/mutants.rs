@@ -54,6 +54,8 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::GrantNotAwaited => &["tenants-each-leader"],
         Mutant::NoStandingCredit => &["tenants-without-central"],
         Mutant::StandingNotRenewed => &["tenants-restart-then-outage"],
+        Mutant::ResentTextBilled => &["stream-continues"],
+        Mutant::ShadowPaidByTenant => &["shadow-traffic"],
         Mutant::IntentsIgnored => &["tenants-edge-killed"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
         Mutant::WaiterKept | Mutant::WeightIgnored | Mutant::BatchUnyielding => {

@@ -252,13 +252,15 @@ impl Dimensions {
     }
 }
 
-const KINDS: [ReceiptKind; 3] = [ReceiptKind::Call, ReceiptKind::Crash, ReceiptKind::Overhead];
+const KINDS: [ReceiptKind; 4] =
+    [ReceiptKind::Call, ReceiptKind::Crash, ReceiptKind::Overhead, ReceiptKind::Shadow];
 
 const fn kind(kind: ReceiptKind) -> &'static str {
     match kind {
         ReceiptKind::Call => "call",
         ReceiptKind::Crash => "crash",
         ReceiptKind::Overhead => "overhead",
+        ReceiptKind::Shadow => "shadow",
     }
 }
 

@@ -16,6 +16,7 @@ use crate::snapshot::Principal;
 pub(crate) struct ModelBudgets {
     by_model: BTreeMap<ModelName, Vec<Arc<Budget>>>,
     by_provider: BTreeMap<Name, Vec<Arc<Budget>>>,
+    by_shadow: BTreeMap<ModelName, Vec<Arc<Budget>>>,
 }
 
 impl ModelBudgets {
@@ -33,6 +34,9 @@ impl ModelBudgets {
                 }
                 BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
                     compiled.by_provider.entry(provider.clone()).or_default().push(Arc::new(budget.clone()));
+                }
+                BudgetScope::Shadow(model) => {
+                    compiled.by_shadow.entry(model.0.clone()).or_default().push(Arc::new(budget.clone()));
                 }
                 BudgetScope::Tenant(_)
                 | BudgetScope::App(..)

@@ -141,7 +141,10 @@ impl PrincipalIndex {
         affected: &mut AffectedPrincipals<'a>,
     ) {
         match &budget.scope {
-            BudgetScope::Model(..) | BudgetScope::Provider(_) | BudgetScope::Overhead(_) => return,
+            BudgetScope::Model(..)
+            | BudgetScope::Provider(_)
+            | BudgetScope::Overhead(_)
+            | BudgetScope::Shadow(_) => return,
             BudgetScope::Scenario(tenant, scenario) => {
                 affected.tenants.insert(tenant);
                 return update(&mut self.scenarios, tenant, |scenarios| {

@@ -115,6 +115,10 @@ mutants! {
     IntentsIgnored,
     /// A restarted edge requests standing credit only at an account's next call.
     StandingNotRenewed,
+    /// A continued stream is billed the input that its last upstream reports, which includes the resent text.
+    ResentTextBilled,
+    /// The copy of a call is also held and charged under the caller's budgets.
+    ShadowPaidByTenant,
 }
 
 /// Whether a mutant is planted: `if base::mutant!(LostSync) { … }`.

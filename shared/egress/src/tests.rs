@@ -101,6 +101,7 @@ fn call(stream: bool) -> CallHead {
         session: None,
         native_responses: false.into(),
         is_compaction: false.into(),
+        purpose: base::Since::default(),
     }
 }
 

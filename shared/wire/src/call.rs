@@ -66,6 +66,20 @@ pub struct CallHead {
     pub native_responses: Since<2, bool>,
     /// Whether a call in the Responses dialect goes to its compaction endpoint.
     pub is_compaction: Since<2, bool>,
+    /// Restricts the serving side's attempts for a call that is not a client's own request.
+    pub purpose: Since<2, CallPurpose>,
+}
+
+/// The reason why an edge makes a call.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CallPurpose {
+    /// A client's request.
+    #[default]
+    Request,
+    /// The rest of a stream. It is not sent to these replicas, which failed during that stream.
+    Continuation(Vec<Name>),
+    /// A copy of a request, which gets one attempt.
+    Shadow,
 }
 
 impl CallHead {

@@ -117,7 +117,7 @@ pub struct FinalReport {
 }
 
 /// The origin of a receipt.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReceiptKind {
     /// One call, settled.
@@ -126,6 +126,30 @@ pub enum ReceiptKind {
     Crash,
     /// A failed attempt that its provider may still bill. No caller pays for it.
     Overhead,
+    /// A copy of a call, sent as shadow traffic. No caller pays for it. Level 2.
+    Shadow,
+}
+
+/// As the derived implementation, except that `Shadow` requires level 2 although it has no content to wrap in
+/// [`base::Only`].
+impl Serialize for ReceiptKind {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (index, name) = match self {
+            Self::Call => (0, "call"),
+            Self::Crash => (1, "crash"),
+            Self::Overhead => (2, "overhead"),
+            Self::Shadow if serializer.is_human_readable() => (3, "shadow"),
+            Self::Shadow => {
+                return serializer.serialize_newtype_variant(
+                    "ReceiptKind",
+                    3,
+                    "shadow",
+                    &base::Only::<2, ()>(()),
+                );
+            }
+        };
+        serializer.serialize_unit_variant("ReceiptKind", index, name)
+    }
 }
 
 /// How a call ended.

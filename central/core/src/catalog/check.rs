@@ -425,6 +425,9 @@ impl Checker<'_> {
                 "app",
                 format!("tenant {tenant} has no app {app:?}"),
             ),
+            BudgetScope::Shadow(model) => {
+                (catalog.models.contains_key(&model.0), "model", format!("no model {:?}", model.0))
+            }
             BudgetScope::Key(key) => (catalog.keys.contains_key(key), "key", format!("no key {key:?}")),
             BudgetScope::Scenario(tenant, _scenario) => {
                 (catalog.tenants.contains_key(tenant), "tenant", format!("no tenant {tenant:?}"))

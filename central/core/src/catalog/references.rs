@@ -79,6 +79,7 @@ pub(super) fn of_budget(budget: &Budget) -> Vec<ObjectId> {
         BudgetScope::App(tenant, app) | BudgetScope::EachUser(tenant, Some(app)) => {
             vec![ObjectId::App(tenant, app)]
         }
+        BudgetScope::Shadow(model) => vec![ObjectId::Model(model.0)],
         BudgetScope::Key(key) => vec![ObjectId::Key(key)],
         BudgetScope::Model(tenant, model) => {
             tenant.map(ObjectId::Tenant).into_iter().chain([ObjectId::Model(model)]).collect()

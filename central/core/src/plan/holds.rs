@@ -59,7 +59,9 @@ fn smallest(next: &Catalog) -> Vec<Budget> {
 fn class(budget: &Budget) -> BudgetClass {
     let models = match &budget.scope {
         BudgetScope::Model(_tenant, name) => Some(BudgetScope::Model(None, name.clone())),
-        BudgetScope::Provider(_) | BudgetScope::Overhead(_) => Some(budget.scope.clone()),
+        BudgetScope::Provider(_) | BudgetScope::Overhead(_) | BudgetScope::Shadow(_) => {
+            Some(budget.scope.clone())
+        }
         BudgetScope::Tenant(_)
         | BudgetScope::App(..)
         | BudgetScope::Key(_)

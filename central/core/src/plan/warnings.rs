@@ -22,7 +22,9 @@ impl WarningCache {
     fn models_of(&mut self, budget: &Budget, next: &Catalog) -> Option<String> {
         let models = match &budget.scope {
             BudgetScope::Model(_tenant, name) => Some(BudgetScope::Model(None, name.clone())),
-            BudgetScope::Provider(_) | BudgetScope::Overhead(_) => Some(budget.scope.clone()),
+            BudgetScope::Provider(_) | BudgetScope::Overhead(_) | BudgetScope::Shadow(_) => {
+                Some(budget.scope.clone())
+            }
             BudgetScope::Tenant(_)
             | BudgetScope::App(..)
             | BudgetScope::Key(_)
@@ -171,6 +173,7 @@ pub(super) fn may_pay(budget: &Budget, model: &Model, next: &Catalog) -> bool {
             *name == model.name
                 || next.groups.get(name).is_some_and(|group| group.models.contains(&model.name))
         }
+        BudgetScope::Shadow(name) => name.0 == model.name,
         BudgetScope::Provider(provider) | BudgetScope::Overhead(provider) => {
             model.provider.as_ref() == Some(provider)
         }

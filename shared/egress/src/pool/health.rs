@@ -269,5 +269,6 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         session: None,
         native_responses: false.into(),
         is_compaction: false.into(),
+        purpose: base::Since::default(),
     }
 }

@@ -27,6 +27,8 @@ pub enum BudgetScope {
     EachUser(TenantName, Option<Name>),
     /// Only the failed attempts that this provider may still bill.
     Overhead(Name),
+    /// Only the copies of calls that this model gets as shadow traffic.
+    Shadow(Only<2, ModelName>),
 }
 
 impl BudgetScope {
@@ -41,6 +43,7 @@ impl BudgetScope {
             Self::Model(..) => "model",
             Self::Provider(_) | Self::Overhead(_) => "provider",
             Self::EachUser(..) => "user",
+            Self::Shadow(_) => "shadow",
         }
     }
 }

@@ -3,10 +3,12 @@
 pub mod caller;
 pub mod group;
 pub mod model;
+pub mod prefill;
 pub mod provider;
 pub mod replica;
 pub mod route;
 pub mod rule;
+pub mod shadow;
 pub mod tenant;
 
 pub use caller::CallerPolicy;

@@ -447,6 +447,7 @@ fn call_head() -> CallHead {
         session: None,
         native_responses: false.into(),
         is_compaction: false.into(),
+        purpose: base::Since::default(),
     }
 }
 

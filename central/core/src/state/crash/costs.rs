@@ -61,8 +61,9 @@ fn enclosing_scope(scope: &BudgetScope) -> EnclosingScope {
         | BudgetScope::Scenario(tenant, _)
         | BudgetScope::Model(Some(tenant), _)
         | BudgetScope::EachUser(tenant, None) => EnclosingScope::Tenant(tenant),
-        BudgetScope::Model(None, _) | BudgetScope::Provider(_) | BudgetScope::Overhead(_) => {
-            EnclosingScope::Mesh
-        }
+        BudgetScope::Model(None, _)
+        | BudgetScope::Provider(_)
+        | BudgetScope::Overhead(_)
+        | BudgetScope::Shadow(_) => EnclosingScope::Mesh,
     }
 }

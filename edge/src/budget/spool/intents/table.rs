@@ -108,7 +108,9 @@ impl IntentTable {
     /// One record both adds a receipt and ends the intent, so that a crash finds exactly one of them.
     fn billed(&mut self, receipt: &Receipt) {
         match receipt.kind {
-            ReceiptKind::Call | ReceiptKind::Crash => drop(self.in_flight.remove(&receipt.request)),
+            ReceiptKind::Call | ReceiptKind::Crash | ReceiptKind::Shadow => {
+                drop(self.in_flight.remove(&receipt.request))
+            }
             ReceiptKind::Overhead => {
                 if let Some(intent) = self.in_flight.get_mut(&receipt.request) {
                     intent

@@ -7,4 +7,6 @@ use serde::{Deserialize, Serialize};
 pub struct RoutePolicy {
     /// Conditions under which a call is routed differently.
     pub rules: super::rule::RouteRules,
+    /// Copies of the calls that name this route.
+    pub shadow: Option<super::shadow::ShadowTraffic>,
 }

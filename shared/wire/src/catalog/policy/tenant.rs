@@ -7,4 +7,6 @@ use serde::{Deserialize, Serialize};
 pub struct TenantPolicy {
     /// The settings that its apps and keys inherit.
     pub caller: super::CallerPolicy,
+    /// Whether the tenant consents to copies of its calls as shadow traffic.
+    pub allows_shadow: bool,
 }
