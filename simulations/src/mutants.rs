@@ -49,6 +49,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::TakeNotUndone | Mutant::SecondChargeDropped => &["several-budgets"],
         Mutant::OverheadUnpaid => &["budgets-provider-dies"],
         Mutant::PaceIgnored => &["provider-keys"],
+        Mutant::UnreachableEdgeIgnored | Mutant::MissedHeartbeatsIgnored => &["servers-register"],
         Mutant::ChargedKeyFreed => &["repeated-calls"],
         Mutant::UsageNotAwaited => &["tenants-close-early"],
         Mutant::GrantNotAwaited => &["tenants-each-leader"],

@@ -141,6 +141,7 @@ impl MeshAcceptor {
             | StreamPurpose::Replay
             | StreamPurpose::Stored
             | StreamPurpose::Responses(_)
+            | StreamPurpose::Registration(_)
             | StreamPurpose::Health => Ok(()),
         };
         if let Err(error) = ended {
@@ -192,6 +193,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Credentials(_)
         | StreamPurpose::Acme(_)
         | StreamPurpose::Identity(_)
+        | StreamPurpose::Registration(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
         StreamPurpose::KeyPauses(_)
         | StreamPurpose::Ping(_)

@@ -574,6 +574,7 @@ pub(crate) fn outbound(
         session,
         native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
         is_compaction: call.is_compaction().into(),
+        replica_tags: base::Since::default(),
         purpose: base::Since::default(),
     };
     Ok(OutboundCall { head, body, losses, translation })

@@ -302,6 +302,7 @@ impl RegionTicker {
                 .lock()
                 .alarms(self.edge.snapshots.load().catalog().tenants.len(), now),
             fleet: self.regions.fleet.lock().clone(),
+            missed_heartbeats: base::Since::default(),
         }
     }
 }

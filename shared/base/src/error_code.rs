@@ -166,6 +166,12 @@ codes! {
     ResidencyUnavailable = "residency_unavailable", 503, Upstream, Yes;
     /// A routing rule rejects the call; the message names the rule.
     RuleDenied = "rule_denied", 403, Caller, No;
+    /// A server that wants to register did not pass its probe.
+    ProbeFailed = "probe_failed", 422, Caller, No;
+    /// A server's name or URL belongs to another replica, or the model has its maximum of registered replicas.
+    RegistrationConflict = "registration_conflict", 409, Caller, No;
+    /// A heartbeat names a server that is not registered; it should register again.
+    NotRegistered = "not_registered", 404, Caller, No;
 }
 
 #[cfg(test)]

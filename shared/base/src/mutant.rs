@@ -119,6 +119,10 @@ mutants! {
     ResentTextBilled,
     /// The copy of a call is also held and charged under the caller's budgets.
     ShadowPaidByTenant,
+    /// A registered replica is removed while the edge that gets its heartbeats is cut off from central.
+    UnreachableEdgeIgnored,
+    /// A registered replica stays after its heartbeats have stopped.
+    MissedHeartbeatsIgnored,
 }
 
 /// Whether a mutant is planted: `if base::mutant!(LostSync) { … }`.

@@ -101,6 +101,7 @@ fn call(stream: bool) -> CallHead {
         session: None,
         native_responses: false.into(),
         is_compaction: false.into(),
+        replica_tags: base::Since::default(),
         purpose: base::Since::default(),
     }
 }

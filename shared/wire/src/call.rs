@@ -68,6 +68,8 @@ pub struct CallHead {
     pub is_compaction: Since<2, bool>,
     /// Restricts the serving side's attempts for a call that is not a client's own request.
     pub purpose: Since<2, CallPurpose>,
+    /// Tags that the replica must have. A provider has none. The serving side checks them again.
+    pub replica_tags: Since<2, crate::catalog::policy::replica::ReplicaTags>,
 }
 
 /// The reason why an edge makes a call.

@@ -190,6 +190,9 @@ pub struct ProviderKey {
     pub requests_per_min: Option<u32>,
     /// Input and output tokens per minute, with a burst of one minute's worth.
     pub tokens_per_min: Option<u64>,
+    /// Further limits.
+    #[serde(default)]
+    pub extra_limits: base::Since<2, policy::replica::ExtraKeyLimits>,
 }
 
 /// A model server in a region.

@@ -49,6 +49,8 @@ pub enum StreamPurpose {
     Identity(Only<2, ()>),
     /// An edge subscribes to ACME challenges and listener certificates; see [`crate::acme`].
     Acme(Only<2, ()>),
+    /// An edge sends a central node a [`crate::registration::RegistrationRequest`].
+    Registration(Only<2, ()>),
 }
 
 /// A provider's request not to use a key for a while.

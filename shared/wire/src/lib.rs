@@ -19,6 +19,7 @@ pub mod ledger;
 pub mod recovery;
 pub mod refusal;
 pub mod regions;
+pub mod registration;
 pub mod responses;
 pub mod stored;
 

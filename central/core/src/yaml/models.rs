@@ -91,6 +91,7 @@ fn provider_key(
         concurrency: concurrency?,
         requests_per_min: requests_per_min?,
         tokens_per_min: tokens_per_min?,
+        extra_limits: base::Since::default(),
     };
     Some((key, credential?))
 }

@@ -358,6 +358,7 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
         concurrency: None,
         requests_per_min: None,
         tokens_per_min: None,
+        extra_limits: base::Since::default(),
     };
     let provider = |keys: &[&str]| {
         Change::Put(CatalogObject::Provider(Provider {

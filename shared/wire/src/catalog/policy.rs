@@ -5,6 +5,7 @@ pub mod group;
 pub mod model;
 pub mod prefill;
 pub mod provider;
+pub mod registration;
 pub mod replica;
 pub mod route;
 pub mod rule;

@@ -80,11 +80,21 @@ pub enum BalancePolicy {
     LeastOutstanding,
     /// The most free GPU memory, as the servers report it.
     Headroom,
+    /// Each replica in turn, as often as its weight.
+    RoundRobin(base::Only<2, ()>),
+    /// A random replica, with a probability proportional to its weight.
+    Weighted(base::Only<2, ()>),
 }
 
 impl BalancePolicy {
     /// All policies.
-    pub const ALL: [Self; 3] = [Self::Affinity, Self::LeastOutstanding, Self::Headroom];
+    pub const ALL: [Self; 5] = [
+        Self::Affinity,
+        Self::LeastOutstanding,
+        Self::Headroom,
+        Self::RoundRobin(base::Only(())),
+        Self::Weighted(base::Only(())),
+    ];
 
     /// The name in configuration files.
     #[must_use]
@@ -93,6 +103,8 @@ impl BalancePolicy {
             Self::Affinity => "affinity",
             Self::LeastOutstanding => "least_outstanding",
             Self::Headroom => "headroom",
+            Self::RoundRobin(_) => "round_robin",
+            Self::Weighted(_) => "weighted",
         }
     }
 }
@@ -164,6 +176,7 @@ impl Catalog {
     /// Carries over the placed replicas from `current`, because files and old epochs do not know which replicas are
     /// running.
     pub fn keep_placed(&mut self, current: &Self) {
+        self.keep_registered(current);
         let changed = current.models.diff(&self.models).map(|model| model.key.clone());
         for name in changed.collect::<Vec<_>>() {
             let Some(model) = self.models.get_mut(&name) else { continue };

@@ -31,6 +31,8 @@ pub struct EdgeObservations {
     pub overbilling: Vec<Latch>,
     /// The GPUs of the edge's region, if this edge runs their driver.
     pub fleet: Option<Fleet>,
+    /// The IDs of the registrations in its region whose heartbeats it has missed for their model's timeout.
+    pub missed_heartbeats: base::Since<2, BTreeSet<u64>>,
 }
 
 /// One edge's view of one pool.

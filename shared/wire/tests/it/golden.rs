@@ -447,6 +447,7 @@ fn call_head() -> CallHead {
         session: None,
         native_responses: false.into(),
         is_compaction: false.into(),
+        replica_tags: base::Since::default(),
         purpose: base::Since::default(),
     }
 }
@@ -526,6 +527,7 @@ fn provider() -> Provider {
             concurrency: Some(50),
             requests_per_min: Some(500),
             tokens_per_min: Some(200_000),
+            extra_limits: base::Since::default(),
         }],
         region: None,
         direct: Vec::new().into(),

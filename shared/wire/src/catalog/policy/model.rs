@@ -9,4 +9,8 @@ pub struct ModelPolicy {
     pub continuation: Option<super::prefill::StreamContinuation>,
     /// Copies of the calls that this model serves.
     pub shadow: Option<super::shadow::ShadowTraffic>,
+    /// The bounds of the queue for its replicas and provider.
+    pub queue: super::replica::QueueSettings,
+    /// Present if servers may register themselves as its replicas.
+    pub registration: Option<super::registration::RegistrationPolicy>,
 }

@@ -1,0 +1,93 @@
+//! Self-registration of model servers: a model's terms, its tokens, and the record of a registered replica.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::{KeyHash, Name, RegionName, WallMs};
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{Catalog, Model};
+
+/// The terms on which servers may register as replicas of a model.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegistrationPolicy {
+    /// Maximum registered replicas, over all regions.
+    pub max_replicas: u32,
+    /// Time without a heartbeat after which a replica is removed.
+    pub timeout_s: u32,
+    /// The valid tokens. Central maintains them, so files and old epochs do not set them.
+    pub tokens: Vec<RegistrationToken>,
+}
+
+impl Default for RegistrationPolicy {
+    fn default() -> Self {
+        Self { max_replicas: 64, timeout_s: 10, tokens: Vec::new() }
+    }
+}
+
+/// A token with which servers register as replicas of one model. Only the hash of its secret is stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegistrationToken {
+    /// Unique within the model; safe to log.
+    pub name: Name,
+    /// SHA-256 of the secret.
+    pub hash: KeyHash,
+    /// The regions in which it is valid; all if empty.
+    pub regions: Vec<RegionName>,
+    /// The address ranges that a server's URL may name, in CIDR notation.
+    pub networks: Vec<String>,
+    /// The DNS domains that a server's URL may name, in lower case.
+    pub domains: Vec<String>,
+    /// The operator who issued it.
+    pub by: String,
+    /// Central's time of issue.
+    pub issued: WallMs,
+}
+
+/// The record of a server's registration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaRegistration {
+    /// A random number that distinguishes successive registrations under one name.
+    pub id: u64,
+    /// The name of the token that the server presented.
+    pub token: Name,
+    /// The version that the server announced; may be empty.
+    pub version: String,
+    /// The resources that the server announced, as values by name. They are shown to operators only.
+    pub resources: BTreeMap<String, String>,
+    /// Central's time of the registration.
+    pub since: WallMs,
+}
+
+impl Model {
+    /// The registration token with this hash.
+    #[must_use]
+    pub fn registration_token(&self, hash: &KeyHash) -> Option<&RegistrationToken> {
+        self.policy.registration.as_ref()?.tokens.iter().find(|token| token.hash == *hash)
+    }
+}
+
+impl Catalog {
+    /// Carries over tokens and registered replicas from `current` to the models that still accept registrations. A
+    /// configured replica displaces a registered one of the same name.
+    pub fn keep_registered(&mut self, current: &Self) {
+        let changed = current.models.diff(&self.models).map(|model| model.key.clone());
+        for name in changed.collect::<Vec<_>>() {
+            let Some(model) = self.models.get_mut(&name) else { continue };
+            model.replicas.retain(|replica| !replica.is_registered());
+            if model.policy.registration.is_none() {
+                continue;
+            }
+            let running = current.models.get(&name);
+            if let Some(policy) = &mut Arc::make_mut(&mut model.policy.0).registration {
+                let before = running.and_then(|running| running.policy.registration.as_ref());
+                policy.tokens = before.map(|before| before.tokens.clone()).unwrap_or_default();
+            }
+            for replica in running.into_iter().flat_map(|running| &running.replicas) {
+                if replica.is_registered() && model.replicas.iter().all(|other| other.name != replica.name) {
+                    model.replicas.push(replica.clone());
+                }
+            }
+        }
+    }
+}
