@@ -142,6 +142,7 @@ impl MeshAcceptor {
             | StreamPurpose::Stored
             | StreamPurpose::Responses(_)
             | StreamPurpose::Registration(_)
+            | StreamPurpose::Verification(_)
             | StreamPurpose::Health => Ok(()),
         };
         if let Err(error) = ended {
@@ -204,6 +205,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Replay
         | StreamPurpose::Stored
         | StreamPurpose::Responses(_)
+        | StreamPurpose::Verification(_)
         | StreamPurpose::Health => false,
     }
 }

@@ -153,6 +153,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Acme(_)
             | StreamPurpose::KeyPauses(_)
             | StreamPurpose::Identity(_)
+            | StreamPurpose::Verification(_)
             | StreamPurpose::Registration(_)
             | StreamPurpose::Detour(_)
             | StreamPurpose::Regions => {

@@ -51,6 +51,8 @@ pub enum StreamPurpose {
     Acme(Only<2, ()>),
     /// An edge sends a central node a [`crate::registration::RegistrationRequest`].
     Registration(Only<2, ()>),
+    /// A central node sends an edge a [`crate::verification::VerificationRequest`].
+    Verification(Only<2, ()>),
 }
 
 /// A provider's request not to use a key for a while.

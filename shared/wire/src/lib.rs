@@ -22,6 +22,7 @@ pub mod regions;
 pub mod registration;
 pub mod responses;
 pub mod stored;
+pub mod verification;
 
 /// The newest format level that this build supports; `Hello` carries it.
 pub const LEVEL: u16 = base::level::NEWEST_LEVEL;

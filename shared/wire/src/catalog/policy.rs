@@ -11,6 +11,7 @@ pub mod route;
 pub mod rule;
 pub mod shadow;
 pub mod tenant;
+pub mod verification;
 
 pub use caller::CallerPolicy;
 pub use group::GroupPolicy;

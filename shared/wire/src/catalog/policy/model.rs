@@ -13,4 +13,6 @@ pub struct ModelPolicy {
     pub queue: super::replica::QueueSettings,
     /// Present if servers may register themselves as its replicas.
     pub registration: Option<super::registration::RegistrationPolicy>,
+    /// When the model is verified, and whether it must pass before it takes traffic.
+    pub verification: super::verification::VerificationPolicy,
 }
