@@ -12,6 +12,7 @@ pub(crate) mod defaults;
 mod errors;
 mod export;
 mod groups;
+mod learning;
 mod mapping;
 mod models;
 mod network;

@@ -141,6 +141,7 @@ impl MeshAcceptor {
             | StreamPurpose::Replay
             | StreamPurpose::Stored
             | StreamPurpose::Responses(_)
+            | StreamPurpose::Feedback(_)
             | StreamPurpose::Registration(_)
             | StreamPurpose::Verification(_)
             | StreamPurpose::Health => Ok(()),
@@ -205,6 +206,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Replay
         | StreamPurpose::Stored
         | StreamPurpose::Responses(_)
+        | StreamPurpose::Feedback(_)
         | StreamPurpose::Verification(_)
         | StreamPurpose::Health => false,
     }

@@ -151,6 +151,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Claims
             | StreamPurpose::Credentials(_)
             | StreamPurpose::Acme(_)
+            | StreamPurpose::Feedback(_)
             | StreamPurpose::KeyPauses(_)
             | StreamPurpose::Identity(_)
             | StreamPurpose::Verification(_)

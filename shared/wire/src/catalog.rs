@@ -46,7 +46,7 @@ pub use overrides::RequestOverrides;
 pub use pricing::{DefaultPrices, GUARDED_FIELDS, TIER_FIELDS, UnpricedAction, UnpricedPolicy};
 pub use profile::UpstreamProfile;
 pub use schema::ModelSchema;
-pub use scoring::{GroupScoring, ModelRating, ScoreTerm, ScoreWeights};
+pub use scoring::{GroupScoring, Learning, ModelRating, ScoreTerm, ScoreWeights};
 pub use serving::{BalancePolicy, LatchAlarm, PLACED_PREFIX, ResourceProfile, ServingPolicy, SpeedProfile};
 pub use steering::{Residency, TenantSteering, UNKNOWN_COUNTRY};
 pub use thresholds::{CallFeature, Threshold, ThresholdAction};

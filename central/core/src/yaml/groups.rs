@@ -24,10 +24,11 @@ pub(super) fn read(
             "is required with `quality` and `weight`: without it models are tried in their order",
         );
     }
+    let learning = super::learning::read(fields, emphasis != Some(None), members.len())?.into();
     Some(CatalogObject::Group(ModelGroup {
         name: name?,
         models: members.into_iter().map(|(model, _)| model).collect(),
-        scoring: emphasis?.map(|emphasis| Arc::new(GroupScoring { score_weights: emphasis, ratings })),
+        scoring: emphasis?.map(|score_weights| Arc::new(GroupScoring { score_weights, ratings, learning })),
         policy: base::Since::default(),
     }))
 }
@@ -69,6 +70,7 @@ pub(super) fn to_json(ModelGroup { name, models, scoring, .. }: &ModelGroup) -> 
     json!({
         "name": name,
         "models": models.iter().map(member).collect::<Vec<_>>(),
+        "learn": scoring.as_ref().and_then(|scoring| *scoring.learning).map(super::learning::to_json),
         "score": scoring.as_ref().map(|scoring| score_weights_json(&scoring.score_weights)),
     })
 }

@@ -2,6 +2,7 @@
 
 pub mod caller;
 pub mod group;
+pub mod lora;
 pub mod model;
 pub mod prefill;
 pub mod provider;

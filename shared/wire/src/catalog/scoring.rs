@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::ModelName;
+use base::{ModelName, Since};
 use serde::{Deserialize, Serialize};
 
 /// One part of a model's score.
@@ -51,6 +51,24 @@ pub struct GroupScoring {
     pub score_weights: ScoreWeights,
     /// Ratings that differ from [`ModelRating::default`].
     pub ratings: BTreeMap<ModelName, ModelRating>,
+    /// If set, the terms are learned for each kind of call.
+    #[serde(default)]
+    pub learning: Since<2, Option<Learning>>,
+}
+
+/// The settings of learned routing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Learning {
+    /// The share of calls that try a random other model first.
+    pub explore_percent: u8,
+    /// Time after which a rating or a measured cost counts half.
+    pub half_life_s: u32,
+}
+
+impl Default for Learning {
+    fn default() -> Self {
+        Self { explore_percent: 1, half_life_s: 600 }
+    }
 }
 
 /// An operator's rating of a model within one group.

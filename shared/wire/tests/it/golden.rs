@@ -502,6 +502,7 @@ fn group() -> ModelGroup {
         models: vec!["m".parse().unwrap()],
         scoring: Some(
             GroupScoring {
+                learning: base::Since::default(),
                 score_weights: ScoreTerm::ALL.into_iter().zip(1..).collect(),
                 ratings: [("m".parse().unwrap(), ModelRating::default())].into(),
             }

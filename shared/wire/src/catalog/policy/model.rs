@@ -15,4 +15,6 @@ pub struct ModelPolicy {
     pub registration: Option<super::registration::RegistrationPolicy>,
     /// When the model is verified, and whether it must pass before it takes traffic.
     pub verification: super::verification::VerificationPolicy,
+    /// Set if the model is a low-rank adapter that runs on another model's servers.
+    pub lora: Option<super::lora::LoraAdapter>,
 }
