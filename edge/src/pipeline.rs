@@ -63,6 +63,7 @@ use dispatch::StartedResponse;
 use fallback::StaleCacheSlot;
 use idempotency::ClaimOutcome;
 use observe::{RequestDetails, refusals};
+use routing::trace::RouteTrace;
 use routing::{CallRoute, RoutingContext};
 use services::Edge;
 use settle::{CallState, CallTimes};
@@ -91,6 +92,9 @@ pub(crate) async fn call(
             ));
         }
     };
+    if observe::debug::is_requested(edge, &arrival, &caller) {
+        arrival.route_trace = RouteTrace::recording();
+    }
     let identified = Some(host.now());
     let details = RequestDetails { identified, ..RequestDetails::default() };
     let mut guard =
@@ -178,8 +182,7 @@ impl AdmissionGuard<'_> {
                 .and_then(|fingerprint| StaleCacheSlot::of(edge, arrival, fingerprint, &offer));
         }
         // Routing: the candidate models and the worst-case cost at each.
-        let context = RoutingContext::new(edge, arrival.at);
-        let mut route = routing::route(caller, &call, &arrival.attribution, context)
+        let mut route = routing::route(&RoutingContext::new(edge, arrival, caller, &call))
             .inspect_err(|no_route| details.budget = no_route.budget().cloned())?;
         // Admission: rate and concurrency limits, then budgets.
         let admitted = admission::admit(edge, arrival, caller, &mut call, &mut route).await;

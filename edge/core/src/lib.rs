@@ -4,6 +4,7 @@
 //! This crate does no I/O. The edge passes in the current time and random numbers, and does the locking.
 
 pub mod bound;
+pub mod decision;
 pub mod deviation;
 pub mod estimate;
 pub mod generation;

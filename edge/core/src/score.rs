@@ -5,6 +5,7 @@
 //! others follow by score. An edge learns latency and health from its own attempts, and these decay, so that an avoided
 //! model is eventually tried again.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Mono, NanoUsd, Tokens};
@@ -192,6 +193,26 @@ pub fn rank(
         prefix.rotate_right(1);
     }
     scored.into_iter().map(|(_, (position, _))| position).collect()
+}
+
+/// Each candidate's score and its terms that have a weight, rounded to three decimals.
+#[must_use]
+pub fn explain(
+    candidates: &[ScoreInput],
+    emphasis: &ScoreWeights,
+    stream: bool,
+    now: Mono,
+) -> Vec<(f64, BTreeMap<String, f64>)> {
+    let rounded = |value: f64| (value * 1_000.0).round() / 1_000.0;
+    let mut reports: Vec<_> =
+        scores(candidates, emphasis, stream, now).map(|score| (rounded(score), BTreeMap::new())).collect();
+    for (term, _) in emphasis.iter().filter(|(_, weight)| **weight > 0) {
+        let alone = ScoreWeights::from([(*term, 1)]);
+        for ((_, terms), value) in reports.iter_mut().zip(scores(candidates, &alone, stream, now)) {
+            terms.insert(term.as_str().to_owned(), rounded(value));
+        }
+    }
+    reports
 }
 
 fn scores(

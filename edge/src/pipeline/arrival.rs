@@ -17,6 +17,7 @@ use crate::pipeline::admission::{AdmissionError, LimitLevel};
 use crate::pipeline::fallback::StaleCacheSlot;
 use crate::pipeline::idempotency::{self, ClaimGuard};
 use crate::pipeline::references::ResponseRecorder;
+use crate::pipeline::routing::trace::RouteTrace;
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
@@ -48,6 +49,10 @@ pub(crate) struct Arrival {
     pub(crate) recorder: Option<Arc<ResponseRecorder>>,
     /// Whether the client requested debug output.
     pub(crate) debug: bool,
+    /// The routing decision; recorded only if debug output is requested and allowed.
+    pub(crate) route_trace: RouteTrace,
+    /// Whether the call is only explained. It must then change no counter, assignment or metric.
+    pub(crate) is_dry_run: bool,
     /// Whether the client asked for the cost at the end of a stream.
     pub(crate) wants_cost: bool,
     /// Whether upstreams of the Responses dialect answer in their own format. Nodes of the first release cannot pass
@@ -104,6 +109,8 @@ pub(crate) fn arrive(
         stale_slot: None,
         recorder: None,
         debug: false,
+        route_trace: RouteTrace::default(),
+        is_dry_run: false,
         wants_cost,
         native_responses: edge.host.formats().in_force() >= 2,
         trace,

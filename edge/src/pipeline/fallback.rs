@@ -94,9 +94,9 @@ async fn try_fallback_model(
     let (offer, open) = (failed.fallback_model()?, state.view()?);
     open.arrival.stale_slot.iter().for_each(|slot| slot.mark_degraded());
     call.count_tokens(&edge.token_counter, &edge.host, offer).await;
-    let context = RoutingContext::new(edge, open.arrival.at);
-    let mut route =
-        routing::route_over(offer, &open.caller, call, &open.arrival.attribution, context).ok()?;
+    let trace = &open.arrival.route_trace.for_fallback();
+    let context = RoutingContext { trace, ..RoutingContext::new(edge, &open.arrival, &open.caller, call) };
+    let mut route = routing::route_over(offer, &context).ok()?;
     let notices = state.switch_route(call, &mut route).await?;
     let mut started = edge.dispatcher.dispatch(call, &mut route, state).await.ok()?;
     edge.dispatcher.regions().metrics.record_fallback(FALLBACK_MODEL);

@@ -4,6 +4,7 @@
 use base::Mono;
 use bytes::Bytes;
 use dialect::ClientApi;
+use edge_core::decision::Decision;
 use http::HeaderValue;
 use serde::Serialize;
 use telemetry::record::AttemptRecord;
@@ -27,6 +28,8 @@ struct DebugInfo<'a> {
     admitted_us: Option<u64>,
     head_us: Option<u64>,
     hops: Vec<AttemptRecord>,
+    #[serde(flatten)]
+    decision: Decision,
 }
 
 /// The header's value, if it was requested and the call is not settled.
@@ -54,7 +57,7 @@ pub(crate) fn rejection_header(
 }
 
 /// Whether the key has debug permission and the client requested the output.
-fn is_requested(edge: &Edge, arrival: &Arrival, caller: &Caller) -> bool {
+pub(crate) fn is_requested(edge: &Edge, arrival: &Arrival, caller: &Caller) -> bool {
     edge.debug && arrival.debug && caller.principal().debug
 }
 
@@ -89,6 +92,7 @@ impl<'a> DebugInfo<'a> {
             admitted_us: since(times.admitted),
             head_us: since(times.head),
             hops: Vec::new(),
+            decision: arrival.route_trace.decision().unwrap_or_default(),
         }
     }
 }

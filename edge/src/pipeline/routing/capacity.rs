@@ -9,53 +9,49 @@ use edge_core::bound::CostBound;
 use edge_core::plan::ModelCandidate;
 use wire::catalog::{Model, Operation};
 
+use super::filters::{Candidates, ExclusionReason};
 use super::{CallRoute, RouteError};
 use crate::pipeline::convert::ParsedCall;
 
 /// A model is passed over if the estimate exceeds its context by more than one part in this many.
 const ESTIMATE_TOLERANCE: u64 = 4;
 
-/// A model and the call's cost bound there.
-type Offered<'a> = (&'a Arc<ModelCandidate>, CostBound);
-
 /// Removes the models that lack vision, tools or context for the call, as long as one remains.
 ///
 /// # Errors
 /// [`RouteError::ContextTooLong`] if the call certainly fits none.
-pub(super) fn retain_suitable(offered: &mut Vec<Offered<'_>>, call: &ParsedCall) -> Result<(), RouteError> {
-    retain_if_any(offered, |(candidate, _)| call.is_supported_by(&candidate.model));
+pub(super) fn retain_suitable(
+    left: &mut Candidates<'_, CostBound>,
+    call: &ParsedCall,
+) -> Result<(), RouteError> {
+    left.prefer(|candidate, _| {
+        (!call.is_supported_by(&candidate.model)).then_some(ExclusionReason::Capability)
+    });
     // Other operations can have many inputs, each of which may fill the context.
     if call.operation() != Operation::Chat {
         return Ok(());
     }
-    let may_fit =
-        |(candidate, _): &Offered<'_>| call.certain_input(&candidate.model) <= room(&candidate.model);
-    if !retain_if_any(offered, may_fit)
-        && let Some((largest, _)) = offered.iter().max_by_key(|(candidate, _)| room(&candidate.model))
-    {
+    let too_small = |candidate: &ModelCandidate| ExclusionReason::Context { context: room(&candidate.model) };
+    let largest = left.models().max_by_key(|candidate| room(&candidate.model));
+    let may_fit = left.require(|candidate, _| {
+        (call.certain_input(&candidate.model) > room(&candidate.model)).then(|| too_small(candidate))
+    });
+    if !may_fit && let Some(largest) = largest {
         let (input, context) = (call.certain_input(&largest.model), room(&largest.model));
         return Err(RouteError::ContextTooLong { input, context });
     }
-    let is_likely_to_fit = |(candidate, bound): &Offered<'_>| {
+    let is_likely_to_fit = left.prefer(|candidate, bound| {
         let Tokens(room) = room(&candidate.model);
         // The bound's estimate stops at the context.
-        bound.likely.0 < room
-            || call.size(&candidate.model).likely.0 <= room.saturating_add(room / ESTIMATE_TOLERANCE)
-    };
-    if !retain_if_any(offered, is_likely_to_fit) {
-        let most = offered.iter().map(|(candidate, _)| room(&candidate.model)).max();
-        offered.retain(|(candidate, _)| Some(room(&candidate.model)) == most);
+        let fits = bound.likely.0 < room
+            || call.size(&candidate.model).likely.0 <= room.saturating_add(room / ESTIMATE_TOLERANCE);
+        (!fits).then(|| too_small(candidate))
+    });
+    if !is_likely_to_fit {
+        let most = left.models().map(|candidate| room(&candidate.model)).max();
+        left.require(|candidate, _| (Some(room(&candidate.model)) != most).then(|| too_small(candidate)));
     }
     Ok(())
-}
-
-/// Retains the models that are `wanted`, or all if none is. Returns whether any is.
-fn retain_if_any(offered: &mut Vec<Offered<'_>>, wanted: impl Fn(&Offered<'_>) -> bool) -> bool {
-    let is_any = offered.iter().any(&wanted);
-    if is_any && offered.len() > 1 {
-        offered.retain(wanted);
-    }
-    is_any
 }
 
 /// The model's context. An unknown one may hold anything.

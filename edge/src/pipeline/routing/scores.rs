@@ -13,6 +13,7 @@ use runtime::{Host, Lock};
 use upstream::{AffinityTable, TenantFailureFilter};
 use wire::catalog::{GroupScoring, ScoreWeights};
 
+use super::trace::RouteTrace;
 use crate::pipeline::dispatch::{RemainingBody, StartedResponse};
 use crate::rng::Rng;
 
@@ -62,6 +63,7 @@ impl ModelScores {
         scoring: &GroupScoring,
         own: Option<&ScoreWeights>,
         context: ScoreContext,
+        trace: &RouteTrace,
     ) -> Vec<Arc<ModelCandidate>> {
         let now = self.host.now();
         let warm = context.session.and_then(|key| self.sessions.lock().get(key, now));
@@ -76,6 +78,13 @@ impl ModelScores {
         };
         let entrants: Vec<_> = models.iter().map(entrant).collect();
         let (emphasis, random) = (own.unwrap_or(&scoring.score_weights), (self.rng.next_u64() >> 32) as u32);
+        trace.record(|decision| {
+            let reports = score::explain(&entrants, emphasis, context.stream, now);
+            for ((candidate, _), (score, terms)) in models.iter().zip(reports) {
+                let report = decision.candidate(candidate.model.name.as_str());
+                (report.score, report.terms) = (Some(score), terms);
+            }
+        });
         let ranked = score::rank(&entrants, emphasis, context.stream, now, random);
         ranked.into_iter().filter_map(|position| Some(Arc::clone(models.get(position)?.0))).collect()
     }

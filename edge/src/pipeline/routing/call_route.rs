@@ -1,0 +1,181 @@
+//! The result of routing: the targets that a call has left, which shrink with admission and with each failure.
+
+use std::sync::Arc;
+
+use base::{Amount, BudgetId, RegionName, Tokens, WallMs};
+use edge_core::bound::{CallSize, CostBound};
+use edge_core::plan::{FailoverPlan, FailureCause, ModelCandidate, NodeLinks, ResolvedRoute, TargetAttempt};
+
+use super::bound_at;
+use super::trace::RouteTrace;
+use crate::pipeline::admission::thresholds::Downgrade;
+use crate::pipeline::convert::ParsedCall;
+use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
+use crate::snapshot::budgets::PayingBudget;
+
+/// One call's remaining targets, with its cost bounds and paying budgets.
+#[derive(Debug)]
+pub(crate) struct CallRoute {
+    pub(super) plan: FailoverPlan,
+    pub(super) steering_context: SteeringContext,
+    /// Usable models by index, with their cost bounds.
+    pub(super) bounds: Vec<(usize, CostBound)>,
+    /// Whether the call had several models to choose among.
+    pub(super) has_choice: bool,
+    /// Indices of the models that the first attempt avoids.
+    pub(super) demoted: Vec<usize>,
+    pub(super) payers: Vec<PayingBudget>,
+    pub(super) offer: Arc<ResolvedRoute>,
+    pub(super) stream: bool,
+    pub(super) is_downgraded: bool,
+    pub(super) region: RegionName,
+    /// The arrival time, which selects the prices.
+    pub(super) at: WallMs,
+    pub(super) trace: RouteTrace,
+}
+
+impl CallRoute {
+    /// The amount that each budget must hold: its worst case over the models that it pays for.
+    pub(crate) fn hold_amounts(&self) -> Vec<(BudgetId, Amount)> {
+        let priced = if base::mutant!(FirstModelHeld) { 1 } else { self.bounds.len() };
+        let most = |payer: &PayingBudget| {
+            let paid = self.bounds.iter().filter(|(model, _)| payer.pays_for(*model));
+            paid.take(priced).filter_map(|(_, bound)| bound.amount(payer.budget.unit)).max()
+        };
+        self.payers.iter().filter_map(|payer| Some((payer.id(), most(payer)?))).collect()
+    }
+
+    /// The call's likely tokens at the model where they are highest.
+    pub(crate) fn likely_tokens(&self) -> u64 {
+        self.bounds.iter().map(|(_model, bound)| bound.likely_tokens()).max().unwrap_or_default()
+    }
+
+    /// The first model to try, skipping the `limited` ones; `None` if none is reachable.
+    pub(crate) fn first(&self, links: &NodeLinks, limited: &[usize]) -> Option<Arc<ModelCandidate>> {
+        let usable =
+            |candidate: &ModelCandidate| self.may_use(candidate) && !limited.contains(&candidate.index);
+        let preferred =
+            |candidate: &ModelCandidate| usable(candidate) && !self.demoted.contains(&candidate.index);
+        self.plan
+            .next(links, preferred)
+            .or_else(|| self.plan.next(links, usable))
+            .map(|attempt| attempt.candidate)
+    }
+
+    /// Whether the call had several models to choose among.
+    pub(crate) const fn has_choice(&self) -> bool {
+        self.has_choice
+    }
+
+    pub(crate) fn exclude_models(&mut self, models: &[usize]) {
+        self.bounds.retain(|(model, _bound)| !models.contains(model));
+    }
+
+    pub(crate) fn payers(&self) -> &[PayingBudget] {
+        &self.payers
+    }
+
+    /// Removes the models that a refusing budget pays for, if others remain. Returns whether it did.
+    pub(crate) fn exclude_budget(&mut self, budget: BudgetId) -> bool {
+        let Some(payer) = self.payers.iter().find(|payer| payer.id() == budget && payer.is_model_specific())
+        else {
+            return false;
+        };
+        if self.bounds.iter().all(|(model, _)| payer.pays_for(*model)) {
+            return false;
+        }
+        self.bounds.retain(|(model, _)| !payer.pays_for(*model));
+        self.payers.retain(|payer| payer.id() != budget);
+        true
+    }
+
+    /// Applies threshold downgrades: a smaller output cap, disabled features, or only the cheapest models.
+    pub(crate) fn apply_downgrade(&mut self, call: &ParsedCall, downgrade: &Downgrade) {
+        self.is_downgraded |= *downgrade != Downgrade::default();
+        let cap = downgrade.output_cap.filter(|_| call.accepts_cap());
+        if cap.is_some() || !downgrade.disabled_features.is_empty() {
+            self.recompute_bounds(call, cap);
+        }
+        // Compare likely costs, because models' worst cases are bounded in different ways.
+        let least = self.bounds.iter().filter_map(|(_, bound)| bound.likely_cost).min();
+        if downgrade.cheapest
+            && let Some(least) = least
+        {
+            self.bounds.retain(|(_, bound)| bound.likely_cost == Some(least));
+        }
+    }
+
+    /// Whether thresholds have downgraded the call.
+    pub(crate) const fn is_downgraded(&self) -> bool {
+        self.is_downgraded
+    }
+
+    /// The fallback for when every target has failed.
+    pub(crate) fn fallback_model(&self) -> Option<&Arc<ResolvedRoute>> {
+        self.offer.last_resort()
+    }
+
+    /// Recomputes the cost bounds for the call's current features and an optional smaller cap.
+    fn recompute_bounds(&mut self, call: &ParsedCall, cap: Option<Tokens>) {
+        for (model, bound) in &mut self.bounds {
+            let candidate = self.offer.candidates().find(|candidate| candidate.index == *model);
+            let Some(candidate) = candidate else { continue };
+            let size = call.size(&candidate.model);
+            let smaller = cap.filter(|cap| size.cap.is_none_or(|given| given > *cap));
+            let is_paid = self.payers.iter().any(|payer| payer.pays_for(*model));
+            let size = CallSize { cap: smaller.or(size.cap), ..size };
+            *bound = CostBound::of(&size, call.operation(), &candidate.model, is_paid, self.at);
+            // The client set no cap, or a larger one.
+            bound.wire_cap = bound.wire_cap.or(smaller);
+        }
+    }
+
+    /// Whether an event stream was asked for.
+    pub(crate) const fn stream(&self) -> bool {
+        self.stream
+    }
+
+    /// The region that received the call.
+    pub(crate) const fn region(&self) -> &RegionName {
+        &self.region
+    }
+
+    /// The next attempt; `None` when nothing is left to try.
+    pub(crate) fn next(&mut self, links: &NodeLinks, regions: &RegionSteering) -> Option<PlannedAttempt> {
+        let Self { plan, steering_context, bounds, demoted, .. } = self;
+        let bound = |candidate: &ModelCandidate| bound_at(bounds, candidate);
+        let mut choose = |avoided: &[usize]| {
+            plan.choose(
+                links,
+                |candidate| bound(candidate).is_some() && !avoided.contains(&candidate.index),
+                |candidate, paths, last_resort| {
+                    // A demoted model is better than a path that appears to be down.
+                    let bound = bound(candidate).filter(|_| !last_resort || avoided.is_empty())?;
+                    regions.pick(steering_context, candidate, bound, paths, last_resort)
+                },
+            )
+        };
+        choose(demoted).or_else(|| if demoted.is_empty() { None } else { choose(&[]) })
+    }
+
+    /// The inputs for steering among regions.
+    pub(crate) const fn steering_context(&self) -> &SteeringContext {
+        &self.steering_context
+    }
+
+    pub(super) fn may_use(&self, candidate: &ModelCandidate) -> bool {
+        self.bounds.iter().any(|(index, _)| *index == candidate.index)
+    }
+
+    /// The call's size and cost bound at a model of this route.
+    pub(crate) fn bound(&self, candidate: &ModelCandidate) -> Option<&CostBound> {
+        bound_at(&self.bounds, candidate)
+    }
+
+    /// Records a failed attempt, so that the culprit is skipped.
+    pub(crate) fn failed(&mut self, attempt: &TargetAttempt, culprit: FailureCause) {
+        self.plan.record_failure(attempt, culprit);
+        // A slow model is better than a second failure.
+        self.demoted.clear();
+    }
+}
