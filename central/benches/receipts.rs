@@ -181,6 +181,7 @@ fn receipt(n: u64) -> Receipt {
         usage: Used { input: Tokens(5), ..Used::default() },
         estimated: false,
         requested_model: base::Since(None),
+        routing: base::Since::default(),
         price_from: None,
         cost: NanoUsd(n),
         outcome: Outcome::Complete,

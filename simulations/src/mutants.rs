@@ -57,6 +57,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::StandingNotRenewed => &["tenants-restart-then-outage"],
         Mutant::ResentTextBilled => &["stream-continues"],
         Mutant::ShadowPaidByTenant => &["shadow-traffic"],
+        Mutant::CanaryWithoutFailover | Mutant::AbortNotPublished => &["rollout-bad-canary"],
         Mutant::IntentsIgnored => &["tenants-edge-killed"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
         Mutant::WaiterKept | Mutant::WeightIgnored | Mutant::BatchUnyielding => {

@@ -284,7 +284,7 @@ fn handle_message(session: &ActiveSession, message: ToCentral) {
         }
         ToCentral::Hello(_again) => tracing::debug!(edge = %session.edge, "an edge sent a second hello"),
         // Handled by `read`, which ends the session.
-        ToCentral::Bye => {}
+        ToCentral::Bye | ToCentral::Rollouts(_) => {}
     }
 }
 

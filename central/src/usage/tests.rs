@@ -38,6 +38,7 @@ fn receipt(n: u64) -> Receipt {
         usage: wire::ledger::Usage { input: Tokens(5), ..wire::ledger::Usage::default() },
         estimated: false,
         requested_model: base::Since(None),
+        routing: base::Since::default(),
         price_from: None,
         cost: NanoUsd(n),
         outcome: Outcome::Complete,

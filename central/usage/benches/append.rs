@@ -35,6 +35,7 @@ fn receipt(n: u64) -> Receipt {
         usage: Usage::of_text(Tokens(1_234), Tokens(321)),
         estimated: false,
         requested_model: base::Since(None),
+        routing: base::Since::default(),
         price_from: None,
         cost: NanoUsd(mixed % 9_000_000),
         outcome: Outcome::Complete,

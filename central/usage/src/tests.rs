@@ -34,6 +34,7 @@ fn receipt(seed: u64) -> Receipt {
         user: (!seed.is_multiple_of(7)).then_some(UserHash(1 << 63 | (seed % 4))),
         model: (!seed.is_multiple_of(11)).then_some(model),
         requested_model: base::Since(seed.is_multiple_of(2).then(|| word("route"))),
+        routing: base::Since::default(),
         operation: Some(Operation::Chat),
         region: word("eu"),
         served_by: (!seed.is_multiple_of(4)).then(|| "us".to_owned()),

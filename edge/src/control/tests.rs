@@ -207,7 +207,11 @@ impl Central {
             ToCentral::Report(report) => Command::Reports(vec![(name(), report)]),
             ToCentral::Receipts(batch) => Command::Receipts { edge: name(), batch },
             ToCentral::FinalReport(report) => Command::FinalReport { edge: name(), report },
-            ToCentral::Hello(_) | ToCentral::Applied { .. } | ToCentral::Health(_) | ToCentral::Bye => return,
+            ToCentral::Hello(_)
+            | ToCentral::Applied { .. }
+            | ToCentral::Health(_)
+            | ToCentral::Bye
+            | ToCentral::Rollouts(_) => return,
         };
         if !self.deaf {
             let effects = self.commit(command, edge.host.wall());

@@ -494,6 +494,7 @@ impl OpenCall {
             code,
             charges: Vec::new(),
             requested_model: Since(self.requested_model.clone()),
+            routing: Since::default(),
         }
     }
 

@@ -115,6 +115,10 @@ mutants! {
     IntentsIgnored,
     /// A restarted edge requests standing credit only at an account's next call.
     StandingNotRenewed,
+    /// A canary replaces its baseline, instead of having it as its failover.
+    CanaryWithoutFailover,
+    /// An aborted rollout stays in the configuration of the edges.
+    AbortNotPublished,
     /// A continued stream is billed the input that its last upstream reports, which includes the resent text.
     ResentTextBilled,
     /// The copy of a call is also held and charged under the caller's budgets.

@@ -26,6 +26,7 @@ pub mod policy;
 mod pricing;
 mod profile;
 pub mod response;
+pub mod rollout;
 pub mod schema;
 mod scoring;
 mod serving;

@@ -97,6 +97,8 @@ pub enum ToCentral {
     Health(EdgeHealth),
     /// The edge is shutting down gracefully, with all credit settled or returned.
     Bye,
+    /// The counts of running rollouts.
+    Rollouts(Only<2, Vec<crate::rollout::RolloutReport>>),
 }
 
 /// A control message from central to an edge.

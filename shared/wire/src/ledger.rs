@@ -224,6 +224,17 @@ pub struct Receipt {
     pub charges: Vec<Charge>,
     /// The name that the caller requested: a model, a group or a route.
     pub requested_model: Since<2, Option<ModelName>>,
+    /// The routing decisions that applied to the call.
+    pub routing: Since<2, ReceiptRouting>,
+}
+
+/// The routing decisions that applied to a call.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ReceiptRouting {
+    /// The routing rule that matched.
+    pub rule: Option<Name>,
+    /// The rollout that the call took part in.
+    pub rollout: Option<crate::rollout::RolloutArm>,
 }
 
 impl Receipt {
@@ -254,6 +265,7 @@ impl Receipt {
             code: None,
             charges: Vec::new(),
             requested_model: Since(None),
+            routing: Since::default(),
         }
     }
 }

@@ -22,6 +22,7 @@ pub mod refusal;
 pub mod regions;
 pub mod registration;
 pub mod responses;
+pub mod rollout;
 pub mod stored;
 pub mod verification;
 

@@ -376,6 +376,7 @@ pub(super) fn batch(first: u64, charges: &[(u64, u64)]) -> ReceiptBatch {
         usage: Usage::default(),
         estimated: false,
         requested_model: base::Since(None),
+        routing: base::Since::default(),
         price_from: None,
         cost: NanoUsd(0),
         outcome: Outcome::Complete,

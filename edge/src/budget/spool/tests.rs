@@ -123,6 +123,7 @@ pub(crate) fn receipt(number: u128) -> Receipt {
         usage: Usage::default(),
         estimated: false,
         requested_model: base::Since(None),
+        routing: base::Since::default(),
         price_from: None,
         cost: NanoUsd(0),
         outcome: Outcome::Complete,

@@ -395,6 +395,7 @@ fn receipt() -> Receipt {
         usage: usage(),
         estimated: false,
         requested_model: base::Since(None),
+        routing: base::Since::default(),
         price_from: Some(WallMs::from_millis(1_700_000_000_000)),
         cost: NanoUsd(1_234_567),
         outcome: Outcome::Cut,

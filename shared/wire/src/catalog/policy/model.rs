@@ -17,4 +17,6 @@ pub struct ModelPolicy {
     pub verification: super::verification::VerificationPolicy,
     /// Set if the model is a low-rank adapter that runs on another model's servers.
     pub lora: Option<super::lora::LoraAdapter>,
+    /// The rollouts in which this model is the baseline. Central maintains them; files do not contain them.
+    pub rollouts: Vec<std::sync::Arc<crate::catalog::rollout::CanaryRollout>>,
 }

@@ -368,6 +368,7 @@ impl World {
             usage: Usage::default(),
             estimated: false,
             requested_model: base::Since(None),
+            routing: base::Since::default(),
             price_from: None,
             cost: NanoUsd(0),
             outcome: Outcome::Complete,
