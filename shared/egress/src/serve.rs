@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::{Blame, Code, Elsewhere, Mono, Since, Usage};
 use upstream::{KeyBlock, KeyBlockReason};
-use wire::call::{AttemptNote, CallFailure, CallHead, CallTail, Hop, ServeAt};
+use wire::call::{AttemptNote, CallFailure, CallHead, CallPurpose, CallTail, Hop, ServeAt};
 use wire::ledger::Outcome;
 
 use crate::call::source::AttemptTimeouts;
@@ -93,7 +93,7 @@ impl Egress {
             }
             attempt.is_retry = true;
             history.record_failure(error);
-            if !can_retry {
+            if !can_retry || call.purpose.0 == CallPurpose::Shadow {
                 break;
             }
         }

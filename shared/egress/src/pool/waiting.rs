@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::{Mono, Name};
 use upstream::{KeyRequest, QueueFullError, QueueRequest, ResourceId};
-use wire::call::CallHead;
+use wire::call::{CallHead, CallPurpose};
 
 use crate::forward::queue::{FairQueue, NotReady, WaitResult};
 use crate::pool::instance::UpstreamInstance;
@@ -47,6 +47,7 @@ impl<'a> SlotRequest<'a> {
             && spec.speaks(call)
             && call.residency.allows(&spec.region)
             && !self.tried.contains(instance)
+            && !matches!(&call.purpose.0, CallPurpose::Continuation(failed) if failed.contains(&spec.name))
     }
 
     pub(crate) const fn key_request(self) -> KeyRequest<'a> {
