@@ -574,6 +574,8 @@ pub(crate) fn outbound(
         session,
         native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
         is_compaction: call.is_compaction().into(),
+        wildcard_match: attempt.candidate.wildcard_match().map(str::to_owned).into(),
+        retries: model.policy.registry.retries.into(),
         replica_tags: base::Since::default(),
         purpose: base::Since::default(),
     };

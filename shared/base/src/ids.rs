@@ -27,11 +27,21 @@ pub enum IdError {
 }
 
 macro_rules! name {
-    ($(#[$doc:meta])* $type:ident, $max:literal, $allowed:literal, $check:expr) => {
+    ($(#[$doc:meta])* $type:ident, $max:literal, $allowed:literal, $check:expr $(, $wildcard:expr)?) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(try_from = "String", into = "String")]
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+        #[serde(try_from = "String")]
         pub struct $type(Arc<str>);
+
+        impl Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                // The first release cannot read a pattern.
+                $(if self.0.ends_with($wildcard) {
+                    return crate::Only::<2, _>(self.as_str()).serialize(serializer);
+                })?
+                serializer.serialize_str(&self.0)
+            }
+        }
 
         impl $type {
             /// The reserved name `_mesh`, used on receipts that are charged to no caller.
@@ -56,7 +66,8 @@ macro_rules! name {
                     return Err(IdError::Length { max: $max, got });
                 }
                 let allowed: fn(char) -> bool = $check;
-                match text.chars().find(|c| !allowed(*c)) {
+                let checked = text $(.strip_suffix($wildcard).unwrap_or(text))?;
+                match checked.chars().find(|c| !allowed(*c)) {
                     Some(found) => Err(IdError::Character { found, allowed: $allowed }),
                     None => Ok(Self(text.into())),
                 }
@@ -112,9 +123,11 @@ name!(
     RegionName, 31, "ASCII letters, digits, '-', '_' and '.'", PLAIN
 );
 name!(
-    /// A name that clients can request: a physical model, an alias, a route or a capability group.
+    /// A name that clients can request: a physical model, an alias, a route or a capability group. A name that ends
+    /// with `*` is a pattern; see [`crate::wildcard`].
     ModelName, 127, "ASCII letters, digits and any of -_.:/@+",
-    |c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '/' | '@' | '+')
+    |c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '/' | '@' | '+'),
+    crate::wildcard::WILDCARD
 );
 
 macro_rules! number {

@@ -17,6 +17,7 @@ mod time;
 pub mod tokenizer;
 mod units;
 mod usage;
+pub mod wildcard;
 
 pub use error_code::{Blame, Code, Elsewhere};
 pub use extras::ChargeableExtras;

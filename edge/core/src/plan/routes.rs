@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use base::{ModelName, RegionName};
 use wire::catalog::apis::OtherApis;
-use wire::catalog::{Catalog, GroupScoring, Model, Residency, ResourceProfile, Route, RouteStrategy};
+use wire::catalog::policy::lifecycle::NotLive;
+use wire::catalog::{
+    Catalog, GroupScoring, Model, Residency, ResourceProfile, Route, RouteStrategy, RouteTarget,
+};
 
 /// A model and the places where it is served, as seen from this region.
 #[derive(Clone, Debug)]
@@ -27,9 +30,35 @@ pub struct ModelCandidate {
     pub is_scored: bool,
     /// The same model, with the same index, through each of its other APIs.
     pub other_apis: Vec<Arc<Self>>,
+    /// The reason why the model takes no requests from clients.
+    pub not_live: Option<NotLive>,
+    /// Of a wildcard model: the name that matched its pattern.
+    pub matched: Option<ModelName>,
 }
 
 impl ModelCandidate {
+    /// The model's name in responses and receipts: for a wildcard model, the name that matched.
+    #[must_use]
+    pub fn served_name(&self) -> &ModelName {
+        self.matched.as_ref().unwrap_or(&self.model.name)
+    }
+
+    /// The part of the matched name that `*` stands for.
+    #[must_use]
+    pub fn wildcard_match(&self) -> Option<&str> {
+        self.matched.as_ref()?.as_str().strip_prefix(self.model.name.wildcard_prefix()?)
+    }
+
+    /// The model as routing would see it if it were live.
+    #[must_use]
+    pub fn as_live(self: &Arc<Self>) -> Arc<Self> {
+        if self.not_live.is_none() {
+            return Arc::clone(self);
+        }
+        let other_apis = self.other_apis.iter().map(Self::as_live).collect();
+        Arc::new(Self { not_live: None, other_apis, ..Self::clone(self) })
+    }
+
     /// Whether the model is served, or may be placed, within `residency`, which must include this region.
     #[must_use]
     pub fn is_within(&self, residency: &Residency) -> bool {
@@ -66,7 +95,19 @@ impl ModelCandidate {
             .values()
             .any(|group| group.scoring.is_some() && group.models.contains(&model.name));
         let (relayed, other_apis) = (model.provider.is_some(), Vec::new());
-        let main = Self { index, model, local, regions, relayed, provider_region, is_scored, other_apis };
+        let (not_live, matched) = (model.not_live(), None);
+        let main = Self {
+            index,
+            model,
+            local,
+            regions,
+            relayed,
+            provider_region,
+            is_scored,
+            other_apis,
+            not_live,
+            matched,
+        };
         let others = dialects.into_iter().filter_map(|dialect| main.model.through(dialect));
         let other_apis = others.map(|model| Arc::new(Self { model, ..main.clone() })).collect();
         Self { other_apis, ..main }
@@ -76,6 +117,8 @@ impl ModelCandidate {
 /// One target of a route: a model or a group.
 #[derive(Clone, Debug)]
 struct ResolvedTarget {
+    /// The model or group.
+    name: ModelName,
     weight: u64,
     candidates: Vec<Arc<ModelCandidate>>,
     scoring: Option<Arc<GroupScoring>>,
@@ -89,9 +132,30 @@ pub struct ResolvedRoute {
     targets: Vec<ResolvedTarget>,
     stale_if_error: Option<Duration>,
     last_resort: Option<Arc<Self>>,
+    /// Models that are tried just before the model of the given index, wherever a strategy puts that one.
+    inserted: Vec<(Arc<ModelCandidate>, usize)>,
 }
 
 impl ResolvedRoute {
+    /// A route to one model.
+    #[must_use]
+    pub fn of_model(candidate: Arc<ModelCandidate>) -> Self {
+        let name = candidate.served_name().clone();
+        Self::single(
+            &name,
+            ResolvedTarget { name: name.clone(), weight: 1, candidates: vec![candidate], scoring: None },
+        )
+    }
+
+    /// A copy in which `model` is tried just before `baseline`; `None` if `baseline` is not in the route.
+    #[must_use]
+    pub fn with_model_before(&self, model: &Arc<ModelCandidate>, baseline: &ModelName) -> Option<Self> {
+        let baseline = self.candidates().find(|candidate| candidate.model.name == *baseline)?.index;
+        let mut copy = self.clone();
+        copy.inserted.push((Arc::clone(model), baseline));
+        Some(copy)
+    }
+
     /// The canonical name. An alias resolves to its route's name.
     #[must_use]
     pub const fn name(&self) -> &ModelName {
@@ -100,7 +164,8 @@ impl ResolvedRoute {
 
     /// The models of all targets.
     pub fn candidates(&self) -> impl Iterator<Item = &Arc<ModelCandidate>> {
-        self.targets.iter().flat_map(|target| &target.candidates)
+        let inserted = self.inserted.iter().map(|(model, _baseline)| model);
+        self.targets.iter().flat_map(|target| &target.candidates).chain(inserted)
     }
 
     /// Maximum age of a cached response that may be served when every target fails.
@@ -118,7 +183,8 @@ impl ResolvedRoute {
     /// A copy for one call in which each model is replaced by what `other` returns; `None` if none is.
     pub fn replacing(&self, other: impl Fn(&ModelCandidate) -> Option<&Arc<ModelCandidate>>) -> Option<Self> {
         let mut copy = self.candidates().any(|candidate| other(candidate).is_some()).then(|| self.clone())?;
-        for candidate in copy.targets.iter_mut().flat_map(|target| &mut target.candidates) {
+        let inserted = copy.inserted.iter_mut().map(|(model, _baseline)| model);
+        for candidate in copy.targets.iter_mut().flat_map(|target| &mut target.candidates).chain(inserted) {
             if let Some(replacement) = other(candidate).cloned() {
                 *candidate = replacement;
             }
@@ -144,14 +210,29 @@ impl ResolvedRoute {
             targets: vec![target],
             stale_if_error: None,
             last_resort: None,
+            inserted: Vec::new(),
         }
     }
 
-    /// The models of all targets in the order to try them. `random` orders weighted targets.
-    pub(super) fn in_order(&self, random: u64) -> impl Iterator<Item = &Arc<ModelCandidate>> {
+    /// The name of the first target that has the model.
+    #[must_use]
+    pub fn target_of(&self, model: &ModelCandidate) -> Option<&ModelName> {
+        let has_model =
+            |target: &&ResolvedTarget| target.candidates.iter().any(|one| one.index == model.index);
+        self.targets.iter().find(has_model).map(|target| &target.name)
+    }
+
+    /// The models of all targets in the order to try them, some more than once. `random` orders weighted targets.
+    pub fn in_order(&self, random: u64) -> impl Iterator<Item = &Arc<ModelCandidate>> {
         let mut order =
             TargetOrder { remaining: self.targets.iter().collect(), strategy: self.strategy, random };
-        std::iter::from_fn(move || order.next()).flat_map(|target| &target.candidates)
+        let listed = std::iter::from_fn(move || order.next()).flat_map(|target| &target.candidates);
+        let with_inserted = listed.flat_map(move |candidate| {
+            let before = self.inserted.iter().filter(move |(_model, baseline)| *baseline == candidate.index);
+            before.map(|(model, _baseline)| model).chain([candidate])
+        });
+        // An inserted model remains a candidate when ranking has removed its baseline.
+        with_inserted.chain(self.inserted.iter().map(|(model, _baseline)| model))
     }
 }
 
@@ -204,6 +285,9 @@ const fn mix(random: u64) -> u64 {
 #[derive(Debug, Default)]
 pub struct RouteTable {
     by_name: BTreeMap<ModelName, Arc<ResolvedRoute>>,
+    /// Models and groups, also those that a route shadows.
+    targets: BTreeMap<ModelName, ResolvedTarget>,
+    models: BTreeMap<ModelName, Arc<ModelCandidate>>,
 }
 
 impl RouteTable {
@@ -213,14 +297,19 @@ impl RouteTable {
         let models: BTreeMap<_, _> = (0..)
             .zip(catalog.models.values())
             .map(|(index, model)| {
-                (&model.name, Arc::new(ModelCandidate::new(index, model.clone(), catalog, home)))
+                (model.name.clone(), Arc::new(ModelCandidate::new(index, model.clone(), catalog, home)))
             })
             .collect();
         let expand = |name: &ModelName| {
             let group = catalog.groups.get(name);
             let named = group.map_or_else(|| std::slice::from_ref(name), |group| &group.models);
             let candidates = named.iter().filter_map(|model| models.get(model).cloned()).collect();
-            ResolvedTarget { weight: 1, candidates, scoring: group.and_then(|group| group.scoring.clone()) }
+            ResolvedTarget {
+                name: name.clone(),
+                weight: 1,
+                candidates,
+                scoring: group.and_then(|group| group.scoring.clone()),
+            }
         };
         let mut by_name = BTreeMap::new();
         for name in catalog.models.keys().chain(catalog.groups.keys()) {
@@ -232,7 +321,32 @@ impl RouteTable {
                 by_name.insert(name.clone(), Arc::clone(&resolved));
             }
         }
-        Self { by_name }
+        let named = catalog.models.keys().chain(catalog.groups.keys());
+        let targets = named.map(|name| (name.clone(), expand(name))).collect();
+        Self { by_name, targets, models }
+    }
+
+    /// The model of this name, live or not, even if a route shadows it.
+    #[must_use]
+    pub fn model(&self, name: &str) -> Option<&Arc<ModelCandidate>> {
+        self.models.get(name)
+    }
+
+    /// A copy of `route` with other targets, which are models or groups. It keeps its name, cache and last resort.
+    #[must_use]
+    pub fn retargeted(
+        &self,
+        route: &ResolvedRoute,
+        strategy: RouteStrategy,
+        targets: &[RouteTarget],
+    ) -> ResolvedRoute {
+        let resolve = |target: &RouteTarget| {
+            Some(ResolvedTarget {
+                weight: u64::from(target.weight),
+                ..self.targets.get(&target.model)?.clone()
+            })
+        };
+        ResolvedRoute { strategy, targets: targets.iter().filter_map(resolve).collect(), ..route.clone() }
     }
 
     /// Looks up an exact name.
@@ -277,5 +391,6 @@ fn resolve_route(route: &Route, expand: impl Fn(&ModelName) -> ResolvedTarget) -
             .last_resort
             .as_ref()
             .map(|name| Arc::new(ResolvedRoute::single(name, expand(name)))),
+        inserted: Vec::new(),
     }
 }

@@ -269,6 +269,8 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         session: None,
         native_responses: false.into(),
         is_compaction: false.into(),
+        wildcard_match: None.into(),
+        retries: None.into(),
         replica_tags: base::Since::default(),
         purpose: base::Since::default(),
     }

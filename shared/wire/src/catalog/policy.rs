@@ -2,15 +2,19 @@
 
 pub mod caller;
 pub mod group;
+pub mod lifecycle;
 pub mod lora;
 pub mod model;
 pub mod prefill;
 pub mod provider;
 pub mod registration;
+pub mod registry;
 pub mod replica;
 pub mod route;
 pub mod rule;
 pub mod shadow;
+pub mod strategy;
+pub mod substitutes;
 pub mod tenant;
 pub mod verification;
 

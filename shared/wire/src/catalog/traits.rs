@@ -150,6 +150,8 @@ model_traits! {
     cache_breakpoints: bool,
     /// Whether the id of a tool call carries the model's signed reasoning to chat completions clients.
     reasoning_in_tool_ids: bool,
+    /// Whether the model can stream its response.
+    streaming: bool,
 }
 
 impl ModelTraits {

@@ -448,6 +448,8 @@ fn call_head() -> CallHead {
         session: None,
         native_responses: false.into(),
         is_compaction: false.into(),
+        wildcard_match: None.into(),
+        retries: None.into(),
         replica_tags: base::Since::default(),
         purpose: base::Since::default(),
     }

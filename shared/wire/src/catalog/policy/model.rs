@@ -19,4 +19,8 @@ pub struct ModelPolicy {
     pub lora: Option<super::lora::LoraAdapter>,
     /// The rollouts in which this model is the baseline. Central maintains them; files do not contain them.
     pub rollouts: Vec<std::sync::Arc<crate::catalog::rollout::CanaryRollout>>,
+    /// The status and its dates.
+    pub lifecycle: super::lifecycle::Lifecycle,
+    /// Priority, retries, quality and other registry data.
+    pub registry: super::registry::RegistryEntry,
 }

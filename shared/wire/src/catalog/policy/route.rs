@@ -9,4 +9,6 @@ pub struct RoutePolicy {
     pub rules: super::rule::RouteRules,
     /// Copies of the calls that name this route.
     pub shadow: Option<super::shadow::ShadowTraffic>,
+    /// The order of the targets, if it is neither listed nor weighted.
+    pub selection: super::strategy::Selection,
 }

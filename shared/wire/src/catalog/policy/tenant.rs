@@ -9,4 +9,8 @@ pub struct TenantPolicy {
     pub caller: super::CallerPolicy,
     /// Whether the tenant consents to copies of its calls as shadow traffic.
     pub allows_shadow: bool,
+    /// Replacements, by the name of a model, group or route.
+    pub substitutes: std::collections::BTreeMap<base::ModelName, super::substitutes::Substitutes>,
+    /// The models that each scenario may use.
+    pub scenarios: super::substitutes::ScenarioModels,
 }
