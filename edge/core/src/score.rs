@@ -6,6 +6,8 @@
 //! model is eventually tried again.
 
 use std::collections::BTreeMap;
+pub mod learned;
+
 use std::time::Duration;
 
 use base::{Mono, NanoUsd, Tokens};

@@ -1,6 +1,6 @@
-//! Evaluates forecasting and placement together: two days of training, then one day with hourly placement. Demand is a
-//! continuous flow with one continent's daily cycle plus noise. The study measures whether replicas are ready before
-//! demand arrives.
+//! Evaluates forecasting and placement together: two days of training, then one day with a placement every ten minutes,
+//! which is also the time that a replica needs to load. Demand is a continuous flow with a daily pattern plus noise.
+//! The study measures whether replicas are ready before demand arrives.
 
 use std::f64::consts::TAU;
 
@@ -23,19 +23,45 @@ const DAY: u32 = 24 * HOUR;
 /// Of each search; counted, so that a seed decides the run.
 const SEARCH_STEPS: u32 = 300;
 
+/// Demand during and outside the busy hours, relative to a model's mean.
+const BUSY: f64 = 1.5;
+const QUIET: f64 = 0.3;
+
+/// Demand at a step, relative to a model's mean.
+type Pattern = fn(u32) -> f64;
+
+const PATTERNS: [(&str, Pattern); 4] = [
+    ("smooth daily cycle", |step| 1.0 + SWING * (TAU * f64::from(step) / f64::from(DAY)).sin()),
+    ("office hours", |step| if (9 * HOUR..17 * HOUR).contains(&(step % DAY)) { BUSY } else { QUIET }),
+    ("a one-hour job every six hours", |step| if step % (6 * HOUR) / HOUR == 3 { BUSY } else { QUIET }),
+    ("the same jobs at random hours", |step| {
+        let hour = Rng::with_seed((step / (6 * HOUR)).into()).u32(..6);
+        if step % (6 * HOUR) / HOUR == hour { BUSY } else { QUIET }
+    }),
+];
+
 pub(crate) fn study(lab: &StudyRunner) -> Table {
     let mut table = Table::new(
-        "placed every hour",
-        ["way and congestion, ms", "% unserved", "GPUs in use", "moves a day", "waves that did not fit"],
+        "demand, and what placement follows",
+        [
+            "network and congestion delay, ms",
+            "% unserved",
+            "GPUs in use",
+            "moves a day",
+            "waves that did not fit",
+        ],
     );
-    for (name, looks_ahead) in [("by present demand", false), ("by the forecast", true)] {
-        let days: Vec<_> = lab.seeds.clone().map(|seed| play(lab, looks_ahead, seed)).collect();
-        table.push(name, (0..5).map(|column| days.iter().map(|day| day[column]).collect()));
+    for (demand, pattern) in PATTERNS {
+        for (policy, looks_ahead) in [("present demand", false), ("forecast", true)] {
+            let days: Vec<_> = lab.seeds.clone().map(|seed| play(lab, pattern, looks_ahead, seed)).collect();
+            let columns = (0..5).map(|column| days.iter().map(|day| day[column]).collect());
+            table.push(format!("{demand}: {policy}"), columns);
+        }
     }
     table
 }
 
-fn play(lab: &StudyRunner, looks_ahead: bool, seed: u64) -> [f64; 5] {
+fn play(lab: &StudyRunner, pattern: Pattern, looks_ahead: bool, seed: u64) -> [f64; 5] {
     let mut problem = placement::problem(&lab.inputs, (6, 6, 50), seed);
     problem.models[5].critical = true;
     let means: Vec<_> = rates(&mut problem).map(|rate| f64::from(*rate)).collect();
@@ -43,12 +69,9 @@ fn play(lab: &StudyRunner, looks_ahead: bool, seed: u64) -> [f64; 5] {
     let (mut noise, mut rng) = (Rng::with_seed(seed), Rng::with_seed(!seed));
     let [mut asked, mut delay, mut unserved, mut gpus, mut moves, mut misfits] = [0.0; 6];
     for step in 0..=3 * DAY {
-        let (at, sun) = (
-            WallMs::default().plus(DemandForecast::STEP * step),
-            (TAU * f64::from(step) / f64::from(DAY)).sin(),
-        );
+        let at = WallMs::default().plus(DemandForecast::STEP * step);
         for ((rate, mean), forecast) in rates(&mut problem).zip(&means).zip(&mut forecasts) {
-            *rate = (mean * (1.0 + SWING * sun) * (0.9 + 0.2 * noise.f64())) as u32;
+            *rate = (mean * pattern(step) * (0.9 + 0.2 * noise.f64())) as u32;
             forecast.observe(*rate, at);
         }
         if step > 2 * DAY {
@@ -60,13 +83,13 @@ fn play(lab: &StudyRunner, looks_ahead: bool, seed: u64) -> [f64; 5] {
                 - (effect.gpus * problem.regions[0].gpu_cost) as f64
                 - (effect.at_risk * UNSERVED_COST) as f64;
         }
-        if step < 2 * DAY || step % HOUR != 0 {
+        if step < 2 * DAY {
             continue;
         }
         if looks_ahead {
-            rates(&mut problem)
-                .zip(&forecasts)
-                .for_each(|(rate, forecast)| *rate = forecast.peak(at, HORIZON));
+            rates(&mut problem).zip(&forecasts).for_each(|(rate, forecast)| {
+                *rate = forecast.peak(at, HORIZON + DemandForecast::STEP).max(*rate)
+            });
         }
         let mut search = PlacementSearch::new(&problem);
         (0..SEARCH_STEPS)
