@@ -15,7 +15,7 @@ use time::format_description::well_known::Rfc3339;
 use usage_store::{
     Dimension, Dimensions, GroupTotal, HOUR_MS, ListingCursor, ReceiptQuery, UsageFilter, UsageQuery,
 };
-use wire::ledger::Receipt;
+use wire::ledger::{Receipt, ReceiptRouting};
 
 use super::error::AdminError;
 use super::extract::QueryParams;
@@ -239,9 +239,10 @@ fn start(number: &str, ms: u64) -> String {
 
 fn receipt_row(edge: Name, receipt: Receipt) -> api::ReceiptRow {
     let dimensions = Dimensions::of(&receipt);
-    let timeless = Dimension::ALL
-        .iter()
-        .filter(|one| !one.is_time() && !matches!(one, Dimension::RequestedModel | Dimension::User));
+    let own_fields =
+        [Dimension::RequestedModel, Dimension::User, Dimension::Rule, Dimension::Rollout, Dimension::Arm];
+    let timeless = Dimension::ALL.iter().filter(|one| !one.is_time() && !own_fields.contains(one));
+    let ReceiptRouting { rule, rollout } = receipt.routing.0;
     api::ReceiptRow {
         request: receipt.request.to_string(),
         at: receipt.at,
@@ -249,6 +250,9 @@ fn receipt_row(edge: Name, receipt: Receipt) -> api::ReceiptRow {
         user: receipt.user.map(|user| user.to_string()),
         values: timeless.map(|one| (*one, non_empty(dimensions.text(*one)))).collect(),
         requested_model: receipt.requested_model.0,
+        rule,
+        arm: rollout.as_ref().map(|of| of.arm),
+        rollout: rollout.map(|of| of.rollout),
         attempts: receipt.attempts,
         estimated: receipt.estimated,
         input: receipt.usage.input,

@@ -98,6 +98,15 @@ pub struct ReceiptRow {
     /// The model name that the client requested. It is not in `values`, where older clients accept only known keys.
     #[serde(default)]
     pub requested_model: Option<ModelName>,
+    /// The routing rule that matched.
+    #[serde(default)]
+    pub rule: Option<Name>,
+    /// The rollout that the call took part in.
+    #[serde(default)]
+    pub rollout: Option<Name>,
+    /// The call's arm of that rollout.
+    #[serde(default)]
+    pub arm: Option<wire::rollout::Arm>,
     /// The value of every other dimension except time; `None` if the call has none.
     pub values: BTreeMap<Dimension, Option<String>>,
     /// Number of upstream attempts.

@@ -7,7 +7,8 @@ use base::{Code, ModelName, Name, RegionName, Since, TenantName};
 use rusqlite::Row;
 use serde::{Deserialize, Serialize};
 use wire::catalog::Operation;
-use wire::ledger::{Outcome, Receipt, ReceiptKind};
+use wire::ledger::{Outcome, Receipt, ReceiptKind, ReceiptRouting};
+use wire::rollout::{Arm, RolloutArm};
 
 use crate::UsageStoreError;
 
@@ -53,6 +54,12 @@ pub enum Dimension {
     Month,
     /// The hash of the end user. Only receipts have it; hourly totals do not.
     User,
+    /// The routing rule that matched.
+    Rule,
+    /// The rollout that the call took part in.
+    Rollout,
+    /// The call's arm of its rollout.
+    Arm,
 }
 
 impl Dimension {
@@ -72,6 +79,9 @@ impl Dimension {
         Self::Outcome,
         Self::Code,
         Self::Kind,
+        Self::Rule,
+        Self::Rollout,
+        Self::Arm,
         Self::Hour,
         Self::Day,
         Self::Week,
@@ -91,6 +101,7 @@ impl Dimension {
         match self {
             Self::Kind => Some(KINDS.map(kind).into()),
             Self::Outcome => Some(OUTCOMES.map(outcome).into()),
+            Self::Arm => Some(ARMS.map(Arm::as_str).into()),
             _open => None,
         }
     }
@@ -118,6 +129,9 @@ impl Dimension {
             Self::Week => "week",
             Self::Month => "month",
             Self::User => "user",
+            Self::Rule => "rule",
+            Self::Rollout => "rollout",
+            Self::Arm => "arm",
         }
     }
 }
@@ -157,14 +171,15 @@ pub struct Dimensions {
     pub(crate) outcome: Outcome,
     pub(crate) code: Option<Code>,
     pub(crate) requested_model: Since<2, Option<ModelName>>,
+    pub(crate) routing: Since<2, ReceiptRouting>,
 }
 
 /// The columns of [`Dimensions`], in the order in which they are written and read.
 pub(crate) const COLUMNS: &str = "kind, tenant, app, key, model, provider, region, served_by, operation, outcome, code, provider_key, scenario, \
-     requested_model";
+     requested_model, rule, rollout, arm";
 
 /// The number of columns in [`COLUMNS`].
-pub(crate) const COUNT: usize = 14;
+pub(crate) const COUNT: usize = 17;
 
 impl Dimensions {
     /// Extracts a receipt's dimensions.
@@ -185,6 +200,7 @@ impl Dimensions {
             outcome: receipt.outcome,
             code: receipt.code,
             requested_model: receipt.requested_model.clone(),
+            routing: receipt.routing.clone(),
         }
     }
 
@@ -205,6 +221,9 @@ impl Dimensions {
             self.provider_key.as_ref().map_or("", Name::as_str),
             self.scenario.as_ref().map_or("", Name::as_str),
             self.text(Dimension::RequestedModel),
+            self.text(Dimension::Rule),
+            self.text(Dimension::Rollout),
+            self.text(Dimension::Arm),
         ]
     }
 
@@ -226,6 +245,15 @@ impl Dimensions {
             outcome: parse_variant(&text(9)?, &OUTCOMES, outcome)?,
             code: optional(&text(10)?, |text| parse_variant(text, Code::ALL, Code::as_str))?,
             requested_model: Since(optional(&text(13)?, parsed)?),
+            routing: Since(ReceiptRouting {
+                rule: optional(&text(14)?, parsed)?,
+                rollout: optional(&text(15)?, |name| {
+                    Ok(RolloutArm {
+                        rollout: parsed(name)?,
+                        arm: parse_variant(&text(16)?, &ARMS, Arm::as_str)?,
+                    })
+                })?,
+            }),
         })
     }
 
@@ -247,10 +275,15 @@ impl Dimensions {
             Dimension::Outcome => outcome(self.outcome),
             Dimension::Code => self.code.map_or("", Code::as_str),
             Dimension::Kind => kind(self.kind),
+            Dimension::Rule => self.routing.rule.as_ref().map_or("", Name::as_str),
+            Dimension::Rollout => self.routing.rollout.as_ref().map_or("", |of| of.rollout.as_str()),
+            Dimension::Arm => self.routing.rollout.as_ref().map_or("", |of| of.arm.as_str()),
             Dimension::Hour | Dimension::Day | Dimension::Week | Dimension::Month | Dimension::User => "",
         }
     }
 }
+
+const ARMS: [Arm; 2] = [Arm::Baseline, Arm::Canary];
 
 const KINDS: [ReceiptKind; 4] =
     [ReceiptKind::Call, ReceiptKind::Crash, ReceiptKind::Overhead, ReceiptKind::Shadow];

@@ -308,7 +308,7 @@ impl StoredReceipt {
             code: dims.code,
             charges: charges_of(&charges)?,
             requested_model: dims.requested_model,
-            routing: base::Since::default(),
+            routing: dims.routing,
         };
         Ok(Self { place: row.get(0)?, taken: WallMs::from_millis(unsigned(1)?), edge, receipt })
     }

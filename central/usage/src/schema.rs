@@ -8,7 +8,7 @@ use rusqlite::Connection;
 use crate::UsageStoreError;
 
 /// The format that this build writes.
-pub(crate) const FORMAT: i64 = 5;
+pub(crate) const FORMAT: i64 = 6;
 
 /// The bits of a `place` that number the receipts of one entry. An entry is smaller than 16 MiB, a receipt larger than
 /// 16 bytes.
@@ -106,8 +106,26 @@ ALTER TABLE receipts ADD COLUMN web_searches INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE receipts ADD COLUMN service_tier TEXT;
 ";
 
+/// Migration from format 5 to 6: the routing rule, the rollout and its arm become dimensions.
+const ROUTING: &str = "
+ALTER TABLE dims RENAME TO dims_5;
+CREATE TABLE dims (
+    id INTEGER PRIMARY KEY,
+    kind TEXT NOT NULL, tenant TEXT NOT NULL, app TEXT NOT NULL, key TEXT NOT NULL, model TEXT NOT NULL,
+    provider TEXT NOT NULL, region TEXT NOT NULL, served_by TEXT NOT NULL, operation TEXT NOT NULL,
+    outcome TEXT NOT NULL, code TEXT NOT NULL, provider_key TEXT NOT NULL, scenario TEXT NOT NULL,
+    requested_model TEXT NOT NULL, rule TEXT NOT NULL, rollout TEXT NOT NULL, arm TEXT NOT NULL,
+    UNIQUE (
+        tenant, app, key, model, provider, region, served_by, operation, outcome, code, kind, provider_key, scenario,
+        requested_model, rule, rollout, arm
+    )
+);
+INSERT INTO dims SELECT *, '', '', '' FROM dims_5;
+DROP TABLE dims_5;
+";
+
 /// The migrations from each format to the next.
-const MIGRATIONS: [&str; 4] = [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS];
+const MIGRATIONS: [&str; 5] = [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS, ROUTING];
 
 const SUMS: [&str; 3] = ["hours", "base", "incoming"];
 
@@ -200,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_of_format_4_keeps_its_rows_which_have_no_requested_model() {
+    fn a_store_of_format_4_keeps_its_rows_which_have_no_requested_model_and_no_arm() {
         let mut connection = Connection::open_in_memory().unwrap();
         create_tables(&connection).unwrap();
         MIGRATIONS.iter().take(3).for_each(|step| connection.execute_batch(step).unwrap());
@@ -223,6 +241,12 @@ mod tests {
             view.totals(&crate::UsageQuery { by, limit: 9, ..crate::UsageQuery::default() }).unwrap();
         assert_eq!(totals.groups[0].values, ["two", "m", ""]);
         assert_eq!(totals.groups[0].total.cost, 6);
+        assert_eq!(receipt.routing.0, wire::ledger::ReceiptRouting::default());
+        let by = vec![crate::Dimension::Rule, crate::Dimension::Rollout, crate::Dimension::Arm];
+        let totals =
+            view.totals(&crate::UsageQuery { by, limit: 9, ..crate::UsageQuery::default() }).unwrap();
+        assert_eq!(totals.groups[0].values, ["", "", ""]);
+        assert_eq!((totals.groups[0].total.calls, totals.groups[0].total.cost), (1, 6));
         let by = vec![crate::Dimension::User, crate::Dimension::Month];
         let totals =
             view.totals(&crate::UsageQuery { by, limit: 9, ..crate::UsageQuery::default() }).unwrap();

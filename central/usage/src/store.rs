@@ -159,15 +159,15 @@ impl IdCache {
         let mut find = connection.prepare_cached(
             "SELECT id FROM dims WHERE kind = ? AND tenant = ? AND app = ? AND key = ? AND model = ? AND provider = ?
              AND region = ? AND served_by = ? AND operation = ? AND outcome = ? AND code = ? AND provider_key = ?
-             AND scenario = ? AND requested_model = ?",
+             AND scenario = ? AND requested_model = ? AND rule = ? AND rollout = ? AND arm = ?",
         )?;
         let found = find.query_row(dims.columns(), |row| row.get(0));
         let id = match found.optional()? {
             Some(id) => id,
             None => {
                 let columns = dimensions::COLUMNS;
-                let insert =
-                    format!("INSERT INTO dims ({columns}) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)");
+                let values = ["?"; dimensions::COUNT].join(", ");
+                let insert = format!("INSERT INTO dims ({columns}) VALUES ({values})");
                 connection.execute(&insert, dims.columns())?;
                 connection.last_insert_rowid()
             }

@@ -31,14 +31,15 @@ pub struct ReceiptTotal {
 pub(crate) const COLUMNS: &str = "calls, attempts, estimated, input, cached_input, output, cost";
 
 /// The same columns for a single receipt joined with its dimensions.
-pub(crate) const OF_RECEIPT: &str = "kind = 'call', attempts, estimated, input, cached_input, output, cost";
+pub(crate) const OF_RECEIPT: &str =
+    "kind IN ('call', 'shadow'), attempts, estimated, input, cached_input, output, cost";
 
 const MAX_SUM: u64 = i64::MAX.unsigned_abs();
 
 impl ReceiptTotal {
     pub(crate) fn of(receipt: &Receipt) -> Self {
         Self {
-            calls: u64::from(receipt.kind == ReceiptKind::Call),
+            calls: u64::from(matches!(receipt.kind, ReceiptKind::Call | ReceiptKind::Shadow)),
             attempts: receipt.attempts.into(),
             estimated: receipt.estimated.into(),
             input: receipt.usage.input.0.min(MAX_SUM),

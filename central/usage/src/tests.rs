@@ -34,7 +34,17 @@ fn receipt(seed: u64) -> Receipt {
         user: (!seed.is_multiple_of(7)).then_some(UserHash(1 << 63 | (seed % 4))),
         model: (!seed.is_multiple_of(11)).then_some(model),
         requested_model: base::Since(seed.is_multiple_of(2).then(|| word("route"))),
-        routing: base::Since::default(),
+        routing: base::Since(wire::ledger::ReceiptRouting {
+            rule: seed.is_multiple_of(6).then(|| word("night")),
+            rollout: seed.is_multiple_of(2).then(|| wire::rollout::RolloutArm {
+                rollout: word("next"),
+                arm: if seed.is_multiple_of(4) {
+                    wire::rollout::Arm::Canary
+                } else {
+                    wire::rollout::Arm::Baseline
+                },
+            }),
+        }),
         operation: Some(Operation::Chat),
         region: word("eu"),
         served_by: (!seed.is_multiple_of(4)).then(|| "us".to_owned()),

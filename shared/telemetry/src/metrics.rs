@@ -11,6 +11,7 @@ mod keys;
 mod queue;
 mod recalls;
 mod regions;
+mod rollouts;
 mod runtime;
 mod store;
 mod vault;
@@ -23,6 +24,7 @@ pub use keys::{KeyCooldownLabel, KeyLevels, KeyMetrics, KeyResult};
 pub use queue::{QueueDepthGuard, QueueMetrics};
 pub use recalls::RecallMetrics;
 pub use regions::{PlanMetrics, SteeringMetrics};
+pub use rollouts::{RolloutArmMetrics, RolloutMetrics};
 pub use store::StoreMetrics;
 pub use vault::VaultMetrics;
 

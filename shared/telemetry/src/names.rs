@@ -27,6 +27,10 @@ metrics! {
     REJECTIONS = "portolan_rejections", "Calls that got an error response from the gateway, by code";
     REFUSALS = "portolan_refusals", "Calls rejected by a limit or a budget, by its level (node, tenant, app, key, scenario, user, model, provider) and the exhausted resource (a rate, concurrency, streams, queue, budget, credit)";
     IDEMPOTENCY = "portolan_idempotency", "Calls with an idempotency key, by event (claimed, local, replayed, unreported)";
+    ROLLOUT_CALLS = "portolan_rollout_calls", "Calls that reached a model of a rollout, by rollout and arm";
+    ROLLOUT_EVENTS = "portolan_rollout_events", "Calls that a rollout's check found bad, by rollout, arm and check";
+    ROLLOUT_SHARE = "portolan_rollout_share_percent", "Share of users that this edge sends to a canary, in percent, by rollout; 0 once the edge has stopped the canary";
+    ROLLOUT_ABORTS = "portolan_rollout_aborts", "Rollouts that this central node aborted automatically while it was the leader";
     STORE_BYTES = "portolan_store_bytes", "Bytes counted against the limits of the response store, by kind (responses, ids)";
     STORE_RECORDS = "portolan_store_records", "Records in the response store, by kind (responses, ids)";
     STORE_EVICTIONS = "portolan_store_evictions", "Records evicted from the response store, by reason (`tenant_full`, `edge_full`, `expired`, `disallowed`)";

@@ -60,6 +60,12 @@ pub struct CallRecord {
     pub upstream_request_id: Option<String>,
     /// The scenario that the client named.
     pub scenario: Option<Name>,
+    /// The routing rule that matched.
+    pub rule: Option<Name>,
+    /// The rollout that the call took part in.
+    pub rollout: Option<Name>,
+    /// The call's arm of that rollout.
+    pub arm: Option<wire::rollout::Arm>,
     /// The hash of the end user that the client named.
     pub user: Option<String>,
     /// The hash of the idempotency key.
@@ -440,6 +446,9 @@ mod tests {
             provider_key: None,
             upstream_request_id: None,
             scenario: None,
+            rule: None,
+            rollout: None,
+            arm: None,
             user: None,
             idempotency_key: None,
             replay_of: None,

@@ -58,6 +58,10 @@ fn configured(catalog: &Catalog, dimension: Dimension) -> Option<BTreeSet<String
             let others = routes.chain(catalog.groups.values().map(|group| &group.name));
             models().chain(others.map(ToString::to_string)).collect()
         }
+        Dimension::Rollout => {
+            let rollouts = catalog.models.values().flat_map(|model| &model.policy.rollouts);
+            rollouts.map(|rollout| rollout.name.to_string()).collect()
+        }
         other => other.fixed_values()?.into_iter().map(str::to_owned).collect(),
     })
 }

@@ -94,7 +94,7 @@ impl ClickHouseClient {
         let ClickHouseConfig { database, table, .. } = &self.options;
         let upgraded = format!(
             "SELECT count() FROM system.columns WHERE database = '{database}' AND table = '{table}_once' \
-             AND name = 'service_tier' FORMAT TabSeparated"
+             AND name = 'arm' FORMAT TabSeparated"
         );
         if self.query_number(upgraded).await? > 0 { Ok(()) } else { self.execute(UPGRADE).await }
     }

@@ -40,6 +40,9 @@ CREATE TABLE IF NOT EXISTS {table} (
     cache_write_1h UInt64,
     image_output UInt64,
     web_searches UInt32,
-    service_tier String
+    service_tier String,
+    rule String,
+    rollout String,
+    arm String
 ) ENGINE = ReplacingMergeTree PARTITION BY toYYYYMM(day) ORDER BY (day, era, place);
 CREATE VIEW IF NOT EXISTS {view} AS SELECT * FROM {table} FINAL;

@@ -51,6 +51,9 @@ struct ClickHouseRow<'a> {
     image_output: u64,
     web_searches: u32,
     service_tier: &'a str,
+    rule: &'a str,
+    rollout: &'a str,
+    arm: &'a str,
 }
 
 /// One element of the `charges` column.
@@ -117,6 +120,9 @@ pub(super) fn write(
         image_output: usage.image_output.0.0,
         web_searches: usage.web_searches.0,
         service_tier: usage.service_tier.0.map_or("", ServiceTier::as_str),
+        rule: of(Dimension::Rule),
+        rollout: of(Dimension::Rollout),
+        arm: of(Dimension::Arm),
     };
     serde_json::to_writer(&mut *out, &row)?;
     out.push(b'\n');

@@ -3,5 +3,8 @@ ALTER TABLE {table}
     ADD COLUMN IF NOT EXISTS cache_write_1h UInt64,
     ADD COLUMN IF NOT EXISTS image_output UInt64,
     ADD COLUMN IF NOT EXISTS web_searches UInt32,
-    ADD COLUMN IF NOT EXISTS service_tier String;
+    ADD COLUMN IF NOT EXISTS service_tier String,
+    ADD COLUMN IF NOT EXISTS rule String,
+    ADD COLUMN IF NOT EXISTS rollout String,
+    ADD COLUMN IF NOT EXISTS arm String;
 CREATE OR REPLACE VIEW {view} AS SELECT * FROM {table} FINAL;

@@ -26,7 +26,7 @@ impl UsageFilterArgs {
 #[derive(Debug, Args)]
 pub(crate) struct Usage {
     /// Group by these dimensions: tenant, app, key, scenario, model, `requested_model`, provider, `provider_key`,
-    /// region, `served_by`, operation, outcome, code, kind, user, hour, day, week, month
+    /// region, `served_by`, operation, outcome, code, kind, rule, rollout, arm, user, hour, day, week, month
     #[arg(long, value_name = "DIMENSION", value_delimiter = ',')]
     pub(crate) by: Vec<String>,
     #[command(flatten)]
@@ -89,6 +89,15 @@ pub(crate) struct UsageFilterArgs {
     /// Only receipts of this kind: call, overhead, crash
     #[arg(long)]
     pub(crate) kind: Option<String>,
+    /// Only calls that this routing rule matched
+    #[arg(long)]
+    pub(crate) rule: Option<String>,
+    /// Only calls that took part in this rollout
+    #[arg(long)]
+    pub(crate) rollout: Option<String>,
+    /// Only calls in this arm of a rollout: baseline, canary
+    #[arg(long)]
+    pub(crate) arm: Option<String>,
     /// Maximum number of rows
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     pub(crate) limit: usize,

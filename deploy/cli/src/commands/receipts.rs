@@ -78,12 +78,14 @@ async fn fetch(
 }
 
 fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
+    let has_routing = receipts.iter().any(|receipt| receipt.rule.is_some() || receipt.rollout.is_some());
     let shown = COLUMNS.iter().map(|one| one.as_str());
     let heading: Vec<&str> = ["ended", "request", "edge", "user"]
         .into_iter()
         .chain(shown)
         .chain(["input", "output"])
         .chain(cost_headings(format))
+        .chain(["rule", "rollout", "arm"].into_iter().filter(|_| has_routing))
         .collect();
     let mut table = out::Table::new(&heading).text_columns(heading.len());
     for receipt in receipts {
@@ -95,7 +97,12 @@ fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
         if receipt.estimated && format == OutputFormat::Table {
             cost.iter_mut().for_each(|cell| cell.push_str(" (estimated)"));
         }
-        table.row(who.into_iter().chain([user]).chain(values).chain(sums).chain(cost).collect());
+        let names = [&receipt.rule, &receipt.rollout].map(|name| name.as_ref().map(base::Name::as_str));
+        let routing = names.into_iter().chain([receipt.arm.map(wire::rollout::Arm::as_str)]);
+        let routing = routing.filter(|_| has_routing).map(|text| text.unwrap_or_default().to_owned());
+        table.row(
+            who.into_iter().chain([user]).chain(values).chain(sums).chain(cost).chain(routing).collect(),
+        );
     }
     table
 }

@@ -177,6 +177,9 @@ impl QueryString {
             ("region", &filter.region),
             ("outcome", &filter.outcome),
             ("kind", &filter.kind),
+            ("rule", &filter.rule),
+            ("rollout", &filter.rollout),
+            ("arm", &filter.arm),
         ];
         let mut query = Self::default();
         for (name, value) in given {

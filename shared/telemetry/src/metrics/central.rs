@@ -37,6 +37,8 @@ pub struct CentralMetrics {
     pub keys: KeyMetrics,
     /// Credentials from Vault.
     pub vault: super::VaultMetrics,
+    /// Rollouts that were aborted automatically.
+    pub rollout_aborts: Counter,
     /// Listener certificates.
     pub acme: super::AcmeMetrics,
     /// Raft term.
@@ -102,6 +104,7 @@ impl CentralMetrics {
             plan: PlanMetrics::default(),
             keys: KeyMetrics::default(),
             vault: super::VaultMetrics::default(),
+            rollout_aborts: Counter::default(),
             acme: super::AcmeMetrics::default(),
             term: Gauge::default(),
             is_leader: Gauge::default(),
@@ -135,6 +138,7 @@ impl CentralMetrics {
         metrics.keys.register(&mut registry);
         register(&mut registry, names::VAULT_FAILING, &metrics.vault.failing);
         register(&mut registry, names::VAULT_ROTATIONS, &metrics.vault.rotations);
+        register(&mut registry, names::ROLLOUT_ABORTS, &metrics.rollout_aborts);
         metrics.acme.register(&mut registry);
         register(&mut registry, names::PROPOSAL_SECONDS, &metrics.proposal);
         register(&mut registry, names::RAFT_TERM, &metrics.term);

@@ -98,6 +98,8 @@ pub struct EdgeMetrics {
     pub acme: super::AcmeMetrics,
     /// Stored responses and provider ids.
     pub store: super::StoreMetrics,
+    /// Canary rollouts.
+    pub rollouts: super::RolloutMetrics,
     /// Region selection.
     pub steering: SteeringMetrics,
     /// Calls in progress.
@@ -148,6 +150,7 @@ impl EdgeMetrics {
             idempotency: Family::default(),
             acme: super::AcmeMetrics::default(),
             store: super::StoreMetrics::default(),
+            rollouts: super::RolloutMetrics::default(),
             call_seconds: Family::new_with_constructor(SECONDS),
             first_byte: Family::new_with_constructor(SECONDS),
             chunk_gap: Family::new_with_constructor(SECONDS),
@@ -217,6 +220,7 @@ impl EdgeMetrics {
         self.steering.register(registry);
         self.keys.register(registry);
         self.store.register(registry);
+        self.rollouts.register(registry);
         self.acme.register(registry);
         register(registry, names::LINK_RTT_SECONDS, &self.link_rtt);
         register(registry, names::CONNECTIONS, &self.connections);
