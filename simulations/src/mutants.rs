@@ -59,6 +59,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::ShadowPaidByTenant => &["shadow-traffic"],
         Mutant::CanaryWithoutFailover | Mutant::AbortNotPublished => &["rollout-bad-canary"],
         Mutant::IntentsIgnored => &["tenants-edge-killed"],
+        Mutant::BatchBilledWhole | Mutant::BatchResultsReversed => &["batched-embeddings"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
         Mutant::WaiterKept | Mutant::WeightIgnored | Mutant::BatchUnyielding => {
             &["queues-under-load", "streams-at-the-door"]

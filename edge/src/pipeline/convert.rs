@@ -39,6 +39,7 @@ use http::header::{CONTENT_TYPE, TRANSFER_ENCODING};
 use runtime::Host;
 use telemetry::trace::TraceContext;
 use wire::call::{CallHead, ServeAt};
+use wire::catalog::policy::inference::BatchTerms;
 use wire::catalog::{CallFeature, Dialect, Model, Operation};
 
 use crate::identity::Caller;
@@ -547,7 +548,7 @@ pub(crate) fn outbound(
             .with_passthrough_tagger(in_place.filter(|_tagger| copies_events))
             .restoring(names, is_verbatim)
     });
-    let principal = caller.principal();
+    let (principal, batching) = (caller.principal(), model.policy.inference.batching);
     let head = CallHead {
         request: arrival.request,
         attempt: number,
@@ -576,6 +577,7 @@ pub(crate) fn outbound(
         is_compaction: call.is_compaction().into(),
         wildcard_match: attempt.candidate.wildcard_match().map(str::to_owned).into(),
         retries: model.policy.registry.retries.into(),
+        batch: batching.map(|limits| BatchTerms { limits, held_input: bound.input }).into(),
         replica_tags: base::Since::default(),
         purpose: base::Since::default(),
     };

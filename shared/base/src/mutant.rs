@@ -119,6 +119,10 @@ mutants! {
     CanaryWithoutFailover,
     /// An aborted rollout stays in the configuration of the edges.
     AbortNotPublished,
+    /// Each request of a batch is billed the usage of the whole batch.
+    BatchBilledWhole,
+    /// The results of a batch are handed out in reverse order.
+    BatchResultsReversed,
     /// A continued stream is billed the input that its last upstream reports, which includes the resent text.
     ResentTextBilled,
     /// The copy of a call is also held and charged under the caller's budgets.

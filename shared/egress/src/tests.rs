@@ -103,6 +103,7 @@ fn call(stream: bool) -> CallHead {
         is_compaction: false.into(),
         wildcard_match: None.into(),
         retries: None.into(),
+        batch: None.into(),
         replica_tags: base::Since::default(),
         purpose: base::Since::default(),
     }

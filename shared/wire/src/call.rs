@@ -74,6 +74,8 @@ pub struct CallHead {
     pub wildcard_match: Since<2, Option<String>>,
     /// Maximum attempts of the serving side after its first; `None` is its default.
     pub retries: Since<2, Option<u8>>,
+    /// Set if the call may share an upstream request with others.
+    pub batch: Since<2, Option<crate::catalog::policy::inference::BatchTerms>>,
 }
 
 /// The reason why an edge makes a call.

@@ -12,7 +12,8 @@ use base::Code;
 use toml::{Table, Value};
 
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
-const PURE: [&str; 14] = [
+const PURE: [&str; 15] = [
+    "shared/audio",
     "shared/rules",
     "shared/schema",
     "shared/base",

@@ -271,6 +271,7 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         is_compaction: false.into(),
         wildcard_match: None.into(),
         retries: None.into(),
+        batch: None.into(),
         replica_tags: base::Since::default(),
         purpose: base::Since::default(),
     }

@@ -3,6 +3,7 @@
 pub mod caller;
 pub mod group;
 pub mod lifecycle;
+pub mod inference;
 pub mod lora;
 pub mod model;
 pub mod prefill;

@@ -450,6 +450,7 @@ fn call_head() -> CallHead {
         is_compaction: false.into(),
         wildcard_match: None.into(),
         retries: None.into(),
+        batch: None.into(),
         replica_tags: base::Since::default(),
         purpose: base::Since::default(),
     }

@@ -23,4 +23,6 @@ pub struct ModelPolicy {
     pub lifecycle: super::lifecycle::Lifecycle,
     /// Priority, retries, quality and other registry data.
     pub registry: super::registry::RegistryEntry,
+    /// Tensor mapping and batching.
+    pub inference: super::inference::InferencePolicy,
 }

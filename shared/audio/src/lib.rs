@@ -1,0 +1,1 @@
+//! Decodes and resamples audio in chunks, in constant memory.
