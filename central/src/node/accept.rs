@@ -139,6 +139,7 @@ impl MeshAcceptor {
             }
             StreamPurpose::Refusal
             | StreamPurpose::Replay
+            | StreamPurpose::RouteQuery(_)
             | StreamPurpose::Stored
             | StreamPurpose::Responses(_)
             | StreamPurpose::Feedback(_)
@@ -204,6 +205,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Usage => true,
         StreamPurpose::Refusal
         | StreamPurpose::Replay
+        | StreamPurpose::RouteQuery(_)
         | StreamPurpose::Stored
         | StreamPurpose::Responses(_)
         | StreamPurpose::Feedback(_)

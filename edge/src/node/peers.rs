@@ -145,6 +145,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             }
             // Dropping both directions resets the stream.
             StreamPurpose::Control
+            | StreamPurpose::RouteQuery(_)
             | StreamPurpose::Rpc
             | StreamPurpose::Status
             | StreamPurpose::Usage

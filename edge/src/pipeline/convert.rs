@@ -579,6 +579,7 @@ pub(crate) fn outbound(
         retries: model.policy.registry.retries.into(),
         batch: batching.map(|limits| BatchTerms { limits, held_input: bound.input }).into(),
         replica_tags: base::Since::default(),
+        shortened: base::Since::default(),
         purpose: base::Since::default(),
     };
     Ok(OutboundCall { head, body, losses, translation })

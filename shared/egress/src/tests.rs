@@ -105,6 +105,7 @@ fn call(stream: bool) -> CallHead {
         retries: None.into(),
         batch: None.into(),
         replica_tags: base::Since::default(),
+        shortened: base::Since::default(),
         purpose: base::Since::default(),
     }
 }

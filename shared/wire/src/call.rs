@@ -76,6 +76,8 @@ pub struct CallHead {
     pub retries: Since<2, Option<u8>>,
     /// Set if the call may share an upstream request with others.
     pub batch: Since<2, Option<crate::catalog::policy::inference::BatchTerms>>,
+    /// The `timeouts` that the client lowered.
+    pub shortened: Since<2, crate::catalog::policy::overrides::ShortenedTimeouts>,
 }
 
 /// The reason why an edge makes a call.

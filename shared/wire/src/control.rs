@@ -55,6 +55,8 @@ pub enum StreamPurpose {
     Verification(Only<2, ()>),
     /// An edge sends another a [`crate::feedback::Feedback`].
     Feedback(Only<2, ()>),
+    /// A central node sends an edge a [`crate::explain::RouteQuery`].
+    RouteQuery(Only<2, ()>),
 }
 
 /// A provider's request not to use a key for a while.

@@ -11,6 +11,7 @@ pub mod catalog;
 pub mod codec;
 pub mod control;
 pub mod credentials;
+pub mod explain;
 pub mod feedback;
 pub mod frame;
 pub mod health;

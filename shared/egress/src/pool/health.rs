@@ -273,6 +273,7 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         retries: None.into(),
         batch: None.into(),
         replica_tags: base::Since::default(),
+        shortened: base::Since::default(),
         purpose: base::Since::default(),
     }
 }

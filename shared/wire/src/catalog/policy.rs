@@ -2,10 +2,11 @@
 
 pub mod caller;
 pub mod group;
-pub mod lifecycle;
 pub mod inference;
+pub mod lifecycle;
 pub mod lora;
 pub mod model;
+pub mod overrides;
 pub mod prefill;
 pub mod provider;
 pub mod registration;

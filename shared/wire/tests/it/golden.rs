@@ -452,6 +452,7 @@ fn call_head() -> CallHead {
         retries: None.into(),
         batch: None.into(),
         replica_tags: base::Since::default(),
+        shortened: base::Since::default(),
         purpose: base::Since::default(),
     }
 }

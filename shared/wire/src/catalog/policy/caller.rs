@@ -9,4 +9,7 @@ pub struct CallerPolicy {
     pub labels: std::collections::BTreeMap<String, String>,
     /// The deployment stage, such as `production`, for routing rules.
     pub environment: Option<base::Name>,
+    /// The overrides that requests may use. A key has those that all lists of its tenant, app and itself allow, and none
+    /// if there is no list.
+    pub overrides: Option<std::collections::BTreeSet<super::overrides::Override>>,
 }

@@ -1,0 +1,56 @@
+//! The settings that a client may change for one request.
+
+use serde::{Deserialize, Serialize};
+
+/// A setting that a request header overrides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Override {
+    /// The model's `connect_ms`.
+    ConnectTimeout,
+    /// The model's `first_byte_ms`.
+    FirstByteTimeout,
+    /// The model's `idle_ms`.
+    IdleTimeout,
+    /// The model's `total_ms`.
+    TotalTimeout,
+    /// The route's strategy.
+    Strategy,
+    /// The region that serves the call.
+    Region,
+}
+
+impl Override {
+    /// All overrides.
+    pub const ALL: [Self; 6] = [
+        Self::ConnectTimeout,
+        Self::FirstByteTimeout,
+        Self::IdleTimeout,
+        Self::TotalTimeout,
+        Self::Strategy,
+        Self::Region,
+    ];
+
+    /// The name in configuration files.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::ConnectTimeout => "connect_timeout",
+            Self::FirstByteTimeout => "first_byte_timeout",
+            Self::IdleTimeout => "idle_timeout",
+            Self::TotalTimeout => "total_timeout",
+            Self::Strategy => "strategy",
+            Self::Region => "region",
+        }
+    }
+}
+
+/// The timeouts of an attempt that the client set below the model's own. When one of them expires, that says nothing
+/// about the upstream's health.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct ShortenedTimeouts {
+    pub connect: bool,
+    pub first_byte: bool,
+    pub idle: bool,
+}

@@ -1,0 +1,29 @@
+//! Central's request that an edge explain how it would route a call.
+
+use base::{KeyHash, WallMs};
+use serde::{Deserialize, Serialize};
+
+/// The largest body that is explained, in bytes.
+pub const MAX_BODY_BYTES: usize = 1024 * 1024;
+
+/// A call to explain. The edge answers with a [`RouteReply`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteQuery {
+    /// The hash of the key whose permissions and budgets apply.
+    pub key: KeyHash,
+    /// The requested name. It replaces the model in `body`.
+    pub model: String,
+    /// The request's path and query; `None` for the path of the model's first operation.
+    pub path: Option<String>,
+    /// The request's headers, as names and values.
+    pub headers: Vec<(String, String)>,
+    /// The request's JSON body; `None` for a minimal one.
+    pub body: Option<String>,
+    /// The client's country code; `None` for a client of unknown location.
+    pub country: Option<String>,
+    /// The arrival time, for rules and prices; `None` for now.
+    pub at: Option<WallMs>,
+}
+
+/// The explanation as JSON, or the reason why the query is invalid.
+pub type RouteReply = Result<String, String>;
