@@ -142,7 +142,7 @@ impl MeshObservations {
             first_byte: ModelSpeed::from_measured(speed).prefill(usual.input, Tokens(0)),
             surcharge: Duration::ZERO,
         };
-        for site in model.replicas.iter().filter_map(|replica| ids.region(&replica.region)) {
+        for site in upstream::planned_replicas(model).filter_map(|replica| ids.region(&replica.region)) {
             self.layout.capacities.entry((pool, site)).or_insert(none).replicas += 1;
         }
         let provider = model.overflow(at).and_then(|(name, rates)| {

@@ -82,11 +82,15 @@ pub(crate) fn replica_upstream(model: &Model, replica: &Replica) -> Result<Upstr
         probe: crate::pipeline::convert::probe(model),
         keys: Vec::new(),
         credential: None,
+        policy: Arc::clone(&replica.policy),
+        queue: model.policy.queue,
         limits: UpstreamLimits {
             concurrency: replica.concurrency,
             requests_per_s: replica.requests_per_s,
             requests_per_min: replica.requests_per_min,
             tokens_per_min: replica.tokens_per_min,
+            tokens_per_day: replica.policy.tokens_per_day,
+            streams: replica.policy.streams,
         },
     })
 }

@@ -107,7 +107,7 @@ fn profiles(
         egress: NanoUsd(0),
     };
     let mut profiles = BTreeMap::new();
-    for site in model.replicas.iter().filter_map(|replica| ids.region(&replica.region)) {
+    for site in upstream::planned_replicas(model).filter_map(|replica| ids.region(&replica.region)) {
         profiles.entry(site).or_insert_with(|| empty(site)).replicas += 1;
     }
     if let Some((site, rates)) =

@@ -23,6 +23,7 @@ use telemetry::trace::Tracer;
 use upstream::{KeyBlock, QueueLimits, UpstreamLimits};
 use wire::call::{CallHead, ServeAt};
 use wire::catalog::mapping::PayloadEncoding;
+use wire::catalog::policy::replica::{QueueSettings, ReplicaPolicy};
 use wire::catalog::{
     Dialect, Mapping, ModelSchema, Operation, RequestOverrides, ServingPolicy, UpstreamProfile,
 };
@@ -137,6 +138,10 @@ pub struct Upstream {
     pub profile: Arc<UpstreamProfile>,
     /// The health check to run while the upstream is idle or ejected.
     pub probe: Option<HealthProbe>,
+    /// A replica's weight, tags and standby role.
+    pub policy: Arc<ReplicaPolicy>,
+    /// The bounds of the model's queue, identical for all its servers.
+    pub queue: QueueSettings,
 }
 
 impl Upstream {
@@ -240,7 +245,7 @@ impl Egress {
                 Some(moved) if moved.is_at(&spec.origin) => Arc::new(moved.with_spec(spec, account, now)),
                 Some(_) | None => Arc::new(group.add_instance(spec, account, was.is_some(), now)),
             };
-            group.instances.push(instance);
+            group.push(instance, self.shared.options.queue_limits);
         }
         for (account_id, account) in &accounts {
             let has = |group: &&InstanceGroup| {
@@ -344,13 +349,25 @@ pub(crate) enum SlotResult {
 }
 
 impl EgressState {
-    /// Acquires a slot on an instance that is not in `tried`. A new call never overtakes queued calls.
+    /// Acquires a slot on an instance that is not in `tried`. A new call takes no slot that a queued call can use.
     pub(crate) fn acquire(self: &Arc<Self>, call: &CallHead, tried: &TriedTargets, now: Mono) -> SlotResult {
         match self.queue(&call.model) {
-            Some(queue) if !queue.is_empty() => SlotResult::Full { until: None },
-            Some(_empty) => self.acquire_now(SlotRequest::new(call, tried), now),
+            Some(queue) if !queue.is_empty() && !self.may_overtake(call, &queue) => {
+                SlotResult::Full { until: None }
+            }
+            Some(_queue) => self.acquire_now(SlotRequest::new(call, tried), now),
             None => SlotResult::None,
         }
+    }
+
+    /// Whether a new call may take a slot although others are queued, because slots differ in the calls that they admit.
+    /// The queued calls get their turn first.
+    fn may_overtake(self: &Arc<Self>, call: &CallHead, queue: &Arc<SlotQueue>) -> bool {
+        let slots_differ = self.groups.load().get(&call.model).is_some_and(|group| group.slots_differ);
+        if slots_differ {
+            self.dispatch_queue(queue);
+        }
+        slots_differ
     }
 
     /// When the configured rates admit the call, if they now keep it from every instance.

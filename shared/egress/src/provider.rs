@@ -45,6 +45,8 @@ pub fn provider_upstreams(
             // A health check would cost money that no budget covers.
             probe: None,
             serving: Arc::default(),
+            policy: Arc::default(),
+            queue: model.policy.queue,
             profile: model.profile_at(provider),
         })
         .collect()
@@ -70,7 +72,9 @@ fn keys(provider: &Provider, secret: impl Fn(&Name) -> Option<String>) -> Vec<Up
         weight: config.weight,
         limits: UpstreamLimits {
             concurrency: config.concurrency,
-            requests_per_s: None,
+            requests_per_s: config.extra_limits.requests_per_s,
+            streams: config.extra_limits.streams,
+            tokens_per_day: config.extra_limits.tokens_per_day,
             requests_per_min: config.requests_per_min,
             tokens_per_min: config.tokens_per_min,
         },

@@ -68,7 +68,9 @@ impl Egress {
                         (now + Duration::from_millis(call.queue_timeout_ms.into())).min(timeouts.deadline);
                     // Only a stream queues for a configured rate. Other clients are told when to return.
                     match shared.over_rate_until(SlotRequest::new(&call, &history.tried), now) {
-                        Some(ready) if !call.stream => SlotResult::OverRate(ready),
+                        Some(ready) if !call.stream || ready > until.max(now + MAX_RATE_WAIT) => {
+                            SlotResult::OverRate(ready)
+                        }
                         Some(_) | None => shared.wait_for_slot(&call, &history.tried, until).await,
                     }
                 }
@@ -255,6 +257,9 @@ fn failure_from_attempt(error: AttemptError, retry_after_ms: Option<u32>) -> Cal
         retry_after_ms,
     }
 }
+
+/// A per-minute rate admits a call within this time. A stream does not queue for a daily limit that is further away.
+const MAX_RATE_WAIT: Duration = Duration::from_secs(60);
 
 /// Retry hint when waiting for calls in flight, whose end cannot be predicted.
 const RETRY_AFTER_MS: u32 = 1_000;

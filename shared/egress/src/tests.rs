@@ -13,6 +13,7 @@ mod multiplexing;
 mod network;
 mod probing;
 mod proxies;
+mod replicas;
 mod secured;
 mod streaming;
 mod tracing;
@@ -141,6 +142,8 @@ fn upstream(name: &str, fake: &FakeUpstream) -> Upstream {
         serving: Arc::default(),
         profile: Arc::default(),
         probe: None,
+        policy: Arc::default(),
+        queue: wire::catalog::policy::replica::QueueSettings::default(),
     }
 }
 

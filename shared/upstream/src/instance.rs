@@ -6,7 +6,7 @@ use std::time::Duration;
 use base::Mono;
 
 use crate::UpstreamLimits;
-use crate::limits::UpstreamRates;
+use crate::limits::{ReplenishedAt, UpstreamRates};
 
 /// Upper bound on a cooldown requested by `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
@@ -87,7 +87,8 @@ impl Availability {
 pub struct InstanceTicket {
     tokens: u64,
     /// When the rate limit has replenished those tokens.
-    replenished_at: Mono,
+    replenished_at: ReplenishedAt,
+    is_stream: bool,
 }
 
 /// Enforces the limits of one instance.
@@ -96,6 +97,8 @@ pub struct InstanceLimiter {
     concurrency: Option<u32>,
     rates: UpstreamRates,
     outstanding: u32,
+    max_streams: Option<u32>,
+    streams: u32,
     retry_after_until: Mono,
     /// The part of that cooldown that a rate limit response requested.
     rate_limited_until: Mono,
@@ -109,6 +112,8 @@ impl InstanceLimiter {
             concurrency: limits.concurrency,
             rates: UpstreamRates::new(limits),
             outstanding: 0,
+            max_streams: limits.streams,
+            streams: 0,
             retry_after_until: Mono::ZERO,
             rate_limited_until: Mono::ZERO,
         }
@@ -123,6 +128,7 @@ impl InstanceLimiter {
     /// Changes the limits without affecting calls in flight.
     pub fn set_limits(&mut self, limits: &UpstreamLimits, now: Mono) {
         self.concurrency = limits.concurrency;
+        self.max_streams = limits.streams;
         self.rates = self.rates.with_limits(limits, now);
     }
 
@@ -156,8 +162,25 @@ impl InstanceLimiter {
     pub fn acquire(&mut self, tokens: u64, now: Mono) -> Option<InstanceTicket> {
         (self.availability(tokens, now) == Availability::Free).then(|| {
             self.outstanding = self.outstanding.saturating_add(1);
-            InstanceTicket { tokens, replenished_at: self.rates.take(tokens, now) }
+            InstanceTicket { tokens, replenished_at: self.rates.take(tokens, now), is_stream: false }
         })
+    }
+
+    /// Whether the limit on streams admits one more.
+    #[must_use]
+    pub fn admits_stream(&self) -> bool {
+        self.max_streams.is_none_or(|max| self.streams < max)
+    }
+
+    /// Counts the ticket's call as a stream until [`InstanceLimiter::end_stream`].
+    pub const fn begin_stream(&mut self, ticket: &mut InstanceTicket) {
+        self.streams = self.streams.saturating_add(1);
+        ticket.is_stream = true;
+    }
+
+    /// Releases the ticket's stream slot, if it has one.
+    pub fn end_stream(&mut self, ticket: &mut InstanceTicket) {
+        self.streams = self.streams.saturating_sub(std::mem::take(&mut ticket.is_stream).into());
     }
 
     /// Replaces the ticket's token estimate with the actual count.
@@ -228,6 +251,22 @@ mod tests {
         assert_eq!(instance.availability(1, at(0)), Availability::Full { until: Some(at(500)) });
         instance.set_limits(&UpstreamLimits { concurrency: Some(3), ..UpstreamLimits::default() }, at(0));
         assert_eq!(instance.availability(1_000, at(0)), Availability::Free);
+    }
+
+    /// REQ LIM-1
+    #[test]
+    fn tokens_per_day_outlast_the_minute_and_unused_ones_come_back() {
+        let limits = UpstreamLimits {
+            tokens_per_min: Some(6_000),
+            tokens_per_day: Some(864),
+            ..UpstreamLimits::default()
+        };
+        let mut instance = InstanceLimiter::new(&limits);
+        let mut ticket = instance.acquire(864, at(0)).unwrap();
+        assert_eq!(instance.availability(10, at(0)), Availability::Full { until: Some(at(1_000_000)) });
+        instance.settle(&mut ticket, 854);
+        assert_eq!(instance.availability(10, at(0)), Availability::Free);
+        assert_eq!(instance.availability(11, at(0)), Availability::Full { until: Some(at(100_000)) });
     }
 
     #[test]

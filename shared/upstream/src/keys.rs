@@ -65,6 +65,8 @@ pub struct KeyRequest<'a> {
     pub tenant: &'a TenantName,
     /// Upper bound on the call's tokens.
     pub tokens: u64,
+    /// Whether the response is streamed.
+    pub stream: bool,
 }
 
 /// Whether any key can accept a call now.
@@ -123,7 +125,8 @@ pub struct KeyTicket {
     serial: u64,
     tokens: u64,
     /// When the rate limit has replenished those tokens.
-    replenished_at: Mono,
+    replenished_at: crate::limits::ReplenishedAt,
+    stream: bool,
 }
 
 /// The status of a key.
@@ -227,6 +230,7 @@ impl KeyPool {
             serial,
             tokens: call.tokens,
             replenished_at,
+            stream: call.stream,
         })
     }
 

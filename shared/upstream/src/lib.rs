@@ -2,8 +2,8 @@
 //!
 //! The crate has replica selection ([`ReplicaBalancer`]), provider key selection ([`KeyPool`]), provider quota headers
 //! ([`ProviderQuota`]), the [`CircuitBreaker`], failure classification ([`classify_status`], [`classify_fault`]), retry
-//! delays ([`Backoff`], [`retry_after`]) and the [`WeightedFairQueue`]. It performs no I/O: callers pass in outcomes,
-//! the time and random numbers.
+//! delays ([`Backoff`], [`retry_after`]), the [`WeightedFairQueue`] and the rules of [`registration`]. It performs no
+//! I/O: callers pass in outcomes, the time and random numbers.
 
 mod affinity;
 mod backoff;
@@ -14,6 +14,7 @@ mod keys;
 mod limits;
 mod queue;
 mod quota;
+pub mod registration;
 mod replicas;
 mod slow_model;
 mod speed;
@@ -35,7 +36,7 @@ pub use queue::{
     Dequeued, QueueEntryId, QueueFullError, QueueLimits, QueueRequest, ResourceId, WeightedFairQueue,
 };
 pub use quota::{ProviderQuota, QuotaRemainder};
-pub use replicas::{Occupancy, ReplicaBalancer, ReplicaTicket};
+pub use replicas::{Occupancy, ReplicaBalancer, ReplicaTicket, planned_replicas};
 pub use slow_model::SlowModelBreaker;
 pub use speed::ModelSpeed;
 pub use tenant_failures::TenantFailureFilter;

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use base::{Mono, Priority, TenantName};
+use wire::catalog::policy::replica::QueueSettings;
 
 /// The tag increment for a call of weight 1.
 const STRIDE: u64 = 1 << 32;
@@ -31,6 +32,19 @@ pub struct QueueLimits {
     pub per_tenant: usize,
     /// A batch call counts as interactive after waiting this long.
     pub batch_aging: Duration,
+}
+
+impl QueueLimits {
+    /// These limits with the depths that a model sets. One tenant may fill a depth unless it has its own.
+    #[must_use]
+    pub fn with_settings(self, settings: QueueSettings) -> Self {
+        let depth = |given: Option<u32>, default| given.map_or(default, |depth| depth as usize);
+        Self {
+            total: depth(settings.depth, self.total),
+            per_tenant: depth(settings.tenant_depth.or(settings.depth), self.per_tenant),
+            ..self
+        }
+    }
 }
 
 /// An opaque id of the resource that a call waits for.
@@ -138,6 +152,11 @@ impl<T> WeightedFairQueue<T> {
             depths: [0; 2],
             waited: Duration::ZERO,
         }
+    }
+
+    /// Changes the limits. Calls that are queued already stay.
+    pub const fn set_limits(&mut self, limits: QueueLimits) {
+        self.limits = limits;
     }
 
     /// Whether no call is queued.

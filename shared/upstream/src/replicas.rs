@@ -6,6 +6,7 @@
 //! limits.
 
 mod outliers;
+mod weights;
 
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ use crate::{
     AffinityTable, BreakerGeneration, BreakerOptions, BreakerOutcome, CircuitBreaker, ModelSpeed, ServerLoad,
     TenantFailureFilter,
 };
+pub use weights::planned_replicas;
+use weights::{ReplicaWeight, WeightSummary};
 
 /// How long a server's load report stays valid.
 const LOAD_REPORT_TTL: Duration = Duration::from_secs(3);
@@ -32,6 +35,8 @@ pub struct ReplicaBalancer {
     members: Vec<ReplicaState>,
     sessions: AffinityTable<usize>,
     balance: BalancePolicy,
+    /// The virtual time of round robin: the turn of the last call.
+    turn: u64,
     /// EWMA of time to first byte. It is the expected value for a model without a measured speed.
     mean_first_byte: Option<Duration>,
     /// Decides which tenants' errors count against a replica.
@@ -94,16 +99,21 @@ struct ReplicaState {
     /// The server's load report and its expiry. Only calls that no edge counted are included.
     reported_load: (ServerLoad, Mono),
     is_removed: bool,
+    weight: ReplicaWeight,
+    is_standby: bool,
 }
 
 /// The selection policy. Fields are compared in order, and the lowest score wins.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ReplicaScore {
+    /// With standby replicas: whether all slots of the replica are taken, then whether it is a standby.
+    tier: (bool, bool),
     /// The replica is in slow start and this call is outside its share.
     slow_start_skip: bool,
     memory: u8,
     first_byte: Duration,
-    calls: u32,
+    /// Calls in flight per unit of weight.
+    calls: u64,
     tiebreak: u64,
 }
 
@@ -119,6 +129,7 @@ impl ReplicaBalancer {
             members: Vec::new(),
             sessions: AffinityTable::new(sessions),
             balance: BalancePolicy::default(),
+            turn: 0,
             mean_first_byte: None,
             tenant_failures: TenantFailureFilter::default(),
         }
@@ -126,7 +137,7 @@ impl ReplicaBalancer {
 
     /// Adopts the settings of `fresh`, `balance` and `options`, and keeps the replicas.
     pub fn configure(&mut self, fresh: Self, balance: BalancePolicy, options: BreakerOptions) {
-        *self = Self { members: std::mem::take(&mut self.members), balance, ..fresh };
+        *self = Self { members: std::mem::take(&mut self.members), balance, turn: self.turn, ..fresh };
         self.members.iter_mut().for_each(|member| member.breaker.configure(options));
     }
 
@@ -144,6 +155,8 @@ impl ReplicaBalancer {
             unobserved_total: backlog,
             reported_load: Default::default(),
             is_removed: false,
+            weight: ReplicaWeight::default(),
+            is_standby: false,
         };
         if let Some((index, free)) =
             self.members.iter_mut().enumerate().find(|(_, member)| member.is_removed && member.calls == 0)
@@ -153,6 +166,14 @@ impl ReplicaBalancer {
         }
         self.members.push(new);
         self.members.len() - 1
+    }
+
+    /// Sets a replica's weight, and whether it gets calls only while the others are down or full.
+    pub fn set_role(&mut self, replica: usize, weight: u32, is_standby: bool) {
+        if let Some(member) = self.members.get_mut(replica) {
+            member.weight.set(weight);
+            member.is_standby = is_standby;
+        }
     }
 
     /// Stops routing to a replica. Its index can be reused after its last call ends.
@@ -226,24 +247,34 @@ impl ReplicaBalancer {
         let session = session.filter(|_| self.balance == BalancePolicy::Affinity);
         let warm = session.and_then(|key| self.sessions.get(key, now));
         let cached = |index| warm.filter(|(at, _)| *at == index).map_or(Tokens(0), |(_, tokens)| tokens);
+        let weights = WeightSummary::of(&self.members);
         let score = |index: usize, member: &ReplicaState| {
             // A replica is warm if it has four fifths of the input cached, as in llm-d's router.
             let is_warm = cached(index).0 >= input.0 - input.0 / 5;
             let extra = if is_warm { Duration::ZERO } else { self.stickiness };
             let own = self.speed.prefill(input, cached(index)).saturating_add(extra);
             let memory = member.reported_load(now).memory_percent.unwrap_or(0);
+            let (calls, weight) = (member.calls(now), member.weight);
+            let (first_byte, load, tiebreak) = match self.balance {
+                BalancePolicy::RoundRobin(_) => (Duration::ZERO, 0, weight.turn(self.turn)),
+                BalancePolicy::Weighted(_) => (Duration::ZERO, 0, weight.draw(index, random)),
+                BalancePolicy::LeastOutstanding => {
+                    (Duration::ZERO, weight.load(calls), weights.tiebreak(index, weight, random))
+                }
+                BalancePolicy::Affinity | BalancePolicy::Headroom => (
+                    weights.scale(member.wait(&self.speed, now), weight).saturating_add(own),
+                    weight.load(calls),
+                    weights.tiebreak(index, weight, random),
+                ),
+            };
             ReplicaScore {
+                tier: (weights.has_standby && calls >= self.speed.slots, member.is_standby),
                 slow_start_skip: (random % 1_000) as f64 >= member.breaker.traffic_share(now) * 1e3,
                 memory: memory
                     / if self.balance == BalancePolicy::Headroom { 10 } else { MEMORY_FULL_PERCENT },
-                first_byte: match self.balance {
-                    BalancePolicy::LeastOutstanding => Duration::ZERO,
-                    BalancePolicy::Affinity | BalancePolicy::Headroom => {
-                        member.wait(&self.speed, now).saturating_add(own)
-                    }
-                },
-                calls: member.calls(now),
-                tiebreak: ((random >> 32) + index as u64) % self.members.len() as u64,
+                first_byte,
+                calls: load,
+                tiebreak,
             }
         };
         let (index, _) = (self.members.iter().enumerate())
@@ -251,6 +282,9 @@ impl ReplicaBalancer {
             .min_by_key(|(index, member)| score(*index, member))?;
         if let Some(key) = session {
             self.sessions.insert(key, index, input, now);
+        }
+        if matches!(self.balance, BalancePolicy::RoundRobin(_)) {
+            self.turn = self.members.get_mut(index)?.weight.take_turn(self.turn);
         }
         self.assign(index, self.speed.prefill(input, cached(index)), now)
     }
@@ -313,10 +347,13 @@ impl ReplicaBalancer {
         }
     }
 
-    /// Returns the load of the replicas that are in service.
+    /// Returns the load of the replicas that are in service. Standby replicas count only if no other is, so that they do
+    /// not attract calls from other regions.
     #[must_use]
     pub fn occupancy(&self, now: Mono) -> Occupancy {
-        let serving = || self.members.iter().filter(|member| member.is_in_service(now));
+        let in_service = || self.members.iter().filter(|member| member.is_in_service(now));
+        let only_standby = in_service().all(|member| member.is_standby);
+        let serving = || in_service().filter(|member| member.is_standby == only_standby);
         let mut waits: Vec<_> = serving().map(|member| member.wait(&self.speed, now)).collect();
         waits.sort_unstable();
         Occupancy {

@@ -72,6 +72,11 @@ impl<T, S> FairQueue<T, S> {
         Self { host, metrics, waiting: AtomicUsize::new(0), state }
     }
 
+    /// Changes the limits. Calls that are queued already stay.
+    pub fn set_limits(&self, limits: QueueLimits) {
+        self.state.lock().queue.set_limits(limits);
+    }
+
     /// Whether no call is queued, so that a new call may take a free resource directly.
     #[must_use]
     pub fn is_empty(&self) -> bool {

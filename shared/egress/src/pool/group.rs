@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use base::Mono;
 use runtime::Lock;
-use upstream::{Availability, BreakerOptions, KeyBlock, KeyBlockReason, ModelSpeed, ReplicaBalancer};
+use upstream::{
+    Availability, BreakerOptions, KeyBlock, KeyBlockReason, ModelSpeed, QueueLimits, ReplicaBalancer,
+};
 use wire::catalog::ServingPolicy;
 
 use crate::Upstream;
@@ -30,6 +32,8 @@ pub(crate) struct InstanceGroup {
     pub(crate) queue: Arc<SlotQueue>,
     /// Lock order: before an instance's state, never after.
     pub(crate) replicas: Arc<Lock<ReplicaBalancer>>,
+    /// Whether tags or a limit on streams can keep a call from a slot that another call may take.
+    pub(crate) slots_differ: bool,
 }
 
 impl InstanceGroup {
@@ -59,6 +63,7 @@ impl InstanceGroup {
             instances: Vec::new(),
             queue: before.map_or_else(|| Arc::new(new_queue()), |group| Arc::clone(&group.queue)),
             replicas,
+            slots_differ: false,
         }
     }
 
@@ -78,6 +83,17 @@ impl InstanceGroup {
         UpstreamInstance::new(spec, account, Arc::clone(&self.replicas), index)
     }
 
+    /// Adds an instance, and applies its settings to the balancer and to the queue, whose defaults are `queue_limits`.
+    pub(crate) fn push(&mut self, instance: Arc<UpstreamInstance>, queue_limits: QueueLimits) {
+        let spec = &instance.spec;
+        self.replicas.lock().set_role(instance.index(), spec.policy.weight, spec.policy.standby);
+        self.queue.set_limits(queue_limits.with_settings(spec.queue));
+        self.slots_differ |= !spec.policy.tags.is_empty()
+            || spec.limits.streams.is_some()
+            || spec.keys.iter().any(|key| key.settings.limits.streams.is_some());
+        self.instances.push(instance);
+    }
+
     /// Acquires a slot for a call. Returns `None` if a key became unavailable concurrently. `rotation` advances with
     /// each call and breaks ties.
     pub(crate) fn acquire(
@@ -89,7 +105,7 @@ impl InstanceGroup {
     ) -> Option<SlotResult> {
         let mut replicas = self.replicas.lock();
         let (mut free, mut best, mut blocked, mut due) =
-            (Vec::new(), None::<Availability>, None::<KeyBlock>, None);
+            (Vec::new(), None::<Availability>, None::<KeyBlock>, None::<&Arc<UpstreamInstance>>);
         let mut slow = None;
         for member in self.instances.iter().filter(|member| request.may_use(member)) {
             let has_probe = member.spec.probe.is_some();
@@ -119,7 +135,7 @@ impl InstanceGroup {
             };
             match availability {
                 Ok(Some(Availability::Free)) if breaker.tripped().is_some() => {
-                    due = due.or_else(|| Some(member.index()));
+                    due = due.into_iter().chain([member]).min_by_key(|due| due.spec.policy.standby);
                 }
                 Ok(Some(Availability::Free)) => free.push(member.index()),
                 Ok(availability) => best = best.into_iter().chain(availability).reduce(Availability::best),
@@ -127,8 +143,9 @@ impl InstanceGroup {
             }
         }
         let random = u64::from(rotation) << 32 | jitter(now + Duration::from_nanos(rotation.into())) >> 32;
-        let ticket = match due {
-            Some(index) => replicas.probe(index, request.call.input, now),
+        // An ejected standby is tested by a client's call only if nothing else can take it.
+        let ticket = match due.filter(|due| !due.spec.policy.standby || free.is_empty()) {
+            Some(due) => replicas.probe(due.index(), request.call.input, now),
             None => replicas.acquire(
                 request.call.input,
                 request.call.session,

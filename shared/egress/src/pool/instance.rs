@@ -108,7 +108,10 @@ impl UpstreamInstance {
         if let Some(until) = state.rate_limited_until(now) {
             return Err(KeyBlock { until, reason: KeyBlockReason::RateLimited });
         }
-        let offer = state.availability(request.call.tokens, now);
+        let offer = match request.call.stream && !state.admits_stream() {
+            true => Availability::Full { until: None },
+            false => state.availability(request.call.tokens, now),
+        };
         drop(state);
         let (Some(account), Availability::Free) = (&self.account, offer) else {
             return Ok(Some(offer));
@@ -156,13 +159,19 @@ impl UpstreamInstance {
 
     /// Acquires a slot under the instance's limits, and a key if it uses keys.
     fn admit(&self, request: SlotRequest<'_>, now: Mono) -> Option<(InstanceTicket, Option<KeyPermit>)> {
-        let mut ticket = self.runtime.state.lock().acquire(request.call.tokens, now)?;
+        let mut state = self.runtime.state.lock();
+        let mut ticket = state.acquire(request.call.tokens, now)?;
+        if request.call.stream {
+            state.begin_stream(&mut ticket);
+        }
+        drop(state);
         let Some(account) = &self.account else { return Some((ticket, None)) };
         let key =
             account.acquire(request.key_request(), request.tried.keys_of(&self.spec.name), now, jitter(now));
         if key.is_none() {
             let mut state = self.runtime.state.lock();
             state.settle(&mut ticket, 0);
+            state.end_stream(&mut ticket);
             state.end(HealthSignal::Unknown, now);
         }
         Some((ticket, Some(key?)))
@@ -421,7 +430,10 @@ impl Drop for InstancePermit {
         let is_key_failure = self.key.is_some() && self.health.is_key_specific();
         let health = if is_key_failure { HealthSignal::Unknown } else { self.health };
         self.release_replica(health, now);
-        self.instance.runtime.state.lock().end(health, now);
+        let mut state = self.instance.runtime.state.lock();
+        state.end_stream(&mut self.ticket);
+        state.end(health, now);
+        drop(state);
         match &self.key {
             None => self.shared.dispatch_queue(&self.queue),
             Some(key) => {

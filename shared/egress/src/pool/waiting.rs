@@ -45,13 +45,20 @@ impl<'a> SlotRequest<'a> {
         let (spec, call) = (&instance.spec, self.call);
         spec.at == call.serve_at
             && spec.speaks(call)
+            && spec.policy.has_tags(&call.replica_tags)
+            && !(spec.policy.standby && call.purpose.0 == CallPurpose::Shadow)
             && call.residency.allows(&spec.region)
             && !self.tried.contains(instance)
             && !matches!(&call.purpose.0, CallPurpose::Continuation(failed) if failed.contains(&spec.name))
     }
 
     pub(crate) const fn key_request(self) -> KeyRequest<'a> {
-        KeyRequest { model: &self.call.model, tenant: &self.call.tenant, tokens: self.call.tokens }
+        KeyRequest {
+            model: &self.call.model,
+            tenant: &self.call.tenant,
+            tokens: self.call.tokens,
+            stream: self.call.stream,
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use super::{
     CooldownCause, KeyBlock, KeyBlockReason, KeyModelStatus, KeyRequest, KeySettings, KeyStatus, KeyTicket,
     MAX_QUOTA_WAIT,
 };
-use crate::limits::UpstreamRates;
+use crate::limits::{ReplenishedAt, UpstreamRates};
 use crate::{HealthSignal, ProviderQuota};
 
 /// One provider key in a key pool, with its settings, rate limits and health.
@@ -23,6 +23,8 @@ pub(super) struct PooledKey {
     pub(super) current_weight: i64,
     rates: UpstreamRates,
     outstanding: u32,
+    /// The streamed calls among `outstanding`.
+    streams: u32,
     /// Calls up to this serial number used an earlier key with the same name.
     pub(super) created_serial: u64,
     known: KeyHealth,
@@ -66,6 +68,7 @@ impl PooledKey {
             current_weight: 0,
             rates,
             outstanding: 0,
+            streams: 0,
             created_serial,
             known: KeyHealth::new(),
         }
@@ -97,7 +100,10 @@ impl PooledKey {
         if let Some(blocked) = blocked.max() {
             return KeyReadiness::Blocked(blocked);
         }
-        if self.settings.limits.concurrency.is_some_and(|max| self.outstanding >= max) {
+        let limits = &self.settings.limits;
+        if limits.concurrency.is_some_and(|max| self.outstanding >= max)
+            || (call.stream && limits.streams.is_some_and(|max| self.streams >= max))
+        {
             return KeyReadiness::Wait(None);
         }
         let ready_at = [self.rates.ready_at(call.tokens, now), soon].into_iter().flatten().max();
@@ -136,7 +142,14 @@ impl PooledKey {
     }
 
     /// Charges call `serial` to the key. Returns when its tokens are replenished.
-    pub(super) fn acquire(&mut self, serial: u64, call: KeyRequest<'_>, now: Mono, random: u64) -> Mono {
+    pub(super) fn acquire(
+        &mut self,
+        serial: u64,
+        call: KeyRequest<'_>,
+        now: Mono,
+        random: u64,
+    ) -> ReplenishedAt {
+        self.streams = self.streams.saturating_add(call.stream.into());
         self.outstanding = self.outstanding.saturating_add(1);
         let known = &mut self.known;
         known.state = known.state.on_call_start(serial, now, random);
@@ -168,6 +181,7 @@ impl PooledKey {
     /// Releases a slot. Returns the cause if this starts a cooldown.
     pub(super) fn end(&mut self, end: CallEnd<'_>) -> Option<CooldownCause> {
         self.outstanding = self.outstanding.saturating_sub(1);
+        self.streams = self.streams.saturating_sub(end.ticket.stream.into());
         let (model, now) = (&end.ticket.model, end.now);
         let before = self.known.cooldowns(model);
         self.known.end(end);

@@ -29,14 +29,27 @@ fn model(name: &str) -> ModelName {
     name.parse().unwrap()
 }
 
+/// REQ LIM-1
+#[test]
+fn a_key_at_its_limit_of_streams_still_takes_other_calls() {
+    let limits = UpstreamLimits { streams: Some(1), ..UpstreamLimits::default() };
+    let mut keys = KeyPool::new(&[KeySettings { name: name("a"), weight: 1, limits }]);
+    let stream = KeyRequest { model: &model("m"), tenant: &ACME, tokens: 0, stream: true };
+    let ticket = keys.acquire(stream, &[], at(0), 0).unwrap();
+    assert_eq!(keys.availability(stream, &[], at(0)), KeyAvailability::Full { until: None });
+    assert_eq!(offer(&keys, 0, &[], at(0)), KeyAvailability::Free);
+    keys.end(&ticket, HealthSignal::Good, at(0), 0);
+    assert_eq!(keys.availability(stream, &[], at(0)), KeyAvailability::Free);
+}
+
 /// The availability for a call of model `m`.
 fn offer(keys: &KeyPool, tokens: u64, tried: &[Name], now: Mono) -> KeyAvailability {
-    keys.availability(KeyRequest { model: &model("m"), tenant: &ACME, tokens }, tried, now)
+    keys.availability(KeyRequest { model: &model("m"), tenant: &ACME, tokens, stream: false }, tried, now)
 }
 
 /// Acquires a key for a call of model `m`.
 fn take(keys: &mut KeyPool, tokens: u64, tried: &[Name], now: Mono, random: u64) -> Option<KeyTicket> {
-    keys.acquire(KeyRequest { model: &model("m"), tenant: &ACME, tokens }, tried, now, random)
+    keys.acquire(KeyRequest { model: &model("m"), tenant: &ACME, tokens, stream: false }, tried, now, random)
 }
 
 /// Runs one call of a model that ends with `health`, and returns the key used.
@@ -45,7 +58,7 @@ fn call_of(of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> Str
 }
 
 fn call_by(tenant: &str, of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> String {
-    let call = KeyRequest { model: &model(of), tenant: &tenant.parse().unwrap(), tokens: 0 };
+    let call = KeyRequest { model: &model(of), tenant: &tenant.parse().unwrap(), tokens: 0, stream: false };
     let ticket = keys.acquire(call, &[], now, 0).unwrap();
     keys.end(&ticket, health, now, 0);
     ticket.name().to_string()
@@ -54,7 +67,8 @@ fn call_by(tenant: &str, of: &str, keys: &mut KeyPool, now: Mono, health: Health
 /// Runs a call of each of two tenants. Returns the cooldowns that they start.
 fn both_tenants(of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> [Option<CooldownCause>; 2] {
     ["acme", "other"].map(|tenant| {
-        let call = KeyRequest { model: &model(of), tenant: &tenant.parse().unwrap(), tokens: 0 };
+        let call =
+            KeyRequest { model: &model(of), tenant: &tenant.parse().unwrap(), tokens: 0, stream: false };
         let ticket = keys.acquire(call, &[name("b")], now, 0).unwrap();
         keys.end(&ticket, health, now, 0)
     })
@@ -249,7 +263,7 @@ fn a_tenant_leaves_a_key_that_refuses_it_and_others_do_not() {
 fn a_limit_pauses_one_model_and_the_whole_key_only_with_a_second_or_for_the_account() {
     let wait = |seconds| Some(Duration::from_secs(seconds));
     let until = |keys: &KeyPool, of: &str| match keys.availability(
-        KeyRequest { model: &model(of), tenant: &ACME, tokens: 0 },
+        KeyRequest { model: &model(of), tenant: &ACME, tokens: 0, stream: false },
         &[],
         at(0),
     ) {
@@ -317,7 +331,7 @@ fn a_key_of_whose_limits_too_little_is_left_is_not_asked_for_that_model_until_th
     let spent = take(&mut keys, 0, &[name("b")], at(0), 0).unwrap();
     keys.update_quota(&spent, &says(0, 100, 60_000), at(0));
     assert_eq!(one(&keys, 0), paced);
-    let elsewhere = KeyRequest { model: &model("n"), tenant: &ACME, tokens: 1_000 };
+    let elsewhere = KeyRequest { model: &model("n"), tenant: &ACME, tokens: 1_000, stream: false };
     assert_eq!(keys.availability(elsewhere, &[name("b")], at(0)), KeyAvailability::Free);
     let known = &keys.status(at(0))[0].models[0];
     assert_eq!((known.requests, known.tokens, known.exhausted), (Some(0), Some(100), Some(at(60_000))));
@@ -340,7 +354,7 @@ fn what_is_known_of_models_is_bounded() {
     for number in 0..3_000 {
         let ticket = keys
             .acquire(
-                KeyRequest { model: &model(&format!("m{number}")), tenant: &ACME, tokens: 0 },
+                KeyRequest { model: &model(&format!("m{number}")), tenant: &ACME, tokens: 0, stream: false },
                 &[],
                 at(number),
                 0,
@@ -413,7 +427,7 @@ proptest! {
             let before = keys.status(now);
             let of = model(["m", "n"][usize::from(random % 2 == 0)]);
             let tenant = ["acme", "other"][usize::from(random % 3 == 0)].parse().unwrap();
-            let wanted = KeyRequest { model: &of, tenant: &tenant, tokens: random % 100 };
+            let wanted = KeyRequest { model: &of, tenant: &tenant, tokens: random % 100, stream: false };
             let offered = keys.availability(wanted, &[], now) == KeyAvailability::Free;
             if step < 4 || open.is_empty() {
                 let ticket = keys.acquire(wanted, &[], now, random);

@@ -1,7 +1,8 @@
 //! Outlier detection: ejects a replica that is slow.
 //!
 //! A slow replica still serves, and ejecting it adds load to the others. So at most a third are ejected, or one of
-//! two, and none is when most are slow, which indicates overload.
+//! two, and none is when most are slow, which indicates overload. Standby replicas are expected to be slower, so they are
+//! left out.
 
 use base::Mono;
 
@@ -12,9 +13,10 @@ use crate::{OutcomeWindow, TripReason};
 const MIN_SAMPLES: u64 = 5;
 
 pub(super) fn find(members: &[ReplicaState], now: Mono) -> Option<(usize, TripReason)> {
-    let serving = || members.iter().enumerate().filter(|(_, member)| member.is_in_service(now));
+    let regular = || members.iter().enumerate().filter(|(_, member)| !member.is_standby);
+    let serving = || regular().filter(|(_, member)| member.is_in_service(now));
     let (count, ejected) =
-        (serving().count(), members.iter().filter_map(|member| member.breaker.tripped()).count());
+        (serving().count(), regular().filter_map(|(_, member)| member.breaker.tripped()).count());
     let is_pair = (count, ejected) == (2, 0);
     if (ejected + 1) * 3 > count + ejected && !is_pair {
         return None;

@@ -96,7 +96,10 @@ fn each_strategy_prefers_its_own_replica() {
         }
         take(&mut all, 100, None).replica()
     };
-    assert_eq!(BalancePolicy::ALL.map(chosen), [0, 1, 2]);
+    assert_eq!(
+        [BalancePolicy::Affinity, BalancePolicy::LeastOutstanding, BalancePolicy::Headroom].map(chosen),
+        [0, 1, 2]
+    );
 }
 
 #[test]
@@ -112,6 +115,73 @@ fn a_whole_answer_that_takes_long_is_no_queue_and_keeps_its_index_taken() {
     assert_eq!(replicas.push(BreakerOptions::default(), NOW), 1);
     replicas.end(seat);
     assert_eq!(replicas.push(BreakerOptions::default(), NOW), 0);
+}
+
+/// REQ PLC-9
+#[test]
+fn every_policy_divides_calls_by_weight_whether_idle_or_busy() {
+    for (balance, ends_calls) in BalancePolicy::ALL.into_iter().flat_map(|one| [(one, true), (one, false)]) {
+        let (mut all, mut counts) = (weighted(balance, &[1, 3, 6]), [0_u32; 3]);
+        for random in 0..1_000 {
+            let ticket = all.acquire(Tokens(10), None, |_| true, NOW, random).unwrap();
+            counts[ticket.replica()] += 1;
+            if ends_calls {
+                all.end(ticket);
+            }
+        }
+        let is_near = counts.iter().zip([100, 300, 600]).all(|(count, share)| count.abs_diff(share) <= 45);
+        assert!(is_near, "{balance:?}, {ends_calls}: {counts:?}");
+    }
+}
+
+/// REQ RTE-7
+#[test]
+fn round_robin_ignores_load_and_makes_up_for_no_missed_turns() {
+    let mut all = weighted(BalancePolicy::RoundRobin(base::Only(())), &[2, 1, 1]);
+    all.set_remote_load([(50, Duration::from_secs(9))]);
+    let mut next =
+        |usable: usize| all.acquire(Tokens(1), None, |index| index < usable, NOW, 0).unwrap().replica();
+    assert_eq!([3; 8].map(&mut next), [0, 1, 2, 0, 0, 1, 2, 0]);
+    assert!([2; 30].map(&mut next).iter().all(|index| *index < 2));
+    assert_eq!([3; 8].map(&mut next).iter().filter(|index| **index == 2).count(), 2);
+}
+
+/// REQ PLC-9
+#[test]
+fn a_standby_serves_only_while_the_others_are_full_or_down() {
+    for balance in BalancePolicy::ALL {
+        let mut pair = weighted(balance, &[1, 1]);
+        pair.set_role(0, 100, true);
+        pair.set_remote_load([(0, Duration::ZERO), (998, Duration::from_secs(9))]);
+        let tickets = [(); 3].map(|()| take(&mut pair, 1, Some(7)));
+        assert_eq!(tickets.each_ref().map(ReplicaTicket::replica), [1, 1, 0], "{balance:?}");
+        assert_eq!(pair.occupancy(NOW).calls, 1_000);
+        tickets.into_iter().for_each(|ticket| pair.end(ticket));
+        assert_eq!(take(&mut pair, 1, Some(7)).replica(), 1, "a session leaves the standby again");
+        pair.breaker(1).unwrap().open(TripReason::Broken, NOW, 0);
+        assert_eq!(take(&mut pair, 1, None).replica(), 0);
+        assert_eq!(pair.occupancy(NOW).calls, 1);
+    }
+}
+
+#[test]
+fn a_standby_is_not_ejected_for_being_slower() {
+    let mut all = replicas(3);
+    all.set_role(1, 1, true);
+    for (index, ms) in [100, 500, 110].into_iter().enumerate().cycle().take(60) {
+        let mut ticket = all.acquire(Tokens(100), None, |other| other == index, NOW, 0).unwrap();
+        all.record(&mut ticket, BreakerOutcome::Responded(Duration::from_millis(ms)), NOW, 0);
+        all.end(ticket);
+    }
+    all.tick(NOW, 0);
+    assert_eq!(all.breaker(1).unwrap().tripped(), None);
+}
+
+fn weighted(balance: BalancePolicy, weights: &[u32]) -> ReplicaBalancer {
+    let mut all = replicas(weights.len());
+    all.configure(replicas(0), balance, BreakerOptions::default());
+    weights.iter().enumerate().for_each(|(index, weight)| all.set_role(index, *weight, false));
+    all
 }
 
 fn take(replicas: &mut ReplicaBalancer, input: u64, session: Option<u64>) -> ReplicaTicket {

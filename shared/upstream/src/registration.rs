@@ -1,0 +1,8 @@
+//! The decisions of self-registration (`docs/registration.md`): which addresses a server may announce, which heartbeats
+//! an edge has missed, and which registrations central's leader removes.
+
+mod address;
+mod heartbeats;
+
+pub use address::{AddressError, AddressRange, check_host, parse_domain};
+pub use heartbeats::{ExpiryTracker, HeartbeatEvidence, HeartbeatTracker, MAX_UNCONFIRMED};

@@ -1,0 +1,231 @@
+//! The addresses that a registering server may announce. The check reads text only: it resolves no name and opens no
+//! socket.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::str::FromStr;
+
+/// Unspecified, link-local, multicast and reserved ranges, and the metadata services of clouds outside them.
+const FORBIDDEN_RANGES: [AddressRange; 14] = [
+    AddressRange::v4([0, 0, 0, 0], 8),
+    AddressRange::v4([169, 254, 0, 0], 16),
+    AddressRange::v4([224, 0, 0, 0], 3),
+    // Alibaba Cloud, Azure and Oracle Cloud.
+    AddressRange::v4([100, 100, 100, 200], 32),
+    AddressRange::v4([168, 63, 129, 16], 32),
+    AddressRange::v4([192, 0, 0, 0], 24),
+    AddressRange::v6(0xfe80, 0, 0, 10),
+    AddressRange::v6(0xff00, 0, 0, 8),
+    // AWS and Google Cloud.
+    AddressRange::v6(0xfd00, 0xec2, 0, 32),
+    AddressRange::v6(0xfd20, 0xce, 0x254, 128),
+    // Ranges that embed an IPv4 address: IPv4-compatible and -translated, NAT64, 6to4 and Teredo.
+    AddressRange::v6(0, 0, 0, 64),
+    AddressRange::v6(0x64, 0xff9b, 0, 32),
+    AddressRange::v6(0x2002, 0, 0, 16),
+    AddressRange::v6(0x2001, 0, 0, 32),
+];
+
+/// The first labels of the DNS names of metadata services.
+const FORBIDDEN_LABELS: [&str; 2] = ["metadata", "instance-data"];
+
+/// The reason why a server may not register at an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    /// No token allows the address.
+    #[error("is a link-local, metadata, multicast or reserved address, which no token allows")]
+    Forbidden,
+    /// The address is the edge's own.
+    #[error(
+        "is a loopback address; issue a token with `--network 127.0.0.0/8` or `--network ::1` to allow it"
+    )]
+    Loopback,
+    /// The token lists other ranges.
+    #[error("is outside the token's networks; issue a token with `--network` for it")]
+    OutsideNetworks,
+    /// The host is a name that the token does not cover.
+    #[error(
+        "is a name outside the token's domains; announce an IP address, or issue a token with `--domain` for it"
+    )]
+    OutsideDomains,
+}
+
+/// A range of IP addresses, written in CIDR notation or as one address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AddressRange {
+    first: IpAddr,
+    prefix: u32,
+}
+
+impl AddressRange {
+    const fn v4([a, b, c, d]: [u8; 4], prefix: u32) -> Self {
+        Self { first: IpAddr::V4(Ipv4Addr::new(a, b, c, d)), prefix }
+    }
+
+    const fn v6(a: u16, b: u16, last: u16, prefix: u32) -> Self {
+        Self { first: IpAddr::V6(Ipv6Addr::new(a, b, 0, 0, 0, 0, 0, last)), prefix }
+    }
+
+    fn contains(self, address: IpAddr) -> bool {
+        self.first.is_ipv4() == address.is_ipv4()
+            && (bits(self.first) ^ bits(address)).leading_zeros() >= self.prefix
+    }
+}
+
+/// An address's bits, aligned at the most significant one.
+fn bits(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
+        IpAddr::V6(address) => address.to_bits(),
+    }
+}
+
+impl FromStr for AddressRange {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let malformed = || format!("{text:?} is not an address range; write it as 10.0.0.0/8 or fd12::/64");
+        let (address, prefix) =
+            text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
+        let first: IpAddr = address.parse().map_err(|_bad| malformed())?;
+        let width = if first.is_ipv4() { 32 } else { 128 };
+        let prefix = prefix.map_or(Some(width), |prefix| prefix.parse().ok());
+        let prefix = prefix.filter(|prefix| *prefix <= width).ok_or_else(malformed)?;
+        if bits(first).checked_shl(prefix).is_some_and(|rest| rest != 0) {
+            return Err(format!("{text:?} has bits set beyond its prefix; write the range's first address"));
+        }
+        Ok(Self { first, prefix })
+    }
+}
+
+impl fmt::Display for AddressRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.first, self.prefix)
+    }
+}
+
+/// Parses a DNS domain and converts it to lower case.
+///
+/// # Errors
+/// A message with a hint. The last label must begin with a letter, because resolvers read names such as `0x7f.1` as
+/// addresses.
+pub fn parse_domain(text: &str) -> Result<String, String> {
+    let domain = text.trim_end_matches('.').to_ascii_lowercase();
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    let is_name = domain
+        .rsplit('.')
+        .next()
+        .is_some_and(|last| last.starts_with(|first: char| first.is_ascii_alphabetic()));
+    if is_name && domain.len() <= 253 && domain.split('.').all(is_label) {
+        Ok(domain)
+    } else {
+        Err(format!(
+            "{text:?} is not a domain; write it as models.example.com, which covers the names below it"
+        ))
+    }
+}
+
+/// Checks the host of a server's URL against a token's `networks` and `domains`. A token with neither allows every IP
+/// address except loopback.
+///
+/// # Errors
+/// The first rule that the host violates.
+pub fn check_host(host: &str, networks: &[String], domains: &[String]) -> Result<(), AddressError> {
+    let Ok(address) = host.parse::<IpAddr>().map(|address| address.to_canonical()) else {
+        return check_name(host, domains);
+    };
+    let ranges = networks.iter().filter_map(|range| range.parse::<AddressRange>().ok());
+    let mut matching = ranges.filter(|range| range.contains(address));
+    if address.is_loopback() {
+        return matching.any(|range| range.first.is_loopback()).then_some(()).ok_or(AddressError::Loopback);
+    }
+    if FORBIDDEN_RANGES.iter().any(|range| range.contains(address)) {
+        return Err(AddressError::Forbidden);
+    }
+    let is_allowed = (networks.is_empty() && domains.is_empty()) || matching.next().is_some();
+    is_allowed.then_some(()).ok_or(AddressError::OutsideNetworks)
+}
+
+/// A name can resolve to any address later, so only names in domains that the operator trusts are allowed.
+fn check_name(host: &str, domains: &[String]) -> Result<(), AddressError> {
+    let name = parse_domain(host).map_err(|_malformed| AddressError::OutsideDomains)?;
+    if name.split('.').next().is_some_and(|first| FORBIDDEN_LABELS.contains(&first)) {
+        return Err(AddressError::Forbidden);
+    }
+    let covers = |domain: &String| {
+        name.strip_suffix(domain.as_str()).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    };
+    domains.iter().any(covers).then_some(()).ok_or(AddressError::OutsideDomains)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(host: &str, networks: &[&str], domains: &[&str]) -> Result<(), AddressError> {
+        let owned = |all: &[&str]| all.iter().map(|one| (*one).to_owned()).collect::<Vec<_>>();
+        check_host(host, &owned(networks), &owned(domains))
+    }
+
+    #[test]
+    fn no_token_allows_link_local_or_metadata_addresses_in_any_spelling() {
+        let widest = |host| check(host, &["0.0.0.0/0", "::/0", "169.254.0.0/16"], &["internal"]);
+        for host in [
+            "169.254.169.254",
+            "::ffff:169.254.169.254",
+            "::a9fe:a9fe",
+            "64:ff9b::a9fe:a9fe",
+            "2002:a9fe:a9fe::",
+            "fe80::1",
+            "fd00:ec2::254",
+            "100.100.100.200",
+            "168.63.129.16",
+            "0.0.0.0",
+            "::",
+            "255.255.255.255",
+            "METADATA.google.internal.",
+        ] {
+            assert_eq!(widest(host), Err(AddressError::Forbidden), "{host}");
+        }
+        for host in
+            ["2852039166", "0xa9fea9fe", "0251.0376.0251.0376", "169.254.169.254.", "fe80::1%eth0", ""]
+        {
+            assert_eq!(widest(host), Err(AddressError::OutsideDomains), "{host}");
+        }
+    }
+
+    #[test]
+    fn a_token_confines_addresses_to_its_networks_and_names_to_its_domains() {
+        assert_eq!(check("10.2.3.4", &[], &[]), Ok(()));
+        assert_eq!(check("2001:db8::1", &[], &[]), Ok(()));
+        assert_eq!(check("10.1.255.255", &["10.1.0.0/16"], &[]), Ok(()));
+        assert_eq!(check("10.2.0.0", &["10.1.0.0/16"], &[]), Err(AddressError::OutsideNetworks));
+        assert_eq!(check("10.2.0.0", &["::/0"], &[]), Err(AddressError::OutsideNetworks));
+        assert_eq!(check("10.2.0.0", &[], &["gpu.example"]), Err(AddressError::OutsideNetworks));
+        assert_eq!(check("A.gpu.example.", &[], &["gpu.example"]), Ok(()));
+        assert_eq!(check("agpu.example", &[], &["gpu.example"]), Err(AddressError::OutsideDomains));
+        assert_eq!(check("localhost", &["127.0.0.0/8"], &[]), Err(AddressError::OutsideDomains));
+    }
+
+    #[test]
+    fn loopback_needs_a_range_of_its_own() {
+        assert_eq!(check("127.0.0.1", &[], &[]), Err(AddressError::Loopback));
+        assert_eq!(check("::ffff:127.0.0.1", &["0.0.0.0/0"], &[]), Err(AddressError::Loopback));
+        assert_eq!(check("127.0.0.1", &["127.0.0.0/8"], &[]), Ok(()));
+        assert_eq!(check("::1", &["::1"], &[]), Ok(()));
+    }
+
+    #[test]
+    fn malformed_ranges_and_domains_are_refused() {
+        assert_eq!("10.0.0.7".parse::<AddressRange>().unwrap().to_string(), "10.0.0.7/32");
+        for text in ["", "10.0.0.0/33", "10.0.0.1/8", "10.0.0.0/", "10/8", "::/129", "host/8"] {
+            assert!(text.parse::<AddressRange>().is_err(), "{text}");
+        }
+        for text in ["", "*.example", ".example", "10.0.0.1", "a b"] {
+            assert!(parse_domain(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The effect of replicas' weights on each balancing policy, and the replicas that capacity planning counts.
+
+use std::time::Duration;
+
+use wire::catalog::{Model, Replica};
+
+use super::ReplicaState;
+
+/// The virtual time of one call at weight 1. Every weight up to 16 divides it.
+const STRIDE: u64 = 720_720 * 16;
+
+/// A replica's weight, and its position in round robin.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReplicaWeight {
+    /// At least 1.
+    weight: u32,
+    /// The virtual time of its next turn.
+    next_turn: u64,
+}
+
+impl Default for ReplicaWeight {
+    fn default() -> Self {
+        Self { weight: 1, next_turn: 0 }
+    }
+}
+
+impl ReplicaWeight {
+    pub(super) fn set(&mut self, weight: u32) {
+        self.weight = weight.max(1);
+    }
+
+    /// Calls per unit of weight, in units of 1/[`STRIDE`].
+    pub(super) fn load(self, calls: u32) -> u64 {
+        u64::from(calls) * STRIDE / u64::from(self.weight)
+    }
+
+    /// The replica's next turn at virtual time `now`. A replica that was unavailable does not make up for missed turns.
+    pub(super) fn turn(self, now: u64) -> u64 {
+        self.next_turn.max(now)
+    }
+
+    /// Takes the replica's turn and returns the new virtual time.
+    pub(super) fn take_turn(&mut self, now: u64) -> u64 {
+        let turn = self.turn(now);
+        self.next_turn = turn.saturating_add(self.load(1));
+        turn
+    }
+
+    /// An exponentially distributed key whose rate is the weight. Among any replicas, each has the lowest key with a
+    /// probability proportional to its weight.
+    pub(super) fn draw(self, index: usize, random: u64) -> u64 {
+        // SplitMix64.
+        let mixed = random.wrapping_add((index as u64 + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+        let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        let uniform = ((mixed >> 32) as f64 + 0.5) / 2_f64.powi(32);
+        // Positive floating-point numbers have the same order as their bits.
+        (-uniform.ln() / f64::from(self.weight)).to_bits()
+    }
+}
+
+/// The facts about all of a balancer's replicas that the score of one depends on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WeightSummary {
+    pub(super) has_standby: bool,
+    lowest: u32,
+    is_even: bool,
+    count: u64,
+}
+
+impl WeightSummary {
+    pub(super) fn of(members: &[ReplicaState]) -> Self {
+        let (mut lowest, mut highest, mut has_standby) = (u32::MAX, 0, false);
+        for member in members.iter().filter(|member| !member.is_removed) {
+            (lowest, highest) = (lowest.min(member.weight.weight), highest.max(member.weight.weight));
+            has_standby |= member.is_standby;
+        }
+        Self { has_standby, lowest, is_even: lowest >= highest, count: members.len() as u64 }
+    }
+
+    /// The wait at a replica that works off its backlog faster in proportion to its weight.
+    pub(super) fn scale(self, wait: Duration, of: ReplicaWeight) -> Duration {
+        if self.is_even { wait } else { wait.saturating_mul(self.lowest) / of.weight }
+    }
+
+    /// Orders equally loaded replicas: in rotation, or at random by weight if the weights differ.
+    pub(super) fn tiebreak(self, index: usize, of: ReplicaWeight, random: u64) -> u64 {
+        if self.is_even { ((random >> 32) + index as u64) % self.count } else { of.draw(index, random) }
+    }
+}
+
+/// The replicas that count as a region's capacity. Standby replicas count only in a region that has no others.
+pub fn planned_replicas(model: &Model) -> impl Iterator<Item = &Replica> {
+    model.replicas.iter().filter(|replica| {
+        !replica.policy.standby
+            || model.replicas.iter().all(|other| other.policy.standby || other.region != replica.region)
+    })
+}
