@@ -1,6 +1,6 @@
 //! Central's request that an edge explain how it would route a call.
 
-use base::{KeyHash, WallMs};
+use base::{Amount, BudgetId, Epoch, KeyHash, WallMs};
 use serde::{Deserialize, Serialize};
 
 /// The largest body that is explained, in bytes.
@@ -23,7 +23,31 @@ pub struct RouteQuery {
     pub country: Option<String>,
     /// The arrival time, for rules and prices; `None` for now.
     pub at: Option<WallMs>,
+    /// The edge waits briefly for a configuration that is at least this new.
+    pub epoch: Epoch,
+    /// Central's figures for the accounts of an earlier answer. A real call learns them when it requests credit.
+    pub balances: Vec<AccountBalance>,
 }
 
-/// The explanation as JSON, or the reason why the query is invalid.
-pub type RouteReply = Result<String, String>;
+/// An account in central's ledger, in its budget's unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountBalance {
+    /// The budget, or the end user's account of it.
+    pub account: BudgetId,
+    /// The window's limit.
+    pub limit: Amount,
+    /// The spend in the window.
+    pub spent: Amount,
+}
+
+/// An edge's explanation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteAnswer {
+    /// The explanation as JSON.
+    pub json: String,
+    /// The accounts that would pay.
+    pub accounts: Vec<BudgetId>,
+}
+
+/// The explanation, or the reason why the query is invalid.
+pub type RouteReply = Result<RouteAnswer, String>;

@@ -53,4 +53,5 @@ pub struct ShortenedTimeouts {
     pub connect: bool,
     pub first_byte: bool,
     pub idle: bool,
+    pub total: bool,
 }
