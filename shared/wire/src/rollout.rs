@@ -48,6 +48,8 @@ pub struct CheckCounts {
     pub capped_attempts: u64,
     /// The part of `events` that is left after each user's weight is capped.
     pub capped_events: u64,
+    /// One bit, chosen by hash, for each user with an event. It shows how far the users of two edges overlap.
+    pub event_users: u128,
 }
 
 /// The observations of one arm.
