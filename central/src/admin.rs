@@ -16,6 +16,7 @@ mod propose;
 mod reads;
 mod refusals;
 mod regions;
+mod registration;
 mod secrets;
 mod staging;
 mod usage;
@@ -121,6 +122,7 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .route("/v1/placement/auto", post(regions::auto))
         .route("/metrics", get(reads::metrics))
         .merge(identities::routes())
+        .merge(registration::routes())
         .fallback(error::no_such_path)
         .method_not_allowed_fallback(error::no_such_method)
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))

@@ -8,6 +8,7 @@ mod edit;
 mod identities;
 mod refusal;
 mod regions;
+mod registration;
 mod usage;
 
 pub use acme::CertificateRow;
@@ -24,6 +25,10 @@ pub use refusal::{RefusalBudget, RefusalLastGrant, RefusalResponse};
 pub use regions::{
     AutoPlacementRequest, FlowRow, LatchRow, PlacementResponse, PoolRow, ProposalResponse, RegionsResponse,
     SiteLatchRequest, SiteOrderRequest, SiteReturnRequest, SiteRow, SupplyRow, TrafficPlanResponse,
+};
+pub use registration::{
+    CreatedReplicaToken, RegisteredReplicaRow, ReplicaTokenRequest, ReplicaTokenRow,
+    RevokeReplicaTokenRequest,
 };
 pub use usage::{ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageRow};
 
@@ -254,6 +259,9 @@ pub struct StatusResponse {
     /// Listener certificates that central orders by ACME.
     #[serde(default)]
     pub certificates: Vec<CertificateRow>,
+    /// Model servers that registered themselves.
+    #[serde(default)]
+    pub registered_replicas: Vec<RegisteredReplicaRow>,
 }
 
 /// The state of a provider key at one central node. It never includes the credential.

@@ -1,13 +1,14 @@
 //! Central's part of cross-region scheduling (`docs/regions.md`). The algorithms are in the `scheduler` package.
 //!
 //! Every node receives every edge's digests (`observations`) and pushes the committed plan to edges. Only the leader
-//! acts on the digests: it computes plans and down regions here, latches in `latches`, and replica placement in
-//! `placer`. `views` renders the state for operators.
+//! acts on the digests: it computes plans and down regions here, latches in `latches`, replica placement in `placer`, and
+//! expired registrations in `registrations`. `views` renders the state for operators.
 
 mod latches;
 mod observations;
 mod placer;
 mod problem;
+mod registrations;
 mod views;
 
 use std::path::{Path, PathBuf};
@@ -63,11 +64,12 @@ impl RegionScheduler {
         })
     }
 
-    pub(crate) fn tasks(self: &Arc<Self>, data: &Path) -> [AbortOnDrop<()>; 4] {
+    pub(crate) fn tasks(self: &Arc<Self>, data: &Path) -> [AbortOnDrop<()>; 5] {
         [
             self.host.spawn("regions", Arc::clone(self).follow()).abort_on_drop(),
             self.host.spawn("planner", Arc::clone(self).planning_loop()).abort_on_drop(),
             self.host.spawn("placer", Arc::clone(self).placement_loop()).abort_on_drop(),
+            self.host.spawn("registrations", Arc::clone(self).expiry_loop()).abort_on_drop(),
             self.host
                 .spawn("forecasts", Arc::clone(self).forecast_loop(data.join("forecasts")))
                 .abort_on_drop(),

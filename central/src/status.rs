@@ -222,13 +222,15 @@ impl StatusCollector {
                 budgets: Vec::new(),
                 keys,
                 certificates,
+                registered_replicas: Vec::new(),
             };
             (state.shared_catalog(), status)
         });
         let models = catalog.models.values().map(model_row).collect();
+        let registered_replicas = catalog.models.values().flat_map(api::RegisteredReplicaRow::of).collect();
         // The work is interrupted only when the process ends.
         let budgets = self.host.compute(move || budgets(&catalog, &rows)).await.unwrap_or_default();
-        api::StatusResponse { models, budgets, ..status }
+        api::StatusResponse { models, budgets, registered_replicas, ..status }
     }
 
     /// Describes the central node or attached edge that prevents raising the mesh to `level`, if there is one.

@@ -102,6 +102,9 @@ pub enum CommandRejection {
     /// An edge must report its records before it may register.
     #[error("central has begun a new era; attach again")]
     Unreported(Only<2, ()>),
+    /// A model server may not register, or a registration token cannot be issued.
+    #[error("{}", .0.0)]
+    Registration(Only<2, wire::registration::RegistrationRefusal>),
 }
 
 /// An action that central nodes must take because of a log entry.

@@ -94,6 +94,8 @@ pub enum Command {
     Recover(Only<2, RecoveryCommand>),
     /// The leader read a new version of a credential from Vault.
     RefreshCredential(Only<2, Box<CredentialRefresh>>),
+    /// A change of registration tokens or of the model servers that registered themselves.
+    ServerRegistration(Only<2, Box<crate::registration::RegistrationCommand>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

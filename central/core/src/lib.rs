@@ -17,6 +17,7 @@ pub mod ledger;
 pub mod plan;
 pub mod recovery;
 pub mod regions;
+pub mod registration;
 mod registry;
 mod shipping;
 mod state;

@@ -116,6 +116,7 @@ impl ReplicatedState {
             Command::SetPlacedReplicas(region, ready) => {
                 self.set_placed_replicas(now, region, ready, effects)
             }
+            Command::ServerRegistration(command) => self.change_registrations(now, command, effects),
             Command::Reports(reports) => self.reports(now, reports, effects),
             Command::Receipts { edge, batch } => self.receipts(now, edge, batch, effects),
             Command::FinalReport { edge, report } => self.close(now, edge, report, effects),

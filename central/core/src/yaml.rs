@@ -21,6 +21,7 @@ mod presets;
 mod prices;
 mod principals;
 mod profile;
+mod replicas;
 mod response;
 mod schemas;
 mod secrets;

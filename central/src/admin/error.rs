@@ -137,6 +137,7 @@ impl From<CommandRejection> for AdminError {
         match refusal {
             CommandRejection::Conflict { .. }
             | CommandRejection::InvalidSteering(_)
+            | CommandRejection::Registration(_)
             | CommandRejection::Unreported(_)
             | CommandRejection::Identity(_) => Self::conflict(refusal.to_string()),
             CommandRejection::Invalid(_) => Self::invalid(refusal.to_string(), Vec::new()),

@@ -279,6 +279,7 @@ const fn is_idempotent(command: &Command) -> bool {
         | Command::Recover(_)
         | Command::Identity(_)
         | Command::SetPlacedReplicas(..)
+        | Command::ServerRegistration(_)
         | Command::RefreshCredential(_)
         | Command::Ship(_) => true,
         // A repeated drain becomes a shift, and a repeated rollout conflicts.

@@ -131,6 +131,7 @@ impl MeshAcceptor {
             StreamPurpose::KeyPauses(_) => self.relay.exchange_pauses(peer, (sender, receiver)).await,
             StreamPurpose::Detour(_) => self.detour(connection, sender, receiver).await,
             StreamPurpose::Identity(_) => self.issuer.serve(connection, sender, receiver).await,
+            StreamPurpose::Registration(_) => self.regions.serve_registration(peer, sender, receiver).await,
             StreamPurpose::Ping(_) => MeshConnection::pong(sender).await,
             StreamPurpose::Rpc => self.consensus.serve_rpc(connection, sender, receiver).await,
             StreamPurpose::Status => self.overview.serve(connection, sender).await,

@@ -47,4 +47,12 @@ impl RegistrationRefusal {
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
+
+    /// The refusal of a token that no model has.
+    #[must_use]
+    pub fn unknown_token() -> Self {
+        let message =
+            "The registration token is unknown or revoked. Issue one with `portolan replica-tokens create`.";
+        Self::new(Code::InvalidKey, message)
+    }
 }

@@ -274,7 +274,8 @@ impl Checker<'_> {
 
     fn model(&mut self, model: &Model) {
         let id = ObjectId::Model(model.name.clone());
-        if model.replicas.is_empty() && model.provider.is_none() && model.serving.placement.is_none() {
+        let is_dynamic = model.serving.placement.is_some() || model.policy.registration.is_some();
+        if model.replicas.is_empty() && model.provider.is_none() && !is_dynamic {
             self.add(&id, "replicas", "nothing serves this model; give it replicas, a provider, or both");
         }
         if let Some(provider) = &model.provider {

@@ -17,6 +17,7 @@ pub(super) fn problems(model: &Model, provider: Option<&Provider>) -> Vec<FieldP
         .map(|one| ("operations".to_owned(), format!("`dialect: {dialect}` has no {one}; leave `{one}` out")))
         .collect();
     problems.extend(violated(model_rules(model)).chain(violated(mapping_rules(model, provider))));
+    problems.extend(violated(registration_rules(model)));
     for (at, replica) in model.replicas.iter().enumerate() {
         problems.extend(upstream_problems(
             model,
@@ -80,6 +81,22 @@ fn model_rules(model: &Model) -> [Rule; 4] {
             },
             "schema",
             "takes `inputs` and `outputs` for `infer`, and `request`, `response` and `wav` for other operations; leave the rest out",
+        ),
+    ]
+}
+
+fn registration_rules(model: &Model) -> [Rule; 2] {
+    let registers = model.policy.registration.is_some();
+    [
+        (
+            registers && model.serving.placement.is_some(),
+            "registration",
+            "cannot be combined with `serving.placement`, which starts the replicas itself; leave one out",
+        ),
+        (
+            registers && model.name.is_pattern(),
+            "registration",
+            "needs a model with a full name, which the probe requests; leave it out of a wildcard",
         ),
     ]
 }

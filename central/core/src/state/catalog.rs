@@ -1,5 +1,7 @@
 //! Configuration changes. Each is applied atomically as one epoch.
 
+mod registration;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -155,6 +155,9 @@ fn provider_key_json(key: &ProviderKey) -> Value {
         "concurrency": key.concurrency,
         "requests_per_min": key.requests_per_min,
         "tokens_per_min": key.tokens_per_min,
+        "requests_per_s": key.extra_limits.requests_per_s,
+        "streams": key.extra_limits.streams,
+        "tokens_per_day": key.extra_limits.tokens_per_day,
     })
 }
 
@@ -183,7 +186,9 @@ fn model_json(model: &Model) -> Value {
         })),
         "file_tokens": model.file_tokens,
         "serving": serving::to_json(&model.serving),
-        "replicas": model.replicas.iter().filter(|replica| !replica.is_placed()).map(replica_json).collect::<Vec<_>>(),
+        "replicas": model.replicas.iter().filter(|replica| !replica.is_placed() && !replica.is_registered()).map(replica_json).collect::<Vec<_>>(),
+        "queue": super::replicas::queue_json(model.policy.queue),
+        "registration": model.policy.registration.as_ref().map(super::replicas::registration_json),
         "provider": model.provider,
         "timeouts": super::timeouts::to_json(model.timeouts),
         "limits": limits_json(&model.limits),
@@ -199,6 +204,11 @@ fn replica_json(replica: &Replica) -> Value {
         "requests_per_s": replica.requests_per_s,
         "requests_per_min": replica.requests_per_min,
         "tokens_per_min": replica.tokens_per_min,
+        "tokens_per_day": replica.policy.tokens_per_day,
+        "streams": replica.policy.streams,
+        "weight": Some(replica.policy.weight).filter(|weight| *weight != 1),
+        "tags": Some(&replica.policy.tags).filter(|tags| !tags.is_empty()),
+        "standby": replica.policy.standby.then_some(true),
         "authenticated": replica.authenticated.then_some(true),
     })
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use base::tokenizer::TokenizerRef;
 use base::{ModelName, Name, Tokens};
 use settings::{FieldReader, SettingValue, ValueKind, flag, positive, text, whole, word};
+use wire::catalog::policy::ModelPolicy;
 use wire::catalog::{
     AudioBounds, Auth, CatalogObject, DEFAULT_KEY, Dialect, Model, Operation, Provider, ProviderKey, Replica,
     Route, RouteStrategy, RouteTarget, Transport,
@@ -85,13 +86,14 @@ fn provider_key(
     let concurrency = fields.optional("concurrency", whole);
     let requests_per_min = fields.optional("requests_per_min", whole);
     let tokens_per_min = fields.optional("tokens_per_min", whole);
+    let extra_limits = super::replicas::key_limits(fields);
     let key = ProviderKey {
         name: name?,
         weight: weight?,
         concurrency: concurrency?,
         requests_per_min: requests_per_min?,
         tokens_per_min: tokens_per_min?,
-        extra_limits: base::Since::default(),
+        extra_limits: extra_limits?,
     };
     Some((key, credential?))
 }
@@ -130,6 +132,7 @@ pub(super) fn model(
     let schema = fields.mapping("schema", schemas::read);
     let serving = fields.mapping("serving", serving::read);
     let profile = profile::read(fields);
+    let policy = model_policy(fields);
     Some(CatalogObject::Model(Model {
         name: name?,
         upstream_model: upstream_model?,
@@ -151,8 +154,13 @@ pub(super) fn model(
         schema: Arc::new(schema?.unwrap_or_default()),
         serving: Arc::new(serving?.unwrap_or_default()),
         profile: profile?,
-        policy: base::Since::default(),
+        policy: Arc::new(policy?).into(),
     }))
+}
+
+fn model_policy(fields: &mut FieldReader<'_, '_>) -> Option<ModelPolicy> {
+    let (queue, registration) = (super::replicas::queue(fields), super::replicas::registration(fields));
+    Some(ModelPolicy { queue: queue?, registration: registration?, ..ModelPolicy::default() })
 }
 
 fn audio(fields: &mut FieldReader<'_, '_>) -> Option<AudioBounds> {
@@ -209,6 +217,7 @@ fn replica(
     let requests_per_s = fields.optional("requests_per_s", whole);
     let requests_per_min = fields.optional("requests_per_min", whole);
     let tokens_per_min = fields.optional("tokens_per_min", whole);
+    let policy = super::replicas::policy(fields);
     let (secret, authenticated) =
         (credential(fields, secrets, Some(&Auth::Dialect)), fields.optional("authenticated", flag));
     let (name, url, secret) = (name?, url?, secret?);
@@ -234,7 +243,7 @@ fn replica(
         requests_per_min: requests_per_min?,
         tokens_per_min: tokens_per_min?,
         authenticated: authenticated.into(),
-        policy: base::Since::default(),
+        policy: policy?,
     };
     Some((replica, secret))
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{KeyHash, Name, RegionName, WallMs};
+use base::{Code, KeyHash, Name, RegionName, WallMs};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, Model};
+use crate::catalog::{Catalog, Model, PLACED_PREFIX, Replica};
+use crate::registration::RegistrationRefusal;
 
 /// The terms on which servers may register as replicas of a model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +65,54 @@ impl Model {
     #[must_use]
     pub fn registration_token(&self, hash: &KeyHash) -> Option<&RegistrationToken> {
         self.policy.registration.as_ref()?.tokens.iter().find(|token| token.hash == *hash)
+    }
+
+    /// Checks that the holder of `token` may add `replica`, or replace the one that it registered under that name.
+    ///
+    /// # Errors
+    /// The reason why it may not. The token's address ranges are not checked here.
+    pub fn check_registration(
+        &self,
+        token: &RegistrationToken,
+        replica: &Replica,
+    ) -> Result<(), RegistrationRefusal> {
+        let Replica { name, region, .. } = replica;
+        if !token.regions.is_empty() && !token.regions.contains(region) {
+            let message = format!(
+                "The token is not valid in region {region}. Register at an edge of one of its regions."
+            );
+            return Err(RegistrationRefusal::new(Code::Forbidden, message));
+        }
+        if replica.is_placed() {
+            let message = format!("The prefix {PLACED_PREFIX} is reserved. Choose another `name`.");
+            return Err(RegistrationRefusal::new(Code::InvalidRequest, message));
+        }
+        let is_replaced = |other: &Replica| {
+            (&other.name, &other.region) == (name, region)
+                && other.policy.registration.as_ref().is_some_and(|before| before.token == token.name)
+        };
+        let others = || self.replicas.iter().filter(|other| !is_replaced(other));
+        let has_same_url = |other: &&Replica| {
+            other.region == *region && other.url.trim_end_matches('/') == replica.url.trim_end_matches('/')
+        };
+        let max = self.policy.registration.as_ref().map_or(0, |policy| policy.max_replicas);
+        let message = if others().any(|other| other.name == *name) {
+            format!(
+                "The name {name} belongs to a replica of the configuration, of another token or of another region. Choose another `name`."
+            )
+        } else if let Some(other) = others().find(has_same_url) {
+            format!(
+                "The URL belongs to replica {} already. Use that name, or wait until it is removed.",
+                other.name
+            )
+        } else if others().filter(|other| other.is_registered()).count() >= max as usize {
+            format!(
+                "The model has its maximum of {max} registered replicas. Raise its `registration.max_replicas`."
+            )
+        } else {
+            return Ok(());
+        };
+        Err(RegistrationRefusal::new(Code::RegistrationConflict, message))
     }
 }
 

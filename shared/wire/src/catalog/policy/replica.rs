@@ -41,6 +41,11 @@ impl Default for ReplicaPolicy {
 }
 
 impl ReplicaPolicy {
+    /// The highest weight.
+    pub const MAX_WEIGHT: u32 = 1_000;
+    /// The most tags of one replica. Names and values have the form of a [`base::Name`].
+    pub const MAX_TAGS: usize = 16;
+
     /// Whether the replica has every one of the `required` tags, with the same value.
     #[must_use]
     pub fn has_tags(&self, required: &ReplicaTags) -> bool {
