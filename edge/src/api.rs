@@ -69,10 +69,10 @@ impl EndpointRequest {
         for framing_header in [CONTENT_TYPE, CONTENT_LENGTH, CONTENT_ENCODING] {
             headers.remove(framing_header);
         }
-        let debug = headers::requests_debug(&headers, &self.head.uri);
+        let (debug, uri) = (headers::requests_debug(&headers, &self.head.uri), self.head.uri.clone());
         let arrival = arrival::arrive(&edge, request, self.key, target, &self.connection, headers);
         async move {
-            pipeline::call(&edge, Arrival { debug, ..arrival? }, RequestBody::Buffered(Some(body))).await
+            pipeline::call(&edge, Arrival { debug, uri, ..arrival? }, RequestBody::Buffered(Some(body))).await
         }
         .boxed()
     }

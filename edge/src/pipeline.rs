@@ -175,11 +175,11 @@ impl AdmissionGuard<'_> {
         }
         arrival.recorder = references.authorize(edge, caller, &call).await?;
         // Tokens are counted where the model's tokenizer is known, and estimated elsewhere.
-        if let Some(offer) = caller.snapshot().offer(call.model()).cloned() {
+        if let Some(offer) = call.offer(caller).cloned() {
             call.count_tokens(&edge.token_counter, host, &offer).await;
-            arrival.stale_slot = details
-                .fingerprint
-                .and_then(|fingerprint| StaleCacheSlot::of(edge, arrival, fingerprint, &offer));
+            arrival.stale_slot = details.fingerprint.and_then(|fingerprint| {
+                StaleCacheSlot::of(edge, arrival, fingerprint, &offer, call.applied_rule())
+            });
         }
         // Routing: the candidate models and the worst-case cost at each.
         let mut route = routing::route(&RoutingContext::new(edge, arrival, caller, &call))

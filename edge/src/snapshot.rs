@@ -8,6 +8,7 @@
 
 pub(crate) mod budgets;
 mod principals;
+pub(crate) mod rules;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,6 +35,7 @@ pub struct ConfigSnapshot {
     principals: PrincipalIndex,
     serving_stamp: Stamp,
     offers: Arc<RouteTable>,
+    rules: Arc<rules::RuleTable>,
     model_budgets: Arc<ModelBudgets>,
     model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
 }
@@ -81,6 +83,11 @@ impl ConfigSnapshot {
         self.offers.find(name)
     }
 
+    /// The rules of all routes.
+    pub(crate) fn rules(&self) -> &rules::RuleTable {
+        &self.rules
+    }
+
     /// Budgets of models and of providers.
     pub(crate) fn model_budgets(&self) -> &ModelBudgets {
         &self.model_budgets
@@ -105,6 +112,7 @@ impl ConfigSnapshot {
             principals: self.principals.successor(&self.catalog, &catalog, now),
             serving_stamp: self.serving_stamp,
             offers: Arc::clone(&self.offers),
+            rules: Arc::clone(&self.rules),
             model_budgets: Arc::clone(&self.model_budgets),
             model_limiters: Arc::clone(&self.model_limiters),
             catalog,
@@ -114,6 +122,7 @@ impl ConfigSnapshot {
             let models = new.models.values().map(|model| (model.name.clone(), model.limits));
             next.model_limiters = Arc::new(carry_over(models, &self.model_limiters, now));
             next.offers = Arc::new(RouteTable::compile(new, home));
+            next.rules = Arc::new(self.rules.successor(new, &next.offers));
             next.serving_stamp = stamp;
         }
         let is_of_models = |budget: &Budget| {

@@ -155,6 +155,18 @@ impl TokenCounter {
     }
 }
 
+/// Estimates the tokens of a call's text without a tokenizer.
+pub(crate) fn estimate_input(operation: Operation, body: &[u8]) -> Tokens {
+    TextEstimates::of(&texts_of(operation, body)).total()
+}
+
+fn texts_of(operation: Operation, body: &[u8]) -> InputTexts<'_> {
+    match operation {
+        Operation::Chat => openai::chat_texts(body),
+        _other => openai::input_texts(body),
+    }
+}
+
 const fn max_inline_bytes(tokenizer: &Tokenizer) -> usize {
     match tokenizer {
         Tokenizer::Cl100kBase | Tokenizer::O200kBase => MAX_INLINE_BYTES,
@@ -206,10 +218,7 @@ impl TokenCounterInner {
         body: &[u8],
         tokenizers: Vec<(String, Tokenizer)>,
     ) -> InputTokens {
-        let texts = match operation {
-            Operation::Chat => openai::chat_texts(body),
-            _other => openai::input_texts(body),
-        };
+        let texts = texts_of(operation, body);
         let estimates = TextEstimates::of(&texts);
         let exact = tokenizers.into_iter().map(|(tokenizer_name, tokenizer)| {
             let (counted, rest) = self.exact(&tokenizer, operation, body, &texts, &estimates);

@@ -16,7 +16,7 @@ use crate::pipeline::admission;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::observe::{RequestDetails, refusals};
-use crate::pipeline::routing::RouteError;
+use crate::pipeline::routing::{RouteError, rules};
 use crate::pipeline::services::Edge;
 use crate::pipeline::upload::body;
 use crate::rejection::Rejection;
@@ -58,10 +58,11 @@ async fn count(
         denied.into_rejection(host.now(), host.wall(), api)
     })?;
     let (mut call, _references) = body::read_call(edge, arrival, caller, body, details).await?;
-    let offer = caller.snapshot().offer(call.model()).cloned().ok_or(RouteError::ModelNotFound)?;
+    let offer = call.offer(caller).cloned().ok_or(RouteError::ModelNotFound)?;
     if !caller.principal().may_use_model(call.model()) {
         return Err(RouteError::Forbidden.into());
     }
+    rules::check(&call)?;
     call.count_tokens(&edge.token_counter, host, &offer).await;
     let mut models = offer.candidates().map(|candidate| &candidate.model);
     let model = models.find(|model| model.operations.contains(&Operation::Chat));

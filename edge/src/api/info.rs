@@ -55,7 +55,9 @@ pub(crate) fn model(
 fn listed<'a>(caller: &'a Caller, name: &'a str) -> Option<ListedModel<'a>> {
     let offer = caller.snapshot().offer(name).filter(|_offer| caller.principal().may_use_model(name))?;
     let (residency, is_anywhere) = (caller.residency(), caller.residency().regions().is_none());
-    let allowed = || offer.candidates().filter(|candidate| is_anywhere || candidate.is_within(residency));
+    let models =
+        || offer.candidates().chain(crate::pipeline::routing::rules::reachable_targets(caller, name));
+    let allowed = || models().filter(|candidate| is_anywhere || candidate.is_within(residency));
     let offers = |operation| allowed().any(|candidate| candidate.model.operations.contains(&operation));
     (is_anywhere || allowed().next().is_some()).then(|| ListedModel {
         name,

@@ -53,7 +53,8 @@ pub(crate) async fn handle(
             target.model = deployment.unwrap_or(target.model);
             let (debug, verb) = (headers::requests_debug(&head.headers, &head.uri), target.verb);
             let resumable = key.ok().filter(|_key| stored::is_resumable(&head.headers));
-            match arrival::arrive(&edge, id, key, target, &connection, head.headers) {
+            let arrived = arrival::arrive(&edge, id, key, target, &connection, head.headers);
+            match arrived.map(|arrival| Arrival { uri: head.uri, ..arrival }) {
                 Ok(arrival) if verb == CallKind::CountTokens => {
                     count_tokens::handle(&edge, arrival, body).await
                 }

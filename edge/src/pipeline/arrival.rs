@@ -35,6 +35,8 @@ pub(crate) struct Arrival {
     /// Hash of the API key that was sent.
     pub(crate) key: Result<KeyHash, AuthError>,
     pub(crate) connection: Arc<ConnectionInfo>,
+    /// The path and query, for routing rules. An alias of a path is already resolved.
+    pub(crate) uri: http::Uri,
     pub(crate) headers: HeaderMap,
     pub(crate) attribution: Attribution,
     /// Hash of the idempotency key.
@@ -101,6 +103,7 @@ pub(crate) fn arrive(
         target,
         key,
         connection,
+        uri: http::Uri::default(),
         headers,
         attribution,
         idempotency_key,

@@ -15,6 +15,7 @@ mod media;
 pub(crate) mod probe;
 pub(crate) mod repair;
 pub(crate) mod response;
+pub(crate) mod rule;
 mod tensors;
 mod timeouts;
 mod write;
@@ -106,6 +107,7 @@ pub(crate) struct ParsedCall {
     native_responses: bool,
     /// Whether the models of the call's route belong to several signature families.
     has_several_issuers: bool,
+    rule_outcome: Option<Box<rule::RuleOutcome>>,
 }
 
 /// The uploaded files or tensors that accompany a call.
@@ -212,6 +214,7 @@ pub(crate) fn read(target: &CallTarget, body: Bytes) -> Result<ParsedCall, Parse
         disabled_features: BTreeSet::new(),
         native_responses: false,
         has_several_issuers: false,
+        rule_outcome: None,
     })
 }
 
@@ -231,11 +234,13 @@ impl ParsedCall {
         self.undated = Some(offers.resolve(&self.scanned.model))
             .filter(|name| *name != self.scanned.model)
             .map(str::to_owned);
-        self.has_several_issuers = offers.find(self.model()).is_some_and(|offer| self.mixes_issuers(offer));
+        let named = offers.find(self.model());
+        self.has_several_issuers =
+            self.all_rule_targets().or(named).is_some_and(|all| self.mixes_issuers(all));
         let Some(unfit) = self.foreign.as_ref().and_then(ForeignCall::conversion_error) else {
             return Ok(());
         };
-        let mut models = offers.find(self.model()).into_iter().flat_map(|offer| offer.candidates());
+        let mut models = self.rule_offer().or(named).into_iter().flat_map(|offer| offer.candidates());
         if models.any(|candidate| self.is_native(&self.other_api(candidate).unwrap_or(candidate).model)) {
             Ok(())
         } else {

@@ -224,6 +224,7 @@ RouteError::Forbidden => Self::new(
                 "The API key may not use this model. GET /v1/models lists what it may use.",
             )
             .with_param("model"),
+            RouteError::Rule(rule, refusal) => refusal.into_rejection(&rule),
             RouteError::Unsupported(operation) => Self::new(
                 Code::Unsupported,
                 format!("The model does not offer {}. Choose another model.", operation.as_str()),

@@ -14,6 +14,7 @@ use edge_core::plan::ResolvedRoute;
 use http::header::{AGE, CACHE_CONTROL};
 use http::{HeaderMap, HeaderValue, Response};
 use runtime::Lock;
+use wire::catalog::policy::rule::Rule;
 use wire::idempotency::{ReplayedResponse, ShortDigest};
 
 use crate::ingress::{ResponseBody, headers};
@@ -114,6 +115,7 @@ impl StaleCacheSlot {
         arrival: &Arrival,
         fingerprint: ShortDigest,
         offer: &ResolvedRoute,
+        rule: Option<&Rule>,
     ) -> Option<Arc<Self>> {
         let (headers, lifetime) = (&arrival.headers, offer.stale_if_error()?);
         if !arrival.client_sees_headers
@@ -127,6 +129,10 @@ impl StaleCacheSlot {
             .candidates()
             .map(|one| crc32c::crc32c(one.model.name.as_str().as_bytes()))
             .fold(0, u32::wrapping_add);
+        // The same request has another response under a rule's parameters, or from the replicas that it selects.
+        let settings = rule.into_iter().flat_map(|rule| rule.parameters.iter().chain(&rule.replica_tags));
+        let texts = settings.flat_map(|(name, value)| [name, value]);
+        let models = texts.fold(models, |hash, text| crc32c::crc32c_append(hash, text.as_bytes()));
         Some(Arc::new(Self {
             edge: Arc::clone(edge),
             key: (arrival.key.ok()?, (fingerprint, models)),

@@ -93,6 +93,8 @@ pub(crate) struct RequestDetails {
     pub(crate) bytes_in: u64,
     /// Hash of the path and body, if the call has an idempotency key or its route caches responses.
     pub(crate) fingerprint: Option<ShortDigest>,
+    /// The routing rule that applies.
+    pub(crate) rule: Option<Name>,
     /// The budget that refused the call.
     pub(crate) budget: Option<Name>,
     /// The limit that refused it.
@@ -118,6 +120,7 @@ pub(crate) fn record_rejected(
         status,
         outcome: outcome(code),
         code: Some(code),
+        rule: details.rule.clone(),
         budget: details.budget.clone(),
         limit: details.limit.clone(),
         identified_us: details.identified.map(|at| micros(at.since(arrival.started))),

@@ -9,6 +9,7 @@ pub(crate) mod capacity;
 mod caps;
 pub(crate) mod detours;
 pub(crate) mod filters;
+pub(crate) mod rules;
 pub(crate) mod scores;
 pub(crate) mod standing;
 pub(crate) mod trace;
@@ -40,6 +41,9 @@ pub(crate) enum RouteError {
     /// No candidate is served within the call's data residency.
     #[error("the model is not served in {0}")]
     OutsideResidency(Residency),
+    /// The rule of this name rejects the call.
+    #[error("the rule {0} rejects the call")]
+    Rule(Name, rules::RuleRefusal),
     /// No candidate supports the operation.
     #[error("the model does not offer {}", .0.as_str())]
     Unsupported(Operation),
@@ -65,6 +69,7 @@ impl RouteError {
             Self::Unbounded { budget, .. } => Some(budget),
             Self::ModelNotFound
             | Self::Forbidden
+            | Self::Rule(..)
             | Self::ContextTooLong { .. }
             | Self::OutsideResidency(_)
             | Self::Unsupported(_) => None,
@@ -111,7 +116,9 @@ pub(crate) fn route(context: &RoutingContext<'_>) -> Result<CallRoute, RouteErro
         return Err(RouteError::Forbidden);
     }
 
-    // The route's rule.
+    // The route's rule, which was selected when the body was read.
+    rules::check(call)?;
+    let offer = call.rule_offer().unwrap_or(offer);
 
     // The tenant's substitutes.
 

@@ -12,6 +12,7 @@ mod queue;
 mod recalls;
 mod regions;
 mod rollouts;
+mod rules;
 mod runtime;
 mod store;
 mod vault;
@@ -25,6 +26,7 @@ pub use queue::{QueueDepthGuard, QueueMetrics};
 pub use recalls::RecallMetrics;
 pub use regions::{PlanMetrics, SteeringMetrics};
 pub use rollouts::{RolloutArmMetrics, RolloutMetrics};
+pub use rules::RuleMetrics;
 pub use store::StoreMetrics;
 pub use vault::VaultMetrics;
 

@@ -31,6 +31,8 @@ metrics! {
     ROLLOUT_EVENTS = "portolan_rollout_events", "Calls that a rollout's check found bad, by rollout, arm and check";
     ROLLOUT_SHARE = "portolan_rollout_share_percent", "Share of users that this edge sends to a canary, in percent, by rollout; 0 once the edge has stopped the canary";
     ROLLOUT_ABORTS = "portolan_rollout_aborts", "Rollouts that this central node aborted automatically while it was the leader";
+    RULE_MATCHES = "portolan_rule_matches", "Calls that a routing rule applied to, by route and rule";
+    RULE_ERRORS = "portolan_rule_errors", "Conditions of routing rules that had no result, by route, rule and reason (`missing_field`, `wrong_type`, `arithmetic`, `work_limit`, `invalid`)";
     STORE_BYTES = "portolan_store_bytes", "Bytes counted against the limits of the response store, by kind (responses, ids)";
     STORE_RECORDS = "portolan_store_records", "Records in the response store, by kind (responses, ids)";
     STORE_EVICTIONS = "portolan_store_evictions", "Records evicted from the response store, by reason (`tenant_full`, `edge_full`, `expired`, `disallowed`)";

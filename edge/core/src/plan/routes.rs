@@ -156,6 +156,21 @@ impl ResolvedRoute {
         Some(copy)
     }
 
+    /// A copy with only the models that `keeps` accepts. A target without a model is removed.
+    #[must_use]
+    pub fn retaining(&self, keeps: impl Fn(&ModelCandidate) -> bool) -> Self {
+        let mut copy = self.clone();
+        copy.targets.iter_mut().for_each(|target| target.candidates.retain(|candidate| keeps(candidate)));
+        copy.targets.retain(|target| !target.candidates.is_empty());
+        copy
+    }
+
+    /// The route without its fallback.
+    #[must_use]
+    pub fn without_last_resort(self) -> Self {
+        Self { last_resort: None, ..self }
+    }
+
     /// The canonical name. An alias resolves to its route's name.
     #[must_use]
     pub const fn name(&self) -> &ModelName {

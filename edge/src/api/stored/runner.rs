@@ -350,6 +350,7 @@ fn batch_endpoint(objects: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointReq
     let header = |(name, value): &(String, Vec<u8>)| {
         name.parse::<HeaderName>().ok().zip(HeaderValue::from_bytes(value).ok())
     };
+    head.uri = batch.order.endpoint.parse().unwrap_or_default();
     head.headers.extend(batch.attribution.iter().filter_map(header));
     head.headers.insert(PRIORITY, HeaderValue::from_static("batch"));
     let connection = Arc::new(ConnectionInfo {

@@ -96,7 +96,7 @@ impl RequestIds {
         caller: &Caller,
         call: &ParsedCall,
     ) -> Result<Vec<String>, Rejection> {
-        let offer = caller.snapshot().offer(call.model());
+        let offer = call.offer(caller);
         // Routing refuses an unknown model.
         let (Some(offer), Some(storage)) = (offer, caller.storage()) else { return Ok(Vec::new()) };
         if self.named.is_empty() || !caller.has_other_tenants() {

@@ -122,7 +122,7 @@ impl CallRoute {
             let Some(candidate) = candidate else { continue };
             let size = call.size(&candidate.model);
             let smaller = cap.filter(|cap| size.cap.is_none_or(|given| given > *cap));
-            let is_paid = self.payers.iter().any(|payer| payer.pays_for(*model));
+            let is_paid = call.has_cost_limit() || self.payers.iter().any(|payer| payer.pays_for(*model));
             let size = CallSize { cap: smaller.or(size.cap), ..size };
             *bound = CostBound::of(&size, call.operation(), &candidate.model, is_paid, self.at);
             // The client set no cap, or a larger one.

@@ -25,6 +25,12 @@ pub(crate) enum ExclusionReason {
     ProviderIds,
     #[error("its cost has no upper bound under the budget {budget}: {}", missing_settings(*.lacks))]
     Unbounded { budget: Name, lacks: MissingBounds },
+    #[error("the key cannot reach it without the rule")]
+    KeyModels,
+    #[error("is not rated at the rule's `min_quality` of {least} or above")]
+    RuleQuality { least: u8 },
+    #[error("{}", super::rules::describe_cost(*.limit, *.cost))]
+    RuleCost { limit: base::NanoUsd, cost: Option<base::NanoUsd> },
     #[error("does not accept the request's images or tools")]
     Capability,
     #[error("the input does not fit its context of {} tokens", .context.0)]
@@ -40,6 +46,9 @@ impl ExclusionReason {
             Self::Residency => "residency",
             Self::ProviderIds => "provider_ids",
             Self::Unbounded { .. } => "unbounded_cost",
+            Self::KeyModels => "key_models",
+            Self::RuleQuality { .. } => "min_quality",
+            Self::RuleCost { .. } => "max_cost",
             Self::Capability => "capability",
             Self::Context { .. } => "context",
         }
@@ -152,11 +161,22 @@ pub(super) fn affordable<'a>(
         payers(caller.principal(), &arrival.attribution, eligible.models().map(AsRef::as_ref), of_models);
     let bounded = eligible.models().map(|candidate| {
         let (model, is_paid) = (&candidate.model, payers.iter().any(|payer| payer.pays_for(candidate.index)));
-        (candidate, CostBound::of(&call.size(model), call.operation(), model, is_paid, arrival.at))
+        (
+            candidate,
+            CostBound::of(
+                &call.size(model),
+                call.operation(),
+                model,
+                is_paid || call.has_cost_limit(),
+                arrival.at,
+            ),
+        )
     });
     let mut left = Candidates { left: bounded.collect(), trace: eligible.trace };
 
     retain_bounded(&mut left, &payers)?;
+
+    super::rules::retain_cheap(&mut left, call)?;
 
     capacity::retain_suitable(&mut left, call)?;
 

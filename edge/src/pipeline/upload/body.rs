@@ -13,6 +13,7 @@ use crate::pipeline::convert::{self, ParsedCall};
 use crate::pipeline::idempotency;
 use crate::pipeline::observe::RequestDetails;
 use crate::pipeline::references::{self, References};
+use crate::pipeline::routing::rules;
 use crate::pipeline::services::Edge;
 use crate::pipeline::upload::{MultipartForm, end_user, json_text};
 use crate::rejection::Rejection;
@@ -26,7 +27,7 @@ pub(crate) async fn read_call(
     details: &mut RequestDetails,
 ) -> Result<(ParsedCall, References), Rejection> {
     let (target, headers) = (&arrival.target, &arrival.headers);
-    let ((mut call, references), content) = if convert::is_multipart(arrival.operation, headers) {
+    let ((call, references), content) = if convert::is_multipart(arrival.operation, headers) {
         let mut form = Box::pin(MultipartForm::read(edge, caller, headers, body)).await?;
         if let Some(deployment) = target.deployment() {
             form.set_text("model", deployment);
@@ -53,6 +54,8 @@ pub(crate) async fn read_call(
         }
         (references::read_call(edge, arrival, caller, &body).await?, body)
     };
+    let mut call = rules::apply(edge, arrival, caller, call)?;
+    details.rule = call.rule().cloned();
     call.resolve(caller.snapshot().offers(), arrival.native_responses)?;
     let is_cached =
         caller.snapshot().offer(call.model()).is_some_and(|offer| offer.stale_if_error().is_some());
@@ -65,6 +68,11 @@ pub(crate) async fn read_call(
 /// Replaces a body by its edited copy, also in the memory budget.
 fn replace(edge: &Edge, caller: &identity::Caller, body: Bytes, copy: Bytes) -> Result<Bytes, Rejection> {
     drop(body);
+    hold_copy(edge, caller, copy)
+}
+
+/// Counts the edited copy of a body in the memory budget, until it is dropped.
+pub(crate) fn hold_copy(edge: &Edge, caller: &identity::Caller, copy: Bytes) -> Result<Bytes, Rejection> {
     let mut held = edge.body_memory.for_tenant(&caller.principal().tenant).buffer();
     held.push(copy).map_err(BodyError::from)?;
     Ok(held.finish())

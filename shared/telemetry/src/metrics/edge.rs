@@ -100,6 +100,8 @@ pub struct EdgeMetrics {
     pub store: super::StoreMetrics,
     /// Canary rollouts.
     pub rollouts: super::RolloutMetrics,
+    /// Routing rules.
+    pub rules: super::RuleMetrics,
     /// Region selection.
     pub steering: SteeringMetrics,
     /// Calls in progress.
@@ -150,6 +152,7 @@ impl EdgeMetrics {
             idempotency: Family::default(),
             acme: super::AcmeMetrics::default(),
             store: super::StoreMetrics::default(),
+            rules: super::RuleMetrics::default(),
             rollouts: super::RolloutMetrics::default(),
             call_seconds: Family::new_with_constructor(SECONDS),
             first_byte: Family::new_with_constructor(SECONDS),
@@ -220,6 +223,7 @@ impl EdgeMetrics {
         self.steering.register(registry);
         self.keys.register(registry);
         self.store.register(registry);
+        self.rules.register(registry);
         self.rollouts.register(registry);
         self.acme.register(registry);
         register(registry, names::LINK_RTT_SECONDS, &self.link_rtt);

@@ -1,0 +1,105 @@
+//! The result of a route's rules for one call, and the call's data that conditions read.
+
+use std::sync::Arc;
+
+use base::{Name, Tokens};
+use bytes::Bytes;
+use dialect::openai::ScannedRequest;
+use edge_core::plan::ResolvedRoute;
+use wire::catalog::Operation;
+use wire::catalog::policy::rule::Rule;
+
+use super::{ForeignCall, ParsedCall};
+use crate::identity::Caller;
+use crate::ingress::CallTarget;
+use crate::rejection::Rejection;
+
+/// A typical ratio for English text in JSON.
+const BYTES_PER_TOKEN: u64 = 4;
+
+/// Set on every call to a route that has rules.
+#[derive(Clone, Debug)]
+pub(crate) struct RuleOutcome {
+    /// The rule that applies, and the route with the targets that it leaves.
+    pub(crate) applied: Option<(Arc<Rule>, Arc<ResolvedRoute>)>,
+    /// Every model that another turn of the conversation may reach.
+    pub(crate) all_targets: Arc<ResolvedRoute>,
+}
+
+impl ParsedCall {
+    /// The routing rule that applies, with the actions that it inherits.
+    pub(crate) fn applied_rule(&self) -> Option<&Rule> {
+        self.rule_outcome.as_ref()?.applied.as_ref().map(|(rule, _offer)| &**rule)
+    }
+
+    /// The name of that rule.
+    pub(crate) fn rule(&self) -> Option<&Name> {
+        self.applied_rule().map(|rule| &rule.name)
+    }
+
+    /// The route of the requested name, with the targets that its rule leaves.
+    pub(crate) fn offer<'a>(&'a self, caller: &'a Caller) -> Option<&'a Arc<ResolvedRoute>> {
+        self.rule_offer().or_else(|| caller.snapshot().offer(self.model()))
+    }
+
+    /// The route with the targets that its rule leaves, if a rule applies.
+    pub(crate) fn rule_offer(&self) -> Option<&Arc<ResolvedRoute>> {
+        self.rule_outcome.as_ref()?.applied.as_ref().map(|(_rule, offer)| offer)
+    }
+
+    /// Whether the call's cost bound must hold even if no budget relies on it.
+    pub(crate) fn has_cost_limit(&self) -> bool {
+        self.applied_rule().is_some_and(|rule| rule.max_cost.is_some())
+    }
+
+    /// The route with the targets of all its rules, if it has rules.
+    pub(super) fn all_rule_targets(&self) -> Option<&Arc<ResolvedRoute>> {
+        self.rule_outcome.as_ref().map(|outcome| &outcome.all_targets)
+    }
+
+    pub(crate) fn set_rule_outcome(&mut self, outcome: RuleOutcome) {
+        self.rule_outcome = Some(Box::new(outcome));
+    }
+
+    /// The JSON in the client's API. Of a form or of tensors, it holds the other fields.
+    pub(crate) fn client_body(&self) -> &Bytes {
+        self.foreign.as_ref().map_or(&self.body, ForeignCall::body)
+    }
+
+    /// The summary of the call's OpenAI form, which every API has.
+    pub(crate) const fn scanned(&self) -> &ScannedRequest {
+        &self.scanned
+    }
+
+    /// Whether the OpenAI form is a placeholder without the call's content, which only its own API can express.
+    pub(crate) fn has_unread_content(&self) -> bool {
+        !self.is_compaction() && self.foreign.as_ref().is_some_and(|call| call.conversion_error().is_some())
+    }
+
+    /// The tokens of the input's text, estimated without a tokenizer.
+    pub(crate) fn estimated_text_tokens(&self) -> Tokens {
+        if self.has_unread_content() {
+            return Tokens(self.len() as u64 / BYTES_PER_TOKEN);
+        }
+        crate::tokenize::estimate_input(self.operation, &self.body)
+    }
+
+    /// Whether the call generates text, and so has the parameters that a rule can override.
+    pub(crate) fn has_parameters(&self) -> bool {
+        matches!(self.operation, Operation::Chat | Operation::Completions) && !self.is_compaction()
+    }
+
+    /// Parses the call again from an edited body, so that every bound and conversion sees the edit.
+    pub(crate) fn rewritten(
+        self,
+        target: &CallTarget,
+        edit: &impl Fn(&[u8]) -> Result<Bytes, Rejection>,
+    ) -> Result<Self, Rejection> {
+        let mut call = super::read(target, edit(self.client_body())?)?;
+        if let Some(mut continuation) = self.continuation {
+            continuation.call = continuation.call.rewritten(target, edit)?;
+            call.set_continuation(*continuation);
+        }
+        Ok(call)
+    }
+}

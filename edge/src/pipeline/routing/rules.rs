@@ -1,0 +1,276 @@
+//! Selects the rule of a call's route, and applies its actions.
+//!
+//! [`apply`] runs as soon as the body is parsed, so that token counting, the checks of provider ids and the stale cache
+//! all see the rule's targets and parameters. A denial waits for [`check`], because the retry of an idempotent call
+//! gets its first response whatever the rules say now.
+
+mod facts;
+mod parameters;
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use base::{Code, Name, NanoUsd};
+use edge_core::bound::CostBound;
+use edge_core::plan::{ModelCandidate, ResolvedRoute};
+use rules::{EvalError, Verdict};
+use wire::catalog::Operation;
+
+use super::RouteError;
+use super::filters::{Candidates, ExclusionReason};
+use crate::identity::Caller;
+use crate::ingress::CallKind;
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::convert::rule::RuleOutcome;
+use crate::pipeline::services::Edge;
+use crate::pipeline::upload::body;
+use crate::rejection::Rejection;
+use crate::snapshot::rules::{ResolvedRule, ResolvedRules};
+use facts::CallFacts;
+
+/// The reason why a rule rejects a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RuleRefusal {
+    /// With the operator's message.
+    Denied(String),
+    Quality(u8),
+    /// The limit, and the lowest bound among the models that have one.
+    Cost(NanoUsd, Option<NanoUsd>),
+}
+
+impl RuleRefusal {
+    pub(crate) fn into_rejection(self, rule: &Name) -> Rejection {
+        let dollars = settings::decimal::text;
+        let message = match self {
+            Self::Denied(message) => format!("The routing rule {rule} denies this request: {message}"),
+            Self::Quality(least) => format!(
+                "The routing rule {rule} requires a quality of {least}, which no model available to this request has. Ask your operator."
+            ),
+            Self::Cost(limit, Some(least)) => format!(
+                "The routing rule {rule} allows ${} per request, and this one could cost ${} at the cheapest model. Lower max_tokens or shorten the input.",
+                dollars(limit),
+                dollars(least)
+            ),
+            Self::Cost(limit, None) => format!(
+                "The routing rule {rule} allows ${} per request, and the cost of this one has no upper bound. Set max_tokens, or ask your operator to give the model a `price`.",
+                dollars(limit)
+            ),
+        };
+        Rejection::new(Code::RuleDenied, message)
+    }
+}
+
+/// Evaluates the rules of the requested route, if it has any, and overrides the call's parameters.
+///
+/// # Errors
+/// [`Rejection`] if the body cannot take the overrides, or its copy exceeds the memory budget.
+pub(crate) fn apply(
+    edge: &Edge,
+    arrival: &Arrival,
+    caller: &Caller,
+    mut call: ParsedCall,
+) -> Result<ParsedCall, Rejection> {
+    let snapshot = caller.snapshot();
+    if snapshot.rules().is_empty() {
+        return Ok(call);
+    }
+    let name = snapshot.offers().resolve(call.model());
+    let Some(route) = snapshot.rules().find(name).filter(|_rules| caller.principal().may_use_model(name))
+    else {
+        return Ok(call);
+    };
+    let chosen = RuleChoice { edge, arrival, caller, call: &call, route }.select();
+    if let Some((chosen, _offer)) = &chosen
+        && !chosen.rule.parameters.is_empty()
+        && chosen.rule.deny.is_none()
+        && call.has_parameters()
+        && arrival.target.verb != CallKind::CountTokens
+    {
+        let request = (arrival.target.form.api, call.operation());
+        call = call.rewritten(&arrival.target, &|json: &[u8]| {
+            body::hold_copy(edge, caller, parameters::overridden(json, request, &chosen.rule.parameters)?)
+        })?;
+        arrival.route_trace.step("rule", || {
+            let set = chosen.rule.parameters.iter().map(|(name, value)| format!("{name} to {value}"));
+            format!("{} sets {}", chosen.rule.name, set.collect::<Vec<_>>().join(", "))
+        });
+    }
+    let applied = chosen.map(|(chosen, offer)| (Arc::clone(&chosen.rule), offer));
+    call.set_rule_outcome(RuleOutcome { applied, all_targets: Arc::clone(&route.all_targets) });
+    Ok(call)
+}
+
+/// Refuses a call that its rule denies, or leaves without a model.
+///
+/// # Errors
+/// [`RouteError::Rule`] with the reason.
+pub(crate) fn check(call: &ParsedCall) -> Result<(), RouteError> {
+    let Some((rule, offer)) = call.applied_rule().zip(call.rule_offer()) else { return Ok(()) };
+    let quality = rule.min_quality.filter(|_least| offer.candidates().next().is_none());
+    let refusal = rule.deny.clone().map(RuleRefusal::Denied).or_else(|| quality.map(RuleRefusal::Quality));
+    refusal.map_or(Ok(()), |refusal| Err(RouteError::Rule(rule.name.clone(), refusal)))
+}
+
+/// Removes the models at which the call could cost more than its rule allows.
+///
+/// # Errors
+/// [`RouteError::Rule`] if none is left.
+pub(super) fn retain_cheap(
+    left: &mut Candidates<'_, CostBound>,
+    call: &ParsedCall,
+) -> Result<(), RouteError> {
+    let Some((rule, limit)) = call.applied_rule().and_then(|rule| Some((rule, rule.max_cost?))) else {
+        return Ok(());
+    };
+    let mut least = None;
+    let is_any = left.require(|_candidate, bound| {
+        least = least.into_iter().chain(bound.cost).min();
+        let cost = bound.cost;
+        cost.is_none_or(|cost| cost > limit).then_some(ExclusionReason::RuleCost { limit, cost })
+    });
+    if is_any { Ok(()) } else { Err(RouteError::Rule(rule.name.clone(), RuleRefusal::Cost(limit, least))) }
+}
+
+/// Describes [`ExclusionReason::RuleCost`].
+pub(super) fn describe_cost(limit: NanoUsd, cost: Option<NanoUsd>) -> String {
+    let dollars = settings::decimal::text;
+    let cost = cost.map_or_else(|| "any amount".to_owned(), |cost| format!("${}", dollars(cost)));
+    format!("the request could cost {cost}, above the rule's `max_cost` of ${}", dollars(limit))
+}
+
+/// The models to which the rules of the route `name` may send this caller's calls.
+pub(crate) fn reachable_targets<'a>(
+    caller: &'a Caller,
+    name: &str,
+) -> impl Iterator<Item = &'a Arc<ModelCandidate>> + use<'a> {
+    let targets =
+        caller.snapshot().rules().find(name).into_iter().flat_map(|rules| rules.all_targets.candidates());
+    targets.filter(move |candidate| is_reachable(caller, candidate))
+}
+
+/// Whether the caller's key reaches a model without rules, through any name on its list.
+fn is_reachable(caller: &Caller, candidate: &ModelCandidate) -> bool {
+    let (snapshot, principal) = (caller.snapshot(), caller.principal());
+    let leads_to_it = |name: &base::ModelName| {
+        let offer = snapshot.offers().find(name.as_str());
+        offer.is_some_and(|offer| offer.candidates().any(|other| other.index == candidate.index))
+    };
+    let listed = || snapshot.catalog().keys.get(&principal.key).and_then(|key| key.models.as_ref());
+    principal.may_use_model(candidate.model.name.as_str())
+        || listed().is_some_and(|names| names.iter().any(leads_to_it))
+}
+
+/// The choice of a rule for one call.
+struct RuleChoice<'a, 'r> {
+    edge: &'a Edge,
+    arrival: &'a Arrival,
+    caller: &'a Caller,
+    call: &'a ParsedCall,
+    route: &'r ResolvedRules,
+}
+
+impl<'r> RuleChoice<'_, 'r> {
+    fn select(&self) -> Option<(&'r ResolvedRule, Arc<ResolvedRoute>)> {
+        let (trace, unmatched) = (&self.arrival.route_trace, Cell::new(0_usize));
+        let chosen = self.route.conditions.select(
+            &CallFacts::new(self.edge, self.arrival, self.caller, self.call),
+            |index, verdict: Verdict| match verdict {
+                Ok(is_match) => unmatched.set(unmatched.get() + usize::from(!is_match)),
+                Err(error) => self.report_error(index, error),
+            },
+            |index| {
+                let resolved = self.route.rules.get(index)?;
+                Some((resolved, self.targets_of(resolved)?))
+            },
+        );
+        // The names of rules that do not match may tell a client about other tenants.
+        trace.step("rule", || match &chosen {
+            Some((resolved, _offer)) => {
+                format!("{} applies; false conditions before it: {}", resolved.rule.name, unmatched.get())
+            }
+            None => format!("no rule applies; false conditions: {}", unmatched.get()),
+        });
+        let (resolved, offer) = chosen?;
+        let (route, rule) = (offer.name().as_str(), resolved.rule.name.as_str());
+        trace.record(|decision| {
+            (decision.route, decision.rule) = (Some(route.to_owned()), Some(rule.to_owned()))
+        });
+        if !self.arrival.is_dry_run {
+            resolved.matches.get_or_init(|| self.edge.metrics.edge().rules.matches(route, rule)).inc();
+        }
+        Some((resolved, offer))
+    }
+
+    fn report_error(&self, index: usize, error: EvalError) {
+        let Some((resolved, compiled)) =
+            self.route.rules.get(index).zip(self.route.conditions.rules().get(index))
+        else {
+            return;
+        };
+        let (route, rule) = (resolved.offer.name().as_str(), resolved.rule.name.as_str());
+        self.arrival
+            .route_trace
+            .step("rule", || format!("{rule} has no result: {}", compiled.describe(error)));
+        let counter = resolved.errors.iter().zip(EvalError::REASONS).nth(error.reason());
+        if let Some((counter, reason)) = counter.filter(|_counter| !self.arrival.is_dry_run) {
+            counter.get_or_init(|| self.edge.metrics.edge().rules.errors(route, rule, reason)).inc();
+        }
+    }
+
+    /// The rule's targets that this call may use. `None` skips a rule whose own targets are all out of the caller's
+    /// reach. A rule whose `min_quality` leaves none is not skipped, since the next rule would ignore that limit.
+    fn targets_of(&self, resolved: &ResolvedRule) -> Option<Arc<ResolvedRoute>> {
+        let (ResolvedRule { rule, offer, below_quality, .. }, trace) = (resolved, &self.arrival.route_trace);
+        if rule.deny.is_some() {
+            return Some(Arc::clone(offer));
+        }
+        let barrier = |candidate: &ModelCandidate| {
+            if rule.targets.is_empty() { None } else { self.barrier(candidate) }
+        };
+        if offer.candidates().all(|candidate| barrier(candidate).is_some()) {
+            trace.step("rule", || {
+                let reasons = offer.candidates().filter_map(|candidate| {
+                    Some(format!("{}: {}", candidate.model.name, barrier(candidate)?))
+                });
+                format!("{} matches but is skipped ({})", rule.name, reasons.collect::<Vec<_>>().join("; "))
+            });
+            return None;
+        }
+        let exclusion = |candidate: &ModelCandidate| {
+            let least = rule.min_quality.filter(|_least| below_quality.contains(&candidate.model.name));
+            barrier(candidate).or_else(|| least.map(|least| ExclusionReason::RuleQuality { least }))
+        };
+        if offer.candidates().all(|candidate| exclusion(candidate).is_none()) {
+            return Some(Arc::clone(offer));
+        }
+        let keeps = |candidate: &ModelCandidate| {
+            exclusion(candidate).inspect(|reason| trace.exclude(candidate, reason)).is_none()
+        };
+        Some(Arc::new(offer.retaining(keeps)))
+    }
+
+    /// The reason why no rule may send this call to a model.
+    fn barrier(&self, candidate: &ModelCandidate) -> Option<ExclusionReason> {
+        let (operation, residency) = (self.call.operation(), self.caller.residency());
+        if !is_reachable(self.caller, candidate) {
+            Some(ExclusionReason::KeyModels)
+        } else if residency.regions().is_some() && !candidate.is_within(residency) {
+            Some(ExclusionReason::Residency)
+        } else if !candidate.model.operations.contains(&operation) {
+            Some(ExclusionReason::Operation(operation))
+        } else {
+            self.is_other_space(candidate).then_some(ExclusionReason::EmbeddingSpace)
+        }
+    }
+
+    /// Whether a call for embeddings would get vectors that are not comparable with those of the route's own targets.
+    fn is_other_space(&self, candidate: &ModelCandidate) -> bool {
+        let own = || {
+            let offer = self.caller.snapshot().offers().find(self.route.all_targets.name().as_str())?;
+            offer.candidates().find(|own| own.model.operations.contains(&Operation::Embeddings))
+        };
+        self.call.operation() == Operation::Embeddings
+            && own().is_some_and(|own| own.model.embedding_space() != candidate.model.embedding_space())
+    }
+}

@@ -1,0 +1,125 @@
+//! The routing rules of a configuration: compiled conditions, and the targets of each rule.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use base::ModelName;
+use edge_core::plan::{ResolvedRoute, RouteTable};
+use prometheus_client::metrics::counter::Counter;
+use rules::{EvalError, RuleSet};
+use wire::catalog::policy::RoutePolicy;
+use wire::catalog::policy::rule::Rule;
+use wire::catalog::{Catalog, Route, RouteStrategy};
+
+/// The routes that have rules, under their names and aliases.
+#[derive(Debug, Default)]
+pub(crate) struct RuleTable {
+    by_name: BTreeMap<ModelName, Arc<ResolvedRules>>,
+}
+
+/// The rules of one route.
+#[derive(Debug)]
+pub(crate) struct ResolvedRules {
+    source: Arc<RoutePolicy>,
+    pub(crate) conditions: Arc<RuleSet>,
+    /// In the order of [`RuleSet::rules`].
+    pub(crate) rules: Vec<ResolvedRule>,
+    /// The route with its own targets and those of all its rules.
+    pub(crate) all_targets: Arc<ResolvedRoute>,
+}
+
+/// One rule, with the actions that it inherits.
+#[derive(Debug)]
+pub(crate) struct ResolvedRule {
+    pub(crate) rule: Arc<Rule>,
+    /// The route with this rule's targets.
+    pub(crate) offer: Arc<ResolvedRoute>,
+    /// The models of `offer` that do not reach the rule's `min_quality`.
+    pub(crate) below_quality: Vec<ModelName>,
+    /// Metric handles, resolved at their first use.
+    pub(crate) matches: OnceLock<Counter>,
+    pub(crate) errors: [OnceLock<Counter>; EvalError::REASONS.len()],
+}
+
+impl RuleTable {
+    /// The table for `catalog`, whose routes are `offers`. Unchanged conditions are not compiled again.
+    pub(super) fn successor(&self, catalog: &Catalog, offers: &RouteTable) -> Self {
+        let mut by_name = BTreeMap::new();
+        for route in catalog.routes.values().filter(|route| !route.policy.rules.rules.is_empty()) {
+            let Some(offer) = offers.find(route.name.as_str()) else { continue };
+            let known =
+                self.find(route.name.as_str()).filter(|known| known.source.rules == route.policy.rules);
+            let conditions = known.map_or_else(|| compile(route), |known| Arc::clone(&known.conditions));
+            let rules = conditions.rules().iter().map(|compiled| &compiled.rule);
+            let targets = route.targets.iter().chain(rules.clone().flat_map(|rule| &rule.targets));
+            let mut targets: Vec<_> = targets.cloned().collect();
+            targets.sort_unstable_by(|one, other| one.model.cmp(&other.model));
+            targets.dedup_by(|one, other| one.model == other.model);
+            let resolved = Arc::new(ResolvedRules {
+                source: Arc::clone(&route.policy),
+                rules: rules.map(|rule| ResolvedRule::new(rule, (route, offer), catalog, offers)).collect(),
+                all_targets: Arc::new(offers.retargeted(offer, RouteStrategy::Ordered, &targets)),
+                conditions,
+            });
+            for name in std::iter::once(&route.name).chain(&route.aliases) {
+                by_name.insert(name.clone(), Arc::clone(&resolved));
+            }
+        }
+        Self { by_name }
+    }
+
+    /// The rules of the route of this name or alias, if it has any.
+    pub(crate) fn find(&self, name: &str) -> Option<&Arc<ResolvedRules>> {
+        self.by_name.get(name)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_name.is_empty()
+    }
+}
+
+/// Central has checked every condition, but it may run a release that supports more than this one.
+fn compile(route: &Route) -> Arc<RuleSet> {
+    let conditions = RuleSet::compile(&route.policy.rules);
+    for compiled in conditions.rules() {
+        if let Some(error) = compiled.error() {
+            tracing::warn!(route = %route.name, rule = %compiled.rule.name, %error, "this edge cannot compile a rule's condition, so the rule never matches; upgrade the edge");
+        }
+    }
+    Arc::new(conditions)
+}
+
+impl ResolvedRule {
+    fn new(
+        rule: &Rule,
+        (route, own): (&Route, &Arc<ResolvedRoute>),
+        catalog: &Catalog,
+        offers: &RouteTable,
+    ) -> Self {
+        let (targets, mut offer) = if rule.targets.is_empty() {
+            (&route.targets, ResolvedRoute::clone(own))
+        } else {
+            (&rule.targets, offers.retargeted(own, rule.strategy, &rule.targets))
+        };
+        let rated: Vec<_> = rules::rated_models(catalog, targets).collect();
+        let is_good = |name: &ModelName| {
+            rated.iter().any(|(rated, quality)| *rated == name && *quality >= rule.min_quality)
+        };
+        let below_quality = rated.iter().map(|(name, _quality)| *name).filter(|name| !is_good(name));
+        // A last resort is tried after the targets, so it must not be one of them.
+        let keeps_last_resort = route.last_resort.as_ref().is_none_or(|name| {
+            let quality = catalog.models.get(name).and_then(|model| model.policy.registry.quality);
+            quality >= rule.min_quality && rated.iter().all(|(rated, _quality)| *rated != name)
+        });
+        if !keeps_last_resort {
+            offer = offer.without_last_resort();
+        }
+        Self {
+            rule: Arc::new(rule.clone()),
+            offer: Arc::new(offer),
+            below_quality: below_quality.cloned().collect(),
+            matches: OnceLock::new(),
+            errors: Default::default(),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! A compiled condition: a type-checked tree in which every field that is read is known.
+
+use regex_automata::meta::Regex;
+
+use crate::operators::{BinaryOperator, UnaryOperator};
+use crate::value::{EvalError, Value};
+use crate::variable::{MapVariable, Variable};
+
+/// The reason why a condition is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct ConditionError {
+    /// The place of the mistake in the expression, in bytes.
+    pub offset: usize,
+    /// The problem and a hint.
+    pub message: String,
+}
+
+impl ConditionError {
+    pub(crate) fn new(offset: usize, message: impl Into<String>) -> Self {
+        Self { offset, message: message.into() }
+    }
+}
+
+/// A value that the call supplies, and may lack.
+#[derive(Clone, Debug)]
+pub(crate) enum Field {
+    Variable(Variable),
+    Entry(MapVariable, String),
+    /// A top-level member of the body.
+    Body(String),
+}
+
+/// The macros that test the elements of a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Quantifier {
+    All,
+    Exists,
+    ExistsOne,
+}
+
+/// A checked expression. A `u16` is the index of [`EvalError::Missing`].
+#[derive(Clone, Debug)]
+pub(crate) enum Node {
+    Constant(Value<'static>),
+    List(Vec<Value<'static>>),
+    Field(Field, u16),
+    Has(Field),
+    /// The current element of the enclosing quantifier.
+    Element,
+    /// A JSON value, and a member's name or an element's index.
+    Index(Box<[Self; 2]>, u16),
+    /// Whether a JSON object has a member.
+    HasMember(Box<Self>, String),
+    And(Box<[Self; 2]>),
+    Or(Box<[Self; 2]>),
+    Conditional(Box<[Self; 3]>),
+    Unary(UnaryOperator, Box<Self>),
+    Binary(BinaryOperator, Box<[Self; 2]>),
+    Matches(Box<Self>, Box<Regex>),
+    /// A list and a predicate.
+    Quantified(Quantifier, Box<[Self; 2]>),
+}
+
+/// A CEL expression of type bool that has passed all checks.
+#[derive(Clone, Debug)]
+pub struct Condition {
+    pub(crate) root: Node,
+    /// The fields that it reads, as an operator would write them.
+    pub(crate) fields: Vec<String>,
+    /// The top-level members of the body among them.
+    pub(crate) body_members: Vec<String>,
+    pub(crate) cost: u32,
+}
+
+impl Condition {
+    /// Parses and checks an expression.
+    ///
+    /// # Errors
+    /// [`ConditionError`] for its first mistake, an unsupported form, or a limit that it exceeds.
+    pub fn compile(source: &str) -> Result<Self, ConditionError> {
+        let (tree, positions) = crate::parse::parse(source)?;
+        crate::check::check(&tree, &positions)
+    }
+
+    /// An estimate of the work of one evaluation, in operators.
+    #[must_use]
+    pub const fn cost(&self) -> u32 {
+        self.cost
+    }
+
+    /// Describes an error of this condition. The text holds nothing from the call.
+    pub(crate) fn describe(condition: Option<&Self>, error: EvalError) -> String {
+        match error {
+            EvalError::Missing(index) => {
+                let field = condition.and_then(|condition| condition.fields.get(usize::from(index)));
+                format!("{} is missing", field.map_or("a field", String::as_str))
+            }
+            EvalError::Type => "a value has the wrong type".to_owned(),
+            EvalError::Arithmetic => "an integer overflows or is divided by zero".to_owned(),
+            EvalError::Limit => "the request is too large to examine".to_owned(),
+            EvalError::Invalid => "this edge cannot compile the condition".to_owned(),
+        }
+    }
+}

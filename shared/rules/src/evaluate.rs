@@ -1,0 +1,240 @@
+//! Evaluates the conditions of one call.
+//!
+//! `&&` and `||` absorb an error if the other operand decides the result, whichever side it is on. Work that grows with
+//! the request is counted, and stops at [`MAX_WORK`].
+
+use std::cell::{Cell, OnceCell};
+
+use base::WallMs;
+use wire::calendar::BudgetTimeZone;
+
+use crate::condition::{Condition, Field, Node, Quantifier};
+use crate::json;
+use crate::operators::{BinaryOperator, for_each_element};
+use crate::value::{EvalError, Value};
+use crate::variable::{MapVariable, Variable, WEEKDAYS};
+
+/// The work of all conditions of one call, in bytes read.
+const MAX_WORK: usize = 64 << 20;
+
+/// Operands up to this size are free outside a quantifier, so that simple conditions work after the limit is reached.
+const FREE_BYTES: usize = 256;
+
+/// The work of a regular expression per byte of text.
+const PATTERN_WORK: usize = 32;
+
+/// The work of one operator inside a quantifier.
+const STEP_WORK: usize = 16;
+
+/// The data of one call. Only what a condition reads is asked for.
+pub trait Facts {
+    /// The value of a variable other than those of `time`; `None` if the call lacks it.
+    fn variable(&self, variable: Variable) -> Option<Value<'_>>;
+
+    /// An entry of a map; `None` if the call lacks it.
+    fn entry(&self, map: MapVariable, key: &str) -> Option<Value<'_>>;
+
+    /// The request's JSON object, in the client's API.
+    fn body(&self) -> &[u8];
+
+    /// The call's arrival time.
+    fn time(&self) -> Option<WallMs>;
+}
+
+/// The state that the conditions of one call share.
+pub(crate) struct Evaluator<'a> {
+    facts: &'a dyn Facts,
+    /// The members of the body that any condition reads, sorted.
+    member_names: &'a [String],
+    /// The text of those members, found in one pass.
+    members: OnceCell<Vec<Option<&'a str>>>,
+    work: Cell<usize>,
+}
+
+/// The inputs that differ between conditions, or within one.
+#[derive(Clone, Copy)]
+struct Scope<'s> {
+    zone: &'s BudgetTimeZone,
+    element: Option<&'s Value<'s>>,
+}
+
+impl<'a> Evaluator<'a> {
+    pub(crate) const fn new(facts: &'a dyn Facts, member_names: &'a [String]) -> Self {
+        Self { facts, member_names, members: OnceCell::new(), work: Cell::new(0) }
+    }
+
+    pub(crate) fn holds(&self, condition: &Condition, zone: &BudgetTimeZone) -> Result<bool, EvalError> {
+        self.test(&condition.root, Scope { zone, element: None })
+    }
+
+    fn test<'s>(&'s self, node: &'s Node, scope: Scope<'s>) -> Result<bool, EvalError> {
+        self.value(node, scope)?.as_bool()
+    }
+
+    fn value<'s>(&'s self, node: &'s Node, scope: Scope<'s>) -> Result<Value<'s>, EvalError> {
+        let value = match node {
+            Node::Constant(value) => value.borrowed(),
+            Node::List(elements) => Value::List(elements),
+            Node::Field(field, index) => self.field(field, scope)?.ok_or(EvalError::Missing(*index))?,
+            Node::Has(Field::Body(name)) => Value::Bool(self.member(name).is_some()),
+            Node::Has(field) => Value::Bool(self.field(field, scope)?.is_some()),
+            Node::Element => scope.element.ok_or(EvalError::Invalid)?.borrowed(),
+            Node::Index(operands, index) => {
+                let [container, key] = &**operands;
+                let found = element_at(&self.value(container, scope)?, &self.value(key, scope)?)?;
+                found.ok_or(EvalError::Missing(*index))?
+            }
+            Node::HasMember(object, name) => match self.value(object, scope)? {
+                Value::JsonObject(object) => Value::Bool(json::member(object, name)?.is_some()),
+                _no_object => return Err(EvalError::Type),
+            },
+            Node::And(operands) => Value::Bool(self.logical(false, operands, scope)?),
+            Node::Or(operands) => Value::Bool(self.logical(true, operands, scope)?),
+            Node::Conditional(operands) => {
+                let [test, then, otherwise] = &**operands;
+                return self.value(if self.test(test, scope)? { then } else { otherwise }, scope);
+            }
+            Node::Unary(operator, operand) => operator.apply(&self.value(operand, scope)?)?,
+            Node::Binary(operator, operands) => self.binary(*operator, operands, scope)?,
+            Node::Matches(text, pattern) => {
+                let text = self.value(text, scope)?;
+                self.charge(text.bytes(), PATTERN_WORK, scope)?;
+                Value::Bool(pattern.is_match(text.as_text()?))
+            }
+            Node::Quantified(quantifier, operands) => {
+                Value::Bool(self.quantify(*quantifier, operands, scope)?)
+            }
+        };
+        // Each value is read at most once more, by the operator that takes it.
+        self.charge(value.bytes(), 1, scope)?;
+        Ok(value)
+    }
+
+    fn charge(&self, bytes: usize, factor: usize, scope: Scope<'_>) -> Result<(), EvalError> {
+        if scope.element.is_none() && bytes <= FREE_BYTES {
+            return Ok(());
+        }
+        let work = self.work.get().saturating_add(bytes.saturating_mul(factor)).saturating_add(STEP_WORK);
+        self.work.set(work);
+        if work > MAX_WORK { Err(EvalError::Limit) } else { Ok(()) }
+    }
+
+    fn binary<'s>(
+        &'s self,
+        operator: BinaryOperator,
+        [left, right]: &'s [Node; 2],
+        scope: Scope<'s>,
+    ) -> Result<Value<'s>, EvalError> {
+        let (left, right) = (self.value(left, scope)?, self.value(right, scope)?);
+        if let (Value::List(elements), Some(_element)) = (&right, scope.element) {
+            self.charge(elements.len(), STEP_WORK, scope)?;
+        }
+        operator.apply(&left, &right)
+    }
+
+    /// `||` if `decisive` is true, `&&` otherwise.
+    fn logical<'s>(
+        &'s self,
+        decisive: bool,
+        [left, right]: &'s [Node; 2],
+        scope: Scope<'s>,
+    ) -> Result<bool, EvalError> {
+        let left = self.test(left, scope);
+        if left == Ok(decisive) { left } else { combine(decisive, left, self.test(right, scope)) }
+    }
+
+    fn quantify<'s>(
+        &'s self,
+        quantifier: Quantifier,
+        [list, predicate]: &'s [Node; 2],
+        scope: Scope<'s>,
+    ) -> Result<bool, EvalError> {
+        let decisive = quantifier == Quantifier::Exists;
+        let (mut result, mut matches) = (Ok(!decisive), 0_usize);
+        for_each_element(&self.value(list, scope)?, |element| {
+            let outcome = self.test(predicate, Scope { zone: scope.zone, element: Some(element) });
+            if quantifier == Quantifier::ExistsOne {
+                matches += usize::from(outcome == Ok(true));
+                result = outcome;
+                return result.is_ok();
+            }
+            result = combine(decisive, result, outcome);
+            result != Ok(decisive) && result != Err(EvalError::Limit)
+        })?;
+        if quantifier == Quantifier::ExistsOne { result.map(|_last| matches == 1) } else { result }
+    }
+
+    fn field<'s>(&'s self, field: &Field, scope: Scope<'_>) -> Result<Option<Value<'s>>, EvalError> {
+        let local = || Some(scope.zone.local(self.facts.time()?.as_millis()) / 60_000);
+        Ok(match field {
+            Field::Variable(Variable::Hour) => local().map(|minutes| Value::count(minutes / 60 % 24)),
+            Field::Variable(Variable::Minute) => local().map(|minutes| Value::count(minutes % 60)),
+            Field::Variable(Variable::TimeOfDay) => local()
+                .map(|minutes| Value::Text(format!("{:02}:{:02}", minutes / 60 % 24, minutes % 60).into())),
+            // Day 0 was a Thursday.
+            Field::Variable(Variable::Weekday) => local()
+                .and_then(|minutes| WEEKDAYS.get(usize::try_from((minutes / 1_440 + 3) % 7).ok()?))
+                .map(|day| Value::from(*day)),
+            Field::Variable(variable) => self.facts.variable(*variable),
+            Field::Entry(map, key) => self.facts.entry(*map, key),
+            Field::Body(name) => {
+                let text = self.member(name);
+                // Decoding a string takes a pass of its own.
+                let decoded = text.filter(|text| text.starts_with('"'));
+                decoded.map_or(Ok(()), |text| self.charge(text.len(), 1, scope))?;
+                text.map(json::value).transpose()?
+            }
+        })
+    }
+
+    fn member(&self, name: &str) -> Option<&'a str> {
+        let position = |name: &str| self.member_names.binary_search_by(|known| known.as_str().cmp(name)).ok();
+        let members = self.members.get_or_init(|| {
+            let mut members = vec![None; self.member_names.len()];
+            // A body that is not an object has no members.
+            let _is_object = json::for_each_member(self.facts.body(), |name, text| {
+                if let Some(member) = position(name).and_then(|at| members.get_mut(at)) {
+                    *member = Some(text);
+                }
+            });
+            members
+        });
+        *members.get(position(name)?)?
+    }
+}
+
+/// Combines the operands of `&&` or `||`. The work limit outranks other errors, because a rule that denies treats it
+/// as a match.
+fn combine(
+    decisive: bool,
+    left: Result<bool, EvalError>,
+    right: Result<bool, EvalError>,
+) -> Result<bool, EvalError> {
+    if left == Ok(decisive) || (left.is_err() && right != Ok(decisive) && right != Err(EvalError::Limit)) {
+        left
+    } else {
+        right
+    }
+}
+
+/// `container[key]`; `None` if there is no such member or element.
+fn element_at<'s>(container: &Value<'s>, key: &Value<'_>) -> Result<Option<Value<'s>>, EvalError> {
+    let text = match (container, key) {
+        (Value::JsonObject(object), Value::Text(name)) => json::member(object, name)?,
+        (Value::JsonArray(array), Value::Int(index)) => {
+            let (mut position, mut found) = (0, None);
+            json::for_each_element(array, |text| {
+                if position == *index {
+                    found = Some(text);
+                }
+                position += 1;
+            })?;
+            found
+        }
+        (Value::List(elements), Value::Int(index)) => {
+            return Ok(usize::try_from(*index).ok().and_then(|at| elements.get(at)).map(Value::borrowed));
+        }
+        _wrong_types => return Err(EvalError::Type),
+    };
+    text.map(json::value).transpose()
+}

@@ -1,0 +1,179 @@
+//! The rules of one route, and the choice among them.
+//!
+//! Rules are tried in order, and the first that matches wins. The nested rules of a match are tried first. If none of
+//! them wins, the enclosing rule does, unless it has no action of its own and only groups them.
+
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::policy::rule::{RouteRules, Rule};
+
+use crate::condition::{Condition, ConditionError};
+use crate::evaluate::{Evaluator, Facts};
+use crate::value::EvalError;
+
+/// The rules of a route, including nested ones.
+pub const MAX_RULES: usize = 200;
+
+/// The levels of rules, including the first.
+pub const MAX_NESTING: usize = 4;
+
+/// The sum of [`Condition::cost`] over a route.
+pub const MAX_ROUTE_COST: u32 = 10_000;
+
+/// A rule with the actions that it inherits.
+#[derive(Debug)]
+pub struct CompiledRule {
+    /// The rule without nested rules. Only `deny` and the condition are not inherited.
+    pub rule: Rule,
+    /// `None` matches every call.
+    condition: Option<Result<Condition, ConditionError>>,
+    /// The number of rules below it, at any depth. They follow it in the set.
+    descendants: usize,
+    is_only_group: bool,
+    /// Whether it or a rule below it denies.
+    may_deny: bool,
+}
+
+/// The result of one rule's condition.
+pub type Verdict = Result<bool, EvalError>;
+
+/// The compiled rules of a route.
+#[derive(Debug)]
+pub struct RuleSet {
+    rules: Vec<CompiledRule>,
+    zone: BudgetTimeZone,
+    /// Sorted.
+    body_members: Vec<String>,
+}
+
+impl CompiledRule {
+    /// The reason why the condition does not compile. Such a rule never matches.
+    #[must_use]
+    pub fn error(&self) -> Option<&ConditionError> {
+        self.condition.as_ref()?.as_ref().err()
+    }
+
+    /// Describes an error of the condition. The text holds nothing from the call.
+    #[must_use]
+    pub fn describe(&self, error: EvalError) -> String {
+        Condition::describe(self.compiled(), error)
+    }
+
+    fn compiled(&self) -> Option<&Condition> {
+        self.condition.as_ref()?.as_ref().ok()
+    }
+}
+
+/// The rules with their inherited actions, each before those nested in it, as in [`RouteRules::with_paths`].
+#[must_use]
+pub fn effective_rules(rules: &RouteRules) -> Vec<Rule> {
+    flattened(rules).into_iter().map(|compiled| compiled.rule).collect()
+}
+
+fn flattened(rules: &RouteRules) -> Vec<CompiledRule> {
+    let mut flat = Vec::new();
+    rules.rules.iter().for_each(|rule| flatten(rule, None, &mut flat));
+    flat
+}
+
+fn flatten(own: &Rule, parent: Option<&Rule>, flat: &mut Vec<CompiledRule>) {
+    let mut rule = Rule { rules: Vec::new(), ..own.clone() };
+    let bare =
+        Rule { when: own.when.clone(), time_zone: own.time_zone.clone(), ..Rule::named(own.name.clone()) };
+    let is_only_group = !own.rules.is_empty() && rule == bare;
+    if let Some(parent) = parent {
+        inherit(&mut rule, parent);
+    }
+    let mut below = Vec::new();
+    own.rules.iter().for_each(|nested| flatten(nested, Some(&rule), &mut below));
+    let may_deny = rule.deny.is_some() || below.iter().any(|nested| nested.may_deny);
+    flat.push(CompiledRule { rule, condition: None, descendants: below.len(), is_only_group, may_deny });
+    flat.append(&mut below);
+}
+
+fn inherit(rule: &mut Rule, parent: &Rule) {
+    if rule.targets.is_empty() {
+        (rule.strategy, rule.targets) = (parent.strategy, parent.targets.clone());
+    }
+    for (own, inherited) in
+        [(&mut rule.parameters, &parent.parameters), (&mut rule.replica_tags, &parent.replica_tags)]
+    {
+        *own = inherited.clone().into_iter().chain(std::mem::take(own)).collect();
+    }
+    rule.time_zone = rule.time_zone.take().or_else(|| parent.time_zone.clone());
+    rule.max_cost = rule.max_cost.or(parent.max_cost);
+    rule.min_quality = rule.min_quality.or(parent.min_quality);
+}
+
+impl RuleSet {
+    /// Compiles all rules. A condition with an error affects only its own rule; see [`CompiledRule::error`].
+    #[must_use]
+    pub fn compile(source: &RouteRules) -> Self {
+        let mut rules = flattened(source);
+        for compiled in &mut rules {
+            compiled.condition = compiled.rule.when.as_deref().map(Condition::compile);
+        }
+        let conditions = rules.iter().filter_map(CompiledRule::compiled);
+        let mut body_members: Vec<_> = conditions.flat_map(|one| &one.body_members).cloned().collect();
+        body_members.sort_unstable();
+        body_members.dedup();
+        Self { rules, zone: source.time_zone.clone(), body_members }
+    }
+
+    /// All rules, in the order of [`effective_rules`].
+    #[must_use]
+    pub fn rules(&self) -> &[CompiledRule] {
+        &self.rules
+    }
+
+    /// The sum of the conditions' costs.
+    #[must_use]
+    pub fn cost(&self) -> u32 {
+        self.rules.iter().filter_map(CompiledRule::compiled).map(Condition::cost).sum()
+    }
+
+    /// Finds the rule for a call. `observe` gets the index and verdict of each rule that is tried. `accept` gets the
+    /// index of a rule that would win, and returns `None` to skip it.
+    ///
+    /// A condition with an error is no match. The exception is the work limit in a rule that may deny, which a client
+    /// could otherwise evade by padding its request.
+    pub fn select<T>(
+        &self,
+        facts: &dyn Facts,
+        mut observe: impl FnMut(usize, Verdict),
+        mut accept: impl FnMut(usize) -> Option<T>,
+    ) -> Option<T> {
+        let evaluator = Evaluator::new(facts, &self.body_members);
+        self.select_in(0..self.rules.len(), &evaluator, &mut observe, &mut accept)
+    }
+
+    fn select_in<T>(
+        &self,
+        range: std::ops::Range<usize>,
+        evaluator: &Evaluator<'_>,
+        observe: &mut impl FnMut(usize, Verdict),
+        accept: &mut impl FnMut(usize) -> Option<T>,
+    ) -> Option<T> {
+        let mut next = range.start;
+        while let Some(compiled) = self.rules.get(next).filter(|_rule| next < range.end) {
+            let index = next;
+            next += 1 + compiled.descendants;
+            let verdict = match &compiled.condition {
+                None => Ok(true),
+                Some(Ok(condition)) => {
+                    evaluator.holds(condition, compiled.rule.time_zone.as_ref().unwrap_or(&self.zone))
+                }
+                Some(Err(_invalid)) => Err(EvalError::Invalid),
+            };
+            observe(index, verdict);
+            if !verdict.unwrap_or_else(|error| error == EvalError::Limit && compiled.may_deny) {
+                continue;
+            }
+            let nested = self.select_in(index + 1..next, evaluator, observe, accept);
+            let applies = !compiled.is_only_group && (verdict.is_ok() || compiled.rule.deny.is_some());
+            if let Some(chosen) = nested.or_else(|| applies.then(|| accept(index)).flatten()) {
+                return Some(chosen);
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,104 @@
+//! The values and errors of an evaluation.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+/// The value of an expression. It borrows from the call wherever it can.
+#[derive(Clone, Debug, PartialEq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub enum Value<'a> {
+    Null,
+    Bool(bool),
+    Int(i64),
+    Double(f64),
+    Text(Cow<'a, str>),
+    /// A list whose elements are not lists.
+    List(&'a [Value<'static>]),
+    /// The text of a valid JSON array.
+    JsonArray(&'a str),
+    /// The text of a valid JSON object.
+    JsonObject(&'a str),
+}
+
+/// The reason why a condition has no result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EvalError {
+    /// The call lacks a field, given by its index among the fields that the condition reads.
+    Missing(u16),
+    /// A value has another type than its operator takes, or cannot be converted.
+    Type,
+    /// An integer overflowed, or was divided by zero.
+    Arithmetic,
+    /// The call's conditions together have read as much data as they may.
+    Limit,
+    /// This node cannot compile the condition.
+    Invalid,
+}
+
+impl EvalError {
+    /// The values of [`Self::reason`].
+    pub const REASONS: [&str; 5] = ["missing_field", "wrong_type", "arithmetic", "work_limit", "invalid"];
+
+    /// An index into [`Self::REASONS`].
+    #[must_use]
+    pub const fn reason(self) -> usize {
+        match self {
+            Self::Missing(_) => 0,
+            Self::Type => 1,
+            Self::Arithmetic => 2,
+            Self::Limit => 3,
+            Self::Invalid => 4,
+        }
+    }
+}
+
+impl<'a> From<&'a str> for Value<'a> {
+    fn from(text: &'a str) -> Self {
+        Self::Text(Cow::Borrowed(text))
+    }
+}
+
+impl Value<'_> {
+    /// A count, which saturates.
+    pub fn count(count: impl TryInto<i64>) -> Self {
+        Self::Int(count.try_into().unwrap_or(i64::MAX))
+    }
+
+    /// A copy that does not allocate.
+    pub(crate) fn borrowed(&self) -> Value<'_> {
+        match self {
+            Self::Text(text) => Value::Text(Cow::Borrowed(text)),
+            other => other.clone(),
+        }
+    }
+
+    /// The bytes that an operation on the value may have to read.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Text(text) => text.len(),
+            Self::JsonArray(text) | Self::JsonObject(text) => text.len(),
+            Self::Null | Self::Bool(_) | Self::Int(_) | Self::Double(_) | Self::List(_) => 0,
+        }
+    }
+
+    pub(crate) const fn as_bool(&self) -> Result<bool, EvalError> {
+        if let Self::Bool(flag) = self { Ok(*flag) } else { Err(EvalError::Type) }
+    }
+
+    pub(crate) fn as_text(&self) -> Result<&str, EvalError> {
+        if let Self::Text(text) = self { Ok(text) } else { Err(EvalError::Type) }
+    }
+
+    /// Orders two values of one type, or two numbers. `None` if one is NaN.
+    pub(crate) fn order(&self, other: &Value<'_>) -> Result<Option<Ordering>, EvalError> {
+        Ok(match (self, other) {
+            (Self::Bool(left), Value::Bool(right)) => Some(left.cmp(right)),
+            (Self::Int(left), Value::Int(right)) => Some(left.cmp(right)),
+            (Self::Double(left), Value::Double(right)) => left.partial_cmp(right),
+            (Self::Int(left), Value::Double(right)) => (*left as f64).partial_cmp(right),
+            (Self::Double(left), Value::Int(right)) => left.partial_cmp(&(*right as f64)),
+            (Self::Text(left), Value::Text(right)) => Some(left.as_bytes().cmp(right.as_bytes())),
+            _different_types => return Err(EvalError::Type),
+        })
+    }
+}
