@@ -96,6 +96,10 @@ pub enum Command {
     RefreshCredential(Only<2, Box<CredentialRefresh>>),
     /// A change of registration tokens or of the model servers that registered themselves.
     ServerRegistration(Only<2, Box<crate::registration::RegistrationCommand>>),
+    /// The result of verifying a model.
+    Verified(Only<2, Box<crate::verification::VerificationRun>>),
+    /// The leader read something new from a provider's status feed.
+    FeedRead(Only<2, Box<crate::status_feed::FeedReading>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

@@ -21,7 +21,9 @@ pub mod registration;
 mod registry;
 mod shipping;
 mod state;
+pub mod status_feed;
 mod usage;
+pub mod verification;
 pub mod yaml;
 
 pub use applied::{ApplyOutcome, CommandRejection, CommandReply, StateEffect};

@@ -163,6 +163,8 @@ fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalo
         next.apply(Change::Put(object));
     }
     next.keep_placed(current);
+    crate::verification::keep_results(&mut next, current);
+    crate::status_feed::keep_outages(&mut next, current);
     next
 }
 

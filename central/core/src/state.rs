@@ -56,6 +56,8 @@ pub struct ReplicatedState {
     uploads: Since<2, Vec<staged::StagedUpload>>,
     identities: Since<2, Identities>,
     acme: Since<2, Arc<crate::acme::AcmeState>>,
+    verifications: Since<2, crate::verification::VerificationRecords>,
+    feed_readings: Since<2, crate::status_feed::FeedReadings>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -125,6 +127,8 @@ impl ReplicatedState {
             Command::Staged(staged) => self.stage(now, staged, effects),
             Command::Acme(command) => self.change_acme(command, effects),
             Command::RefreshCredential(refresh) => self.refresh_credential(refresh, effects),
+            Command::Verified(run) => self.record_verification(now, run, effects),
+            Command::FeedRead(reading) => self.record_feed_reading(now, reading, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),
             Command::RaiseLevel { to } => self.raise_level(*to, effects),
             Command::SetMembers(members) => self.set_members(now, members, effects),

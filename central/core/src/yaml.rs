@@ -26,10 +26,12 @@ mod response;
 mod schemas;
 mod secrets;
 mod serving;
+mod status_feed;
 mod storage;
 mod timeouts;
 mod traits;
 mod values;
+mod verification;
 mod zones;
 
 use std::borrow::Cow;

@@ -281,6 +281,7 @@ const fn is_idempotent(command: &Command) -> bool {
         | Command::SetPlacedReplicas(..)
         | Command::ServerRegistration(_)
         | Command::RefreshCredential(_)
+        | Command::FeedRead(_)
         | Command::Ship(_) => true,
         // A repeated drain becomes a shift, and a repeated rollout conflicts.
         Command::Steer(steer) => matches!(
@@ -294,6 +295,8 @@ const fn is_idempotent(command: &Command) -> bool {
         Command::Batch(_) | Command::ChangeCatalog(_) | Command::Rollback { .. } => false,
         // The ACME client reads the state again after an unknown outcome.
         Command::Acme(_) => false,
+        // A repeated failure would count twice toward a suspension.
+        Command::Verified(_) => false,
         Command::Staged(staged) => matches!(staged.0, StagedChange::Part { .. }),
     }
 }

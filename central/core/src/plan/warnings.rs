@@ -49,6 +49,7 @@ pub(super) fn for_object(
                 .chain(cache.holds.of_model(model, next))
                 .chain(late_price_warning(model))
                 .chain(tokenizer_warning(model))
+                .chain(crate::verification::plan_warning(model))
                 .chain(auto_cache_warning(model, next))
                 .collect()
         }

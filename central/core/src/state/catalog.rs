@@ -1,5 +1,6 @@
 //! Configuration changes. Each is applied atomically as one epoch.
 
+mod checks;
 mod registration;
 
 use std::collections::BTreeSet;
@@ -147,6 +148,7 @@ impl ReplicatedState {
     }
 
     fn candidate(&self, mut next: Catalog) -> CandidateCatalog {
+        self.mark_check_results(&mut next);
         let (mut budget_ids, unnumbered) = (self.budgets.clone(), next.budgets.clone());
         for changed in self.catalog.budgets.diff(&unnumbered) {
             if let Some(budget) = next.budgets.get_mut(changed.key) {
@@ -239,6 +241,7 @@ impl ReplicatedState {
         self.uploads.clear();
         let old = std::mem::replace(&mut self.catalog, next);
         self.sync_budgets(&old);
+        self.drop_check_results(&old);
         self.catalog_stamp = now.stamp;
         // Nodes of the first release retain every record and always renumber; all members must reach the same state.
         let is_first_level = self.level() == FIRST_LEVEL;

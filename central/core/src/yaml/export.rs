@@ -134,6 +134,7 @@ fn provider_json(provider: &Provider) -> Value {
         "errors": errors::to_json(&provider.profile.errors),
         "response": response::to_json(&provider.profile.response),
         "network": network::to_json(&provider.network),
+        "status_feed": provider.policy.status_feed.as_ref().map(super::status_feed::to_json),
         "default_prices": prices::defaults_json(&provider.default_prices),
         "keys": (!provider.keys.is_empty()).then(|| provider.keys.iter().map(provider_key_json).collect::<Vec<_>>()),
     })
@@ -190,6 +191,7 @@ fn model_json(model: &Model) -> Value {
         "queue": super::replicas::queue_json(model.policy.queue),
         "registration": model.policy.registration.as_ref().map(super::replicas::registration_json),
         "provider": model.provider,
+        "verify": super::verification::to_json(&model.policy.verification),
         "timeouts": super::timeouts::to_json(model.timeouts),
         "limits": limits_json(&model.limits),
     })

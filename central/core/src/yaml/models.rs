@@ -32,6 +32,7 @@ pub(super) fn provider(
     let (auth, request) = (auth::read(fields), overrides::read(fields));
     let default_prices = prices::read_defaults(fields);
     let (profile, network) = (profile::read(fields), network::read(fields));
+    let status_feed = super::status_feed::read(fields);
     let credential = credential(fields, read_context.secrets, auth.as_ref());
     let keys = fields.mappings("keys", |key| provider_key(key, read_context.secrets, auth.as_ref()));
     let limits = accounts::read(fields, name.as_ref());
@@ -69,7 +70,7 @@ pub(super) fn provider(
         direct: Vec::from_iter(direct?.into_iter().flatten().collect::<BTreeSet<_>>()).into(),
         profile: profile?,
         network: network?.into(),
-        policy: base::Since::default(),
+        policy: Arc::new(wire::catalog::policy::ProviderPolicy { status_feed: status_feed? }).into(),
     }))
 }
 
@@ -132,7 +133,9 @@ pub(super) fn model(
     let schema = fields.mapping("schema", schemas::read);
     let serving = fields.mapping("serving", serving::read);
     let profile = profile::read(fields);
-    let policy = model_policy(fields);
+    let (policy, verification) = (model_policy(fields), super::verification::read(fields, name.as_ref()));
+    let policy =
+        policy.zip(verification).map(|(policy, verification)| ModelPolicy { verification, ..policy });
     Some(CatalogObject::Model(Model {
         name: name?,
         upstream_model: upstream_model?,
