@@ -13,4 +13,5 @@ pub mod plan;
 pub mod retry;
 pub mod score;
 pub mod spending;
+pub mod strategy;
 pub mod wallet;

@@ -20,7 +20,7 @@ use base::{Name, RegionName, Role};
 use wire::catalog::{Operation, Residency};
 
 pub use links::{Detour, Detours, NodeLink, NodeLinks};
-pub use routes::{ModelCandidate, ResolvedRoute, RouteTable};
+pub use routes::{ModelCandidate, NameError, OrderRequest, ResolvedRoute, RouteTable, SubstituteGate};
 
 /// Unreachable nodes in one region, or in central, after which the others there are tried last.
 const PARTITION_THRESHOLD: usize = 2;

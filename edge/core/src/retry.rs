@@ -81,7 +81,11 @@ impl FailedAttempt {
         self.reached_upstream
             && matches!(
                 self.code,
-                Code::ContextTooLong | Code::BodyTooLarge | Code::Forbidden | Code::NotFound
+                Code::ContextTooLong
+                    | Code::BodyTooLarge
+                    | Code::Forbidden
+                    | Code::NotFound
+                    | Code::ModelNotFound
             )
     }
 
@@ -100,9 +104,20 @@ pub struct RetryState {
     queued: bool,
     /// Whether the call has already backed off.
     backed_off: bool,
+    /// Retries that a model's `retries` allows beyond [`MAX_UPSTREAM_RETRIES`].
+    extra_retries: u16,
 }
 
 impl RetryState {
+    /// Raises the limit of retries to those of a model that the call has tried.
+    pub fn allow_retries(&mut self, retries: u8) {
+        self.extra_retries = self.extra_retries.max(u16::from(retries).saturating_sub(MAX_UPSTREAM_RETRIES));
+    }
+
+    const fn max_retries(self) -> u16 {
+        MAX_UPSTREAM_RETRIES + self.extra_retries
+    }
+
     /// Records a failed attempt and decides the next action. `random` provides jitter.
     pub fn on_failure(&mut self, failed: &FailedAttempt, random: u64) -> RetryDecision {
         self.attempts += 1;
@@ -111,7 +126,7 @@ impl RetryState {
             Elsewhere::Yes => true,
             Elsewhere::No => failed.is_refusal(),
         };
-        if !elsewhere || self.attempts >= MAX_ATTEMPTS || self.upstream_attempts > MAX_UPSTREAM_RETRIES {
+        if !elsewhere || self.attempts >= MAX_ATTEMPTS || self.upstream_attempts > self.max_retries() {
             return RetryDecision::Stop;
         }
         if failed.is_full() && !self.queued {
@@ -147,8 +162,8 @@ impl RetryState {
             && matches!(failed.code, Code::UpstreamError | Code::UpstreamTimeout));
         let doubled = if failed.is_unknown_model() && !self.backed_off {
             INITIAL_BACKOFF
-        } else if waiting_helps && !failed.is_full() && self.attempts <= MAX_UPSTREAM_RETRIES {
-            INITIAL_BACKOFF.saturating_mul(1 << (self.attempts - 1).min(8))
+        } else if waiting_helps && !failed.is_full() && self.attempts <= self.max_retries() {
+            INITIAL_BACKOFF.saturating_mul(1 << (self.attempts - 1).min(8)).min(MAX_BACKOFF)
         } else {
             return None;
         };

@@ -118,6 +118,20 @@ impl ModelStats {
         self.record_health(true, now);
     }
 
+    /// The recent latency; `None` if it has expired or was never measured, unless a stream is waiting.
+    #[must_use]
+    pub fn expected_latency(&self, stream: bool, now: Mono) -> Option<Duration> {
+        let of_kind = self.latency_stats(stream);
+        let is_known = of_kind.known(now).is_some() || (stream && of_kind.waiting > 0);
+        is_known.then(|| Duration::try_from_secs_f64(self.latency(stream, 0.0, now)).unwrap_or(Duration::MAX))
+    }
+
+    /// Whether the failure rate is above that of one failed attempt. It decays within seconds.
+    #[must_use]
+    pub fn is_failing(&self, now: Mono) -> bool {
+        self.failures(now) > 1.5 * EWMA_WEIGHT
+    }
+
     /// Whether the statistics have fully decayed and can be dropped.
     #[must_use]
     pub fn is_expired(&self, now: Mono) -> bool {

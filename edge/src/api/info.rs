@@ -62,6 +62,7 @@ fn listed<'a>(caller: &'a Caller, name: &'a str) -> Option<ListedModel<'a>> {
     (is_anywhere || allowed().next().is_some()).then(|| ListedModel {
         name,
         owner: owner(caller, name),
+        details: Vec::new(),
         chats: offers(Operation::Chat),
         embeds: offers(Operation::Embeddings),
         context: allowed().filter_map(|candidate| candidate.model.context).max().map(|tokens| tokens.0),

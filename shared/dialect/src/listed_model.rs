@@ -15,4 +15,6 @@ pub struct ListedModel<'a> {
     pub context: Option<u64>,
     /// The output limit in tokens, if known.
     pub output: Option<u64>,
+    /// Further fields, which only OpenAI's format lists.
+    pub details: Vec<(&'static str, &'a str)>,
 }

@@ -8,6 +8,7 @@ mod multiplexed;
 pub(crate) mod pauses;
 pub(crate) mod provider;
 pub(crate) mod waiting;
+mod wildcards;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -181,6 +182,7 @@ pub(crate) struct EgressState {
     pub(crate) retired: Lock<Vec<Arc<UpstreamInstance>>>,
     accounts: ArcSwap<Accounts>,
     pauses: PauseFeed,
+    served_names: wildcards::ServedNames,
     rotation: AtomicU32,
     sweeper: Lock<Option<AbortOnDrop<()>>>,
 }
@@ -213,6 +215,7 @@ impl Egress {
             retired: Lock::default(),
             accounts: ArcSwap::default(),
             pauses: PauseFeed::default(),
+            served_names: wildcards::ServedNames::default(),
             rotation: AtomicU32::new(0),
             sweeper: Lock::new(None),
         });

@@ -95,7 +95,8 @@ impl Egress {
             }
             attempt.is_retry = true;
             history.record_failure(error);
-            if !can_retry || call.purpose.0 == CallPurpose::Shadow {
+            let is_spent = call.retries.is_some_and(|retries| history.hops.len() > usize::from(retries));
+            if !can_retry || is_spent || call.purpose.0 == CallPurpose::Shadow {
                 break;
             }
         }

@@ -1,15 +1,31 @@
 //! Resolves the model names that clients can request. Compiled once per configuration.
 
+mod arrange;
+mod substitutes;
+mod wildcards;
+
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use base::{ModelName, RegionName};
 use wire::catalog::apis::OtherApis;
 use wire::catalog::policy::lifecycle::NotLive;
+use wire::catalog::policy::strategy::Selection;
 use wire::catalog::{
-    Catalog, GroupScoring, Model, Residency, ResourceProfile, Route, RouteStrategy, RouteTarget,
+    Catalog, GroupScoring, Model, ModelGroup, ModelRating, Provider, Residency, ResourceProfile, Route,
+    RouteStrategy, RouteTarget,
 };
+
+use crate::strategy::{mix, needs_measurements};
+use arrange::GroupOrder;
+pub use arrange::OrderRequest;
+use substitutes::RouteSubstitutes;
+pub use substitutes::SubstituteGate;
+pub use wildcards::NameError;
+use wildcards::Wildcards;
 
 /// A model and the places where it is served, as seen from this region.
 #[derive(Clone, Debug)]
@@ -28,6 +44,8 @@ pub struct ModelCandidate {
     pub provider_region: Option<RegionName>,
     /// Whether the model is in a scored group, so that the outcomes of its attempts must be recorded.
     pub is_scored: bool,
+    /// Whether a strategy needs the model's latency or its number of outstanding calls.
+    pub is_measured: bool,
     /// The same model, with the same index, through each of its other APIs.
     pub other_apis: Vec<Arc<Self>>,
     /// The reason why the model takes no requests from clients.
@@ -68,32 +86,37 @@ impl ModelCandidate {
         self.local
             || self.regions.iter().any(|region| residency.allows(region))
             || (self.relayed && residency.allows(&self.provider_region))
+            || (self.model.policy.registration.is_some() && self.model.replicas.is_empty())
             || self.model.serving.placement.as_ref().is_some_and(may_be_placed)
     }
 
-    fn new(index: usize, mut model: Model, catalog: &Catalog, home: &RegionName) -> Self {
+    fn new(
+        index: usize,
+        mut model: Model,
+        provider: Option<&Provider>,
+        home: &RegionName,
+        usage: ModelUse,
+    ) -> Self {
         // A provider's APIs say nothing about the model's own servers.
-        let has_servers = !model.replicas.is_empty() || model.serving.placement.is_some();
+        let has_servers = !model.replicas.is_empty()
+            || model.serving.placement.is_some()
+            || model.policy.registration.is_some();
         let is_common = |dialect: &_| !has_servers || model.profile.apis.offers(*dialect);
         let dialects: Vec<_> = OtherApis::DIALECTS.into_iter().filter(is_common).collect();
-        if let Some(provider) = model.provider.as_ref().and_then(|name| catalog.providers.get(name)) {
+        if let Some(provider) = provider {
             model.inherit_pricing(provider);
             model.profile.0 = model.profile_at(provider);
         } else {
             model.profile.0 = model.own_profile();
         }
-        let provider_region =
-            model.provider.as_ref().and_then(|name| catalog.providers.get(name)?.region.clone());
+        let provider_region = provider.and_then(|provider| provider.region.clone());
         let mut regions: Vec<_> = model.replicas.iter().map(|replica| replica.region.clone()).collect();
         regions.sort_unstable();
         regions.dedup();
         let everywhere = regions.len();
         regions.retain(|region| region != home);
         let local = regions.len() < everywhere;
-        let is_scored = catalog
-            .groups
-            .values()
-            .any(|group| group.scoring.is_some() && group.models.contains(&model.name));
+        let ModelUse { is_scored, is_measured } = usage;
         let (relayed, other_apis) = (model.provider.is_some(), Vec::new());
         let (not_live, matched) = (model.not_live(), None);
         let main = Self {
@@ -104,6 +127,7 @@ impl ModelCandidate {
             relayed,
             provider_region,
             is_scored,
+            is_measured,
             other_apis,
             not_live,
             matched,
@@ -111,6 +135,35 @@ impl ModelCandidate {
         let others = dialects.into_iter().filter_map(|dialect| main.model.through(dialect));
         let other_apis = others.map(|model| Arc::new(Self { model, ..main.clone() })).collect();
         Self { other_apis, ..main }
+    }
+}
+
+/// The observations of a model that the groups and routes of a configuration need.
+#[derive(Clone, Copy, Debug, Default)]
+struct ModelUse {
+    is_scored: bool,
+    is_measured: bool,
+}
+
+impl ModelUse {
+    fn of_all(catalog: &Catalog) -> BTreeMap<&ModelName, Self> {
+        let mut uses: BTreeMap<_, Self> = BTreeMap::new();
+        let measures = |selection: Selection| selection.strategy.is_some_and(needs_measurements);
+        for group in catalog.groups.values() {
+            for model in &group.models {
+                let usage = uses.entry(model).or_default();
+                usage.is_scored |= group.scoring.is_some();
+                usage.is_measured |= measures(group.policy.selection);
+            }
+        }
+        let measuring = catalog.routes.values().filter(|route| measures(route.policy.selection));
+        for target in measuring.flat_map(|route| &route.targets) {
+            let group = catalog.groups.get(&target.model);
+            for model in group.map_or_else(|| std::slice::from_ref(&target.model), |group| &group.models) {
+                uses.entry(model).or_default().is_measured = true;
+            }
+        }
+        uses
     }
 }
 
@@ -122,6 +175,30 @@ struct ResolvedTarget {
     weight: u64,
     candidates: Vec<Arc<ModelCandidate>>,
     scoring: Option<Arc<GroupScoring>>,
+    /// `None` for a model.
+    order: Option<Arc<GroupOrder>>,
+}
+
+impl ResolvedTarget {
+    fn of_model(candidate: Arc<ModelCandidate>) -> Self {
+        let name = candidate.served_name().clone();
+        Self { name, weight: 1, candidates: vec![candidate], scoring: None, order: None }
+    }
+
+    fn of_group(group: &ModelGroup, mut candidates: Vec<Arc<ModelCandidate>>) -> Self {
+        candidates.sort_by_key(|candidate| Reverse(candidate.model.policy.registry.priority));
+        let mut scoring = group.scoring.clone();
+        for model in candidates.iter().map(|candidate| &candidate.model) {
+            if let Some((scoring, quality)) = scoring.as_mut().zip(model.policy.registry.quality) {
+                let rating = Arc::make_mut(scoring).ratings.entry(model.name.clone()).or_default();
+                if rating.quality == ModelRating::default().quality {
+                    rating.quality = quality;
+                }
+            }
+        }
+        let order = Some(Arc::new(GroupOrder::new(group, &candidates)));
+        Self { name: group.name.clone(), weight: 1, candidates, scoring, order }
+    }
 }
 
 /// The targets and fallbacks that a model name resolves to.
@@ -129,11 +206,16 @@ struct ResolvedTarget {
 pub struct ResolvedRoute {
     name: ModelName,
     strategy: RouteStrategy,
+    /// Takes precedence over `strategy`.
+    selection: Selection,
+    /// Calls so far, for round robin.
+    turn: Arc<AtomicU64>,
     targets: Vec<ResolvedTarget>,
     stale_if_error: Option<Duration>,
     last_resort: Option<Arc<Self>>,
     /// Models that are tried just before the model of the given index, wherever a strategy puts that one.
     inserted: Vec<(Arc<ModelCandidate>, usize)>,
+    substitutes: RouteSubstitutes,
 }
 
 impl ResolvedRoute {
@@ -141,16 +223,14 @@ impl ResolvedRoute {
     #[must_use]
     pub fn of_model(candidate: Arc<ModelCandidate>) -> Self {
         let name = candidate.served_name().clone();
-        Self::single(
-            &name,
-            ResolvedTarget { name: name.clone(), weight: 1, candidates: vec![candidate], scoring: None },
-        )
+        Self::single(&name, ResolvedTarget::of_model(candidate))
     }
 
     /// A copy in which `model` is tried just before `baseline`; `None` if `baseline` is not in the route.
     #[must_use]
     pub fn with_model_before(&self, model: &Arc<ModelCandidate>, baseline: &ModelName) -> Option<Self> {
-        let baseline = self.candidates().find(|candidate| candidate.model.name == *baseline)?.index;
+        let mut listed = self.targets.iter().flat_map(|target| &target.candidates);
+        let baseline = listed.find(|candidate| candidate.model.name == *baseline)?.index;
         let mut copy = self.clone();
         copy.inserted.push((Arc::clone(model), baseline));
         Some(copy)
@@ -180,7 +260,17 @@ impl ResolvedRoute {
     /// The models of all targets.
     pub fn candidates(&self) -> impl Iterator<Item = &Arc<ModelCandidate>> {
         let inserted = self.inserted.iter().map(|(model, _baseline)| model);
-        self.targets.iter().flat_map(|target| &target.candidates).chain(inserted)
+        self.targets
+            .iter()
+            .flat_map(|target| &target.candidates)
+            .chain(inserted)
+            .chain(self.substitutes.models())
+    }
+
+    fn candidates_mut(&mut self) -> impl Iterator<Item = &mut Arc<ModelCandidate>> {
+        let inserted = self.inserted.iter_mut().map(|(model, _baseline)| model);
+        let listed = self.targets.iter_mut().flat_map(|target| &mut target.candidates);
+        listed.chain(inserted).chain(self.substitutes.models_mut())
     }
 
     /// Maximum age of a cached response that may be served when every target fails.
@@ -198,8 +288,7 @@ impl ResolvedRoute {
     /// A copy for one call in which each model is replaced by what `other` returns; `None` if none is.
     pub fn replacing(&self, other: impl Fn(&ModelCandidate) -> Option<&Arc<ModelCandidate>>) -> Option<Self> {
         let mut copy = self.candidates().any(|candidate| other(candidate).is_some()).then(|| self.clone())?;
-        let inserted = copy.inserted.iter_mut().map(|(model, _baseline)| model);
-        for candidate in copy.targets.iter_mut().flat_map(|target| &mut target.candidates).chain(inserted) {
+        for candidate in copy.candidates_mut() {
             if let Some(replacement) = other(candidate).cloned() {
                 *candidate = replacement;
             }
@@ -222,7 +311,10 @@ impl ResolvedRoute {
         Self {
             name: name.clone(),
             strategy: RouteStrategy::Ordered,
+            selection: Selection::default(),
+            turn: Arc::default(),
             targets: vec![target],
+            substitutes: RouteSubstitutes::default(),
             stale_if_error: None,
             last_resort: None,
             inserted: Vec::new(),
@@ -247,7 +339,9 @@ impl ResolvedRoute {
             before.map(|(model, _baseline)| model).chain([candidate])
         });
         // An inserted model remains a candidate when ranking has removed its baseline.
-        with_inserted.chain(self.inserted.iter().map(|(model, _baseline)| model))
+        with_inserted
+            .chain(self.inserted.iter().map(|(model, _baseline)| model))
+            .chain(self.substitutes.models())
     }
 }
 
@@ -288,14 +382,6 @@ impl<'a> TargetOrder<'a> {
     }
 }
 
-/// Derives the next random number (`splitmix64`), so that one number orders all targets.
-const fn mix(random: u64) -> u64 {
-    let a = random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let b = (a ^ (a >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let c = (b ^ (b >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    c ^ (c >> 31)
-}
-
 /// All model names that clients can request.
 #[derive(Debug, Default)]
 pub struct RouteTable {
@@ -303,42 +389,61 @@ pub struct RouteTable {
     /// Models and groups, also those that a route shadows.
     targets: BTreeMap<ModelName, ResolvedTarget>,
     models: BTreeMap<ModelName, Arc<ModelCandidate>>,
+    wildcards: Wildcards,
 }
 
 impl RouteTable {
     /// Compiles a validated catalog for one region. A route shadows a group or model of the same name.
     #[must_use]
     pub fn compile(catalog: &Catalog, home: &RegionName) -> Self {
-        let models: BTreeMap<_, _> = (0..)
-            .zip(catalog.models.values())
-            .map(|(index, model)| {
-                (model.name.clone(), Arc::new(ModelCandidate::new(index, model.clone(), catalog, home)))
-            })
-            .collect();
-        let expand = |name: &ModelName| {
-            let group = catalog.groups.get(name);
-            let named = group.map_or_else(|| std::slice::from_ref(name), |group| &group.models);
-            let candidates = named.iter().filter_map(|model| models.get(model).cloned()).collect();
-            ResolvedTarget {
-                name: name.clone(),
-                weight: 1,
-                candidates,
-                scoring: group.and_then(|group| group.scoring.clone()),
-            }
-        };
-        let mut by_name = BTreeMap::new();
-        for name in catalog.models.keys().chain(catalog.groups.keys()) {
-            by_name.insert(name.clone(), Arc::new(ResolvedRoute::single(name, expand(name))));
+        let (mut table, uses) = (Self::default(), ModelUse::of_all(catalog));
+        for (index, model) in catalog.models.values().enumerate() {
+            let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
+            let usage = uses.get(&model.name).copied().unwrap_or_default();
+            let candidate = Arc::new(ModelCandidate::new(index, model.clone(), provider, home, usage));
+            table.targets.insert(model.name.clone(), ResolvedTarget::of_model(Arc::clone(&candidate)));
+            table.models.insert(model.name.clone(), candidate);
+        }
+        for group in catalog.groups.values() {
+            let members = group.models.iter().filter_map(|model| table.models.get(model).cloned());
+            table.targets.insert(group.name.clone(), ResolvedTarget::of_group(group, members.collect()));
+        }
+        for (name, target) in &table.targets {
+            table.by_name.insert(name.clone(), Arc::new(ResolvedRoute::single(name, target.clone())));
         }
         for route in catalog.routes.values() {
-            let resolved = Arc::new(resolve_route(route, expand));
+            let resolved = Arc::new(table.resolve_route(route));
             for name in std::iter::once(&route.name).chain(&route.aliases) {
-                by_name.insert(name.clone(), Arc::clone(&resolved));
+                table.by_name.insert(name.clone(), Arc::clone(&resolved));
             }
         }
-        let named = catalog.models.keys().chain(catalog.groups.keys());
-        let targets = named.map(|name| (name.clone(), expand(name))).collect();
-        Self { by_name, targets, models }
+        table.wildcards = Wildcards::compile(&table, catalog, home);
+        table
+    }
+
+    fn resolve_route(&self, route: &Route) -> ResolvedRoute {
+        let single = |name| Some(Arc::new(ResolvedRoute::single(name, self.targets.get(name)?.clone())));
+        ResolvedRoute {
+            name: route.name.clone(),
+            strategy: route.strategy,
+            selection: route.policy.selection,
+            turn: Arc::default(),
+            targets: self.resolve_targets(&route.targets),
+            stale_if_error: route.stale_if_error_s.map(|seconds| Duration::from_secs(seconds.into())),
+            last_resort: route.last_resort.as_ref().and_then(single),
+            inserted: Vec::new(),
+            substitutes: RouteSubstitutes::default(),
+        }
+    }
+
+    fn resolve_targets(&self, targets: &[RouteTarget]) -> Vec<ResolvedTarget> {
+        let resolve = |target: &RouteTarget| {
+            Some(ResolvedTarget {
+                weight: u64::from(target.weight),
+                ..self.targets.get(&target.model)?.clone()
+            })
+        };
+        targets.iter().filter_map(resolve).collect()
     }
 
     /// The model of this name, live or not, even if a route shadows it.
@@ -355,19 +460,15 @@ impl RouteTable {
         strategy: RouteStrategy,
         targets: &[RouteTarget],
     ) -> ResolvedRoute {
-        let resolve = |target: &RouteTarget| {
-            Some(ResolvedTarget {
-                weight: u64::from(target.weight),
-                ..self.targets.get(&target.model)?.clone()
-            })
-        };
-        ResolvedRoute { strategy, targets: targets.iter().filter_map(resolve).collect(), ..route.clone() }
+        let (selection, targets) = (Selection::default(), self.resolve_targets(targets));
+        ResolvedRoute { strategy, selection, targets, ..route.clone() }
     }
 
-    /// Looks up an exact name.
+    /// Looks up a name: exactly, or else by the longest pattern that matches. Wildcard models in the result cannot be
+    /// called yet; see [`Self::route_for`].
     #[must_use]
     pub fn find(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
-        self.by_name.get(name)
+        self.by_name.get(name).or_else(|| self.by_name.get(self.wildcards.longest_match(name)?))
     }
 
     /// Returns `requested` itself, unless it is unknown and is a known name followed by a date (`-20250101`,
@@ -382,30 +483,15 @@ impl RouteTable {
             date.bytes().zip(pattern.bytes()).all(fits).then_some(base)
         };
         let base = ["-20######", "-20##-##-##"].into_iter().find_map(undated);
-        base.filter(|base| self.find(requested).is_none() && self.find(base).is_some()).unwrap_or(requested)
+        base.filter(|base| !self.by_name.contains_key(requested) && self.by_name.contains_key(*base))
+            .unwrap_or(requested)
     }
 
-    /// All names, sorted.
+    /// All names except patterns, sorted.
     pub fn names(&self) -> impl Iterator<Item = &ModelName> {
-        self.by_name.keys()
+        self.by_name.keys().filter(|name| !name.is_pattern())
     }
 }
 
-fn resolve_route(route: &Route, expand: impl Fn(&ModelName) -> ResolvedTarget) -> ResolvedRoute {
-    let targets = route
-        .targets
-        .iter()
-        .map(|target| ResolvedTarget { weight: u64::from(target.weight), ..expand(&target.model) })
-        .collect();
-    ResolvedRoute {
-        name: route.name.clone(),
-        strategy: route.strategy,
-        targets,
-        stale_if_error: route.stale_if_error_s.map(|seconds| Duration::from_secs(seconds.into())),
-        last_resort: route
-            .last_resort
-            .as_ref()
-            .map(|name| Arc::new(ResolvedRoute::single(name, expand(name)))),
-        inserted: Vec::new(),
-    }
-}
+#[cfg(test)]
+mod tests;

@@ -29,6 +29,7 @@ fn entry(model: &ListedModel<'_>) -> Value {
     let limits = context.into_iter().chain(OUTPUT_FIELDS.map(|name| (name, model.output)));
     if let Some(fields) = entry.as_object_mut() {
         fields.extend(limits.filter_map(|(name, limit)| Some((name.to_owned(), limit?.into()))));
+        fields.extend(model.details.iter().map(|(name, value)| ((*name).to_owned(), (*value).into())));
     }
     entry
 }

@@ -64,6 +64,14 @@ impl Upstream {
             || (call.operation == Operation::Chat && self.profile.apis.offers(call.dialect))
     }
 
+    /// The model's name at this upstream; `None` if a wildcard model gets no valid match.
+    fn model_for(&self, call: &CallHead) -> Option<Cow<'_, str>> {
+        if !self.model.is_pattern() {
+            return Some(Cow::Borrowed(&self.upstream_model));
+        }
+        base::wildcard::fill(&self.upstream_model, call.wildcard_match.as_deref()?).map(Cow::Owned)
+    }
+
     /// The adapter that converts the response to `call`, if it needs one.
     pub(crate) fn adapter_for(&self, call: &CallHead) -> Option<&ApiAdapter> {
         static RESPONSES: ApiAdapter = ApiAdapter::Responses;
@@ -91,7 +99,7 @@ impl Upstream {
 
 /// Returns the request path relative to the upstream's base URL, or `None` if the API lacks the operation.
 pub(crate) fn path(call: &CallHead, upstream: &Upstream) -> Option<Cow<'static, str>> {
-    let (overrides, model) = (upstream.request_for(call), &upstream.upstream_model);
+    let (overrides, model) = (upstream.request_for(call), &upstream.model_for(call)?);
     let streams = upstream.streams(call);
     if upstream.origin.transport() == Transport::Grpc {
         return Some(

@@ -101,7 +101,10 @@ impl UpstreamAttempt<'_> {
     fn with_stamp<T>(&self, upstream: &Upstream, make: impl FnOnce(&OpenaiResponseDefaults<'_>) -> T) -> T {
         let (id, created) =
             (format!("chatcmpl-{}", self.call.request), self.shared.host.wall().as_millis() / 1_000);
-        make(&OpenaiResponseDefaults { id: &id, created, model: upstream.model.as_str() })
+        let matched = upstream.model.wildcard_prefix().zip(self.call.wildcard_match.as_deref());
+        let matched = matched.map(|(prefix, part)| [prefix, part].concat());
+        let model = matched.as_deref().unwrap_or_else(|| upstream.model.as_str());
+        make(&OpenaiResponseDefaults { id: &id, created, model })
     }
 
     async fn start_events(

@@ -18,6 +18,7 @@ use crate::pool::connections::ConnectionPool;
 use crate::pool::health::HealthCheckTasks;
 use crate::pool::provider::{KeyPermit, ProviderAccount};
 use crate::pool::waiting::{SlotQueue, SlotRequest};
+use crate::pool::wildcards::MatchedName;
 use crate::{Credential, Origin, Upstream};
 
 /// One server of one model.
@@ -211,6 +212,8 @@ pub(crate) struct InstancePermit {
     has_response: bool,
     /// Estimated time to first token of a non-streaming response.
     first_token: Duration,
+    /// Set for a call to a wildcard model.
+    matched_name: Option<MatchedName>,
 }
 
 /// A slot at the chosen instance, with the replica set that takes it back if the instance refuses the call.
@@ -255,6 +258,7 @@ impl InstancePermit {
             is_sent: false,
             has_response: false,
             first_token: Duration::ZERO,
+            matched_name: MatchedName::of(request.call),
         })
     }
 
@@ -385,7 +389,8 @@ impl InstancePermit {
                 self.shared.host.now(),
             );
         }
-        if let Some(key) = &self.key {
+        // A provider reports the quota of one model, which says nothing about a wildcard model's other names.
+        if let Some(key) = self.key.as_ref().filter(|_| self.matched_name.is_none()) {
             let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
             let host = &self.shared.host;
             key.update_quota(&ProviderQuota::read(text, host.wall()), host.now(), &self.shared.options.keys);
@@ -427,6 +432,9 @@ impl InstancePermit {
 impl Drop for InstancePermit {
     fn drop(&mut self) {
         let now = self.shared.host.now();
+        if let Some(name) = self.matched_name.filter(|_| self.is_sent) {
+            self.health = self.shared.served_names.shared_signal(name, self.health);
+        }
         let is_key_failure = self.key.is_some() && self.health.is_key_specific();
         let health = if is_key_failure { HealthSignal::Unknown } else { self.health };
         self.release_replica(health, now);

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use base::{Code, Elsewhere};
 use dialect::UpstreamApi;
 use dialect::openai::UpstreamError;
 use serde_json::Value;
-use upstream::{FailureVerdict, UpstreamFault, classify_fault, classify_status};
+use upstream::{FailureVerdict, HealthSignal, UpstreamFault, classify_fault, classify_status};
+use wire::catalog::errors::ErrorMeaning;
 
 use crate::Upstream;
 use crate::call::UpstreamAttempt;
@@ -22,6 +24,12 @@ impl UpstreamAttempt<'_> {
         let headers = self.call.headers.iter().map(|(_name, value)| value.as_slice());
         let request: Option<Vec<&[u8]>> = self.body.as_bytes().map(|body| headers.chain([&**body]).collect());
         let meaning = error.meaning(status, &upstream.profile.errors, request.as_deref());
+        let is_missing = meaning.map_or(status == 404, |meaning| meaning == ErrorMeaning::ModelMissing);
+        if is_missing && self.call.wildcard_match.is_some() {
+            // The caller chose the name. Another key or replica may still know it.
+            let (code, health) = (Code::ModelNotFound, HealthSignal::ModelMissing);
+            return FailureVerdict { code, health, elsewhere: Elsewhere::Yes };
+        }
         classify_status(status, meaning, wait).unwrap_or_else(|| classify_fault(UpstreamFault::Malformed))
     }
 }

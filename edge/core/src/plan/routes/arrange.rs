@@ -1,0 +1,166 @@
+//! Applies the strategies of a route and of its groups to one call.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use base::ModelName;
+use wire::catalog::policy::strategy::{Selection, Strategy};
+use wire::catalog::{ModelGroup, RouteStrategy};
+
+use super::{ModelCandidate, ResolvedRoute, ResolvedTarget};
+use crate::strategy::{Alternative, ModelFigures, Ordering, mix, needs_measurements};
+
+/// The strategy of a group, with its state.
+#[derive(Debug)]
+pub(super) struct GroupOrder {
+    selection: Selection,
+    weights: BTreeMap<ModelName, u32>,
+    /// Whether scoring may have put a model before one of higher priority.
+    must_restore_priorities: bool,
+    /// Calls that tried the group first, for round robin.
+    turn: AtomicU64,
+}
+
+impl GroupOrder {
+    pub(super) fn new(group: &ModelGroup, members: &[Arc<ModelCandidate>]) -> Self {
+        let ratings = group.scoring.iter().flat_map(|scoring| &scoring.ratings);
+        let mut weights = group.policy.weights.clone();
+        weights.extend(ratings.map(|(model, rating)| (model.clone(), rating.weight)));
+        let has_priorities = members.iter().any(|member| priority(member) != 0);
+        Self {
+            selection: group.policy.selection,
+            weights,
+            must_restore_priorities: has_priorities && group.scoring.is_some(),
+            turn: AtomicU64::new(0),
+        }
+    }
+}
+
+/// The inputs of one call to the strategies.
+#[derive(Clone, Copy, Debug, Default)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct OrderRequest {
+    /// Replaces the strategies of the route and of its groups.
+    pub strategy: Option<Strategy>,
+    pub random: u64,
+    /// A dry run does not advance round robin.
+    pub is_dry_run: bool,
+}
+
+impl OrderRequest {
+    fn ordering(&self, selection: Selection) -> Ordering {
+        Ordering {
+            strategy: self.strategy.or(selection.strategy).unwrap_or(Strategy::Ordered),
+            latency_budget: selection.latency_budget_ms.map(|ms| Duration::from_millis(ms.into())),
+            turn: 0,
+            random: self.random,
+        }
+    }
+
+    fn take_turn(&self, counter: &AtomicU64) -> u64 {
+        if self.is_dry_run { counter.load(Relaxed) } else { counter.fetch_add(1, Relaxed) }
+    }
+}
+
+impl ResolvedRoute {
+    /// The configured strategy: of the route, or of the group if the route has only that target.
+    #[must_use]
+    pub fn strategy(&self) -> Strategy {
+        match (self.targets.as_slice(), self.strategy) {
+            ([only], _) if only.scoring.is_some() => Strategy::Score,
+            ([only], _) => {
+                only.order.as_ref().and_then(|order| order.selection.strategy).unwrap_or(Strategy::Ordered)
+            }
+            (_, RouteStrategy::Ordered) => self.selection.strategy.unwrap_or(Strategy::Ordered),
+            (_, RouteStrategy::Weighted) => Strategy::Weighted,
+        }
+    }
+
+    /// Whether [`Self::arranged`] reads more than the cost of the figures.
+    #[must_use]
+    pub fn needs_measurements(&self, replacement: Option<Strategy>) -> bool {
+        let of_groups = self.orders().filter_map(|order| order.selection.strategy);
+        match replacement {
+            Some(strategy) => needs_measurements(strategy),
+            None => of_groups.chain(self.selection.strategy).any(needs_measurements),
+        }
+    }
+
+    fn orders(&self) -> impl Iterator<Item = &Arc<GroupOrder>> {
+        self.targets.iter().filter_map(|target| target.order.as_ref())
+    }
+
+    /// A copy in the order of the strategies, with only the models that have `figures`. `None` if no strategy applies
+    /// beyond the listed order, weighted targets and scores. Scored groups must have been ranked before.
+    pub fn arranged(
+        &self,
+        mut request: OrderRequest,
+        figures: impl Fn(&ModelCandidate) -> Option<ModelFigures>,
+    ) -> Option<Self> {
+        let is_ordered =
+            |order: &Arc<GroupOrder>| order.selection.strategy.is_some() || order.must_restore_priorities;
+        if request.strategy.or(self.selection.strategy).is_none() && !self.orders().any(is_ordered) {
+            return None;
+        }
+        let mut copy = Self { strategy: RouteStrategy::Ordered, ..self.clone() };
+        for target in &mut copy.targets {
+            request.random = mix(request.random);
+            target.candidates.retain(|candidate| figures(candidate).is_some());
+            target.sort(&request, 0, &figures);
+        }
+        copy.targets.retain(|target| !target.candidates.is_empty());
+
+        request.random = mix(request.random);
+        let weighted = (self.strategy == RouteStrategy::Weighted).then_some(Strategy::Weighted);
+        let mut ordering =
+            request.ordering(Selection { strategy: self.selection.strategy.or(weighted), ..self.selection });
+        if ordering.strategy == Strategy::RoundRobin {
+            ordering.turn = request.take_turn(&self.turn);
+        }
+        // A listed order and weights are the operator's explicit choice, which priorities leave alone.
+        let has_priorities = !matches!(ordering.strategy, Strategy::Ordered | Strategy::Weighted);
+        ordering.sort(&mut copy.targets, |target| {
+            let first = target.candidates.first();
+            Alternative {
+                priority: first.filter(|_| has_priorities).map_or(0, |first| priority(first)),
+                weight: target.weight,
+                figures: first.and_then(|first| figures(first)).unwrap_or_default(),
+            }
+        });
+
+        // Only the first target takes a turn. Otherwise its turns would be in step with those of the route.
+        for (position, target) in copy.targets.iter_mut().enumerate() {
+            let Some(order) = &target.order else { continue };
+            if request.ordering(order.selection).strategy == Strategy::RoundRobin {
+                let turn = if position == 0 { request.take_turn(&order.turn) } else { request.random };
+                target.sort(&request, turn, &figures);
+            }
+        }
+        Some(copy)
+    }
+}
+
+impl ResolvedTarget {
+    fn sort(
+        &mut self,
+        request: &OrderRequest,
+        turn: u64,
+        figures: impl Fn(&ModelCandidate) -> Option<ModelFigures>,
+    ) {
+        let Some(order) = &self.order else { return };
+        Ordering { turn, ..request.ordering(order.selection) }.sort(&mut self.candidates, |candidate| {
+            Alternative {
+                priority: priority(candidate),
+                weight: order.weights.get(&candidate.model.name).copied().unwrap_or(1).into(),
+                figures: figures(candidate).unwrap_or_default(),
+            }
+        });
+    }
+}
+
+fn priority(candidate: &ModelCandidate) -> i32 {
+    candidate.model.policy.registry.priority
+}

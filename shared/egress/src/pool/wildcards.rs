@@ -1,0 +1,73 @@
+//! Keeps the names that callers send to a wildcard model from affecting other callers.
+//!
+//! All names of a wildcard model share one circuit breaker and one state per provider key. An upstream may answer a name
+//! that it does not know with any error, so a failure counts only if the name has been served before.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use runtime::Lock;
+use upstream::HealthSignal;
+use wire::call::CallHead;
+
+/// Maximum names remembered; beyond that all are forgotten.
+const MAX_NAMES: usize = 4_096;
+
+/// A hash of a wildcard model and of the part that matched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MatchedName(u64);
+
+impl MatchedName {
+    /// `None` unless the call is for a wildcard model.
+    pub(crate) fn of(call: &CallHead) -> Option<Self> {
+        let (part, mut hasher) = (call.wildcard_match.as_deref()?, DefaultHasher::new());
+        (&call.model, part).hash(&mut hasher);
+        Some(Self(hasher.finish()))
+    }
+}
+
+/// The names that this node's upstreams have served.
+#[derive(Debug, Default)]
+pub(crate) struct ServedNames(Lock<BTreeSet<MatchedName>>);
+
+impl ServedNames {
+    /// The part of `health` that concerns the whole wildcard model, after a request that reached its upstream.
+    pub(crate) fn shared_signal(&self, name: MatchedName, health: HealthSignal) -> HealthSignal {
+        let mut served = self.0.lock();
+        match health {
+            HealthSignal::Good => {
+                if served.len() >= MAX_NAMES && !served.contains(&name) {
+                    served.clear();
+                }
+                served.insert(name);
+                health
+            }
+            // Providers grant access and rates for each model.
+            HealthSignal::ModelMissing | HealthSignal::ModelForbidden | HealthSignal::RateLimited(_) => {
+                HealthSignal::Unknown
+            }
+            _failure if served.contains(&name) => health,
+            _failure => HealthSignal::Unknown,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_failures_of_a_name_that_was_served_count_and_the_names_are_bounded() {
+        let (names, name) = (ServedNames::default(), MatchedName(0));
+        let counts = |health| names.shared_signal(name, health) == health;
+        let failures = [HealthSignal::Failed, HealthSignal::AuthRejected, HealthSignal::TimedOut];
+        assert_eq!(failures.map(counts), [false; 3]);
+        assert!(counts(HealthSignal::Good));
+        assert_eq!(failures.map(counts), [true; 3]);
+        assert_eq!([HealthSignal::ModelMissing, HealthSignal::RateLimited(None)].map(counts), [false; 2]);
+        for other in 0..3 * MAX_NAMES as u64 {
+            names.shared_signal(MatchedName(other), HealthSignal::Good);
+        }
+        assert!(names.0.lock().len() <= MAX_NAMES);
+    }
+}
