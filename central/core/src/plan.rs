@@ -3,6 +3,7 @@
 pub mod credentials;
 pub mod edit;
 mod holds;
+mod liveness;
 mod mistakes;
 mod warnings;
 
@@ -205,6 +206,7 @@ fn steps(
             let mut step = put(current.object(&object.id()).as_ref(), object, at < MAX_DETAILED_STEPS);
             step.warnings.extend(warnings::for_object(object, next, regions, &mut cache));
             step.warnings.extend(mistakes::warnings(object));
+            step.warnings.extend(liveness::warnings(object, next));
             step
         }
         Change::Remove(id) => removal(id, referrers.get(&references::target(id))),

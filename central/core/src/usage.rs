@@ -3,7 +3,11 @@
 
 use base::{ModelName, Name, NanoUsd, SharedMap, TenantName, Tokens};
 use serde::{Deserialize, Serialize};
+use wire::catalog::Catalog;
 use wire::ledger::{Receipt, ReceiptKind};
+
+/// Totals of one API key from which on further names of a wildcard model are counted under its pattern.
+const MAX_TOTALS_PER_KEY: usize = 512;
 
 /// The dimensions of a usage total.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,13 +45,16 @@ impl UsageTotals {
         self.totals.iter()
     }
 
-    pub(crate) fn add(&mut self, receipt: &Receipt) {
-        let key = UsageKey {
+    pub(crate) fn add(&mut self, receipt: &Receipt, catalog: &Catalog) {
+        let mut key = UsageKey {
             tenant: receipt.tenant.clone(),
             app: receipt.app.clone(),
             key: receipt.key.clone(),
             model: receipt.model.clone(),
         };
+        if !self.totals.contains_key(&key) {
+            key.model = self.overflow_pattern(&key, catalog).cloned().or(key.model);
+        }
         let mut total = self.totals.get(&key).copied().unwrap_or_default();
         total.calls = total.calls.saturating_add(u64::from(receipt.kind == ReceiptKind::Call));
         total.input = total.input.saturating_add(receipt.usage.input);
@@ -55,5 +62,45 @@ impl UsageTotals {
         total.output = total.output.saturating_add(receipt.usage.output);
         total.cost = total.cost.saturating_add(receipt.cost);
         self.totals.insert(key, total);
+    }
+
+    /// The wildcard model that a new total is counted under, if its API key has too many. Callers choose these names,
+    /// and totals are never removed.
+    fn overflow_pattern<'a>(&self, key: &UsageKey, catalog: &'a Catalog) -> Option<&'a ModelName> {
+        let name = key.model.as_ref().filter(|name| !catalog.models.contains_key(*name))?;
+        let patterns = catalog.models.keys().filter(|pattern| pattern.covers(name.as_str()));
+        let pattern = patterns.max_by_key(|pattern| pattern.as_str().len())?;
+        let following = self.totals.iter_from(&UsageKey { model: None, ..key.clone() });
+        let mut own = following.take_while(|(other, _)| {
+            (&other.tenant, &other.app, &other.key) == (&key.tenant, &key.app, &key.key)
+        });
+        own.nth(MAX_TOTALS_PER_KEY - 1).map(|_last| pattern)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use base::{KeyHash, RequestId, WallMs};
+    use wire::catalog::Change;
+
+    use super::*;
+    use crate::yaml::{self, SourceFile};
+
+    #[test]
+    fn ever_new_names_of_a_wildcard_model_are_summed_under_its_pattern() {
+        let (text, mut catalog) = ("models: [{name: 'p/*'}]".to_owned(), Catalog::default());
+        let sources = [SourceFile { name: "test".into(), text }];
+        let parsed = yaml::read(&sources, &catalog, &BTreeSet::new(), &|_secret| KeyHash([0; 32])).unwrap();
+        parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
+        let blank = Receipt::blank(ReceiptKind::Call, RequestId(1), WallMs::default(), "eu".parse().unwrap());
+        let mut totals = UsageTotals::default();
+        for number in (0..600).chain([0]) {
+            totals.add(&Receipt { model: format!("p/m{number}").parse().ok(), ..blank.clone() }, &catalog);
+        }
+        let calls =
+            |name: &str| totals.totals().find(|(key, _)| key.model == name.parse().ok()).unwrap().1.calls;
+        assert_eq!((totals.totals().count(), calls("p/*"), calls("p/m0")), (513, 88, 2));
     }
 }

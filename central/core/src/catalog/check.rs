@@ -3,6 +3,7 @@
 //! A check that looks up one object from a tenant, app, key or budget needs that reference in `references` too.
 
 pub(super) mod changed;
+mod registry;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -105,6 +106,7 @@ impl Checker<'_> {
             self.add(&id, "weight", format!("must lie between 1 and {MAX_TENANT_WEIGHT}"));
         }
         self.grants(tenant);
+        self.substitutes_and_scenarios(&id, tenant);
     }
 
     fn grants(&mut self, tenant: &Tenant) {
@@ -181,7 +183,7 @@ impl Checker<'_> {
         }
         self.limits(&id, &key.limits);
         for (at, name) in key.models.iter().flatten().enumerate() {
-            if !self.is_callable_name(name) {
+            if !self.is_allowable_name(name) {
                 self.add(&id, format!("models[{at}]"), unknown_name_message(name));
             }
         }
@@ -309,6 +311,7 @@ impl Checker<'_> {
         for (field, message) in compatibility::problems(model, provider) {
             self.add(&id, field, message);
         }
+        self.registry_entry(&id, model);
         self.limits(&id, &model.limits);
         self.replicas(&id, &model.replicas);
         self.timeouts(&id, &model.timeouts);
@@ -355,6 +358,7 @@ impl Checker<'_> {
 
     fn group(&mut self, group: &ModelGroup) {
         let id = ObjectId::Group(group.name.clone());
+        self.wildcard_members(&id, group);
         if group.models.is_empty() {
             self.add(&id, "models", "a group needs at least one model");
         }
@@ -370,6 +374,7 @@ impl Checker<'_> {
 
     fn route(&mut self, route: &Route) {
         let id = ObjectId::Route(route.name.clone());
+        self.wildcard_targets(&id, route);
         if route.targets.is_empty() {
             self.add(&id, "targets", "a route needs at least one target");
         }

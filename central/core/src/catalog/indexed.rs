@@ -75,8 +75,10 @@ impl IndexedCatalog {
     /// Whether the change from the consistent `old` certainly added no problem. If not, the full check decides.
     fn stays_consistent(&self, old: &Catalog) -> bool {
         let mut keys = old.keys.diff(&self.catalog.keys).filter_map(|difference| difference.new);
+        // A pattern is referred to by the names that it matches, which the index cannot count.
+        let is_pattern = |id: &ObjectId| matches!(id, ObjectId::Model(name) if name.is_pattern());
         keys.all(|key| self.secrets.count(&key.hash) == 1)
-            && removed_names(old, &self.catalog).all(|id| self.references.count(&id) == 0)
+            && removed_names(old, &self.catalog).all(|id| self.references.count(&id) == 0 && !is_pattern(&id))
             && changed::are_valid(old, &self.catalog)
     }
 }

@@ -57,7 +57,12 @@ fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
 pub(super) fn of_tenant(tenant: &Tenant) -> Vec<ObjectId> {
     let grants = tenant.storage.grants.iter();
     let providers = grants.clone().filter_map(|grant| grant.provider.clone()).map(ObjectId::Provider);
-    providers.chain(grants.filter_map(|grant| grant.model.clone()).map(ObjectId::Model)).collect()
+    let (substitutes, scenarios) = (&tenant.policy.substitutes, &tenant.policy.scenarios);
+    let substituted = substitutes.iter().flat_map(|(name, with)| with.models.iter().chain([name]));
+    let named = substituted.chain(scenarios.listed.values().flatten()).chain(&scenarios.others).cloned();
+    providers
+        .chain(grants.filter_map(|grant| grant.model.clone()).chain(named).map(ObjectId::Model))
+        .collect()
 }
 
 pub(super) fn of_app(app: &App) -> Vec<ObjectId> {

@@ -37,7 +37,7 @@ impl ReplicatedState {
                 costs::assign(&mut receipts, |account| self.ledger.budget(account));
                 let of = IncarnationId { edge: edge.clone(), incarnation };
                 for receipt in &receipts {
-                    self.usage.add(receipt);
+                    self.usage.add(receipt, &self.catalog);
                     self.ledger.record_crash(now.at, &of, receipt);
                 }
                 self.ledger.trim_crashes();

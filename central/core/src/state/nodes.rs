@@ -66,7 +66,7 @@ impl ReplicatedState {
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
         let applied = self.ledger.receipts(edge, batch);
-        applied.new_receipts.iter().for_each(|receipt| self.usage.add(receipt));
+        applied.new_receipts.iter().for_each(|receipt| self.usage.add(receipt, &self.catalog));
         self.record_crash_receipts(now, edge, batch.incarnation, applied.new_receipts);
         if !applied.new_receipts.is_empty() {
             let fresh = applied.new_receipts.iter().map(|receipt| (edge.clone(), receipt.clone()));

@@ -40,15 +40,23 @@ pub(crate) fn item(catalog: &Catalog, one: &CatalogObject) -> Value {
 #[must_use]
 pub fn object(object: &CatalogObject) -> Value {
     without_nulls(match object {
-        CatalogObject::Tenant(tenant) => tenant_json(tenant),
+        CatalogObject::Tenant(tenant) => {
+            with_fields(tenant_json(tenant), super::substitutes::to_json(&tenant.policy))
+        }
         CatalogObject::App(app) => {
             json!({ "tenant": app.tenant, "name": app.name, "limits": limits_json(&app.limits) })
         }
         CatalogObject::Key(key) => key_json(key),
         CatalogObject::Provider(provider) => provider_json(provider),
-        CatalogObject::Model(model) => model_json(model),
-        CatalogObject::Group(group) => groups::to_json(group),
-        CatalogObject::Route(route) => route_json(route),
+        CatalogObject::Model(model) => {
+            with_fields(model_json(model), super::registry::to_json(&model.policy))
+        }
+        CatalogObject::Group(group) => {
+            with_fields(groups::to_json(group), super::strategies::to_json(group.policy.selection))
+        }
+        CatalogObject::Route(route) => {
+            with_fields(route_json(route), super::strategies::to_json(route.policy.selection))
+        }
         CatalogObject::Budget(budget) => budget_json(budget),
     })
 }
@@ -306,6 +314,14 @@ fn threshold_json(threshold: &Threshold) -> Value {
         "except_keys": threshold.except_keys,
         "except_tenants": threshold.except_tenants,
     })
+}
+
+/// Sets those of the fields of `more` in `form` that are not null.
+fn with_fields(mut form: Value, more: Value) -> Value {
+    if let (Value::Object(fields), Value::Object(more)) = (&mut form, more) {
+        fields.extend(more.into_iter().filter(|(_name, value)| !value.is_null()));
+    }
+    form
 }
 
 fn without_nulls(value: Value) -> Value {

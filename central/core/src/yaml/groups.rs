@@ -6,6 +6,8 @@ use std::sync::Arc;
 use base::ModelName;
 use serde_json::json;
 use settings::{FieldReader, SettingValue, positive, whole, word};
+use wire::catalog::policy::GroupPolicy;
+use wire::catalog::policy::strategy::Strategy;
 use wire::catalog::{CatalogObject, GroupScoring, ModelGroup, ModelRating, ScoreTerm, ScoreWeights};
 
 use super::{ReadContext, models};
@@ -18,18 +20,24 @@ pub(super) fn read(
     let members = models::named_items(fields, "models", ModelRating::default(), rating)?;
     let ratings: BTreeMap<_, _> =
         members.iter().filter(|(_, rating)| *rating != ModelRating::default()).cloned().collect();
-    if emphasis == Some(None) && !ratings.is_empty() {
+    let selection = super::strategies::of_group(fields, emphasis != Some(None));
+    let is_weighted = selection.is_some_and(|selection| selection.strategy == Some(Strategy::Weighted));
+    let is_unused = |rating: &ModelRating| !is_weighted || rating.quality != ModelRating::default().quality;
+    if emphasis == Some(None) && ratings.values().any(is_unused) {
         fields.missing(
             "score",
-            "is required with `quality` and `weight`: without it models are tried in their order",
+            "is required with `quality` and `weight`: without it models are tried in their order, or by `weight` with `strategy: weighted`",
         );
     }
     let learning = super::learning::read(fields, emphasis != Some(None), members.len())?.into();
+    let weights =
+        ratings.iter().filter(|_| is_weighted).map(|(model, rating)| (model.clone(), rating.weight));
+    let policy = GroupPolicy { selection: selection?, weights: weights.collect() };
     Some(CatalogObject::Group(ModelGroup {
         name: name?,
         models: members.into_iter().map(|(model, _)| model).collect(),
         scoring: emphasis?.map(|score_weights| Arc::new(GroupScoring { score_weights, ratings, learning })),
-        policy: base::Since::default(),
+        policy: Arc::new(policy).into(),
     }))
 }
 
@@ -53,19 +61,22 @@ fn rating(fields: &mut FieldReader<'_, '_>) -> Option<ModelRating> {
     Some(ModelRating { quality: quality?, weight: weight? })
 }
 
-fn quality(value: &SettingValue) -> Result<u8, String> {
+pub(super) fn quality(value: &SettingValue) -> Result<u8, String> {
     whole(value)
         .ok()
         .filter(|quality| *quality <= 100)
         .ok_or_else(|| "must be a whole number from 0 to 100".to_owned())
 }
 
-pub(super) fn to_json(ModelGroup { name, models, scoring, .. }: &ModelGroup) -> serde_json::Value {
+pub(super) fn to_json(ModelGroup { name, models, scoring, policy }: &ModelGroup) -> serde_json::Value {
     let member = |model: &ModelName| match scoring.as_ref().and_then(|scoring| scoring.ratings.get(model)) {
         Some(ModelRating { quality, weight }) => {
             json!({ "model": model, "quality": quality, "weight": weight })
         }
-        None => json!(model),
+        None => policy
+            .weights
+            .get(model)
+            .map_or_else(|| json!(model), |weight| json!({ "model": model, "weight": weight })),
     };
     json!({
         "name": name,

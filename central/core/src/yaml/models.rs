@@ -6,10 +6,10 @@ use std::sync::Arc;
 use base::tokenizer::TokenizerRef;
 use base::{ModelName, Name, Tokens};
 use settings::{FieldReader, SettingValue, ValueKind, flag, positive, text, whole, word};
-use wire::catalog::policy::ModelPolicy;
+use wire::catalog::policy::{ModelPolicy, RoutePolicy};
 use wire::catalog::{
     AudioBounds, Auth, CatalogObject, DEFAULT_KEY, Dialect, Model, Operation, Provider, ProviderKey, Replica,
-    Route, RouteStrategy, RouteTarget, Transport,
+    Route, RouteTarget, Transport,
 };
 
 use super::principals::{LIMIT_FIELDS, limits};
@@ -105,6 +105,8 @@ pub(super) fn model(
 ) -> Option<CatalogObject> {
     let name: Option<ModelName> = fields.required("name", word);
     let upstream_model = fields.optional("upstream_model", non_empty);
+    let upstream_model =
+        upstream_model.map(|given| given.or_else(|| super::registry::default_upstream(name.as_ref()?)));
     let provider: Option<Option<Name>> = fields.optional("provider", word);
     let inherited = provider.iter().flatten().find_map(|name| read_context.dialect_of(name));
     let dialect = fields.or("dialect", dialect, inherited.unwrap_or_default());
@@ -163,7 +165,14 @@ pub(super) fn model(
 
 fn model_policy(fields: &mut FieldReader<'_, '_>) -> Option<ModelPolicy> {
     let (queue, registration) = (super::replicas::queue(fields), super::replicas::registration(fields));
-    Some(ModelPolicy { queue: queue?, registration: registration?, ..ModelPolicy::default() })
+    let (lifecycle, registry) = (super::registry::lifecycle(fields), super::registry::entry(fields));
+    Some(ModelPolicy {
+        lifecycle: lifecycle?,
+        registry: registry?,
+        queue: queue?,
+        registration: registration?,
+        ..ModelPolicy::default()
+    })
 }
 
 fn audio(fields: &mut FieldReader<'_, '_>) -> Option<AudioBounds> {
@@ -257,18 +266,18 @@ pub(super) fn route(
 ) -> Option<CatalogObject> {
     let name = fields.required("name", word);
     let aliases = fields.list("aliases", word);
-    let strategy = fields.or("strategy", strategy, RouteStrategy::Ordered);
+    let strategy = super::strategies::of_route(fields);
     let targets = named_items(fields, "targets", 1, |target| target.or("weight", whole, 1));
     let (stale_if_error_s, last_resort) =
         (fields.optional("stale_if_error_s", positive), fields.optional("last_resort", word));
     Some(CatalogObject::Route(Route {
         name: name?,
         aliases: aliases?.unwrap_or_default(),
-        strategy: strategy?,
+        strategy: strategy?.0,
         targets: targets?.into_iter().map(|(model, weight)| RouteTarget { model, weight }).collect(),
         stale_if_error_s: stale_if_error_s?,
         last_resort: last_resort?,
-        policy: base::Since::default(),
+        policy: Arc::new(RoutePolicy { selection: strategy?.1, ..RoutePolicy::default() }).into(),
     }))
 }
 
@@ -348,12 +357,4 @@ pub(super) fn operation(value: &SettingValue) -> Result<Operation, String> {
             Operation::ALL.map(Operation::as_str).join(", ")
         )
     })
-}
-
-fn strategy(value: &SettingValue) -> Result<RouteStrategy, String> {
-    match text(value)?.as_str() {
-        "ordered" => Ok(RouteStrategy::Ordered),
-        "weighted" => Ok(RouteStrategy::Weighted),
-        other => Err(format!("{other:?} is not a strategy; expected ordered or weighted")),
-    }
 }

@@ -185,7 +185,7 @@ fn rates(
 }
 
 /// Parses a timestamp with a UTC offset, not before 1970.
-fn instant(value: &SettingValue) -> Result<WallMs, String> {
+pub(super) fn instant(value: &SettingValue) -> Result<WallMs, String> {
     let given = text(value)?;
     let read: Option<Timestamp> = given.parse().ok();
     let ms = read.and_then(|instant| u64::try_from(instant.as_millisecond()).ok());
@@ -261,7 +261,7 @@ fn rates_json(rates: &Rates, inherited: &Rates) -> Map<String, Json> {
 }
 
 /// Formats as RFC 3339. Times that this cannot express never come from a file.
-fn instant_json(at: WallMs) -> Json {
+pub(super) fn instant_json(at: WallMs) -> Json {
     let ms = i64::try_from(at.as_millis()).ok();
     ms.and_then(|ms| Timestamp::from_millisecond(ms).ok())
         .map_or_else(|| json!(at), |at| json!(at.to_string()))

@@ -2,6 +2,7 @@
 
 use base::{KeyHash, Name, Priority, TenantName};
 use settings::{FieldReader, SettingValue, flag, text, whole, word};
+use wire::catalog::policy::TenantPolicy;
 use wire::catalog::{App, CatalogObject, Key, Limits, ObjectId, Tenant};
 use wire::idempotency::IdempotencyFallback;
 
@@ -31,6 +32,8 @@ pub(super) fn tenant(
     let idempotency_fallback = fields.or("idempotency_fallback", fallback, IdempotencyFallback::Refuse);
     let steering = super::serving::steering(fields);
     let storage = super::storage::read(fields);
+    let (substitutes, scenarios) =
+        (super::substitutes::substitutes(fields), super::substitutes::scenarios(fields));
     Some(CatalogObject::Tenant(Tenant {
         name: name?,
         limits: limits?,
@@ -40,7 +43,10 @@ pub(super) fn tenant(
         idempotency_fallback: idempotency_fallback?,
         steering: steering?.into(),
         storage: base::Since(storage?.into()),
-        policy: base::Since::default(),
+        policy: base::Since(
+            TenantPolicy { substitutes: substitutes?, scenarios: scenarios?, ..TenantPolicy::default() }
+                .into(),
+        ),
     }))
 }
 

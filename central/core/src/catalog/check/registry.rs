@@ -1,0 +1,123 @@
+//! Checks of wildcard names, billing units, substitutes and scenario restrictions.
+
+use base::{ModelName, wildcard};
+use wire::catalog::policy::registry::BillingUnit;
+use wire::catalog::{Model, ModelGroup, ObjectId, Route, Tenant};
+
+use super::{Checker, unknown_name_message};
+
+impl Checker<'_> {
+    /// Whether a name in a list of allowed models is a pattern, or can be requested, also through a pattern.
+    pub(super) fn is_allowable_name(&self, name: &ModelName) -> bool {
+        name.is_pattern() || self.is_callable_name(name) || self.is_matched_name(name)
+    }
+
+    fn is_matched_name(&self, name: &ModelName) -> bool {
+        let catalog = self.catalog;
+        let aliases = catalog.routes.values().flat_map(|route| &route.aliases);
+        let mut names =
+            catalog.models.keys().chain(catalog.groups.keys()).chain(catalog.routes.keys()).chain(aliases);
+        names.any(|pattern| pattern.covers(name.as_str()))
+    }
+
+    pub(super) fn registry_entry(&mut self, id: &ObjectId, model: &Model) {
+        let entry = &model.policy.registry;
+        if model.name.is_pattern() {
+            self.wildcard_model(id, model);
+        } else if entry.flat_price {
+            self.add(
+                id,
+                "flat_price",
+                "applies only to a wildcard model, whose name ends with `*`; remove it",
+            );
+        }
+        let Some(unit) = entry.billing_unit else { return };
+        let rates = model.price.iter().flat_map(|price| &price.versions).flat_map(|version| {
+            let services = version.service_tiers.iter().map(|service| (&service.rates, &service.tiers));
+            let all = services.chain([(&version.rates, &version.tiers)]);
+            all.flat_map(|(rates, tiers)| tiers.iter().map(|tier| &tier.rates).chain([rates]))
+        });
+        let is_charged =
+            |other: &BillingUnit| *other != unit && rates.clone().any(|rates| other.is_charged_by(rates));
+        if let Some(other) = BillingUnit::ALL.into_iter().find(is_charged) {
+            let (unit, other) = (unit.as_str(), other.as_str());
+            let message = format!(
+                "is {unit}, but `price` has a rate per {other}; correct one of them, or remove `billing_unit`"
+            );
+            self.add(id, "billing_unit", message);
+        }
+    }
+
+    fn wildcard_model(&mut self, id: &ObjectId, model: &Model) {
+        if model.upstream_name().matches(wildcard::WILDCARD).count() != 1 {
+            let message = "needs one `*`, which the matched part replaces; to send many names to one model, give the pattern to a route";
+            self.add(id, "upstream_model", message);
+        }
+        if model.price.is_some() && !model.policy.registry.flat_price {
+            let message = "would be charged for every matching name, also for more expensive models; define those as models of their own and remove this price, or confirm it with `flat_price: true`";
+            self.add(id, "price", message);
+        }
+        let policy = &model.policy;
+        let unsupported = [
+            ("mapping", model.mapping.is_some()),
+            ("serving.placement", model.serving.placement.is_some()),
+            ("registration", policy.registration.is_some()),
+            ("lora", policy.lora.is_some()),
+            ("verify", policy.verification.required || policy.verification.every_s.is_some()),
+        ];
+        for (field, _is_set) in unsupported.into_iter().filter(|(_field, is_set)| *is_set) {
+            self.add(id, field, "needs one model, which a wildcard is not; define the model by its name");
+        }
+    }
+
+    /// A wildcard model needs a matched part, which only a request for a pattern has.
+    pub(super) fn wildcard_members(&mut self, id: &ObjectId, group: &ModelGroup) {
+        let patterns = group.models.iter().enumerate().filter(|(_at, name)| name.is_pattern());
+        for (at, _name) in patterns.filter(|_| !group.name.is_pattern()) {
+            self.add(id, format!("models[{at}]"), "is a wildcard, so the group's name must end with `*` too");
+        }
+    }
+
+    pub(super) fn wildcard_targets(&mut self, id: &ObjectId, route: &Route) {
+        let is_pattern = route.aliases.iter().chain([&route.name]).all(ModelName::is_pattern);
+        let patterns = route.targets.iter().enumerate().filter(|(_at, target)| target.model.is_pattern());
+        for (at, _target) in patterns.filter(|_| !is_pattern) {
+            let message = "is a wildcard, so the route's name and aliases must end with `*` too";
+            self.add(id, format!("targets[{at}].model"), message);
+        }
+        if route.last_resort.as_ref().is_some_and(ModelName::is_pattern) {
+            self.add(id, "last_resort", "must name one model, not a wildcard");
+        }
+    }
+
+    pub(super) fn substitutes_and_scenarios(&mut self, id: &ObjectId, tenant: &Tenant) {
+        let (catalog, scenarios) = (self.catalog, &tenant.policy.scenarios);
+        for (name, substitutes) in &tenant.policy.substitutes {
+            if !self.is_callable_name(name) && (name.is_pattern() || !self.is_matched_name(name)) {
+                self.add(id, "substitutes", unknown_name_message(name));
+            }
+            for other in &substitutes.models {
+                if other.is_pattern()
+                    || !(catalog.models.contains_key(other) || catalog.groups.contains_key(other))
+                {
+                    let message = format!(
+                        "{other:?} cannot replace {name:?}; a substitute must be a model or a group, without `*`"
+                    );
+                    self.add(id, "substitutes", message);
+                } else if other == name {
+                    self.add(
+                        id,
+                        "substitutes",
+                        format!("{name:?} is its own substitute; name another model"),
+                    );
+                }
+            }
+        }
+        let listed = scenarios.listed.values().flatten().map(|name| ("scenarios", name));
+        for (field, name) in listed.chain(scenarios.others.iter().map(|name| ("other_scenarios", name))) {
+            if !self.is_allowable_name(name) {
+                self.add(id, field, unknown_name_message(name));
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Parsing and export of the `strategy` of groups and routes. Strategies that the first release had are stored as it did.
+
+use serde_json::{Value as Json, json};
+use settings::{FieldReader, SettingValue, positive, text};
+use wire::catalog::RouteStrategy;
+use wire::catalog::policy::strategy::{Selection, Strategy};
+
+pub(super) fn of_group(fields: &mut FieldReader<'_, '_>, is_scored: bool) -> Option<Selection> {
+    let selection = read(fields)?;
+    match (selection.strategy, is_scored) {
+        (None, _) | (Some(Strategy::Score), true) | (Some(Strategy::Ordered), false) => {
+            Some(Selection::default())
+        }
+        (Some(Strategy::Score), false) => {
+            fields.missing("score", "is required with `strategy: score`; give the weights of its terms");
+            None
+        }
+        (Some(_other), true) => {
+            fields.invalid("strategy", "does not apply to a group with `score`; remove one of them");
+            None
+        }
+        (Some(_other), false) => Some(selection),
+    }
+}
+
+pub(super) fn of_route(fields: &mut FieldReader<'_, '_>) -> Option<(RouteStrategy, Selection)> {
+    let selection = read(fields)?;
+    match selection.strategy {
+        None | Some(Strategy::Ordered) => Some((RouteStrategy::Ordered, Selection::default())),
+        Some(Strategy::Weighted) => Some((RouteStrategy::Weighted, Selection::default())),
+        Some(Strategy::Score) => {
+            fields.invalid(
+                "strategy",
+                "`score` applies to groups; put the models in a group, and make that a target",
+            );
+            None
+        }
+        Some(_other) => Some((RouteStrategy::Ordered, selection)),
+    }
+}
+
+fn read(fields: &mut FieldReader<'_, '_>) -> Option<Selection> {
+    let (strategy, budget) =
+        (fields.optional("strategy", strategy), fields.optional("latency_budget_ms", positive));
+    let (strategy, latency_budget_ms) = (strategy?, budget?);
+    if latency_budget_ms.is_some() && strategy != Some(Strategy::Cheapest) {
+        fields.invalid(
+            "latency_budget_ms",
+            "applies only to `strategy: cheapest`; add that, or remove the budget",
+        );
+        return None;
+    }
+    Some(Selection { strategy, latency_budget_ms })
+}
+
+fn strategy(value: &SettingValue) -> Result<Strategy, String> {
+    let given = text(value)?;
+    Strategy::parse(&given).ok_or_else(|| {
+        format!(
+            "{given:?} is not a strategy; expected one of {}",
+            Strategy::ALL.map(Strategy::as_str).join(", ")
+        )
+    })
+}
+
+pub(super) fn to_json(selection: Selection) -> Json {
+    json!({ "strategy": selection.strategy, "latency_budget_ms": selection.latency_budget_ms })
+}
