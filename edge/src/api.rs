@@ -4,6 +4,7 @@
 mod chat_socket;
 mod cors;
 pub(crate) mod count_tokens;
+pub(crate) mod feedback;
 mod files;
 mod grpc;
 pub(crate) mod info;
@@ -51,6 +52,7 @@ impl EndpointRequest {
                 .await
                 .unwrap_or_else(|rejection| self.count_rejection(rejection).into_kserve())),
             Endpoint::Grpc => grpc::handle(self, body).await,
+            Endpoint::Feedback => feedback::handle(&self, body).await,
             Endpoint::Files => files::files(&self, body).await,
             Endpoint::Batches => files::batches(&self, body).await,
             Endpoint::StoredResponses => responses::handle(&self).await,

@@ -46,6 +46,7 @@ pub(crate) enum Endpoint {
     Realtime,
     Kserve,
     Grpc,
+    Feedback,
     Files,
     Batches,
     StoredResponses,
@@ -233,6 +234,7 @@ pub(crate) fn match_endpoint(head: &Parts) -> Option<Endpoint> {
             Endpoint::ChatSocket
         }
         "/v1/realtime" => Endpoint::Realtime,
+        "/v1/feedback" => Endpoint::Feedback,
         _any if below("/v1/files") => Endpoint::Files,
         _any if below("/v1/batches") => Endpoint::Batches,
         RESPONSES_COUNT | RESPONSES_COMPACT => return None,

@@ -79,6 +79,17 @@ async fn serve_store(edge: Arc<Edge>, origin: MeshConnection, sender: FrameSende
     }
 }
 
+async fn serve_feedback(
+    edge: Arc<Edge>,
+    origin: MeshConnection,
+    sender: FrameSender,
+    receiver: FrameReceiver,
+) {
+    if let Err(error) = crate::api::feedback::serve(&edge, origin.peer(), sender, receiver).await {
+        tracing::debug!(%error, "failed to serve a rating");
+    }
+}
+
 async fn serve_connection(host: Host, connection: MeshConnection, server: PeerServer) {
     let (regions, link) = (Arc::clone(server.edge.dispatcher.regions()), connection.clone());
     let _listening =
@@ -134,6 +145,10 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 let serving = serve_store(Arc::clone(&server.edge), connection.clone(), sender, receiver);
                 drop(host.spawn("responses", serving));
             }
+            StreamPurpose::Feedback(_) => {
+                let serving = serve_feedback(Arc::clone(&server.edge), connection.clone(), sender, receiver);
+                drop(host.spawn("feedback", serving));
+            }
             StreamPurpose::Health => {
                 let reporting = dns::report_health(
                     host.clone(),
@@ -152,7 +167,6 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Claims
             | StreamPurpose::Credentials(_)
             | StreamPurpose::Acme(_)
-            | StreamPurpose::Feedback(_)
             | StreamPurpose::KeyPauses(_)
             | StreamPurpose::Identity(_)
             | StreamPurpose::Verification(_)

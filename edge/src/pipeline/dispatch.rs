@@ -38,7 +38,7 @@ use crate::pipeline::convert::response::ResponseTranslator;
 use crate::pipeline::convert::{self, AttemptParams, OutboundCall, OutboundError, ParsedCall};
 use crate::pipeline::errors;
 use crate::pipeline::routing::CallRoute;
-use crate::pipeline::routing::scores::{ModelScores, ScoreContext};
+use crate::pipeline::routing::scores::ModelScores;
 use crate::pipeline::routing::standing::ModelStandings;
 use crate::pipeline::settle::CallState;
 use crate::regions::reachability::LinkView;
@@ -273,9 +273,7 @@ impl Dispatcher {
             return Err(CallError::aborted(Code::StorageFull, why, false));
         }
         let mut in_flight = self.regions.begin(planned, &head);
-        let score_context =
-            ScoreContext { stream: route.stream(), session: route.steering_context().session };
-        let scored_attempt = self.scores.begin(&planned.attempt.candidate, &head.tenant, score_context);
+        let scored_attempt = self.scores.begin(&planned.attempt.candidate, &head, route.score_context());
         let observed =
             route.has_choice().then(|| self.standings.begin(&planned.attempt.candidate, call, &head));
         let memory = self.egress.response_memory().for_tenant(&head.tenant);

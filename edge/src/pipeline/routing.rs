@@ -9,6 +9,7 @@ pub(crate) mod capacity;
 mod caps;
 pub(crate) mod detours;
 pub(crate) mod filters;
+mod learning;
 pub(crate) mod rules;
 pub(crate) mod scores;
 pub(crate) mod standing;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use base::{ModelName, Name, Tokens};
 use edge_core::bound::{CostBound, MissingBounds};
 use edge_core::plan::{FailoverPlan, ModelCandidate, ResolvedRoute};
+use edge_core::score::learned::LearningContext;
 use wire::catalog::{Operation, Residency};
 
 use crate::identity::Caller;
@@ -152,7 +154,7 @@ pub(crate) fn route_over(
         left.into_vec().into_iter().map(|(candidate, bound)| (candidate.index, bound)).collect();
     let session = has_affinity.then(|| attribution.session.or_else(|| call.prefix_hash())).flatten();
     let steering_context = SteeringContext::new(caller, attribution.priority, session);
-    let ranked = rank_by_score(&offer, &bounds, context, steering_context.session);
+    let (ranked, learning) = rank_by_score(&offer, &bounds, context, steering_context.session);
 
     // The region and the replica are chosen for each attempt.
     let plan = FailoverPlan::new(ranked, call.operation(), drawn).within(caller.residency().clone());
@@ -166,27 +168,32 @@ pub(crate) fn route_over(
         offer,
         stream: call.stream(),
         is_downgraded: false,
+        learning,
         region: edge.region.clone(),
         at: arrival.at,
         trace: trace.clone(),
     })
 }
 
-/// Reorders the models of scored groups for this call.
+/// Reorders the models of scored groups for this call. Also returns its context if a group learns.
 fn rank_by_score(
     offer: &Arc<ResolvedRoute>,
     bounds: &[(usize, CostBound)],
-    RoutingContext { edge, caller, call, trace, .. }: &RoutingContext<'_>,
+    routing @ RoutingContext { edge, caller, call, trace, .. }: &RoutingContext<'_>,
     session: Option<u64>,
-) -> Arc<ResolvedRoute> {
+) -> (Arc<ResolvedRoute>, Option<LearningContext>) {
     let own = caller.principal().steering.score_weights.as_ref();
-    let context = ScoreContext { stream: call.stream(), session };
+    let mut first_learning = None;
     let ranked = offer.ranked(|scoring, models| {
         let usable: Vec<_> =
             models.iter().filter_map(|model| Some((model, bound_at(bounds, model)?))).collect();
+        let bound = bounds.first().map(|(_, bound)| bound);
+        let learning = scoring.learning.map(|settings| learning::context(routing, bound, settings));
+        first_learning = first_learning.or(learning);
+        let context = ScoreContext { stream: call.stream(), session, learning };
         *models = edge.dispatcher.scores().rank(&usable, scoring, own, context, trace);
     });
-    ranked.map_or_else(|| Arc::clone(offer), Arc::new)
+    (ranked.map_or_else(|| Arc::clone(offer), Arc::new), first_learning)
 }
 
 fn bound_at<'a>(bounds: &'a [(usize, CostBound)], candidate: &ModelCandidate) -> Option<&'a CostBound> {

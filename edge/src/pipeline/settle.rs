@@ -451,7 +451,9 @@ impl OpenCall {
         self.edge.dispatcher.regions().audit(attempt, receipt);
         if receipt.outcome == Outcome::Cut && receipt.code.is_none_or(|code| code.blame() == Blame::Upstream)
         {
-            self.edge.dispatcher.scores().record_truncation(&attempt.0.candidate, &receipt.tenant);
+            self.edge.dispatcher.scores().record_truncation(&attempt.0.candidate, receipt);
+        } else if receipt.outcome == Outcome::Complete {
+            self.edge.dispatcher.scores().record_cost(&attempt.0.candidate, &attempt.1, receipt);
         }
     }
 

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use base::{Amount, BudgetId, RegionName, Tokens, WallMs};
 use edge_core::bound::{CallSize, CostBound};
 use edge_core::plan::{FailoverPlan, FailureCause, ModelCandidate, NodeLinks, ResolvedRoute, TargetAttempt};
+use edge_core::score::learned::LearningContext;
 
 use super::bound_at;
+use super::scores::ScoreContext;
 use super::trace::RouteTrace;
 use crate::pipeline::admission::thresholds::Downgrade;
 use crate::pipeline::convert::ParsedCall;
@@ -28,6 +30,8 @@ pub(crate) struct CallRoute {
     pub(super) offer: Arc<ResolvedRoute>,
     pub(super) stream: bool,
     pub(super) is_downgraded: bool,
+    /// Set if one of the call's groups learns.
+    pub(super) learning: Option<LearningContext>,
     pub(super) region: RegionName,
     /// The arrival time, which selects the prices.
     pub(super) at: WallMs,
@@ -156,6 +160,11 @@ impl CallRoute {
             )
         };
         choose(demoted).or_else(|| if demoted.is_empty() { None } else { choose(&[]) })
+    }
+
+    /// The properties of the call that scores depend on.
+    pub(crate) const fn score_context(&self) -> ScoreContext {
+        ScoreContext { stream: self.stream, session: self.steering_context.session, learning: self.learning }
     }
 
     /// The inputs for steering among regions.

@@ -4,15 +4,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Elsewhere, ModelName, Mono, NanoUsd, TenantName, Tokens, Usage};
+use base::{Elsewhere, ModelName, Mono, NanoUsd, RequestId, TenantName, Tokens, Usage};
 use edge_core::bound::CostBound;
 use edge_core::plan::ModelCandidate;
+use edge_core::score::learned::{self, LearningContext};
 use edge_core::score::{self, ModelStats, REFERENCE_OUTPUT, ScoreInput, WaitOutcome};
 use egress::CallError;
 use runtime::{Host, Lock};
 use upstream::{AffinityTable, TenantFailureFilter};
+use wire::call::CallHead;
 use wire::catalog::{GroupScoring, ScoreWeights};
+use wire::feedback::Feedback;
+use wire::ledger::Receipt;
 
+use super::learning::{AnsweredCall, LearningState};
 use super::trace::RouteTrace;
 use crate::pipeline::dispatch::{RemainingBody, StartedResponse};
 use crate::rng::Rng;
@@ -30,6 +35,7 @@ pub(crate) struct ModelScores {
     seen: Lock<BTreeMap<ModelName, (ModelStats, TenantFailureFilter)>>,
     /// Each conversation's model, by a hash of its name, which is stable across configurations.
     sessions: Lock<AffinityTable<u32>>,
+    learning: Lock<LearningState>,
 }
 
 /// The properties of a call that scores depend on.
@@ -37,6 +43,8 @@ pub(crate) struct ModelScores {
 pub(crate) struct ScoreContext {
     pub(crate) stream: bool,
     pub(crate) session: Option<u64>,
+    /// Set if the call's group learns.
+    pub(crate) learning: Option<LearningContext>,
 }
 
 /// An attempt at a scored model that waits for its first byte. The result is recorded on drop.
@@ -45,6 +53,7 @@ pub(crate) struct ScoredAttempt<'a> {
     scores: &'a ModelScores,
     model: ModelName,
     tenant: TenantName,
+    request: RequestId,
     context: ScoreContext,
     began: Mono,
     ending: WaitOutcome,
@@ -53,7 +62,13 @@ pub(crate) struct ScoredAttempt<'a> {
 impl ModelScores {
     pub(crate) fn new(host: &Host) -> Self {
         let sessions = Lock::new(AffinityTable::new(MAX_SESSIONS));
-        Self { host: host.clone(), rng: Rng::new(host), seen: Lock::default(), sessions }
+        Self {
+            host: host.clone(),
+            rng: Rng::new(host),
+            seen: Lock::default(),
+            sessions,
+            learning: Lock::default(),
+        }
     }
 
     /// Orders a group's usable models, each given with its cost bound.
@@ -76,7 +91,15 @@ impl ModelScores {
                 is_warm: warm.is_some_and(|(model, _)| model == hash(name)),
             }
         };
-        let entrants: Vec<_> = models.iter().map(entrant).collect();
+        let mut entrants: Vec<_> = models.iter().map(entrant).collect();
+        if let Some(learning) = &context.learning {
+            let names: Vec<_> = models.iter().map(|(candidate, _)| hash(&candidate.model.name)).collect();
+            self.learning
+                .lock()
+                .learner
+                .estimate(learning, &names, &mut entrants, now, &mut || self.rng.next_u64());
+            trace.step("learn", || "the score's terms are estimates for this kind of request".to_owned());
+        }
         let (emphasis, random) = (own.unwrap_or(&scoring.score_weights), (self.rng.next_u64() >> 32) as u32);
         trace.record(|decision| {
             let reports = score::explain(&entrants, emphasis, context.stream, now);
@@ -85,7 +108,15 @@ impl ModelScores {
                 (report.score, report.terms) = (Some(score), terms);
             }
         });
-        let ranked = score::rank(&entrants, emphasis, context.stream, now, random);
+        let mut ranked = score::rank(&entrants, emphasis, context.stream, now, random);
+        // A conversation is not moved for exploration, because it would lose its prompt cache.
+        if let Some(learning) = context.learning.filter(|_| warm.is_none()) {
+            let best = ranked.first().copied();
+            learned::explore(&mut ranked, learning.settings, self.rng.next_u64());
+            if ranked.first().copied() != best {
+                trace.step("learn", || "a random model goes first, to explore".to_owned());
+            }
+        }
         ranked.into_iter().filter_map(|position| Some(Arc::clone(models.get(position)?.0))).collect()
     }
 
@@ -93,7 +124,7 @@ impl ModelScores {
     pub(crate) fn begin(
         &self,
         candidate: &ModelCandidate,
-        tenant: &TenantName,
+        head: &CallHead,
         context: ScoreContext,
     ) -> Option<ScoredAttempt<'_>> {
         let model = candidate.is_scored.then(|| candidate.model.name.clone())?;
@@ -106,7 +137,8 @@ impl ModelScores {
         Some(ScoredAttempt {
             scores: self,
             model,
-            tenant: tenant.clone(),
+            tenant: head.tenant.clone(),
+            request: head.request,
             context,
             began,
             ending: WaitOutcome::Neutral,
@@ -114,14 +146,29 @@ impl ModelScores {
     }
 
     /// Records a response that was cut off after it started.
-    pub(crate) fn record_truncation(&self, candidate: &ModelCandidate, tenant: &TenantName) {
+    pub(crate) fn record_truncation(&self, candidate: &ModelCandidate, receipt: &Receipt) {
         let now = self.host.now();
         if candidate.is_scored
             && let Some((seen, witnesses)) = self.seen.lock().get_mut(&candidate.model.name)
-            && witnesses.record_failure(0, tenant, now)
+            && witnesses.record_failure(0, &receipt.tenant, now)
         {
             seen.record_broken_response(now);
+            self.learning.lock().record_broken_response(receipt.request, now);
         }
+    }
+
+    /// Records the cost of a complete call.
+    pub(crate) fn record_cost(&self, candidate: &ModelCandidate, bound: &CostBound, receipt: &Receipt) {
+        if candidate.is_scored
+            && let Some(expected) = expected_cost(candidate, bound)
+        {
+            self.learning.lock().record_cost(receipt.request, (receipt.cost, expected), self.host.now());
+        }
+    }
+
+    /// Records a client's rating. Returns whether this edge served the call for that tenant.
+    pub(crate) fn rate(&self, feedback: &Feedback) -> bool {
+        self.learning.lock().rate(feedback, self.host.now())
     }
 }
 
@@ -141,14 +188,28 @@ impl ScoredAttempt<'_> {
 
 impl Drop for ScoredAttempt<'_> {
     fn drop(&mut self) {
-        let Self { scores, model, tenant, context, began, ending } = &*self;
+        let Self { scores, model, tenant, request, context, began, ending } = &*self;
+        let mut outcome = *ending;
         let (now, is_answered) = (scores.host.now(), matches!(ending, WaitOutcome::Responded(_)));
         if let Some((seen, witnesses)) = scores.seen.lock().get_mut(model) {
             if is_answered {
                 witnesses.served(tenant, now);
             }
-            let is_excused = *ending == WaitOutcome::Failed && !witnesses.record_failure(0, tenant, now);
-            seen.end(context.stream, if is_excused { WaitOutcome::Neutral } else { *ending }, *began, now);
+            if outcome == WaitOutcome::Failed && !witnesses.record_failure(0, tenant, now) {
+                outcome = WaitOutcome::Neutral;
+            }
+            seen.end(context.stream, outcome, *began, now);
+        }
+        if let Some(learning) = context.learning {
+            let (mut state, model) = (scores.learning.lock(), hash(model));
+            state.learner.record_attempt((&learning, model), (context.stream, outcome), *began, now);
+            if is_answered {
+                let tenant = tenant.clone();
+                state.add_call(
+                    *request,
+                    AnsweredCall { tenant, context: learning, model, at: now, is_rated: false },
+                );
+            }
         }
         if let Some(key) = context.session.filter(|_| is_answered) {
             scores.sessions.lock().insert(key, hash(model), Tokens(0), now);

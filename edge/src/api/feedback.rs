@@ -1,0 +1,138 @@
+//! `POST /v1/feedback`: a client rates a response for learned routing. Only the edge that served the call knows it, so a
+//! rating that arrives elsewhere is passed to the other edges within the client's residency.
+
+use std::time::Duration;
+
+use base::{Code, Only, Role, TenantName};
+use dialect::canon::ConversionError;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use http::Method;
+use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity};
+use serde_json::{Value, json};
+use wire::control::{NodeAddr, StreamPurpose};
+use wire::feedback::{Feedback, MAX_RATING};
+use wire::frame::FrameKind;
+
+use super::{EndpointRequest, files, info};
+use crate::identity::Caller;
+use crate::ingress::RequestBody;
+use crate::pipeline::HandlerResult;
+use crate::pipeline::services::Edge;
+use crate::pipeline::upload::body::read_body;
+use crate::rejection::Rejection;
+
+/// The format level that adds learned routing.
+const LEVEL: u16 = 2;
+/// Timeout for another edge's reply.
+const TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_BODY_BYTES: usize = 16 << 10;
+
+pub(super) async fn handle(endpoint: &EndpointRequest, body: RequestBody) -> HandlerResult {
+    endpoint.require_method(&Method::POST)?;
+    let (edge, (caller, _permits)) = (&endpoint.edge, files::admit(endpoint)?);
+    let body = read_body(edge, &caller, &endpoint.head.headers, body).await?;
+    let feedback = parse(&body, &caller.principal().tenant)?;
+    let is_known = edge.dispatcher.scores().rate(&feedback) || ask_others(edge, &caller, &feedback).await?;
+    if !is_known {
+        let why = "No recent request with this id was served by a group that has `learn`. Send the response's \
+                   `x-request-id` within an hour, with a key of the same tenant.";
+        return Err(Rejection::new(Code::NotFound, why));
+    }
+    Ok(info::json(
+        json!({"object": "feedback", "request_id": feedback.request.to_string()}).to_string().into(),
+    ))
+}
+
+fn parse(body: &[u8], tenant: &TenantName) -> Result<Feedback, ConversionError> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let fields = Some(body).filter(|body| body.len() <= MAX_BODY_BYTES);
+    let fields: Value = fields
+        .and_then(|body| serde_json::from_slice(body).ok())
+        .filter(Value::is_object)
+        .ok_or_else(|| {
+            ConversionError::new(
+                "body",
+                "must be a JSON object of at most 16 KiB with `request_id` and `score`",
+            )
+        })?;
+    let request = fields.get("request_id").and_then(|id| id.as_str()?.parse().ok());
+    let request = request
+        .ok_or_else(|| ConversionError::new("request_id", "must be the `x-request-id` of a response"))?;
+    let score =
+        fields.get("score").and_then(|score| score.as_f64().or_else(|| score.as_bool().map(f64::from)));
+    let score = score.filter(|score| (0.0..=1.0).contains(score));
+    let score =
+        score.ok_or_else(|| ConversionError::new("score", "must be a number from 0 to 1, or a boolean"))?;
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the score is from 0 to 1")]
+    let rating = (score * f64::from(MAX_RATING)).round() as u16;
+    Ok(Feedback { tenant: tenant.clone(), request, rating })
+}
+
+/// Returns whether another edge knows the call.
+async fn ask_others(edge: &Edge, caller: &Caller, feedback: &Feedback) -> Result<bool, Rejection> {
+    let (nodes, is_supported) = (edge.snapshots.nodes(), edge.host.formats().in_force() >= LEVEL);
+    let is_asked = |node: &&NodeAddr| {
+        is_supported
+            && node.role == Role::Edge
+            && node.name != edge.node
+            && caller.residency().allows(&node.region)
+    };
+    let (mut replies, mut is_complete) = (FuturesUnordered::new(), true);
+    for node in nodes.iter().filter(is_asked) {
+        replies.push(edge.host.timeout(TIMEOUT, ask(edge, node, feedback)));
+    }
+    while let Some(reply) = replies.next().await {
+        match reply {
+            Ok(Some(true)) => return Ok(true),
+            Ok(Some(false)) => {}
+            Ok(None) | Err(_) => is_complete = false,
+        }
+    }
+    let why = "An edge that may have served the request cannot be reached. Retry shortly.";
+    if is_complete { Ok(false) } else { Err(Rejection::new(Code::MeshUnreachable, why)) }
+}
+
+async fn ask(edge: &Edge, node: &NodeAddr, feedback: &Feedback) -> Option<bool> {
+    let connection = edge.dispatcher.mesh().connect(node).await.ok()?;
+    let (mut sender, mut receiver) = connection.open(StreamPurpose::Feedback(Only(()))).await.ok()?;
+    sender.send(FrameKind::RPC_REQUEST, feedback).await.ok()?;
+    sender.finish().ok()?;
+    receiver.expect(FrameKind::RPC_REPLY).await.ok()
+}
+
+/// Serves a rating that another edge passed on.
+pub(crate) async fn serve(
+    edge: &Edge,
+    peer: &NodeIdentity,
+    mut sender: FrameSender,
+    mut receiver: FrameReceiver,
+) -> Result<(), MeshError> {
+    if peer.role == Role::Edge {
+        let feedback: Feedback = receiver.expect(FrameKind::RPC_REQUEST).await?;
+        sender.send(FrameKind::RPC_REPLY, &edge.dispatcher.scores().rate(&feedback)).await?;
+        sender.finish()?;
+        sender.stopped().await;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_score_is_a_fraction_or_a_boolean() {
+        let rating = |id: &str, score: &str| {
+            let body = format!(r#"{{"request_id": "{id}", "score": {score}, "comment": "ignored"}}"#);
+            parse(body.as_bytes(), &"acme".parse().unwrap()).ok().map(|feedback| feedback.rating)
+        };
+        let id = base::RequestId(7).to_string();
+        assert_eq!(
+            ["0.25", "1", "true", "false"].map(|score| rating(&id, score)),
+            [250, 1_000, 1_000, 0].map(Some)
+        );
+        assert_eq!(["1.01", "-0.1", "\"1\"", "null", "{"].map(|score| rating(&id, score)), [None; 5]);
+        assert_eq!(rating("chatcmpl-1", "1"), None);
+    }
+}

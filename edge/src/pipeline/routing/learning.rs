@@ -1,0 +1,123 @@
+//! This edge's state for learned routing: the observations, and the recent calls that clients can still rate. The
+//! algorithm is in `edge_core::score::learned`.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::time::Duration;
+
+use base::{Mono, NanoUsd, RequestId, TenantName};
+use edge_core::bound::CostBound;
+use edge_core::score::learned::{Learner, LearningContext};
+use wire::catalog::{CallFeature, Learning};
+use wire::feedback::{Feedback, MAX_RATING};
+
+use super::RoutingContext;
+
+/// The most calls that can be rated. The oldest are forgotten first.
+const MAX_CALLS: usize = 100_000;
+/// The time after the start of its response for which a call can be rated.
+const RATING_WINDOW: Duration = Duration::from_secs(3_600);
+/// Input tokens at which prompts count as another kind.
+const PROMPT_SIZES: [u64; 3] = [1_000, 8_000, 64_000];
+
+/// The observations of learning groups, and their recent calls.
+#[derive(Debug, Default)]
+pub(crate) struct LearningState {
+    pub(super) learner: Learner,
+    /// Request ids sort by time.
+    calls: BTreeMap<RequestId, AnsweredCall>,
+}
+
+/// A call that a model of a learning group answered.
+#[derive(Debug)]
+pub(super) struct AnsweredCall {
+    pub(super) tenant: TenantName,
+    pub(super) context: LearningContext,
+    pub(super) model: u32,
+    pub(super) at: Mono,
+    pub(super) is_rated: bool,
+}
+
+impl LearningState {
+    pub(super) fn add_call(&mut self, request: RequestId, call: AnsweredCall) {
+        while let Some((_, oldest)) = self.calls.first_key_value()
+            && (self.calls.len() >= MAX_CALLS || call.at >= oldest.at + RATING_WINDOW)
+        {
+            self.calls.pop_first();
+        }
+        self.calls.insert(request, call);
+    }
+
+    /// Records the cost of a complete call, if it is remembered.
+    pub(super) fn record_cost(&mut self, request: RequestId, costs: (NanoUsd, NanoUsd), now: Mono) {
+        if let Some(call) = self.calls.get(&request) {
+            self.learner.record_cost((&call.context, call.model), costs, now);
+        }
+    }
+
+    /// Records that a call's response was cut off, if the call is remembered.
+    pub(super) fn record_broken_response(&mut self, request: RequestId, now: Mono) {
+        if let Some(call) = self.calls.get(&request) {
+            self.learner.record_broken_response((&call.context, call.model), now);
+        }
+    }
+
+    /// Records a call's first rating. Returns whether the call is remembered and belongs to the rating's tenant.
+    pub(super) fn rate(&mut self, feedback: &Feedback, now: Mono) -> bool {
+        let call = self.calls.get_mut(&feedback.request);
+        let Some(call) = call.filter(|call| call.tenant == feedback.tenant && now < call.at + RATING_WINDOW)
+        else {
+            return false;
+        };
+        if !std::mem::replace(&mut call.is_rated, true) {
+            let rating = f64::from(feedback.rating.min(MAX_RATING)) / f64::from(MAX_RATING);
+            self.learner.record_rating((&call.context, call.model), rating, now);
+        }
+        true
+    }
+}
+
+/// The context of a call. Its kind is the requested name, the operation, the prompt's size, and whether it has tools.
+pub(super) fn context(
+    RoutingContext { caller, call, .. }: &RoutingContext<'_>,
+    bound: Option<&CostBound>,
+    settings: Learning,
+) -> LearningContext {
+    let input = bound.map_or(0, |bound| bound.likely.0);
+    let size = PROMPT_SIZES.iter().filter(|size| input >= **size).count();
+    let has_tools = call.uses(CallFeature::Tools).is_some();
+    let kind = hash((call.model(), call.operation().as_str(), size, has_tools));
+    let principal = caller.principal();
+    LearningContext { kind, app: hash((kind, principal.tenant.as_str(), principal.app.as_str())), settings }
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn call(at: Mono) -> AnsweredCall {
+        let context = LearningContext { kind: 1, app: 2, settings: Learning::default() };
+        AnsweredCall { tenant: "acme".parse().unwrap(), context, model: 0, at, is_rated: false }
+    }
+
+    #[test]
+    fn only_its_tenant_rates_a_call_and_only_while_it_is_remembered() {
+        let mut state = LearningState::default();
+        (0..=MAX_CALLS as u128).for_each(|id| state.add_call(RequestId(id), call(Mono::ZERO)));
+        let mut rate = |tenant: &str, id, now| {
+            state.rate(&Feedback { tenant: tenant.parse().unwrap(), request: RequestId(id), rating: 0 }, now)
+        };
+        assert!(rate("acme", 1, Mono::ZERO));
+        assert!(!rate("acme", 0, Mono::ZERO));
+        assert!(!rate("other", 2, Mono::ZERO));
+        assert!(!rate("acme", 2, Mono::ZERO + RATING_WINDOW));
+        state.add_call(RequestId(u128::MAX), call(Mono::ZERO + RATING_WINDOW));
+        assert_eq!(state.calls.len(), 1);
+    }
+}
