@@ -144,7 +144,6 @@ impl MeshAcceptor {
             | StreamPurpose::Stored
             | StreamPurpose::Responses(_)
             | StreamPurpose::Feedback(_)
-            | StreamPurpose::Registration(_)
             | StreamPurpose::Verification(_)
             | StreamPurpose::Health => Ok(()),
         };

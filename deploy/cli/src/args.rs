@@ -18,6 +18,7 @@ mod pki;
 mod prices;
 mod probe;
 pub(crate) mod regions;
+pub(crate) mod registration;
 mod serve;
 mod usage;
 mod validate;
@@ -224,6 +225,13 @@ pub(crate) enum Command {
     Nodes {
         #[command(subcommand)]
         command: identities::NodesCommand,
+    },
+    /// Keep a model server registered as a replica while it is healthy; needs no certificate
+    Register(Box<registration::RegisterArgs>),
+    /// Manage the tokens with which model servers register
+    ReplicaTokens {
+        #[command(subcommand)]
+        command: registration::ReplicaTokensCommand,
     },
     /// Show which fields survive translation between APIs
     Dialects {

@@ -16,6 +16,7 @@ mod placement;
 mod receipts;
 mod refusal;
 pub(crate) mod regions;
+pub(crate) mod replica_tokens;
 pub(crate) mod status;
 mod usage;
 

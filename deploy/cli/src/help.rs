@@ -23,7 +23,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     ("Usage and budgets", &["usage", "receipts", "budgets", "leases", "ledger", "bills", "prices"]),
     ("Troubleshooting", &["doctor", "probe", "explain", "explain-refusal", "config", "models", "dialects"]),
-    ("Regions and traffic", &["regions", "drain", "shift", "latch", "return", "placement"]),
+    (
+        "Regions and traffic",
+        &["regions", "drain", "shift", "latch", "return", "placement", "register", "replica-tokens"],
+    ),
     (
         "Nodes",
         &[

@@ -24,6 +24,7 @@ mod out;
 mod pki;
 mod prices;
 mod probe;
+mod register;
 mod schemas;
 mod serve;
 mod sources;
@@ -99,6 +100,8 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Members { command } => commands::members(command),
         Command::Tokens { command } => commands::identities::tokens(&command),
         Command::Join(options) => join::run(&options),
+        Command::Register(options) => register::run(&options),
+        Command::ReplicaTokens { command } => commands::replica_tokens::run(&command),
         Command::Nodes { command } => commands::identities::nodes(&command),
         Command::Models { command, json } => models::run(&command, json),
         Command::Dialects { json } => {

@@ -44,7 +44,7 @@ pub(crate) fn run(arguments: &ProbeArgs) -> CliResult {
 }
 
 /// Errors do not repeat the URL, which may hold a password.
-fn parse(url: &str) -> Result<(Origin, Request<Bytes>), CliError> {
+pub(crate) fn parse(url: &str) -> Result<(Origin, Request<Bytes>), CliError> {
     let invalid = |why: &dyn std::fmt::Display| {
         CliError::new(ExitReason::Usage, format!("the URL is invalid: {why}"))
             .hint("write it like http://127.0.0.1:8080/readyz")
@@ -63,7 +63,7 @@ fn parse(url: &str) -> Result<(Origin, Request<Bytes>), CliError> {
 }
 
 /// Returns the status of the response, or why there is none.
-async fn status(
+pub(crate) async fn status(
     host: &Host,
     tls: Option<&UpstreamTls>,
     origin: &Origin,

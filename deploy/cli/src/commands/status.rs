@@ -1,6 +1,7 @@
 //! `portolan status`: nodes and links, epochs, models, budgets.
 
 mod certificates;
+mod registered;
 mod summary;
 
 use base::{Name, Unit, WindowId};
@@ -41,6 +42,7 @@ pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool) -> CliRe
     }
     section("listener certificates", &certificates::table(&status.certificates));
     section("models", &models_table(&status.models));
+    section("registered replicas", &registered::table(&status.registered_replicas));
     section("budgets", &budgets_table(&status.budgets));
     section("provider keys", &keys_table(&status.keys));
     section("provider keys, per model", &key_models_table(&status.keys));

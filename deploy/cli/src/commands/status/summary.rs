@@ -35,6 +35,11 @@ impl OmittedRows {
             &format!("at least {NEARLY_SPENT_PERCENT} % spent"),
             is_nearly_spent,
         );
+        let total = status.registered_replicas.len();
+        if total > MAX_ROWS {
+            summary.counts.push(format!("registered replicas: {total} (the first {MAX_ROWS} are shown)"));
+            status.registered_replicas.truncate(MAX_ROWS);
+        }
         let is_throttled = |of: &KeyModelRow| of.suspended_ms.is_some() || of.spent_ms.is_some();
         summary.list(
             &mut status.keys,
