@@ -173,6 +173,11 @@ impl FailoverPlan {
         });
     }
 
+    /// Opens all paths again.
+    pub fn forget_failures(&mut self) {
+        self.excluded.clear();
+    }
+
     /// The paths to a candidate. Nodes that appear partitioned are included only with `last_resort`.
     fn paths(&self, candidate: &ModelCandidate, links: &NodeLinks, last_resort: bool) -> Vec<UpstreamPath> {
         let local = (candidate.local && !self.is_excluded(&Exclusion::Local(candidate.index)))

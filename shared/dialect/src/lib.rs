@@ -24,6 +24,7 @@ mod native;
 mod ollama;
 pub mod openai;
 mod overrides;
+pub mod prefill;
 pub mod progress;
 mod raw_object;
 pub mod shape;

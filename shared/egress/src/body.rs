@@ -84,6 +84,12 @@ impl UpstreamBody {
         Self { kind: BodyOrigin::Forwarded(Box::new(forwarded)), bytes: 0 }
     }
 
+    /// A body without items that has ended with `tail`.
+    #[must_use]
+    pub fn ended(tail: CallTail) -> Self {
+        Self { kind: BodyOrigin::Taken(Box::new(tail)), bytes: 0 }
+    }
+
     /// Returns the next item, or `None` at the end. [`Self::tail`] then reports whether the body was complete.
     pub async fn next(&mut self) -> Option<Bytes> {
         poll_fn(|cx| self.poll_next(cx)).await

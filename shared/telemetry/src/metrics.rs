@@ -5,6 +5,7 @@
 
 mod acme;
 mod central;
+mod continuations;
 mod edge;
 mod geo;
 mod keys;
@@ -14,11 +15,13 @@ mod regions;
 mod rollouts;
 mod rules;
 mod runtime;
+mod shadow;
 mod store;
 mod vault;
 
 pub use acme::AcmeMetrics;
 pub use central::{BudgetLevels, CentralMetrics};
+pub use continuations::ContinuationMetrics;
 pub use edge::{AttemptPath, BudgetGauges, EdgeMetrics, ModelMetrics, TenantMetrics};
 pub use geo::GeoMetrics;
 pub use keys::{KeyCooldownLabel, KeyLevels, KeyMetrics, KeyResult};
@@ -27,6 +30,7 @@ pub use recalls::RecallMetrics;
 pub use regions::{PlanMetrics, SteeringMetrics};
 pub use rollouts::{RolloutArmMetrics, RolloutMetrics};
 pub use rules::RuleMetrics;
+pub use shadow::{ShadowMeasures, ShadowMetrics};
 pub use store::StoreMetrics;
 pub use vault::VaultMetrics;
 

@@ -33,6 +33,13 @@ metrics! {
     ROLLOUT_ABORTS = "portolan_rollout_aborts", "Rollouts that this central node aborted automatically while it was the leader";
     RULE_MATCHES = "portolan_rule_matches", "Calls that a routing rule applied to, by route and rule";
     RULE_ERRORS = "portolan_rule_errors", "Conditions of routing rules that had no result, by route, rule and reason (`missing_field`, `wrong_type`, `arithmetic`, `work_limit`, `invalid`)";
+    CONTINUATIONS = "portolan_continuations", "Interrupted streams of models with continuation, by model and result (`continued`, or the reason why the stream ended)";
+    SHADOW_SAMPLES = "portolan_shadow_samples", "Calls sampled for shadow traffic, by shadow model and result (`sent`, or the reason why the copy was dropped)";
+    SHADOW_CALLS = "portolan_shadow_calls", "Copied calls and their copies, by primary model, shadow model, side and outcome";
+    SHADOW_TOKENS = "portolan_shadow_tokens", "Tokens of the calls and copies that both completed, by primary model, shadow model, side and kind (input, output)";
+    SHADOW_COST = "portolan_shadow_cost_nanousd", "Cost of the calls and copies that both completed in billionths of a dollar, by primary model, shadow model and side";
+    SHADOW_FIRST_BYTE_SECONDS = "portolan_shadow_first_byte_seconds", "Time from admission to the first response byte of the calls and copies that both completed, in seconds, by primary model, shadow model and side";
+    SHADOW_CALL_SECONDS = "portolan_shadow_call_seconds", "Time from admission to the last response byte of the calls and copies that both completed, in seconds, by primary model, shadow model and side";
     STORE_BYTES = "portolan_store_bytes", "Bytes counted against the limits of the response store, by kind (responses, ids)";
     STORE_RECORDS = "portolan_store_records", "Records in the response store, by kind (responses, ids)";
     STORE_EVICTIONS = "portolan_store_evictions", "Records evicted from the response store, by reason (`tenant_full`, `edge_full`, `expired`, `disallowed`)";

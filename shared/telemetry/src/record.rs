@@ -72,6 +72,12 @@ pub struct CallRecord {
     pub idempotency_key: Option<String>,
     /// The id of the request whose response was replayed.
     pub replay_of: Option<String>,
+    /// The id of the request that this one is a shadow copy of.
+    pub shadow_of: Option<String>,
+    /// The number of times that the stream went on at another upstream.
+    pub continuations: u8,
+    /// The reason why an interrupted stream of a model with continuation ended.
+    pub not_continued: Option<&'static str>,
     /// HTTP status sent.
     pub status: u16,
     /// How the call ended.
@@ -452,6 +458,9 @@ mod tests {
             user: None,
             idempotency_key: None,
             replay_of: None,
+            shadow_of: None,
+            continuations: 0,
+            not_continued: None,
             status: 200,
             outcome: Outcome::Complete,
             code: None,

@@ -98,6 +98,10 @@ pub struct EdgeMetrics {
     pub acme: super::AcmeMetrics,
     /// Stored responses and provider ids.
     pub store: super::StoreMetrics,
+    /// Streams whose upstream failed.
+    pub continuations: super::ContinuationMetrics,
+    /// Copies of calls.
+    pub shadow: super::ShadowMetrics,
     /// Canary rollouts.
     pub rollouts: super::RolloutMetrics,
     /// Routing rules.
@@ -152,6 +156,8 @@ impl EdgeMetrics {
             idempotency: Family::default(),
             acme: super::AcmeMetrics::default(),
             store: super::StoreMetrics::default(),
+            continuations: super::ContinuationMetrics::default(),
+            shadow: super::ShadowMetrics::default(),
             rules: super::RuleMetrics::default(),
             rollouts: super::RolloutMetrics::default(),
             call_seconds: Family::new_with_constructor(SECONDS),
@@ -223,6 +229,8 @@ impl EdgeMetrics {
         self.steering.register(registry);
         self.keys.register(registry);
         self.store.register(registry);
+        self.continuations.register(registry);
+        self.shadow.register(registry);
         self.rules.register(registry);
         self.rollouts.register(registry);
         self.acme.register(registry);

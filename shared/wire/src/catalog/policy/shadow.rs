@@ -3,6 +3,8 @@
 use base::ModelName;
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::Model;
+
 /// The shadow of a model or a route.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShadowTraffic {
@@ -21,4 +23,15 @@ impl ShadowTraffic {
     pub const DEFAULT_CONCURRENCY: u32 = 8;
     /// The upper limit of `concurrency`, and of all copies in flight from one edge.
     pub const MAX_CONCURRENCY: u32 = 256;
+}
+
+impl Model {
+    /// Whether calls to the two models compete for a provider's keys or for a server.
+    #[must_use]
+    pub fn shares_upstream(&self, other: &Self) -> bool {
+        let has_url = |url: &str| other.replicas.iter().any(|replica| replica.url == url);
+        self.name == other.name
+            || (self.provider.is_some() && self.provider == other.provider)
+            || self.replicas.iter().any(|replica| has_url(&replica.url))
+    }
 }
