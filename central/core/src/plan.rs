@@ -5,6 +5,7 @@ pub mod edit;
 mod holds;
 mod liveness;
 mod mistakes;
+mod rules;
 mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -201,15 +202,21 @@ fn steps(
     });
     let referrers = references::referrers(next, removed);
     let mut cache = warnings::WarningCache::default();
+    let mut rule_warnings = rules::RuleWarnings::default();
     let step = |(at, change): (usize, &Change)| match change {
         Change::Put(object) => {
             let mut step = put(current.object(&object.id()).as_ref(), object, at < MAX_DETAILED_STEPS);
             step.warnings.extend(warnings::for_object(object, next, regions, &mut cache));
             step.warnings.extend(mistakes::warnings(object));
+            step.warnings.extend(rule_warnings.of(object, next));
             step.warnings.extend(liveness::warnings(object, next));
             step
         }
-        Change::Remove(id) => removal(id, referrers.get(&references::target(id))),
+        Change::Remove(id) => {
+            let mut step = removal(id, referrers.get(&references::target(id)));
+            step.warnings.extend(rules::broken_by(id, next));
+            step
+        }
     };
     changes.iter().enumerate().map(step).collect()
 }

@@ -8,6 +8,7 @@ pub(crate) mod accounts;
 mod apis;
 mod auth;
 mod budgets;
+mod callers;
 pub(crate) mod defaults;
 mod errors;
 mod export;
@@ -24,6 +25,7 @@ mod profile;
 mod registry;
 mod replicas;
 mod response;
+mod rules;
 mod schemas;
 mod secrets;
 mod serving;
@@ -200,7 +202,7 @@ pub fn read_with(
     for (source, documents) in sources.iter().zip(files) {
         let before = reader.parsed.objects.len();
         match documents {
-            Ok(documents) => documents.iter().for_each(|document| reader.document(document)),
+            Ok(documents) => documents.iter().for_each(|document| reader.document(document, &source.text)),
             Err(fault) => reader.faults.push(fault),
         }
         if reader.parsed.objects.len() == before {
@@ -271,6 +273,8 @@ struct ReadContext<'a> {
     implied: &'a mut BTreeSet<ObjectId>,
     dialects: &'a BTreeMap<Name, Dialect>,
     secrets: SecretReader<'a>,
+    /// The text of the object's file.
+    source: &'a str,
 }
 
 impl ReadContext<'_> {
@@ -292,7 +296,7 @@ const LISTS: [(&str, ReadObject); 8] = [
 ];
 
 impl ConfigReader<'_> {
-    fn document(&mut self, file: &Arc<ParsedFile>) {
+    fn document(&mut self, file: &Arc<ParsedFile>, source: &str) {
         let mut faults = Vec::new();
         if let Some(mut fields) = FieldReader::open(&file.node(), &mut faults) {
             let lists: Vec<_> =
@@ -310,7 +314,7 @@ impl ConfigReader<'_> {
                     };
                     let origin = ObjectSource { file: Arc::clone(file), path: item.path.clone(), expanded };
                     let value = origin.expanded.as_deref().unwrap_or(item.value);
-                    self.item(&SettingNode { value, ..item }, &origin, read, &mut faults);
+                    self.item(&SettingNode { value, ..item }, (&origin, source), read, &mut faults);
                 }
             }
         }
@@ -320,7 +324,7 @@ impl ConfigReader<'_> {
     fn item(
         &mut self,
         item: &SettingNode<'_>,
-        origin: &ObjectSource,
+        (origin, source): (&ObjectSource, &str),
         read: ReadObject,
         faults: &mut Vec<SettingError>,
     ) {
@@ -334,6 +338,7 @@ impl ConfigReader<'_> {
             implied: &mut self.parsed.implied,
             dialects: &self.dialects,
             secrets: SecretReader::new(self.options.secrets, item.file, self.options.allow_unresolved),
+            source,
         };
         let object = read(&mut fields, &mut context);
         let budgets = context.budgets;

@@ -31,6 +31,17 @@ pub(crate) enum Field {
     Body(String),
 }
 
+impl Field {
+    /// Whether the field is the same for all calls of a key.
+    pub(crate) const fn is_of_key(&self) -> bool {
+        matches!(
+            self,
+            Self::Variable(Variable::Tenant | Variable::App | Variable::Key | Variable::Environment)
+                | Self::Entry(MapVariable::Labels, _)
+        )
+    }
+}
+
 /// The macros that test the elements of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quantifier {

@@ -49,6 +49,8 @@ pub(crate) struct Evaluator<'a> {
     /// The text of those members, found in one pass.
     members: OnceCell<Vec<Option<&'a str>>>,
     work: Cell<usize>,
+    /// Whether the facts are those of a key, and of no particular call.
+    is_key_only: bool,
 }
 
 /// The inputs that differ between conditions, or within one.
@@ -60,7 +62,13 @@ struct Scope<'s> {
 
 impl<'a> Evaluator<'a> {
     pub(crate) const fn new(facts: &'a dyn Facts, member_names: &'a [String]) -> Self {
-        Self { facts, member_names, members: OnceCell::new(), work: Cell::new(0) }
+        Self { facts, member_names, members: OnceCell::new(), work: Cell::new(0), is_key_only: false }
+    }
+
+    /// An evaluator that knows only what all calls of a key share. A result that depends on anything else is
+    /// [`EvalError::Limit`], which outranks other errors.
+    pub(crate) const fn for_key(facts: &'a dyn Facts) -> Self {
+        Self { facts, member_names: &[], members: OnceCell::new(), work: Cell::new(0), is_key_only: true }
     }
 
     pub(crate) fn holds(&self, condition: &Condition, zone: &BudgetTimeZone) -> Result<bool, EvalError> {
@@ -73,6 +81,9 @@ impl<'a> Evaluator<'a> {
 
     fn value<'s>(&'s self, node: &'s Node, scope: Scope<'s>) -> Result<Value<'s>, EvalError> {
         let value = match node {
+            Node::Field(field, _) | Node::Has(field) if self.is_key_only && !field.is_of_key() => {
+                return Err(EvalError::Limit);
+            }
             Node::Constant(value) => value.borrowed(),
             Node::List(elements) => Value::List(elements),
             Node::Field(field, index) => self.field(field, scope)?.ok_or(EvalError::Missing(*index))?,

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use base::WallMs;
 use serde_json::Value as Json;
+use wire::catalog::{Catalog, Key};
 
+use crate::catalog::caller_policies;
 use crate::evaluate::Facts;
 use crate::value::Value;
 use crate::variable::{BODY, MapVariable, Type, Variable, all_names, suggestion};
@@ -24,6 +26,25 @@ pub struct ExampleFacts {
 }
 
 impl ExampleFacts {
+    /// The variables that all calls of a key share.
+    #[must_use]
+    pub fn of_key(catalog: &Catalog, key: &Key) -> Self {
+        let text = |text: &str| Value::Text(text.to_owned().into());
+        let names = [
+            (Variable::Tenant, text(key.tenant.as_str())),
+            (Variable::App, text(key.app.as_str())),
+            (Variable::Key, text(key.name.as_str())),
+        ];
+        let mut facts = Self { variables: names.into(), ..Self::default() };
+        for policy in caller_policies(catalog, key).into_iter().flatten().rev() {
+            let environment =
+                policy.environment.as_ref().map(|name| (Variable::Environment, text(name.as_str())));
+            facts.variables.extend(environment);
+            facts.entries.entry(MapVariable::Labels).or_default().extend(policy.labels.clone());
+        }
+        facts
+    }
+
     /// Gives a variable its value.
     ///
     /// # Errors

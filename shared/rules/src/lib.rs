@@ -4,6 +4,7 @@
 //! is read is known, so a call computes only those. A [`RuleSet`] holds the rules of one route and selects the first
 //! that matches. The time is an argument, and no result depends on the order of a hash table.
 
+mod catalog;
 mod check;
 mod condition;
 mod evaluate;
@@ -12,16 +13,15 @@ mod json;
 mod operators;
 mod parameters;
 mod parse;
-mod quality;
 mod set;
 mod value;
 mod variable;
 
+pub use catalog::{caller_policies, rated_models};
 pub use condition::{Condition, ConditionError};
 pub use evaluate::Facts;
 pub use example::{ExampleFacts, TIME};
 pub use parameters::Parameter;
-pub use quality::rated_models;
 pub use set::{CompiledRule, MAX_NESTING, MAX_ROUTE_COST, MAX_RULES, RuleSet, Verdict, effective_rules};
 pub use value::{EvalError, Value};
 pub use variable::{MapVariable, Variable};

@@ -125,10 +125,18 @@ impl RuleSet {
         &self.rules
     }
 
-    /// The sum of the conditions' costs.
+    /// The rules that may apply to some call of a key. `key` gives its tenant, app, name, environment and labels.
     #[must_use]
-    pub fn cost(&self) -> u32 {
-        self.rules.iter().filter_map(CompiledRule::compiled).map(Condition::cost).sum()
+    pub fn possible_for(&self, key: &dyn Facts) -> Vec<&Rule> {
+        let (evaluator, mut possible, mut next) = (Evaluator::for_key(key), Vec::new(), 0);
+        while let Some(compiled) = self.rules.get(next) {
+            let verdict =
+                compiled.compiled().map_or(Ok(true), |condition| evaluator.holds(condition, &self.zone));
+            let may_match = matches!(verdict, Ok(true) | Err(EvalError::Limit));
+            possible.extend((may_match && !compiled.is_only_group).then_some(&compiled.rule));
+            next += 1 + if may_match { 0 } else { compiled.descendants };
+        }
+        possible
     }
 
     /// Finds the rule for a call. `observe` gets the index and verdict of each rule that is tried. `accept` gets the

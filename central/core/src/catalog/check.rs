@@ -4,6 +4,7 @@
 
 pub(super) mod changed;
 mod registry;
+mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -390,6 +391,7 @@ impl Checker<'_> {
                 self.add(&id, format!("targets[{at}].weight"), message);
             }
         }
+        self.rules(route);
         if route.stale_if_error_s.is_some_and(|seconds| seconds > MAX_STALE_S) {
             self.add(&id, "stale_if_error_s", format!("must be at most {MAX_STALE_S}, a week"));
         }

@@ -47,7 +47,9 @@ fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
         CatalogObject::Model(model) => model.provider.iter().cloned().map(ObjectId::Provider).collect(),
         CatalogObject::Group(group) => group.models.iter().cloned().map(ObjectId::Model).collect(),
         CatalogObject::Route(route) => {
-            let targets = route.targets.iter().map(|target| &target.model);
+            let of_rules =
+                route.policy.rules.with_paths().into_iter().flat_map(|(_path, rule)| &rule.targets);
+            let targets = route.targets.iter().chain(of_rules).map(|target| &target.model);
             targets.chain(&route.last_resort).cloned().map(ObjectId::Model).collect()
         }
         CatalogObject::Budget(budget) => of_budget(budget),

@@ -203,7 +203,7 @@ fn refusal_reason(model: &Model, unit: Unit) -> Option<&'static str> {
 const UNBOUNDED_OUTPUT: &str =
     "neither `output_cap` nor `context`, so that calls without max_tokens are refused";
 
-fn list_names<'a>(kind: &str, names: impl Iterator<Item = &'a str>) -> String {
+pub(super) fn list_names<'a>(kind: &str, names: impl Iterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.take(MAX_LISTED_NAMES + 1).collect();
     let plural = if names.len() == 1 { "" } else { "s" };
     let some = names.iter().take(MAX_LISTED_NAMES).copied().collect::<Vec<_>>().join(", ");

@@ -313,7 +313,7 @@ fn rolling(text: &str) -> Option<Window> {
 }
 
 /// A time zone by its name in the time zone database, with its offsets.
-fn zone(value: &SettingValue) -> Result<BudgetTimeZone, String> {
+pub(super) fn zone(value: &SettingValue) -> Result<BudgetTimeZone, String> {
     let name = text(value)?;
     zones::zone(&name)
         .ok_or_else(|| format!("{name:?} is not a time zone; use an IANA name, such as Europe/Berlin"))

@@ -44,9 +44,10 @@ pub fn object(object: &CatalogObject) -> Value {
             with_fields(tenant_json(tenant), super::substitutes::to_json(&tenant.policy))
         }
         CatalogObject::App(app) => {
-            json!({ "tenant": app.tenant, "name": app.name, "limits": limits_json(&app.limits) })
+            let own = json!({ "tenant": app.tenant, "name": app.name, "limits": limits_json(&app.limits) });
+            super::callers::extended(own, app.policy.as_deref())
         }
-        CatalogObject::Key(key) => key_json(key),
+        CatalogObject::Key(key) => super::callers::extended(key_json(key), key.policy.as_deref()),
         CatalogObject::Provider(provider) => provider_json(provider),
         CatalogObject::Model(model) => {
             with_fields(model_json(model), super::registry::to_json(&model.policy))

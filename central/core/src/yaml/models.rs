@@ -262,7 +262,7 @@ fn replica(
 
 pub(super) fn route(
     fields: &mut FieldReader<'_, '_>,
-    _read_context: &mut ReadContext<'_>,
+    context: &mut ReadContext<'_>,
 ) -> Option<CatalogObject> {
     let name = fields.required("name", word);
     let aliases = fields.list("aliases", word);
@@ -270,6 +270,7 @@ pub(super) fn route(
     let targets = named_items(fields, "targets", 1, |target| target.or("weight", whole, 1));
     let (stale_if_error_s, last_resort) =
         (fields.optional("stale_if_error_s", positive), fields.optional("last_resort", word));
+    let rules = super::rules::read(fields, context.source);
     Some(CatalogObject::Route(Route {
         name: name?,
         aliases: aliases?.unwrap_or_default(),
@@ -277,7 +278,8 @@ pub(super) fn route(
         targets: targets?.into_iter().map(|(model, weight)| RouteTarget { model, weight }).collect(),
         stale_if_error_s: stale_if_error_s?,
         last_resort: last_resort?,
-        policy: Arc::new(RoutePolicy { selection: strategy?.1, ..RoutePolicy::default() }).into(),
+        policy: Arc::new(RoutePolicy { rules: rules?, selection: strategy?.1, ..RoutePolicy::default() })
+            .into(),
     }))
 }
 

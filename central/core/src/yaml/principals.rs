@@ -32,6 +32,7 @@ pub(super) fn tenant(
     let idempotency_fallback = fields.or("idempotency_fallback", fallback, IdempotencyFallback::Refuse);
     let steering = super::serving::steering(fields);
     let storage = super::storage::read(fields);
+    let caller = super::callers::read(fields);
     let (substitutes, scenarios) =
         (super::substitutes::substitutes(fields), super::substitutes::scenarios(fields));
     Some(CatalogObject::Tenant(Tenant {
@@ -78,12 +79,8 @@ pub(super) fn app(fields: &mut FieldReader<'_, '_>, _context: &mut ReadContext<'
     let tenant = fields.required("tenant", word);
     let name = fields.required("name", word);
     let limits = limits(fields);
-    Some(CatalogObject::App(App {
-        tenant: tenant?,
-        name: name?,
-        limits: limits?,
-        policy: base::Since::default(),
-    }))
+    let policy = super::callers::read_optional(fields);
+    Some(CatalogObject::App(App { tenant: tenant?, name: name?, limits: limits?, policy: policy? }))
 }
 
 pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_>) -> Option<CatalogObject> {
@@ -96,6 +93,7 @@ pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_
     let debug = fields.or("debug", flag, false);
     let revoked = revoked(fields, context, known, hash);
     let priority = fields.or("priority", priority, Priority::Interactive);
+    let policy = super::callers::read_optional(fields);
     let (tenant, app) = owner?;
     Some(CatalogObject::Key(Key {
         name: name?,
@@ -107,7 +105,7 @@ pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_
         debug: debug?,
         revoked: revoked?,
         priority: priority?,
-        policy: base::Since::default(),
+        policy: policy?,
     }))
 }
 

@@ -109,6 +109,8 @@ fn objects(kind: SchemaKind) -> Vec<(Vec<String>, Vec<String>)> {
         match schema["$ref"].as_str() {
             // These are single values, whose parser is tested in `settings`.
             None | Some("#/$defs/secret" | "#/$defs/public") => {}
+            // Rules nest; two levels cover the parser.
+            Some("#/$defs/rule") if path.iter().filter(|step| *step == "rules").count() > 2 => {}
             Some(target) => pending.push((path.clone(), root.pointer(&target[1..]).unwrap())),
         }
         pending.extend(schema["anyOf"].as_array().into_iter().flatten().map(|one| (path.clone(), one)));

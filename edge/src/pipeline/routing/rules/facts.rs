@@ -52,13 +52,9 @@ impl<'a> CallFacts<'a> {
 
     fn policies(&self) -> impl Iterator<Item = &'a CallerPolicy> + use<'a> {
         let policies = *self.policies.get_or_init(|| {
-            let (catalog, principal) = (self.caller.snapshot().catalog(), self.caller.principal());
-            let app = catalog.apps.get(&(principal.tenant.clone(), principal.app.clone()));
-            [
-                catalog.keys.get(&principal.key).and_then(|key| key.policy.0.as_deref()),
-                app.and_then(|app| app.policy.0.as_deref()),
-                catalog.tenants.get(&principal.tenant).map(|tenant| &tenant.policy.caller),
-            ]
+            let catalog = self.caller.snapshot().catalog();
+            let key = catalog.keys.get(&self.caller.principal().key);
+            key.map(|key| rules::caller_policies(catalog, key)).unwrap_or_default()
         });
         policies.into_iter().flatten()
     }

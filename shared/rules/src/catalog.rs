@@ -1,7 +1,19 @@
-//! The quality ratings that a rule's `min_quality` is compared with.
+//! The settings outside a route that its rules depend on. Edges and `plan` must read them alike.
 
 use base::ModelName;
-use wire::catalog::{Catalog, ModelRating, RouteTarget};
+use wire::catalog::policy::CallerPolicy;
+use wire::catalog::{Catalog, Key, ModelRating, RouteTarget};
+
+/// The policies of a key, its app and its tenant. The first that sets a label or the environment decides.
+#[must_use]
+pub fn caller_policies<'a>(catalog: &'a Catalog, key: &'a Key) -> [Option<&'a CallerPolicy>; 3] {
+    let app = catalog.apps.get(&(key.tenant.clone(), key.app.clone()));
+    [
+        key.policy.0.as_deref(),
+        app.and_then(|app| app.policy.0.as_deref()),
+        catalog.tenants.get(&key.tenant).map(|tenant| &tenant.policy.caller),
+    ]
+}
 
 /// Each model of `targets`, in order, with its quality: its rating in the scored group that contains it, or else its
 /// own. `None` if it has neither.

@@ -1,0 +1,233 @@
+//! Parsing and export of a route's rules. Conditions are compiled and examples are run here, where the file's text is
+//! at hand. The state machine only stores them, so it does not depend on what a release can compile.
+
+mod examples;
+mod position;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::Name;
+use rules::{Condition, MAX_NESTING, MAX_ROUTE_COST, MAX_RULES, Parameter};
+use serde_json::{Value as Json, json};
+use settings::{FieldReader, SettingNode, SettingValue, ValueKind, decimal, dollars, text, whole, word};
+use wire::calendar::BudgetTimeZone;
+use wire::catalog::policy::rule::{RouteRules, Rule};
+use wire::catalog::{RouteStrategy, RouteTarget};
+
+use super::{budgets, callers, groups, models, values};
+
+/// The word by which an example expects that no rule matches.
+const NO_RULE: &str = "none";
+
+const MAX_MESSAGE_BYTES: usize = 500;
+
+/// Reads `rules`, `examples` and `time_zone` of a route. `source` is the text of its file.
+pub(super) fn read(fields: &mut FieldReader<'_, '_>, source: &str) -> Option<RouteRules> {
+    let reader = RuleReader { source, names: RefCell::default(), cost: Cell::new(0) };
+    let (time_zone, rules) = (fields.optional("time_zone", budgets::zone), reader.list(fields, 1));
+    let rules = time_zone.zip(rules).map(|(time_zone, rules)| RouteRules {
+        rules,
+        time_zone: time_zone.unwrap_or_default(),
+        examples: Vec::new(),
+    });
+    let examples = examples::read(fields, rules.as_ref());
+    Some(RouteRules { examples: examples?, ..rules? })
+}
+
+/// The totals of one route, across all levels of nesting.
+struct RuleReader<'a> {
+    source: &'a str,
+    names: RefCell<BTreeSet<Name>>,
+    cost: Cell<u32>,
+}
+
+impl RuleReader<'_> {
+    fn list(&self, fields: &mut FieldReader<'_, '_>, level: usize) -> Option<Vec<Rule>> {
+        let items = fields.items("rules");
+        if level > MAX_NESTING && !items.is_empty() {
+            fields.invalid(
+                "rules",
+                format!("rules nest at most {MAX_NESTING} levels deep; join conditions with &&"),
+            );
+            return None;
+        }
+        let mut rules = Vec::new();
+        for item in &items {
+            if self.names.borrow().len() >= MAX_RULES {
+                let message =
+                    format!("a route has at most {MAX_RULES} rules; join some with `in`, or use labels");
+                fields.push_error(item.error(message));
+                return None;
+            }
+            let is_compiled = self.compile(fields, item);
+            let rule = fields.mapping_of(item, &|fields: &mut FieldReader<'_, '_>| self.rule(fields, level));
+            rules.push(rule.filter(|_rule| is_compiled));
+        }
+        rules.into_iter().collect()
+    }
+
+    /// Reports a mistake in the condition of `rule`, at its place in the file. Returns whether there is none.
+    fn compile(&self, fields: &mut FieldReader<'_, '_>, rule: &SettingNode<'_>) -> bool {
+        let Some(when) = rule.field("when") else { return true };
+        // The reader of the field reports a value that is not text.
+        let Ok(expression) = condition(when.value) else { return true };
+        let error = match Condition::compile(&expression) {
+            Ok(compiled) => {
+                let before = self.cost.replace(self.cost.get().saturating_add(compiled.cost()));
+                if before > MAX_ROUTE_COST || self.cost.get() <= MAX_ROUTE_COST {
+                    return true;
+                }
+                when.error(format!(
+                    "the route's conditions are too costly: together they pass the limit of {MAX_ROUTE_COST} here; use fewer patterns and shorter lists"
+                ))
+            }
+            Err(error) => {
+                let at = position::within(self.source, when.value.at, &expression, error.offset);
+                settings::SettingError { line: at.line, column: at.column, ..when.error(error.message) }
+            }
+        };
+        fields.push_error(error);
+        false
+    }
+
+    fn rule(&self, fields: &mut FieldReader<'_, '_>, level: usize) -> Option<Rule> {
+        let name = fields.required("name", word).and_then(|name| self.unique(fields, name));
+        // Without its value, each of these would silently widen the rule.
+        for name in ["when", "deny", "max_cost", "min_quality", "replica_tags"] {
+            fields.reject_empty(name);
+        }
+        let (when, time_zone) =
+            (fields.optional("when", condition), fields.optional("time_zone", budgets::zone));
+        let (deny, targets) = (fields.optional("deny", message), targets(fields));
+        let (parameters, replica_tags) = (parameters(fields), callers::labels(fields, "replica_tags"));
+        let max_cost = fields.optional("max_cost", dollars);
+        let min_quality = fields.optional("min_quality", groups::quality);
+        let (rules, (strategy, targets)) = (self.list(fields, level + 1), targets?);
+        let rule = Rule {
+            name: name?,
+            when: when?,
+            time_zone: time_zone?,
+            deny: deny?,
+            strategy,
+            targets,
+            parameters: parameters?,
+            replica_tags: replica_tags?,
+            max_cost: max_cost?,
+            min_quality: min_quality?,
+            rules: rules?,
+        };
+        let routes = !rule.targets.is_empty() || !rule.parameters.is_empty() || !rule.replica_tags.is_empty();
+        if rule.deny.is_some() && (routes || rule.max_cost.is_some() || rule.min_quality.is_some()) {
+            fields.invalid("deny", "a rule that denies has no other action; move those to another rule");
+        }
+        Some(rule)
+    }
+
+    fn unique(&self, fields: &mut FieldReader<'_, '_>, name: Name) -> Option<Name> {
+        let message = if name.as_str() == NO_RULE {
+            format!("`{NO_RULE}` is reserved for examples that expect no rule; choose another name")
+        } else if self.names.borrow_mut().insert(name.clone()) {
+            return Some(name);
+        } else {
+            format!("another rule of this route is named {name}; names are unique, also among nested rules")
+        };
+        fields.invalid("name", message);
+        None
+    }
+}
+
+fn condition(value: &SettingValue) -> Result<String, String> {
+    match &value.kind {
+        ValueKind::Bool(flag) => Ok(flag.to_string()),
+        ValueKind::Map(_) | ValueKind::List(_) => Err(format!(
+            "must be a CEL expression, found {}; put it in quotes if it starts with `!` or `[`",
+            value.describe()
+        )),
+        ValueKind::Null | ValueKind::Number(_) | ValueKind::Text(_) => text(value),
+    }
+}
+
+fn message(value: &SettingValue) -> Result<String, String> {
+    let is_line =
+        |text: &String| (1..=MAX_MESSAGE_BYTES).contains(&text.len()) && !text.contains(char::is_control);
+    let line = text(value).ok().map(|text| text.trim().to_owned()).filter(is_line);
+    line.ok_or_else(|| {
+        format!("must be the message for the client: one line of at most {MAX_MESSAGE_BYTES} bytes")
+    })
+}
+
+/// A rule's targets and their order, which is weighted if a target has a weight.
+fn targets(fields: &mut FieldReader<'_, '_>) -> Option<(RouteStrategy, Vec<RouteTarget>)> {
+    let strategy = fields.optional("strategy", values::variant::<RouteStrategy>);
+    let named =
+        models::named_items(fields, "targets", None, |target| target.optional("weight", whole::<u32>))?;
+    let is_weighted = named.iter().any(|(_model, weight)| weight.is_some());
+    let strategy = match (strategy?, is_weighted) {
+        (Some(_any), _) if named.is_empty() => {
+            Err("applies only to the rule's own `targets`; add them or leave it out")
+        }
+        (Some(RouteStrategy::Ordered), true) => {
+            Err("`ordered` ignores weights; remove them or write `weighted`")
+        }
+        (Some(given), _) => Ok(given),
+        (None, true) => Ok(RouteStrategy::Weighted),
+        (None, false) => Ok(RouteStrategy::Ordered),
+    };
+    let strategy = strategy.map_err(|message| fields.invalid("strategy", message)).ok()?;
+    let target = |(model, weight): (_, Option<u32>)| RouteTarget { model, weight: weight.unwrap_or(1) };
+    Some((strategy, named.into_iter().map(target).collect()))
+}
+
+fn parameters(fields: &mut FieldReader<'_, '_>) -> Option<BTreeMap<String, String>> {
+    let name = |name: &SettingValue| Ok(Parameter::named(&text(name)?)?.name().to_owned());
+    let given = fields.entries("parameters", name, values::json)?;
+    let mut is_valid = true;
+    for (name, value) in &given {
+        if let Err(message) = Parameter::named(name).and_then(|parameter| parameter.check(value)) {
+            fields.invalid(&format!("parameters.{name}"), message);
+            is_valid = false;
+        }
+    }
+    is_valid.then(|| given.into_iter().map(|(name, value)| (name, value.to_string())).collect())
+}
+
+/// Adds the fields of `rules` to the exported `route`.
+pub(super) fn extended(mut route: Json, RouteRules { rules, time_zone, examples }: &RouteRules) -> Json {
+    if let Some(fields) = route.as_object_mut() {
+        fields.insert("time_zone".to_owned(), json!(Some(&time_zone.name).filter(|name| !name.is_empty())));
+        fields.insert("rules".to_owned(), list_json(rules, rule_json));
+        fields.insert("examples".to_owned(), list_json(examples, examples::to_json));
+    }
+    route
+}
+
+fn list_json<T>(items: &[T], to_json: impl Fn(&T) -> Json) -> Json {
+    if items.is_empty() { Json::Null } else { items.iter().map(to_json).collect() }
+}
+
+/// A mapping whose values are JSON text.
+fn values_json(values: &BTreeMap<String, String>) -> Json {
+    let entries = values.iter().map(|(name, value)| (name.as_str(), values::template_json(value)));
+    if values.is_empty() { Json::Null } else { entries.collect() }
+}
+
+fn rule_json(rule: &Rule) -> Json {
+    let target = |target: &RouteTarget| match rule.strategy {
+        RouteStrategy::Ordered => json!(target.model),
+        RouteStrategy::Weighted => json!({ "model": target.model, "weight": target.weight }),
+    };
+    let zone = |zone: &BudgetTimeZone| json!(if zone.name.is_empty() { "UTC" } else { &zone.name });
+    json!({
+        "name": rule.name,
+        "when": rule.when,
+        "time_zone": rule.time_zone.as_ref().map(zone),
+        "deny": rule.deny,
+        "targets": list_json(&rule.targets, target),
+        "parameters": values_json(&rule.parameters),
+        "replica_tags": Some(&rule.replica_tags).filter(|tags| !tags.is_empty()),
+        "max_cost": rule.max_cost.map(decimal::text),
+        "min_quality": rule.min_quality,
+        "rules": list_json(&rule.rules, rule_json),
+    })
+}
