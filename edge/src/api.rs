@@ -10,6 +10,7 @@ mod grpc;
 pub(crate) mod info;
 mod kserve;
 mod realtime;
+mod registration;
 mod responses;
 pub(crate) mod router;
 pub(crate) mod stored;
@@ -56,6 +57,7 @@ impl EndpointRequest {
             Endpoint::Files => files::files(&self, body).await,
             Endpoint::Batches => files::batches(&self, body).await,
             Endpoint::StoredResponses => responses::handle(&self).await,
+            Endpoint::Registration => Box::pin(registration::handle(&self, body)).await,
             Endpoint::Resume => stored::resume(&self).await,
         }
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use settings::{HostPort, SettingError};
 use telemetry::record::{RecordSampling, RecordSink};
-use wire::catalog::Limits;
+use wire::catalog::{Limits, Model};
 
 pub use cors::CorsOrigins;
 
@@ -151,6 +151,21 @@ pub struct NodeLimits {
     pub keep_alive: Duration,
     /// How long a resumable stream is retained without a reader.
     pub resume_timeout: Duration,
+    /// Streams that may wait for a concurrency limit.
+    pub queue_depth: u32,
+    /// The same, per tenant.
+    pub queue_tenant_depth: u32,
+    /// Maximum wait of such a stream, unless its model sets one.
+    pub queue_timeout: Duration,
+}
+
+impl NodeLimits {
+    /// The longest that a stream to `model` waits for a concurrency limit.
+    pub(crate) fn queue_timeout_of(&self, model: Option<&Model>) -> Duration {
+        model
+            .and_then(|model| model.policy.queue.timeout_ms)
+            .map_or(self.queue_timeout, |ms| Duration::from_millis(ms.into()))
+    }
 }
 
 impl Default for NodeLimits {
@@ -168,6 +183,9 @@ impl Default for NodeLimits {
             // Proxies and load balancers commonly close connections that are idle for 30 or 60 seconds.
             keep_alive: Duration::from_secs(10),
             resume_timeout: Duration::from_secs(30),
+            queue_depth: 1_024,
+            queue_tenant_depth: 256,
+            queue_timeout: edge_core::retry::MAX_QUEUE_WAIT,
         }
     }
 }

@@ -257,7 +257,11 @@ mod tests {
 
     #[test]
     fn what_one_level_refuses_takes_nothing_at_another() {
-        let limit_queue = LimitQueue::new(&runtime::Host::real(), &telemetry::metrics::EdgeMetrics::new());
+        let limit_queue = LimitQueue::new(
+            &runtime::Host::real(),
+            &crate::config::NodeLimits::default(),
+            &telemetry::metrics::EdgeMetrics::new(),
+        );
         let tenant = gate(Limits { requests_per_min: Some(10), concurrency: Some(5), ..Limits::default() });
         let key = gate(Limits { tokens_per_min: Some(60), ..Limits::default() });
         let (permits, rate_limits) =
@@ -289,7 +293,11 @@ mod tests {
 
     #[test]
     fn the_refusal_that_lasts_longest_is_told_whichever_level_it_is_of() {
-        let limit_queue = LimitQueue::new(&runtime::Host::real(), &telemetry::metrics::EdgeMetrics::new());
+        let limit_queue = LimitQueue::new(
+            &runtime::Host::real(),
+            &crate::config::NodeLimits::default(),
+            &telemetry::metrics::EdgeMetrics::new(),
+        );
         let tenant = gate(Limits { requests_per_min: Some(1), ..Limits::default() });
         let key = gate(Limits { requests_per_s: Some(1), concurrency: Some(1), ..Limits::default() });
         let _permits = LimitPermits::acquire(&limit_queue, &requests_of(&tenant, &key), Mono::ZERO).unwrap();

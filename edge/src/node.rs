@@ -246,7 +246,7 @@ impl BoundEdge {
             debug: config.debug,
             snapshots: snapshots.clone(),
             limiter: Arc::new(Lock::new(Limiter::new(config.node_limits.limits))),
-            limit_queue: LimitQueue::new(&host, &metrics),
+            limit_queue: LimitQueue::new(&host, &config.node_limits, &metrics),
             body_memory,
             token_counter,
             budgets,
@@ -351,6 +351,7 @@ async fn start_background_tasks(
         mesh: edge.dispatcher.mesh().clone(),
         view: view.clone(),
         egress: edge.dispatcher.egress().clone(),
+        draining: edge.draining.clone(),
     };
     regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, background.clone()).await;
     drop(host.spawn("kept", stored::maintain(Arc::clone(objects))));

@@ -11,6 +11,7 @@ mod neighbours;
 mod pick;
 mod plan;
 pub(crate) mod reachability;
+mod registrations;
 mod routers;
 mod ticker;
 
@@ -50,6 +51,8 @@ pub(crate) struct RegionSteering {
     pub(crate) digest: watch::Sender<Arc<EdgeObservations>>,
     /// The replicas that this edge's placement driver runs, if it has one.
     pub(crate) fleet: Lock<Option<Fleet>>,
+    /// Heartbeats of the servers that registered themselves, for the report to central.
+    pub(crate) registrations: registrations::Registrations,
     pub(crate) metrics: SteeringMetrics,
 }
 
@@ -66,6 +69,7 @@ impl RegionSteering {
             plan: watch::Sender::default(),
             digest: watch::Sender::default(),
             fleet: Lock::default(),
+            registrations: registrations::Registrations::default(),
             metrics,
         }
     }

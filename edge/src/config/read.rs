@@ -196,6 +196,13 @@ fn guard(fields: &mut FieldReader<'_, '_>) -> Option<NodeLimits> {
     let stall_time = fields.or("stall_ms", millis, defaults.stall_timeout);
     let keep_alive = fields.or("keep_alive_ms", millis, defaults.keep_alive);
     let resume_time = fields.or("resume_ms", millis, defaults.resume_timeout);
+    let queue_depth = fields.or("queue_depth", depth, defaults.queue_depth);
+    let queue_tenant_depth = fields.or("queue_tenant_depth", depth, defaults.queue_tenant_depth);
+    let queue_time = fields.or(
+        "queue_ms",
+        |value| ranged(value, 1, 600_000).map(Duration::from_millis),
+        defaults.queue_timeout,
+    );
     Some(NodeLimits {
         limits: Limits {
             requests_per_s: requests_per_s?,
@@ -215,6 +222,9 @@ fn guard(fields: &mut FieldReader<'_, '_>) -> Option<NodeLimits> {
         stall_timeout: stall_time?,
         keep_alive: keep_alive?,
         resume_timeout: resume_time?,
+        queue_depth: queue_depth?,
+        queue_tenant_depth: queue_tenant_depth?,
+        queue_timeout: queue_time?,
     })
 }
 
@@ -317,6 +327,10 @@ fn millis(value: &SettingValue) -> Result<Duration, String> {
 /// A duration in milliseconds, from zero to an hour.
 fn millis_or_zero(value: &SettingValue) -> Result<Duration, String> {
     ranged(value, 0, 3_600_000).map(Duration::from_millis)
+}
+
+fn depth(value: &SettingValue) -> Result<u32, String> {
+    ranged(value, 0, 100_000).and_then(narrow)
 }
 
 fn per_mille(value: &SettingValue) -> Result<u16, String> {

@@ -50,6 +50,7 @@ pub(crate) enum Endpoint {
     Files,
     Batches,
     StoredResponses,
+    Registration,
     Resume,
 }
 
@@ -237,6 +238,7 @@ pub(crate) fn match_endpoint(head: &Parts) -> Option<Endpoint> {
         "/v1/feedback" => Endpoint::Feedback,
         _any if below("/v1/files") => Endpoint::Files,
         _any if below("/v1/batches") => Endpoint::Batches,
+        _any if below("/v1/replicas") => Endpoint::Registration,
         RESPONSES_COUNT | RESPONSES_COMPACT => return None,
         _any if path.starts_with("/v1/responses/") => Endpoint::StoredResponses,
         _any if below("/v2") && path != RERANK_V2 => Endpoint::Kserve,

@@ -4,6 +4,8 @@
 //! checked in order, and the first that passes all its limiters gets its permits. Non-streaming calls and calls over a
 //! rate limit are rejected at once.
 
+mod depths;
+
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,18 +16,30 @@ use edge_core::limits::LimitExceeded;
 use egress::{FairQueue, NotReady, QueueLimits, QueueRequest, ResourceId, WaitResult};
 use runtime::Host;
 use telemetry::metrics::EdgeMetrics;
+use wire::catalog::Model;
 
+use crate::config::NodeLimits;
 use crate::limits::{LimitLevel, LimitPermits, LimitRefusal, LimitRequest, RateLimitStatus};
+use depths::ModelDepths;
 
-/// A queued stream keeps its body, so the body memory budget also bounds the queue.
-const QUEUE_BOUNDS: QueueLimits =
-    QueueLimits { total: 1_024, per_tenant: 256, batch_aging: Duration::from_secs(10) };
+/// A batch call counts as interactive after this wait.
+const BATCH_AGING: Duration = Duration::from_secs(10);
+/// The retry delay of a call that exceeds its model's queue depth.
+const FULL_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Streams that wait for a concurrency slot. Clones share one queue.
+/// Streams that wait for a concurrency slot. Clones share one queue. A queued stream keeps its body, so the body memory
+/// budget also bounds the queue.
 #[derive(Clone, Debug)]
 pub(crate) struct LimitQueue {
     host: Host,
-    queue: Arc<FairQueue<Vec<ModelLimitRequest>, LimitGrant>>,
+    shared: Arc<SharedQueue>,
+}
+
+/// The waiting streams, and their number per model.
+#[derive(Debug)]
+struct SharedQueue {
+    queue: FairQueue<Vec<ModelLimitRequest>, LimitGrant>,
+    depths: ModelDepths,
 }
 
 /// All limit requests of a call if it goes to one model of its route.
@@ -46,9 +60,14 @@ pub(crate) struct LimitGrant {
 }
 
 impl LimitQueue {
-    pub(crate) fn new(host: &Host, metrics: &EdgeMetrics) -> Self {
-        let queue = FairQueue::new(host.clone(), QUEUE_BOUNDS, metrics.queue("limit"));
-        Self { host: host.clone(), queue: Arc::new(queue) }
+    pub(crate) fn new(host: &Host, limits: &NodeLimits, metrics: &EdgeMetrics) -> Self {
+        let (total, per_tenant) = (limits.queue_depth as usize, limits.queue_tenant_depth as usize);
+        let queue = FairQueue::new(
+            host.clone(),
+            QueueLimits { total, per_tenant, batch_aging: BATCH_AGING },
+            metrics.queue("limit"),
+        );
+        Self { host: host.clone(), shared: Arc::new(SharedQueue { queue, depths: ModelDepths::default() }) }
     }
 
     /// Acquires a slot at every level, for the first model whose limits allow it.
@@ -85,18 +104,25 @@ impl LimitQueue {
         )
     }
 
-    /// Queues a call that was refused with `limited`, until the deadline of `waiter`.
+    /// Queues a call that was refused with `limited`, until the deadline of `waiter`. It counts against the queue depth of
+    /// `model`, its first choice.
     ///
     /// # Errors
     /// [`LimitRefusal`] on timeout, or if the queue is full.
     pub(crate) async fn wait(
         &self,
         waiter: QueueRequest,
+        model: Option<&Model>,
         candidates: Vec<ModelLimitRequest>,
         limited: Box<LimitRefusal>,
     ) -> Result<LimitGrant, Box<LimitRefusal>> {
+        let entered =
+            model.map(|model| self.shared.depths.enter(&model.name, &waiter.tenant, model.policy.queue));
+        if matches!(entered, Some(None)) {
+            return Err(Box::new(LimitRefusal { queue_full: Some(FULL_RETRY_AFTER), ..*limited }));
+        }
         let waiter = QueueRequest { resource: contended_limiter(&candidates, self.host.now()), ..waiter };
-        match self.queue.wait(waiter, candidates, || self.wake_waiters()).await {
+        match self.shared.queue.wait(waiter, candidates, || self.wake_waiters()).await {
             WaitResult::Served(passed) => Ok(passed),
             WaitResult::TimedOut => Err(limited),
             WaitResult::QueueFull(crowded) => {
@@ -109,7 +135,7 @@ impl LimitQueue {
     pub(crate) fn wake_waiters(&self) {
         // Limiters found full. All waiters are streams, so any other waiter that needs one of these can be skipped.
         let mut full = BTreeSet::new();
-        let retry_at = self.queue.dispatch(|candidates, now| {
+        let retry_at = self.shared.queue.dispatch(|candidates, now| {
             let common = candidates.first().map(|candidate| &candidate.limit_requests).into_iter().flatten();
             let common = common
                 .filter(|limit_request| candidates.len() == 1 || limit_request.level != LimitLevel::Model);
@@ -126,11 +152,11 @@ impl LimitQueue {
             })
         });
         let Some(retry_at) = retry_at else { return };
-        let (host, queue) = (self.host.clone(), Arc::downgrade(&self.queue));
+        let (host, shared) = (self.host.clone(), Arc::downgrade(&self.shared));
         drop(self.host.spawn("hall", async move {
             host.sleep_until(retry_at).await;
-            if let Some(queue) = queue.upgrade() {
-                Self { host, queue }.wake_waiters();
+            if let Some(shared) = shared.upgrade() {
+                Self { host, shared }.wake_waiters();
             }
         }));
     }
@@ -186,7 +212,7 @@ mod tests {
         let _held = room.enters("acme", Priority::Interactive).await.unwrap();
         let begun = room.hall.host.now();
         let mut waiting = Vec::new();
-        for _call in 0..QUEUE_BOUNDS.per_tenant {
+        for _call in 0..NodeLimits::default().queue_tenant_depth {
             waiting.push(room.spawn("acme", Priority::Interactive));
         }
         room.hall.host.sleep(Duration::from_millis(1)).await;
@@ -245,7 +271,7 @@ mod tests {
 
     impl Room {
         fn new(limits: Limits) -> Self {
-            let limit_queue = LimitQueue::new(&Host::real(), &EdgeMetrics::new());
+            let limit_queue = LimitQueue::new(&Host::real(), &NodeLimits::default(), &EdgeMetrics::new());
             Self { hall: limit_queue, gate: Arc::new(Lock::new(Limiter::new(limits))) }
         }
 
@@ -268,7 +294,7 @@ mod tests {
             };
             async move {
                 match limit_queue.try_acquire(candidates.iter(), now) {
-                    Err(limited) => limit_queue.wait(waiter, candidates, limited).await,
+                    Err(limited) => limit_queue.wait(waiter, None, candidates, limited).await,
                     passed => passed,
                 }
             }

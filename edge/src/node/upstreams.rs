@@ -1,11 +1,9 @@
 //! The upstreams that this edge calls itself: its region's replicas, and providers that name the region in `direct`.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use base::RegionName;
-use egress::{ApiAdapter, Credential, ParseOriginError, Upstream, UpstreamLimits};
-use wire::call::ServeAt;
+use egress::{Credential, ParseOriginError, Upstream};
 use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Model, Provider, Replica};
 use wire::credentials::{CredentialSet, UpstreamId};
 use wire::regions::Latch;
@@ -65,32 +63,5 @@ pub(super) fn replicas(
 }
 
 pub(crate) fn replica_upstream(model: &Model, replica: &Replica) -> Result<Upstream, ParseOriginError> {
-    Ok(Upstream {
-        at: ServeAt::Replicas,
-        model: model.name.clone(),
-        name: replica.name.clone(),
-        dialect: model.dialect,
-        adapter: ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()),
-        request: (*model.request).clone(),
-        schema: Arc::clone(&model.schema),
-        tokens_per_s: model.audio.and_then(|audio| audio.tokens_per_s),
-        upstream_model: model.upstream_name().to_owned(),
-        origin: replica.url.parse()?,
-        region: Some(replica.region.clone()),
-        serving: Arc::clone(&model.serving),
-        profile: model.own_profile(),
-        probe: crate::pipeline::convert::probe(model),
-        keys: Vec::new(),
-        credential: None,
-        policy: Arc::clone(&replica.policy),
-        queue: model.policy.queue,
-        limits: UpstreamLimits {
-            concurrency: replica.concurrency,
-            requests_per_s: replica.requests_per_s,
-            requests_per_min: replica.requests_per_min,
-            tokens_per_min: replica.tokens_per_min,
-            tokens_per_day: replica.policy.tokens_per_day,
-            streams: replica.policy.streams,
-        },
-    })
+    egress::replica_upstream(model, replica, crate::pipeline::convert::probe(model))
 }

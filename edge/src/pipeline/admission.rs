@@ -16,7 +16,6 @@ use std::sync::Arc;
 use base::{Amount, BudgetId, Mono, Name, Tokens};
 use edge_core::limits::{Cost, LimitExceeded};
 use edge_core::plan::{ModelCandidate, NodeLinks};
-use edge_core::retry::MAX_QUEUE_WAIT;
 use egress::{QueueRequest, ResourceId};
 use http::HeaderValue;
 use wire::catalog::Budget;
@@ -217,16 +216,17 @@ async fn acquire_limits(
     let passed = edge.limit_queue.try_acquire(model_limit_requests(edge, caller, route, &links), now);
     match passed {
         Err(limited) if route.stream() && limited.can_wait_for_slot() => {
-            let principal = caller.principal();
+            let (principal, first) = (caller.principal(), route.first(&links, &[]));
+            let model = first.as_ref().map(|first| &first.model);
             let waiter = QueueRequest {
                 tenant: principal.tenant.clone(),
                 weight: principal.weight,
                 priority: principal.priority.max(arrival.attribution.priority),
-                until: now + MAX_QUEUE_WAIT,
+                until: now + edge.node_limits.queue_timeout_of(model),
                 resource: ResourceId::default(),
             };
             let ways = model_limit_requests(edge, caller, route, &links).collect();
-            edge.limit_queue.wait(waiter, ways, limited).await
+            edge.limit_queue.wait(waiter, model, ways, limited).await
         }
         Ok(_) | Err(_) => passed,
     }

@@ -444,7 +444,8 @@ impl Dispatcher {
     ) -> Option<(PlannedAttempt, Duration)> {
         if let Some(full) = full {
             tries.mark_queued();
-            return Some((full, MAX_QUEUE_WAIT));
+            let timeout_ms = full.attempt.candidate.model.policy.queue.timeout_ms;
+            return Some((full, timeout_ms.map_or(MAX_QUEUE_WAIT, |ms| Duration::from_millis(ms.into()))));
         }
         match again? {
             SameTargetRetry::After(wait) => {

@@ -3,6 +3,7 @@
 
 pub(crate) mod body;
 mod end_user;
+mod generated;
 pub(crate) mod json_text;
 pub(crate) mod temp_file;
 

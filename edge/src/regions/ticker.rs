@@ -40,6 +40,8 @@ pub(crate) struct LocalEdge {
     pub(crate) view: LinkView,
     /// Source of the load of this region's replicas.
     pub(crate) egress: Egress,
+    /// Signalled when the edge stops accepting requests.
+    pub(crate) draining: StopToken,
 }
 
 /// Restores the plan in `data` and keeps the view of regions up to date until `stop`.
@@ -289,6 +291,9 @@ impl RegionTicker {
         self.regions.metrics.set_site_models(statuses.into_iter().filter_map(|(site, status)| {
             Some((routers.notice.ids.name(site)?.to_string(), status.as_str()))
         }));
+        let (snapshot, is_draining) = (self.edge.snapshots.load(), self.edge.draining.is_requested());
+        let missed =
+            self.regions.registrations.missed(snapshot.catalog(), &self.edge.region, is_draining, now);
         EdgeObservations {
             epoch: self.edge.snapshots.load().epoch(),
             plan: routers.schedule.table().stamp,
@@ -302,7 +307,7 @@ impl RegionTicker {
                 .lock()
                 .alarms(self.edge.snapshots.load().catalog().tenants.len(), now),
             fleet: self.regions.fleet.lock().clone(),
-            missed_heartbeats: base::Since::default(),
+            missed_heartbeats: missed.into(),
         }
     }
 }

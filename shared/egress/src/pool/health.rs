@@ -100,6 +100,18 @@ impl Egress {
     /// # Errors
     /// A description of the failure, for operators.
     pub async fn verify(&self, spec: Upstream) -> Result<(), String> {
+        self.verify_with_headers(spec, Vec::new()).await
+    }
+
+    /// Like [`Egress::verify`], for a health check whose body is described by `headers`.
+    ///
+    /// # Errors
+    /// A description of the failure, for operators.
+    pub async fn verify_with_headers(
+        &self,
+        spec: Upstream,
+        headers: Vec<(String, Vec<u8>)>,
+    ) -> Result<(), String> {
         let (shared, now) = (&self.shared, self.shared.host.now());
         let mut group = InstanceGroup::new(None, &spec.serving, || shared.new_queue());
         let instance = Arc::new(group.add_instance(spec, None, false, now));
@@ -108,7 +120,7 @@ impl Egress {
             let connected = instance.connect(&shared.host, shared.options.tls.as_ref()).await;
             return connected.map(drop).map_err(|_fault| "cannot connect to the server".to_owned());
         };
-        let call = probe_head(&instance.spec, probe);
+        let call = CallHead { headers, ..probe_head(&instance.spec, probe) };
         match group.acquire(shared, SlotRequest::new(&call, &TriedTargets::default()), 0, now) {
             Some(SlotResult::Acquired(permit)) => shared.send_probe(permit, &call, probe.body.clone()).await,
             Some(_) | None => Err("the server has no capacity for a request".to_owned()),

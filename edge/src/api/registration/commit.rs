@@ -1,0 +1,62 @@
+//! Asks central to add or remove a registered replica, and waits until this edge serves the result.
+
+use std::time::Duration;
+
+use base::{Code, Epoch, Only};
+use mesh::MeshError;
+use wire::control::{NodeAddr, StreamPurpose};
+use wire::frame::FrameKind;
+use wire::registration::{RegistrationRefusal, RegistrationRequest};
+
+use crate::pipeline::services::Edge;
+use crate::rejection::Rejection;
+
+/// Timeout of the request to one central node, which may wait for an election.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// Maximum wait for the committed epoch to reach this edge.
+const EPOCH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Tries the connected central nodes, nearest first. The request may be repeated, so an unknown outcome does no harm.
+///
+/// # Errors
+/// Central's refusal, or `mesh_unreachable` if no node committed the request.
+pub(super) async fn send(edge: &Edge, request: &RegistrationRequest) -> Result<(), Rejection> {
+    let links = edge.dispatcher.links();
+    for link in links.central().iter().filter(|link| link.rtt.is_some()) {
+        match edge.host.timeout(REQUEST_TIMEOUT, Box::pin(send_to(edge, link.address(), request))).await {
+            Ok(Ok(Ok(epoch))) => {
+                wait_for(edge, epoch).await;
+                return Ok(());
+            }
+            Ok(Ok(Err(refusal))) if refusal.code != Code::MeshUnreachable => return Err(refusal.into()),
+            failed => tracing::debug!(node = %link.node, ?failed, "failed to commit a registration"),
+        }
+    }
+    let message = "Central is unavailable, so the change may not have taken effect. Retry shortly.";
+    Err(Rejection::new(Code::MeshUnreachable, message).retry_after(super::RETRY_AFTER))
+}
+
+async fn send_to(
+    edge: &Edge,
+    node: NodeAddr,
+    request: &RegistrationRequest,
+) -> Result<Result<Epoch, RegistrationRefusal>, MeshError> {
+    let connection = edge.dispatcher.mesh().connect(&node).await?;
+    let (mut sender, mut receiver) = connection.open(StreamPurpose::Registration(Only(()))).await?;
+    sender.send(FrameKind::RPC_REQUEST, request).await?;
+    sender.finish()?;
+    receiver.expect(FrameKind::RPC_REPLY).await
+}
+
+async fn wait_for(edge: &Edge, epoch: Epoch) {
+    let mut changes = edge.snapshots.watch();
+    let arrived = async {
+        while edge.snapshots.load().epoch() < epoch {
+            changes.next().await;
+        }
+        edge.dispatcher.pool_sync().wait().await;
+    };
+    if edge.host.timeout(EPOCH_TIMEOUT, arrived).await.is_err() {
+        tracing::debug!(%epoch, "a committed registration has not reached this edge yet");
+    }
+}

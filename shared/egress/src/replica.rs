@@ -1,0 +1,49 @@
+//! Builds the upstream of a replica, for an edge's pool and for the probe of a server that is not yet in it.
+
+use std::sync::Arc;
+
+use dialect::ApiAdapter;
+use upstream::UpstreamLimits;
+use wire::call::ServeAt;
+use wire::catalog::{Model, Replica};
+
+use crate::{HealthProbe, ParseOriginError, Upstream};
+
+/// Returns the upstream of `replica`, without a credential.
+///
+/// # Errors
+/// [`ParseOriginError`] if its URL is invalid.
+pub fn replica_upstream(
+    model: &Model,
+    replica: &Replica,
+    probe: Option<HealthProbe>,
+) -> Result<Upstream, ParseOriginError> {
+    Ok(Upstream {
+        at: ServeAt::Replicas,
+        model: model.name.clone(),
+        name: replica.name.clone(),
+        dialect: model.dialect,
+        adapter: ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()),
+        request: (*model.request).clone(),
+        schema: Arc::clone(&model.schema),
+        tokens_per_s: model.audio.and_then(|audio| audio.tokens_per_s),
+        upstream_model: model.upstream_name().to_owned(),
+        origin: replica.url.parse()?,
+        region: Some(replica.region.clone()),
+        serving: Arc::clone(&model.serving),
+        profile: model.own_profile(),
+        probe,
+        keys: Vec::new(),
+        credential: None,
+        policy: Arc::clone(&replica.policy),
+        queue: model.policy.queue,
+        limits: UpstreamLimits {
+            concurrency: replica.concurrency,
+            requests_per_s: replica.requests_per_s,
+            requests_per_min: replica.requests_per_min,
+            tokens_per_min: replica.tokens_per_min,
+            tokens_per_day: replica.policy.tokens_per_day,
+            streams: replica.policy.streams,
+        },
+    })
+}
