@@ -41,7 +41,8 @@ pub(crate) fn item(catalog: &Catalog, one: &CatalogObject) -> Value {
 pub fn object(object: &CatalogObject) -> Value {
     without_nulls(match object {
         CatalogObject::Tenant(tenant) => {
-            with_fields(tenant_json(tenant), super::substitutes::to_json(&tenant.policy))
+            let own = super::callers::extended(tenant_json(tenant), Some(&tenant.policy.caller));
+            with_fields(own, super::substitutes::to_json(&tenant.policy))
         }
         CatalogObject::App(app) => {
             let own = json!({ "tenant": app.tenant, "name": app.name, "limits": limits_json(&app.limits) });
@@ -56,7 +57,8 @@ pub fn object(object: &CatalogObject) -> Value {
             with_fields(groups::to_json(group), super::strategies::to_json(group.policy.selection))
         }
         CatalogObject::Route(route) => {
-            with_fields(route_json(route), super::strategies::to_json(route.policy.selection))
+            let own = super::rules::extended(route_json(route), &route.policy.rules);
+            with_fields(own, super::strategies::to_json(route.policy.selection))
         }
         CatalogObject::Budget(budget) => budget_json(budget),
     })

@@ -45,8 +45,13 @@ pub(super) fn tenant(
         steering: steering?.into(),
         storage: base::Since(storage?.into()),
         policy: base::Since(
-            TenantPolicy { substitutes: substitutes?, scenarios: scenarios?, ..TenantPolicy::default() }
-                .into(),
+            TenantPolicy {
+                caller: caller?,
+                substitutes: substitutes?,
+                scenarios: scenarios?,
+                ..TenantPolicy::default()
+            }
+            .into(),
         ),
     }))
 }
