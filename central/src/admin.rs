@@ -17,6 +17,7 @@ mod reads;
 mod refusals;
 mod regions;
 mod registration;
+mod rollouts;
 mod secrets;
 mod staging;
 mod usage;
@@ -122,6 +123,7 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .route("/v1/placement/auto", post(regions::auto))
         .route("/metrics", get(reads::metrics))
         .merge(identities::routes())
+        .merge(rollouts::routes())
         .merge(registration::routes())
         .fallback(error::no_such_path)
         .method_not_allowed_fallback(error::no_such_method)

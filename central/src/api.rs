@@ -9,6 +9,7 @@ mod identities;
 mod refusal;
 mod regions;
 mod registration;
+mod rollouts;
 mod usage;
 
 pub use acme::CertificateRow;
@@ -29,6 +30,10 @@ pub use regions::{
 pub use registration::{
     CreatedReplicaToken, RegisteredReplicaRow, ReplicaTokenRequest, ReplicaTokenRow,
     RevokeReplicaTokenRequest,
+};
+pub use rollouts::{
+    PromoteRolloutRequest, RolloutCheckRow, RolloutShareRequest, RolloutStatus, RolloutsResponse,
+    StartRolloutRequest,
 };
 pub use usage::{ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageRow};
 

@@ -20,6 +20,7 @@ mod publish;
 pub mod receipt_feed;
 mod regions;
 mod relay;
+mod rollouts;
 pub mod seal;
 mod sessions;
 mod status;

@@ -72,6 +72,10 @@ impl NodeMetrics {
         self.handles.vault.clone()
     }
 
+    pub(crate) fn rollout_aborts(&self) -> Counter {
+        self.handles.rollout_aborts.clone()
+    }
+
     pub(crate) fn plan(&self) -> PlanMetrics {
         self.handles.plan.clone()
     }

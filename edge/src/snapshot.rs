@@ -8,6 +8,7 @@
 
 pub(crate) mod budgets;
 mod principals;
+pub(crate) mod rollouts;
 pub(crate) mod rules;
 
 use std::collections::BTreeMap;
@@ -38,6 +39,7 @@ pub struct ConfigSnapshot {
     rules: Arc<rules::RuleTable>,
     model_budgets: Arc<ModelBudgets>,
     model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
+    rollouts: Arc<rollouts::RolloutTrackers>,
 }
 
 impl ConfigSnapshot {
@@ -93,6 +95,11 @@ impl ConfigSnapshot {
         &self.model_budgets
     }
 
+    /// This edge's counts of the live rollouts.
+    pub(crate) fn rollouts(&self) -> &rollouts::RolloutTrackers {
+        &self.rollouts
+    }
+
     /// A model's limiter.
     #[must_use]
     pub fn model_limiter(&self, model: &ModelName) -> Option<&SharedLimiter> {
@@ -115,6 +122,7 @@ impl ConfigSnapshot {
             rules: Arc::clone(&self.rules),
             model_budgets: Arc::clone(&self.model_budgets),
             model_limiters: Arc::clone(&self.model_limiters),
+            rollouts: Arc::clone(&self.rollouts),
             catalog,
         };
         let (old, new) = (&self.catalog, &next.catalog);
@@ -123,6 +131,7 @@ impl ConfigSnapshot {
             next.model_limiters = Arc::new(carry_over(models, &self.model_limiters, now));
             next.offers = Arc::new(RouteTable::compile(new, home));
             next.rules = Arc::new(self.rules.successor(new, &next.offers));
+            next.rollouts = Arc::new(self.rollouts.successor(new));
             next.serving_stamp = stamp;
         }
         let is_of_models = |budget: &Budget| {

@@ -100,6 +100,8 @@ pub enum Command {
     Verified(Only<2, Box<crate::verification::VerificationRun>>),
     /// The leader read something new from a provider's status feed.
     FeedRead(Only<2, Box<crate::status_feed::FeedReading>>),
+    /// A change of a canary rollout, or an edge's counts.
+    Rollout(Only<2, Box<crate::rollouts::RolloutCommand>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

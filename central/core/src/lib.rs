@@ -19,6 +19,7 @@ pub mod recovery;
 pub mod regions;
 pub mod registration;
 mod registry;
+pub mod rollouts;
 mod shipping;
 mod state;
 pub mod status_feed;

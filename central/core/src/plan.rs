@@ -19,6 +19,7 @@ use wire::catalog::{Catalog, CatalogObject, Change, ObjectId};
 
 use crate::CredentialId;
 use crate::catalog::{CatalogProblem, IndexedCatalog, missing_credentials, references};
+use crate::rollouts;
 use crate::yaml::{ParsedConfig, PlainCredential, accounts, defaults, export_object};
 
 /// New objects whose fields a plan lists. Further new objects appear by name, since the files show their fields.
@@ -33,6 +34,9 @@ pub struct ChangePlan {
     pub steps: Vec<PlanStep>,
     /// Credentials that would be set or replaced.
     pub credentials: Vec<CredentialId>,
+    /// The rollouts because of which the mesh routes otherwise than the files say.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// One object's change.
@@ -112,7 +116,8 @@ pub fn resolve(
     let credentials = std::mem::take(&mut parsed.credentials);
     let problems =
         next.problems().iter().cloned().chain(unusable_credentials(current, &next, &credentials, context));
-    let problems = problems.chain(mistakes::problems(current, &next));
+    let problems =
+        problems.chain(mistakes::problems(current, &next)).chain(rollouts::catalog::problems(current, &next));
     let located = problems.map(|problem| parsed.locate(&mistakes::with_missing_price(problem, &next)));
     let faults: Vec<SettingError> = refusals.into_iter().chain(located).collect();
     drop(parsed);
@@ -121,6 +126,7 @@ pub fn resolve(
         base: current.epoch,
         steps: steps(&changes, current, &next, &context.regions, faults.is_empty()),
         credentials: credentials.iter().map(|credential| credential.of.clone()).collect(),
+        notes: if faults.is_empty() { rollouts::catalog::notes(current, &next) } else { Vec::new() },
     };
     ResolvedChange { plan, changes, credentials, faults, next }
 }
@@ -165,6 +171,7 @@ fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalo
         next.apply(Change::Put(object));
     }
     next.keep_placed(current);
+    rollouts::catalog::carry_over(&mut next, current, |_all| true);
     crate::verification::keep_results(&mut next, current);
     crate::status_feed::keep_outages(&mut next, current);
     next
@@ -326,6 +333,9 @@ impl fmt::Display for ChangePlan {
         }
         for of in &self.credentials {
             writeln!(f, "~ credential of {of}")?;
+        }
+        for note in &self.notes {
+            writeln!(f, "! {}", escape_controls(note))?;
         }
         if self.is_empty() {
             return writeln!(f, "Nothing to change; the configuration stays at epoch {}.", self.base);

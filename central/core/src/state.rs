@@ -7,6 +7,7 @@ mod identities;
 mod nodes;
 mod recovery;
 mod revoked;
+mod rollouts;
 mod staged;
 
 use std::collections::BTreeMap;
@@ -58,6 +59,7 @@ pub struct ReplicatedState {
     acme: Since<2, Arc<crate::acme::AcmeState>>,
     verifications: Since<2, crate::verification::VerificationRecords>,
     feed_readings: Since<2, crate::status_feed::FeedReadings>,
+    rollouts: Since<2, crate::rollouts::RolloutRecords>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -127,6 +129,7 @@ impl ReplicatedState {
             Command::Staged(staged) => self.stage(now, staged, effects),
             Command::Acme(command) => self.change_acme(command, effects),
             Command::RefreshCredential(refresh) => self.refresh_credential(refresh, effects),
+            Command::Rollout(command) => self.change_rollouts(now, command, effects),
             Command::Verified(run) => self.record_verification(now, run, effects),
             Command::FeedRead(reading) => self.record_feed_reading(now, reading, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),

@@ -218,7 +218,8 @@ impl AdminState {
             if let Some(content) = self.content(to).await? {
                 let (known, level) = self.consensus.read(|state| (known(state), state.level()));
                 let now = Arc::clone(&current);
-                if !self.compute(move || check_rollback(&now, content, &known, level)).await?? {
+                let aborts = self.consensus.read(|state| !state.rollouts_undone_by_rollback(to).is_empty());
+                if !self.compute(move || check_rollback(&now, content, &known, level)).await?? && !aborts {
                     return Ok(ChangeStep::Unchanged(format!(
                         "the configuration of epoch {to} is already in force"
                     )));

@@ -281,6 +281,7 @@ const fn is_idempotent(command: &Command) -> bool {
         | Command::SetPlacedReplicas(..)
         | Command::ServerRegistration(_)
         | Command::RefreshCredential(_)
+        | Command::Rollout(_)
         | Command::FeedRead(_)
         | Command::Ship(_) => true,
         // A repeated drain becomes a shift, and a repeated rollout conflicts.

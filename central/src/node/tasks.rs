@@ -109,6 +109,8 @@ impl NodeTasks {
         ];
         others.extend(node.acme_issuer.map(|issuer| host.spawn("acme", issuer.run()).abort_on_drop()));
         others.extend(regions.tasks(&node.config.data));
+        let judge = crate::rollouts::run(host.clone(), consensus.clone(), metrics.rollout_aborts());
+        others.push(host.spawn("rollouts", judge).abort_on_drop());
         others.extend(identity_tasks.into_iter().chain([start_vault_refresh(&admin_state)]));
         others.extend(usage.tasks(&consensus, &links));
         let egress = relay.egress().clone();

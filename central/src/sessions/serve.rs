@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base::Name;
 use bytes::Bytes;
+use central_core::rollouts::RolloutCommand;
 use central_core::{Command, CommandReply, Registration, ReplicatedState};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::{AbortOnDrop, Elapsed, Host};
@@ -282,9 +283,13 @@ fn handle_message(session: &ActiveSession, message: ToCentral) {
         ToCentral::Health(health) => {
             sessions.table.lock().update_status(&session.edge, session.boot, |status| status.health = health);
         }
+        ToCentral::Rollouts(base::Only(reports)) => {
+            let report = RolloutCommand::Report { edge: session.edge.clone(), boot: session.boot, reports };
+            queue_settlement(session, Command::Rollout(base::Only(Box::new(report))));
+        }
         ToCentral::Hello(_again) => tracing::debug!(edge = %session.edge, "an edge sent a second hello"),
         // Handled by `read`, which ends the session.
-        ToCentral::Bye | ToCentral::Rollouts(_) => {}
+        ToCentral::Bye => {}
     }
 }
 

@@ -19,6 +19,7 @@ mod prices;
 mod probe;
 pub(crate) mod regions;
 pub(crate) mod registration;
+pub(crate) mod rollout;
 mod serve;
 mod usage;
 mod validate;
@@ -165,6 +166,11 @@ pub(crate) enum Command {
         confirm: ConfirmArgs,
         #[command(flatten)]
         report: ReportArgs,
+    },
+    /// Roll out a canary model in steps, with automatic comparison and abort
+    Rollout {
+        #[command(subcommand)]
+        command: rollout::RolloutCommand,
     },
     /// Manage client API keys
     Keys {

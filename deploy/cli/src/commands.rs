@@ -17,6 +17,7 @@ mod receipts;
 mod refusal;
 pub(crate) mod regions;
 pub(crate) mod replica_tokens;
+pub(crate) mod rollout;
 pub(crate) mod status;
 mod usage;
 

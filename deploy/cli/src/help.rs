@@ -25,7 +25,17 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Troubleshooting", &["doctor", "probe", "explain", "explain-refusal", "config", "models", "dialects"]),
     (
         "Regions and traffic",
-        &["regions", "drain", "shift", "latch", "return", "placement", "register", "replica-tokens"],
+        &[
+            "regions",
+            "drain",
+            "shift",
+            "latch",
+            "return",
+            "placement",
+            "rollout",
+            "register",
+            "replica-tokens",
+        ],
     ),
     (
         "Nodes",

@@ -77,6 +77,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Plan { files, report } if files.files.is_empty() => commands::regions::plan(&report),
         Command::Plan { files, report } => commands::plan(&files, &report),
         Command::Regions(command) => commands::regions::run(command),
+        Command::Rollout { command } => commands::rollout::run(command),
         Command::Apply { files, note, base, confirm, report } => {
             commands::apply(&files, &note, base, confirm.yes, &report)
         }

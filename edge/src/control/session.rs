@@ -279,6 +279,8 @@ impl ControlSession {
         messages.extend(self.budgets.report().map(ToCentral::Report));
         self.receipts(&mut state, now, &mut messages);
         self.final_reports(&mut state, now, &mut messages);
+        let rollouts = self.snapshots.load().rollouts().take_reports(now);
+        messages.extend((!rollouts.is_empty()).then_some(ToCentral::Rollouts(base::Only(rollouts))));
         if now >= state.health_due {
             state.health_due = now + HEALTH_INTERVAL;
             messages.push(ToCentral::Health(self.health(&state)));

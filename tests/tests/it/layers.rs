@@ -27,7 +27,7 @@ const EDGE: Layers = &[
 const CENTRAL: Layers = &[
     &["node"],
     &["admin", "publish"],
-    &["status", "regions", "metrics", "config", "backup"],
+    &["status", "regions", "rollouts", "metrics", "config", "backup"],
     &["sessions", "acme", "usage", "relay", "ledger_scan", "vault", "identities"],
     &["consensus"],
     &["api", "receipt_feed", "http_server", "seal"],

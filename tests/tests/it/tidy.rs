@@ -12,7 +12,8 @@ use base::Code;
 use toml::{Table, Value};
 
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
-const PURE: [&str; 15] = [
+const PURE: [&str; 16] = [
+    "shared/canary",
     "shared/audio",
     "shared/rules",
     "shared/schema",

@@ -9,6 +9,7 @@ use wire::catalog::{Catalog, CatalogObject, Change, ObjectId};
 
 use super::{ChangePlan, PlanContext, ResolvedChange};
 use crate::catalog::references;
+use crate::rollouts;
 use crate::yaml::{self, SourceFile, accounts};
 pub use document::Assignment;
 use document::DocumentNode;
@@ -79,11 +80,15 @@ pub fn remove(current: &Catalog, ids: &BTreeSet<ObjectId>, context: &PlanContext
             accounts::budgets_of(name).for_each(|limit| next.apply(Change::Remove(limit)));
         }
     }
+    rollouts::catalog::carry_over(&mut next, current, |_all| true);
     let next = context.indexed.successor(next);
     let changes = current.changes_to(&next);
-    let faults = if changes.is_empty() { Vec::new() } else { removal_faults(&next, ids) };
+    let mut faults = if changes.is_empty() { Vec::new() } else { removal_faults(&next, ids) };
+    let broken = rollouts::catalog::problems(current, &next);
+    faults.extend(broken.into_iter().map(|problem| SettingError::unplaced(problem.message)));
+    let notes = if faults.is_empty() { rollouts::catalog::notes(current, &next) } else { Vec::new() };
     let steps = super::steps(&changes, current, &next, &context.regions, true);
-    let plan = ChangePlan { base: current.epoch, steps, credentials: Vec::new() };
+    let plan = ChangePlan { base: current.epoch, steps, credentials: Vec::new(), notes };
     ResolvedChange { plan, changes, credentials: Vec::new(), faults, next }
 }
 

@@ -13,20 +13,21 @@ use wire::catalog::{Catalog, Change, Replica, Tenant, TenantSteering};
 use super::{ApplyTime, BudgetIds, ReplicatedState};
 use crate::catalog::{IndexedCatalog, missing_credentials};
 use crate::plan::credentials::CredentialBindings;
+use crate::rollouts;
 use crate::{
     CatalogChange, CommandRejection, CommandReply, CredentialId, CredentialRefresh, EpochRecord, StateEffect,
 };
 
 /// The next configuration, with budget IDs assigned.
-struct CandidateCatalog {
+pub(super) struct CandidateCatalog {
     catalog: IndexedCatalog,
     budget_ids: BudgetIds,
 }
 
 /// The author and reason of a change.
-struct ChangeAuthor {
-    by: String,
-    note: String,
+pub(super) struct ChangeAuthor {
+    pub(super) by: String,
+    pub(super) note: String,
 }
 
 impl ReplicatedState {
@@ -47,8 +48,11 @@ impl ReplicatedState {
         let mut next = Catalog::clone(&self.catalog);
         staged.into_iter().chain(change.changes.iter().cloned()).for_each(|one| next.apply(one));
         next.keep_placed(&self.catalog);
+        rollouts::catalog::carry_over(&mut next, &self.catalog, |_all| true);
+        let broken = rollouts::catalog::problems(&self.catalog, &next);
         let next = self.candidate(next);
-        let faults = self.validate(&next.catalog, &change.credentials);
+        let mut faults = self.validate(&next.catalog, &change.credentials);
+        faults.extend(broken.iter().map(ToString::to_string));
         if !faults.is_empty() {
             return CommandReply::Refused(CommandRejection::Invalid(faults));
         }
@@ -90,6 +94,8 @@ impl ReplicatedState {
             });
         };
         old.keep_placed(&self.catalog);
+        let undone = self.rollouts_undone_by_rollback(to);
+        rollouts::catalog::carry_over(&mut old, &self.catalog, |rollout| !undone.contains(&rollout.seed));
         for name in self.reactivated_keys(&old) {
             if let Some(key) = old.keys.get_mut(&name) {
                 key.revoked = true;
@@ -147,7 +153,7 @@ impl ReplicatedState {
         self.credentials.keys().filter_map(binding).collect()
     }
 
-    fn candidate(&self, mut next: Catalog) -> CandidateCatalog {
+    pub(super) fn candidate(&self, mut next: Catalog) -> CandidateCatalog {
         self.mark_check_results(&mut next);
         let (mut budget_ids, unnumbered) = (self.budgets.clone(), next.budgets.clone());
         for changed in self.catalog.budgets.diff(&unnumbered) {
@@ -202,7 +208,7 @@ impl ReplicatedState {
         }
     }
 
-    fn publish(
+    pub(super) fn publish(
         &mut self,
         now: ApplyTime,
         next: CandidateCatalog,
@@ -241,6 +247,7 @@ impl ReplicatedState {
         self.uploads.clear();
         let old = std::mem::replace(&mut self.catalog, next);
         self.sync_budgets(&old);
+        self.end_dropped_rollouts();
         self.drop_check_results(&old);
         self.catalog_stamp = now.stamp;
         // Nodes of the first release retain every record and always renumber; all members must reach the same state.

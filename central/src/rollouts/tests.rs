@@ -1,0 +1,1 @@
+//! Tests of rollouts in the replicated state.

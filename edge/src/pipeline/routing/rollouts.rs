@@ -1,0 +1,170 @@
+//! Assigns a call to an arm of each rollout on its route. In the canary's arm, the canary goes just before the baseline,
+//! so the filters and the hold cover both.
+
+use std::sync::Arc;
+
+use base::Code;
+use canary::{Assignment, Subject};
+use dialect::openai;
+use edge_core::plan::{ModelCandidate, ResolvedRoute, RouteTable};
+use wire::catalog::Operation;
+use wire::catalog::rollout::CanaryRollout;
+use wire::rollout::Arm;
+
+use super::{CallRoute, RoutingContext};
+use crate::snapshot::rollouts::RolloutTracker;
+
+/// A call's place in one rollout.
+#[derive(Clone, Debug)]
+pub(crate) struct RolloutCall {
+    pub(crate) tracker: Arc<RolloutTracker>,
+    pub(crate) rollout: Arc<CanaryRollout>,
+    pub(crate) assignment: Assignment,
+    /// The indices of the two models.
+    pub(crate) baseline: usize,
+    pub(crate) canary: usize,
+}
+
+impl RolloutCall {
+    /// The index of the arm's own model.
+    pub(crate) const fn model(&self) -> usize {
+        match self.assignment.arm {
+            Arm::Baseline => self.baseline,
+            Arm::Canary => self.canary,
+        }
+    }
+
+    /// Whether an attempt at this model makes the call a part of the rollout.
+    pub(crate) const fn involves(&self, model: usize) -> bool {
+        model == self.baseline || model == self.model()
+    }
+}
+
+/// The rollouts whose baseline is in `offer` and within their scope, each with that baseline.
+fn applicable(offer: &ResolvedRoute) -> impl Iterator<Item = (&Arc<ModelCandidate>, &Arc<CanaryRollout>)> {
+    let all = offer
+        .candidates()
+        .flat_map(|model| model.model.policy.rollouts.iter().map(move |rollout| (model, rollout)));
+    all.filter(move |(baseline, rollout)| {
+        rollout
+            .scope
+            .as_ref()
+            .is_none_or(|scope| scope == offer.name() || offer.target_of(baseline) == Some(scope))
+    })
+}
+
+/// A copy of `offer` with every canary that some user may get; `None` if there is none.
+pub(crate) fn with_canaries(offer: &ResolvedRoute, models: &RouteTable) -> Option<ResolvedRoute> {
+    applicable(offer).fold(None, |extended: Option<ResolvedRoute>, (baseline, rollout)| {
+        let (route, canary) = (extended.as_ref().unwrap_or(offer), models.model(rollout.canary.as_str()));
+        canary.and_then(|canary| route.with_model_before(canary, &baseline.model.name)).or(extended)
+    })
+}
+
+/// Returns the offer with the call's canaries, if it gets any, and its place in each rollout.
+pub(super) fn assign(
+    offer: &ResolvedRoute,
+    context: &RoutingContext<'_>,
+) -> (Option<Arc<ResolvedRoute>>, Vec<RolloutCall>) {
+    let (snapshot, trace) = (context.caller.snapshot(), context.trace);
+    let (mut extended, mut calls, mut user) = (None::<ResolvedRoute>, Vec::<RolloutCall>::new(), None);
+    for (baseline, rollout) in applicable(offer) {
+        let found = snapshot.rollouts().of(rollout).zip(snapshot.offers().model(rollout.canary.as_str()));
+        let Some((tracker, canary)) =
+            found.filter(|_| calls.iter().all(|call| call.baseline != baseline.index))
+        else {
+            continue;
+        };
+        if tracker.is_stopped() {
+            trace.step("rollout", || format!("This edge has aborted rollout {}.", rollout.name));
+            continue;
+        }
+        let subject = *user.get_or_insert_with(|| subject(context));
+        let assignment = Assignment::of(rollout, &context.caller.principal().tenant, subject);
+        if assignment.arm == Arm::Canary {
+            extended = extended.as_ref().unwrap_or(offer).with_model_before(canary, &baseline.model.name);
+        }
+        trace.step("rollout", || describe(rollout, baseline, assignment, subject));
+        trace.record(|decision| {
+            decision.rollout.get_or_insert_with(|| rollout.name.to_string());
+            decision.arm.get_or_insert_with(|| assignment.arm.as_str().to_owned());
+        });
+        let (tracker, rollout) = (Arc::clone(tracker), Arc::clone(rollout));
+        calls.push(RolloutCall {
+            tracker,
+            rollout,
+            assignment,
+            baseline: baseline.index,
+            canary: canary.index,
+        });
+    }
+    (extended.map(Arc::new), calls)
+}
+
+/// The end user, else the conversation by its id or by its first messages, else the key.
+fn subject<'a>(&RoutingContext { arrival, caller, call, .. }: &RoutingContext<'a>) -> Subject<'a> {
+    let first_messages = || {
+        let texts =
+            (call.operation() == Operation::Chat).then(|| openai::conversation_prefix(call.json()))?;
+        let hash = texts.iter().fold(0, |hash, text| crc32c::crc32c_append(hash, text.as_bytes()));
+        (!texts.is_empty()).then_some(hash.into())
+    };
+    let attribution = &arrival.attribution;
+    let conversation = || attribution.session.or_else(first_messages).map(Subject::Conversation);
+    let user = attribution.named_user().map(|user| Subject::EndUser(user.0));
+    user.or_else(conversation).unwrap_or_else(|| Subject::Key(caller.principal().key.as_str()))
+}
+
+fn describe(
+    rollout: &CanaryRollout,
+    baseline: &ModelCandidate,
+    assignment: Assignment,
+    subject: Subject<'_>,
+) -> String {
+    let why = match subject {
+        _ if rollout.is_promoted => "since its promotion",
+        _ if !assignment.is_random => "for this tenant",
+        Subject::EndUser(_) => "for this end user",
+        Subject::Conversation(_) => "for this conversation",
+        Subject::Key(_) => "for this key",
+    };
+    let (name, canary, baseline) = (&rollout.name, &rollout.canary, &baseline.model.name);
+    match assignment.arm {
+        Arm::Canary => format!("Rollout {name} tries {canary} before {baseline} {why}."),
+        Arm::Baseline => format!("Rollout {name} keeps {baseline} {why}."),
+    }
+}
+
+impl CallRoute {
+    /// The rollout that an attempt at `model` takes part in.
+    pub(crate) fn rollout_at(&self, model: &ModelCandidate) -> Option<&RolloutCall> {
+        self.rollouts.iter().find(|call| call.involves(model.index))
+    }
+
+    /// Whether the filters, limits and budgets have left the model of this index.
+    pub(crate) fn has_model(&self, index: usize) -> bool {
+        self.bounds.iter().any(|(model, _bound)| *model == index)
+    }
+
+    /// If an unproven canary has `failed`, makes its baseline the next model and returns true. That retry is outside the
+    /// retry policy and budget, and follows even a 400: without the rollout, it would have been the first attempt.
+    pub(crate) fn fall_back_to_baseline(&mut self, failed: &ModelCandidate, code: Code) -> bool {
+        let is_failed = |call: &&RolloutCall| {
+            call.assignment.arm == Arm::Canary && call.canary == failed.index && !call.rollout.is_promoted
+        };
+        let Some(baseline) = self.rollouts.iter().find(is_failed).map(|call| call.baseline) else {
+            return false;
+        };
+        if base::mutant!(CanaryWithoutFailover) {
+            self.exclude_models(&[baseline]);
+        }
+        let falls_back = self.has_model(baseline)
+            && !matches!(code, Code::CallerGone | Code::DeadlineExceeded)
+            && !self.failed_canaries.contains(&failed.index);
+        if falls_back {
+            self.failed_canaries.push(failed.index);
+            self.demoted.push(failed.index);
+        }
+        falls_back
+    }
+}
