@@ -31,5 +31,7 @@ mod rng;
 pub mod snapshot;
 mod tokenize;
 
+pub use edge_core::decision;
+
 #[cfg(test)]
 mod tests;

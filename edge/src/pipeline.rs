@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`arrival`] | Applies the node's own limits and parses the request headers. |
 //! | [`crate::identity`] | Authenticates the API key, before the body is read. |
+//! | [`overrides`] | Reads the timeouts, strategy and region that the request sets, if its key may. |
 //! | [`upload`] | Reads the body within its size and time limits. |
 //! | [`references`] | Expands references to responses in the [`store`], checks provider ids, and later stores the response. |
 //! | [`convert`] | Parses the body in the client's dialect, and later writes it in the target's. |
@@ -20,6 +21,8 @@
 //! A request that is rejected before dispatch is recorded but not billed. Every admitted call is settled exactly once,
 //! even if its client disconnects.
 //!
+//! [`explain`] runs the stages up to admission for `portolan route explain`, without their effects.
+//!
 //! [`services`] holds the state that the stages share, and [`errors`] turns their errors into messages for clients.
 
 pub(crate) mod admission;
@@ -28,9 +31,11 @@ pub(crate) mod cache;
 pub(crate) mod convert;
 pub(crate) mod dispatch;
 pub(crate) mod errors;
+pub(crate) mod explain;
 mod fallback;
 pub(crate) mod idempotency;
 pub(crate) mod observe;
+pub(crate) mod overrides;
 pub(crate) mod realtime;
 pub(crate) mod references;
 pub(crate) mod respond;
@@ -63,6 +68,7 @@ use dispatch::StartedResponse;
 use fallback::StaleCacheSlot;
 use idempotency::ClaimOutcome;
 use observe::{RequestDetails, refusals};
+use overrides::Overrides;
 use routing::trace::RouteTrace;
 use routing::{CallRoute, RoutingContext};
 use services::Edge;
@@ -157,6 +163,7 @@ impl AdmissionGuard<'_> {
         let Self { edge, arrival, caller, details, .. } = self;
         let host = &edge.host;
         arrival.share = arrival.connection.count_call(caller)?;
+        arrival.overrides = Overrides::read(&arrival.headers, caller, &arrival.route_trace)?;
         let (mut call, references) = {
             let reading = pin!(body::read_call(edge, arrival, caller, body, details));
             shares::read_under_limits(edge, caller, arrival.target.form.api, reading).await?
@@ -185,8 +192,16 @@ impl AdmissionGuard<'_> {
         let mut route = routing::route(&RoutingContext::new(edge, arrival, caller, &call))
             .inspect_err(|no_route| details.budget = no_route.budget().cloned())?;
         // Admission: rate and concurrency limits, then budgets.
-        let admitted = admission::admit(edge, arrival, caller, &mut call, &mut route).await;
-        edge.metrics.admitted(&admitted);
+        let admitted = match arrival.overrides.time_left(host.now().since(arrival.started)) {
+            None => admission::admit(edge, arrival, caller, &mut call, &mut route).await,
+            Some(left) => host
+                .timeout(left, Box::pin(admission::admit(edge, arrival, caller, &mut call, &mut route)))
+                .await
+                .map_err(|Elapsed| overrides::expired_in_admission())?,
+        };
+        if !arrival.is_dry_run {
+            edge.metrics.admitted(&admitted);
+        }
         let permit = admitted.map_err(|denied| {
             (details.budget, details.limit) = (denied.budget(), denied.limit());
             details.budget_statuses = edge.budgets.statuses(route.payers(), &route.hold_amounts());

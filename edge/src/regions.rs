@@ -11,6 +11,7 @@ mod neighbours;
 mod pick;
 mod plan;
 pub(crate) mod reachability;
+mod reasons;
 mod registrations;
 mod routers;
 mod ticker;

@@ -14,6 +14,7 @@ use wire::control::StreamPurpose;
 
 use crate::api::stored::{self, StoredObjects};
 use crate::node::dns;
+use crate::pipeline::explain;
 use crate::pipeline::observe::refusals;
 use crate::pipeline::services::{Edge, WaitGroup};
 use crate::pipeline::store;
@@ -123,6 +124,10 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                     }
                 }));
             }
+            StreamPurpose::RouteQuery(_) => {
+                let serving = explain::serve(Arc::clone(&server.edge), connection.clone(), sender, receiver);
+                drop(host.spawn("explain", serving));
+            }
             StreamPurpose::Replay => {
                 let (idempotency, connection) = (Arc::clone(&server.edge.idempotency), connection.clone());
                 drop(host.spawn("replay", async move {
@@ -160,7 +165,6 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             }
             // Dropping both directions resets the stream.
             StreamPurpose::Control
-            | StreamPurpose::RouteQuery(_)
             | StreamPurpose::Rpc
             | StreamPurpose::Status
             | StreamPurpose::Usage

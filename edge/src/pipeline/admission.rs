@@ -7,6 +7,8 @@
 //! Everything acquired is a guard that is released on drop. Limits are enforced per edge and work without central.
 //! Budgets come last, because credit that is held cannot be spent by other requests.
 
+mod leases;
+mod preview;
 pub(crate) mod shares;
 mod shortfall;
 pub(crate) mod thresholds;
@@ -28,9 +30,11 @@ use crate::limits::{LimitPermits, LimitRefusal, LimitRequest, RateLimitStatus};
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::routing::CallRoute;
+use crate::pipeline::routing::filters::ExclusionReason;
 use crate::pipeline::services::Edge;
 use crate::snapshot::SharedLimiter;
 use crate::snapshot::budgets::PayingBudget;
+use leases::LeaseTrace;
 use shortfall::{LoweredCap, Shortfall};
 
 /// The reason why a call was not admitted.
@@ -189,12 +193,14 @@ pub(crate) async fn admit(
 ) -> Result<AdmissionPermit, AdmissionError> {
     let passed = acquire_limits(edge, arrival, caller, route).await.map_err(AdmissionError::Limit)?;
     let LimitGrant { permits: mut caller_limits, rate_limits, limited_models } = passed;
-    route.exclude_models(&limited_models);
+    if !limited_models.is_empty() {
+        route.exclude_models(&limited_models, &ExclusionReason::ModelLimit);
+    }
     let model_limits = Some(caller_limits.split(LimitLevel::Model));
     let (hold, amounts, notices, lowered_cap) = hold_budgets(edge, arrival, caller, call, route).await?;
     let payers = route.payers().to_vec();
     Ok(AdmissionPermit {
-        hold: Some(hold),
+        hold,
         hold_amounts: amounts,
         payers,
         notices,
@@ -213,6 +219,14 @@ async fn acquire_limits(
     route: &CallRoute,
 ) -> Result<LimitGrant, Box<LimitRefusal>> {
     let (links, now) = (edge.dispatcher.links(), edge.host.now());
+    if arrival.is_dry_run {
+        return preview::check_limits(
+            edge,
+            arrival,
+            route,
+            model_limit_requests(edge, caller, route, &links),
+        );
+    }
     let passed = edge.limit_queue.try_acquire(model_limit_requests(edge, caller, route, &links), now);
     match passed {
         Err(limited) if route.stream() && limited.can_wait_for_slot() => {
@@ -312,8 +326,9 @@ pub(crate) fn model_limit_request(
     Some(LimitRequest { level: LimitLevel::Model, limiter: Arc::clone(limiter), cost })
 }
 
-/// A call's budget holds with their amounts, the notices for its client, and a lowered output cap.
-type BudgetHolds = (Hold, Vec<(BudgetId, Amount)>, Vec<HeaderValue>, Option<LoweredCap>);
+/// A call's budget holds with their amounts, the notices for its client, and a lowered output cap. A call that is only
+/// explained has no hold.
+type BudgetHolds = (Option<Hold>, Vec<(BudgetId, Amount)>, Vec<HeaderValue>, Option<LoweredCap>);
 
 /// Holds the call's worst-case cost under every budget that pays for it.
 async fn hold_budgets(
@@ -328,15 +343,14 @@ async fn hold_budgets(
     loop {
         let mut reached = thresholds::evaluate(call, route.payers(), principal, budgets);
         if let Some(refused) = reached.refused {
+            let thresholds::ThresholdRefusal { budget: id, limit, spent, feature } = refused;
+            let refusal = BudgetError::ThresholdReached { budget: id, limit, spent, feature };
+            LeaseTrace::begin(edge, arrival, route).end(Err(refusal));
             if route.exclude_budget(refused.budget) {
                 continue;
             }
-            let thresholds::ThresholdRefusal { budget: id, limit, spent, feature } = refused;
             let short = budget_and_amount(id, route.payers(), &route.hold_amounts());
-            return Err(AdmissionError::Budget(
-                BudgetError::ThresholdReached { budget: id, limit, spent, feature },
-                short,
-            ));
+            return Err(AdmissionError::Budget(refusal, short));
         }
         if let Some(lowered) = &shortfall.lowered {
             lowered.apply(&mut reached);
@@ -344,13 +358,19 @@ async fn hold_budgets(
         call.disable_features(&reached.downgrade.disabled_features);
         route.apply_downgrade(call, &reached.downgrade);
         let (amounts, queue) = (route.hold_amounts(), shortfall.queue_timeout(call, route, edge.host.now()));
-        match budgets
-            .hold_queued(arrival.request, billing_identity(edge, arrival, caller, route), &amounts, queue)
-            .await
-        {
+        let leases = LeaseTrace::begin(edge, arrival, route);
+        let held = if arrival.is_dry_run {
+            preview::check_budgets(edge, arrival, route, &amounts).map(|()| None)
+        } else {
+            let identity = billing_identity(edge, arrival, caller, route);
+            budgets.hold_queued(arrival.request, identity, &amounts, queue).await.map(Some)
+        };
+        leases.end(held.as_ref().map(|_| reached.notices.as_slice()).map_err(|refusal| *refusal));
+        let capacity = |account| preview::capacity(edge, arrival, account);
+        match held {
             Ok(hold) => return Ok((hold, amounts, reached.notices, shortfall.lowered)),
             Err(refusal) if budget(&refusal).is_some_and(|id| route.exclude_budget(id)) => {}
-            Err(refusal) if shortfall.should_retry(refusal, call, route, budgets, edge.host.now()) => {}
+            Err(refusal) if shortfall.should_retry(refusal, call, route, capacity) => {}
             Err(refusal) => {
                 let short = budget(&refusal).and_then(|id| budget_and_amount(id, route.payers(), &amounts));
                 return Err(AdmissionError::Budget(refusal, short));

@@ -7,6 +7,7 @@ use edge_core::limits::Cost;
 use http::HeaderMap;
 use telemetry::trace::TraceContext;
 use wire::catalog::Operation;
+use wire::explain::AccountBalance;
 use wire::idempotency::ShortDigest;
 
 use crate::identity::AuthError;
@@ -16,6 +17,7 @@ use crate::limits::{LimitPermits, LimitRequest};
 use crate::pipeline::admission::{AdmissionError, LimitLevel};
 use crate::pipeline::fallback::StaleCacheSlot;
 use crate::pipeline::idempotency::{self, ClaimGuard};
+use crate::pipeline::overrides::Overrides;
 use crate::pipeline::references::ResponseRecorder;
 use crate::pipeline::routing::trace::RouteTrace;
 use crate::pipeline::services::Edge;
@@ -55,6 +57,10 @@ pub(crate) struct Arrival {
     pub(crate) route_trace: RouteTrace,
     /// Whether the call is only explained. It must then change no counter, assignment or metric.
     pub(crate) is_dry_run: bool,
+    /// Central's figures for the budgets of a call that is only explained.
+    pub(crate) central_balances: Vec<AccountBalance>,
+    /// The client's overrides, once its key is known to allow them.
+    pub(crate) overrides: Overrides,
     /// Whether the client asked for the cost at the end of a stream.
     pub(crate) wants_cost: bool,
     /// Whether upstreams of the Responses dialect answer in their own format. Nodes of the first release cannot pass
@@ -90,6 +96,18 @@ pub(crate) fn arrive(
         })?;
     // The request counts against the node's rate limit whatever its outcome.
     pass.settle(0);
+    from_head(edge, (request, started, at), key, target, connection, (headers, pass))
+}
+
+/// Builds a call from its request head and its slot in the node's limiter.
+pub(crate) fn from_head(
+    edge: &Edge,
+    (request, started, at): (RequestId, Mono, WallMs),
+    key: Result<KeyHash, AuthError>,
+    target: CallTarget,
+    connection: &Arc<ConnectionInfo>,
+    (headers, pass): (HeaderMap, LimitPermits),
+) -> Result<Arrival, Rejection> {
     let (trace, parent) = trace(edge, &headers);
     let connection = Arc::clone(connection);
     let attribution = headers::parse_attribution(&headers)?;
@@ -114,6 +132,8 @@ pub(crate) fn arrive(
         debug: false,
         route_trace: RouteTrace::default(),
         is_dry_run: false,
+        central_balances: Vec::new(),
+        overrides: Overrides::default(),
         wants_cost,
         native_responses: edge.host.formats().in_force() >= 2,
         trace,

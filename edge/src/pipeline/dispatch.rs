@@ -16,6 +16,7 @@ mod first_byte;
 mod hedge;
 mod mutants;
 mod pool_sync;
+mod preview;
 mod quotes;
 
 use std::sync::Arc;
@@ -38,6 +39,7 @@ use crate::pipeline::convert::response::ResponseTranslator;
 use crate::pipeline::convert::{self, AttemptParams, OutboundCall, OutboundError, ParsedCall};
 use crate::pipeline::errors;
 use crate::pipeline::routing::CallRoute;
+use crate::pipeline::routing::filters::ExclusionReason;
 use crate::pipeline::routing::scores::ModelScores;
 use crate::pipeline::routing::standing::ModelStandings;
 use crate::pipeline::settle::CallState;
@@ -187,8 +189,10 @@ impl Dispatcher {
             let bound = *route.bound(&attempt.candidate).ok_or_else(no_target)?;
             let limited = state.acquire_model_limit(route, &attempt.candidate).err();
             if limited.is_some() || !state.renew_provider_holds(attempt).await {
+                let reason =
+                    limited.as_ref().map_or(ExclusionReason::HoldNotRenewed, |_| ExclusionReason::ModelLimit);
                 limit_error = limited.or(limit_error);
-                route.exclude_models(&[attempt.candidate.index]);
+                route.exclude_models(&[attempt.candidate.index], &reason);
                 next = self.next(route);
                 continue;
             }
@@ -199,7 +203,7 @@ impl Dispatcher {
                 Err(OutboundError::DeadlineExceeded) => return Err(deadline_exceeded()),
                 Err(OutboundError::Unsupported(why)) => {
                     conversion_error.get_or_insert(why);
-                    route.exclude_models(&[attempt.candidate.index]);
+                    route.exclude_models(&[attempt.candidate.index], &ExclusionReason::Conversion);
                     next = self.next(route);
                     continue;
                 }
@@ -268,6 +272,7 @@ impl Dispatcher {
     ) -> Result<StartedResponse, Box<CallError>> {
         let OutboundCall { head, body, losses, translation } = outbound;
         state.begin_attempt(&planned.attempt, bound, losses);
+        route.trace_attempt(planned);
         if !state.record_intent(head.queue_timeout_ms > 0) {
             let why = "This node cannot record the request on its disk. Retry shortly.";
             return Err(CallError::aborted(Code::StorageFull, why, false));
@@ -352,7 +357,10 @@ impl Dispatcher {
             session: route.steering_context().session,
             repair,
         };
-        convert::outbound(&open.arrival, &open.caller, call, target, attempt)
+        let mut outbound = convert::outbound(&open.arrival, &open.caller, call, target, attempt)?;
+        let since_arrival = self.host.now().since(open.arrival.started);
+        open.arrival.overrides.apply_timeouts(&mut outbound.head, since_arrival)?;
+        Ok(outbound)
     }
 
     /// Sends one copy of an attempt. A hedge passes no `state`, so its progress is not tracked.
@@ -392,7 +400,7 @@ impl Dispatcher {
             Some(connection) => connection,
             None if link.via.is_some() => return Err(unreachable(link, false)),
             None => {
-                let timeout = Duration::from_millis(head.timeouts.connect_ms.into());
+                let timeout = egress::link_timeout(&head);
                 let address = link.address();
                 match self.host.timeout(timeout, self.links.connect(&address)).await {
                     Ok(Ok(connection)) => connection,

@@ -225,6 +225,18 @@ RouteError::Forbidden => Self::new(
             )
             .with_param("model"),
             RouteError::Rule(rule, refusal) => refusal.into_rejection(&rule),
+            RouteError::PinOutsideResidency(pin, residency) => Self::new(
+                Code::ResidencyDenied,
+                format!(
+                    "The header `x-portolan-region` pins {pin}, which is outside your data residency ({residency}). Pin one of those regions or leave the header out."
+                ),
+            ),
+            RouteError::NotInPinnedRegion(pin) => Self::new(
+                Code::InvalidRequest,
+                format!(
+                    "The header `x-portolan-region` pins {pin}, where the model is not served. Pin another region or leave the header out."
+                ),
+            ),
             RouteError::Unsupported(operation) => Self::new(
                 Code::Unsupported,
                 format!("The model does not offer {}. Choose another model.", operation.as_str()),

@@ -74,6 +74,9 @@ pub(crate) async fn fall_back(
     {
         return Err(rejection);
     }
+    if state.view().is_some_and(|open| open.is_caller_timeout(code, edge.host.now())) {
+        return Err(rejection);
+    }
     let stale = state
         .view()
         .filter(|open| !open.may_have_sent_headers())

@@ -7,9 +7,11 @@
 mod call_route;
 pub(crate) mod capacity;
 mod caps;
+mod choices;
 pub(crate) mod detours;
 pub(crate) mod filters;
 mod learning;
+mod region_pin;
 pub(crate) mod rules;
 pub(crate) mod scores;
 pub(crate) mod standing;
@@ -17,7 +19,7 @@ pub(crate) mod trace;
 
 use std::sync::Arc;
 
-use base::{ModelName, Name, Tokens};
+use base::{ModelName, Name, RegionName, Tokens};
 use edge_core::bound::{CostBound, MissingBounds};
 use edge_core::plan::{FailoverPlan, ModelCandidate, ResolvedRoute};
 use edge_core::score::learned::LearningContext;
@@ -46,6 +48,10 @@ pub(crate) enum RouteError {
     /// The rule of this name rejects the call.
     #[error("the rule {0} rejects the call")]
     Rule(Name, rules::RuleRefusal),
+    #[error("the pinned region {0} is outside {1}")]
+    PinOutsideResidency(RegionName, Residency),
+    #[error("the model is not served in the pinned region {0}")]
+    NotInPinnedRegion(RegionName),
     /// No candidate supports the operation.
     #[error("the model does not offer {}", .0.as_str())]
     Unsupported(Operation),
@@ -74,6 +80,8 @@ impl RouteError {
             | Self::Rule(..)
             | Self::ContextTooLong { .. }
             | Self::OutsideResidency(_)
+            | Self::PinOutsideResidency(..)
+            | Self::NotInPinnedRegion(_)
             | Self::Unsupported(_) => None,
         }
     }
@@ -153,8 +161,11 @@ pub(crate) fn route_over(
     let bounds: Vec<_> =
         left.into_vec().into_iter().map(|(candidate, bound)| (candidate.index, bound)).collect();
     let session = has_affinity.then(|| attribution.session.or_else(|| call.prefix_hash())).flatten();
-    let steering_context = SteeringContext::new(caller, attribution.priority, session);
+    let mut steering_context = SteeringContext::new(caller, attribution.priority, session);
+    (steering_context.is_dry_run, steering_context.skipped) =
+        (arrival.is_dry_run, trace.is_recording().then(Vec::new));
     let (ranked, learning) = rank_by_score(&offer, &bounds, context, steering_context.session);
+    trace.ordered((&offer, &ranked, drawn), &bounds, &demoted);
 
     // The region and the replica are chosen for each attempt.
     let plan = FailoverPlan::new(ranked, call.operation(), drawn).within(caller.residency().clone());
@@ -171,6 +182,7 @@ pub(crate) fn route_over(
         learning,
         region: edge.region.clone(),
         at: arrival.at,
+        pin: arrival.overrides.region().cloned(),
         trace: trace.clone(),
     })
 }

@@ -17,6 +17,7 @@
 
 mod attempt;
 mod bill;
+mod caller_timeout;
 mod charge;
 mod disconnect;
 mod estimate;
@@ -112,6 +113,8 @@ pub(crate) struct OpenCall {
     progress_due: Mono,
     /// Whether the upstream finished its response after the client had disconnected.
     finished_after_leaving: bool,
+    /// The tail of the last attempt, if a timeout of the client's own ended it before its response.
+    pub(crate) timed_out: Option<Box<CallTail>>,
     /// Set if the stream was ended because it used up a hold.
     pub(crate) budget_stop: Option<BudgetStop>,
     /// The cached response that the client gets instead of the error.
@@ -187,6 +190,7 @@ impl CallState {
             output: None,
             progress_due: Mono::ZERO,
             finished_after_leaving: false,
+            timed_out: None,
             budget_stop: None,
             stale: None,
         })))
@@ -272,6 +276,9 @@ impl CallState {
             let now = open.edge.host.now();
             let last = failed.notes.last().filter(|note| usize::from(note.hop) + 1 == failed.tail.hops.len());
             open.upstream_request_id = last.and_then(|note| note.request_id.0.clone());
+            if open.keep_caller_timeout(failed, now) {
+                return;
+            }
             let overhead = open.overhead_bill(failed, now);
             open.finish_attempt(&failed.tail, now);
             open.progress = CallProgress::Unknown;
@@ -380,7 +387,9 @@ impl CallState {
         if let Some(mut open) = self.0.take() {
             open.status = status;
             let now = open.edge.host.now();
-            open.settle(ended(Outcome::Failed, code, false), now);
+            let tail =
+                open.timed_out.take().map_or_else(|| ended(Outcome::Failed, code, false), |tail| *tail);
+            open.settle(tail, now);
         }
     }
 }

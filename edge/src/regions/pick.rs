@@ -15,6 +15,7 @@ use wire::catalog::{Operation, Residency};
 use wire::regions::{IdMap, Site, SiteSet};
 
 use super::RegionSteering;
+use super::reasons::SkippedSite;
 use super::routers::ModelRouter;
 use crate::identity::Caller;
 
@@ -26,6 +27,10 @@ pub(crate) struct SteeringContext {
     pub(crate) session: Option<u64>,
     /// A message for the client about why a site with its model was excluded.
     pub(crate) unavailable_reason: Option<&'static str>,
+    /// Whether the call is only explained, so that it adds nothing to a model's demand.
+    pub(crate) is_dry_run: bool,
+    /// The sites that were passed over; `None` unless the call is traced.
+    pub(crate) skipped: Option<Vec<SkippedSite>>,
     priority: Priority,
     preferences: SteeringPreferences,
     /// Models whose demand already includes this call.
@@ -58,6 +63,8 @@ impl SteeringContext {
                 hash ^ (u64::from(crc32c::crc32c(principal.tenant.as_str().as_bytes())) * 0x1_0000_0001)
             }),
             unavailable_reason: None,
+            is_dry_run: false,
+            skipped: None,
             priority: principal.priority.max(priority),
             preferences: SteeringPreferences {
                 money: principal.steering.second_worth.unwrap_or(defaults.money),
@@ -108,21 +115,29 @@ impl RegionSteering {
         };
         let mut paths: Vec<_> = paths.into_iter().map(|path| (site(&path), path)).collect();
         let is_barred = |site| latched.contains(site) || routers.schedule.share(site, now) <= 0.0;
-        if paths.extract_if(.., |(site, _)| site.is_some_and(is_barred)).count() > 0 {
+        for (_, path) in paths.extract_if(.., |(site, _)| site.is_some_and(is_barred)) {
+            steering_context.skip(model, (&path, &self.home), "drained or latched");
             steering_context.unavailable_reason =
                 Some("The model's servers are out of service until an operator returns them. Retry later.");
         }
         paths.retain(|(_, path)| {
-            last_resort || path.node().is_none_or(|link| !self.silent.borrow().contains(link.first_hop()))
+            let is_heard = || path.node().is_none_or(|link| !self.silent.borrow().contains(link.first_hop()));
+            last_resort
+                || is_heard()
+                || steering_context.skip(model, (path, &self.home), "a node does not respond")
         });
 
         if let Some(pool) = routers.pools.get(&model.name) {
             let mut router = pool.router.lock();
-            paths.retain(|(site, _)| last_resort || site.is_none_or(|site| router.is_accepting(site)));
+            paths.retain(|(site, path)| {
+                last_resort
+                    || site.is_none_or(|site| router.is_accepting(site))
+                    || steering_context.skip(model, (path, &self.home), "reports no replica in service")
+            });
             let sites = || paths.iter().filter_map(|(site, _)| *site);
             let call = steering_context.call(pool, ids, bound, sites().collect());
             let decided = if pool.serving.speed.is_some() {
-                if !steering_context.counted.contains(&candidate.index) {
+                if !steering_context.is_dry_run && !steering_context.counted.contains(&candidate.index) {
                     steering_context.counted.push(candidate.index);
                     router.arrive(&call);
                 }

@@ -10,6 +10,7 @@ use std::future::poll_fn;
 use std::mem;
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use base::Code;
 use bytes::{Bytes, BytesMut};
@@ -65,6 +66,18 @@ impl std::fmt::Debug for CallDeadline {
     }
 }
 
+/// The time past a client's own deadline that a forwarded call waits for the serving node's report. The report says
+/// whether the upstream was reached, which decides the bill.
+pub(crate) const DEADLINE_GRACE: Duration = Duration::from_secs(1);
+
+/// The time to reach another node. A client's lower connect timeout applies only to the upstream, so that it cannot
+/// make a node seem unreachable.
+#[must_use]
+pub fn link_timeout(call: &CallHead) -> Duration {
+    let least = if call.shortened.connect { wire::catalog::Timeouts::default().connect_ms } else { 0 };
+    Duration::from_millis(call.timeouts.connect_ms.max(least).into())
+}
+
 impl Egress {
     /// Forwards `call` to the peer of `connection`. Dropping the response or this future resets the stream, which
     /// cancels the call there. A dropped future records in `progress` how far the call got; if the call was sent, the
@@ -85,15 +98,16 @@ impl Egress {
         }
         let host = &self.shared.host;
         let mut ongoing = CancelGuard { host, sent: false, streams: None, progress };
-        let timeouts = AttemptTimeouts::new(&call.timeouts, host.now());
+        let timeouts = AttemptTimeouts::new(&call, host.now());
         let (stream, target) =
             (call.stream && call.operation.uses_sse(), target_of(call.dialect, *call.native_responses));
-        let opened = host.timeout(timeouts.connect, connection.open(StreamPurpose::Call)).await;
+        let opened = host.timeout(link_timeout(&call), connection.open(StreamPurpose::Call)).await;
         let Ok(Ok(streams)) = opened else {
             ongoing.disarm();
             return Err(unreachable(false));
         };
-        let remaining = timeouts.deadline.since(host.now());
+        let grace = if call.shortened.total { DEADLINE_GRACE } else { Duration::ZERO };
+        let remaining = timeouts.deadline.since(host.now()) + grace;
         let streams = ongoing.streams.insert(streams);
         let begun = host.timeout(remaining, begin(streams, &call, body, &mut ongoing.sent)).await;
         let Some((sender, receiver)) = ongoing.disarm() else {

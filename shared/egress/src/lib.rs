@@ -32,6 +32,7 @@ pub use credential::Credential;
 pub use detour::forward_detour;
 pub use dialect::ApiAdapter;
 pub use exchange::{CallError, CallResult, UpstreamResponse};
+pub use forward::link_timeout;
 pub use forward::memory::{BodyBuffer, MemoryBudget, MemoryFullError};
 pub use forward::progress::{CallProgress, PendingTail};
 pub use forward::queue::{FairQueue, NotReady, WaitResult};

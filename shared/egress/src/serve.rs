@@ -51,7 +51,7 @@ impl Egress {
         progress: Option<&mut CallProgress>,
     ) -> CallResult {
         let shared = &self.shared;
-        let timeouts = AttemptTimeouts::new(&call.timeouts, shared.host.now());
+        let timeouts = AttemptTimeouts::new(&call, shared.host.now());
         let mut attempt =
             UpstreamAttempt { shared, call: &call, body: &body, timeouts, is_retry: call.attempt > 1 };
         // A provider may bill the request, so its retry is left to the edge, which holds credit for it.
@@ -59,7 +59,8 @@ impl Egress {
         let mut history = AttemptHistory::new(shared, &call, progress);
         while history.tried.instances.len() < shared.options.attempts {
             let now = shared.host.now();
-            if now >= timeouts.deadline {
+            // A deadline of the client's own must end an attempt, or the model would seem to have no server.
+            if now >= timeouts.deadline && !(call.shortened.total && history.last.is_none()) {
                 break;
             }
             let slot = match shared.acquire(&call, &history.tried, now) {

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use base::{Amount, BudgetId, Mono, Name, Tokens};
 use edge_core::retry::MAX_QUEUE_WAIT;
+use edge_core::wallet::BudgetCapacity;
 use http::HeaderValue;
 use wire::catalog::{Budget, BudgetMode, WhenShort, Window};
 
-use crate::budget::{BudgetError, Budgets};
+use crate::budget::BudgetError;
 use crate::pipeline::admission::thresholds::ThresholdEffects;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::routing::CallRoute;
@@ -90,12 +91,13 @@ impl Shortfall {
         refusal: BudgetError,
         call: &ParsedCall,
         route: &CallRoute,
-        budgets: &Budgets,
-        now: Mono,
+        capacity: impl Fn(BudgetId) -> BudgetCapacity,
     ) -> bool {
         match refusal {
             BudgetError::Exceeded { budget, .. } | BudgetError::Unavailable { budget } => {
-                let Some(lowered) = affordable_cap(budget, call, route, budgets, now) else { return false };
+                let Some(lowered) = affordable_cap(budget, call, route, capacity(budget)) else {
+                    return false;
+                };
                 self.lowered = Some(lowered);
                 true
             }
@@ -106,8 +108,8 @@ impl Shortfall {
                     QueueStage::Last => return false,
                 };
                 self.stage = next;
-                self.lowered =
-                    fair_share_cap(budget, policy, call, route, budgets, now).or_else(|| self.lowered.take());
+                self.lowered = fair_share_cap(budget, policy, call, route, capacity(budget))
+                    .or_else(|| self.lowered.take());
                 true
             }
             BudgetError::ThresholdReached { .. }
@@ -123,11 +125,10 @@ fn affordable_cap(
     account: BudgetId,
     call: &ParsedCall,
     route: &CallRoute,
-    budgets: &Budgets,
-    now: Mono,
+    capacity: BudgetCapacity,
 ) -> Option<LoweredCap> {
     let (payer, hold) = payer_and_hold(account, route)?;
-    let (budget, capacity) = (&payer.budget, budgets.capacity(account, now));
+    let budget = &payer.budget;
     let payable = match budget.credit.when_short {
         WhenShort::Queue => return None,
         WhenShort::Auto => rate_capacity(budget).unwrap_or(capacity.payable),
@@ -149,12 +150,10 @@ fn fair_share_cap(
     policy: WhenShort,
     call: &ParsedCall,
     route: &CallRoute,
-    budgets: &Budgets,
-    now: Mono,
+    capacity: BudgetCapacity,
 ) -> Option<LoweredCap> {
     let (payer, hold) =
         payer_and_hold(account, route).filter(|(payer, _hold)| yields_to_others(&payer.budget, policy))?;
-    let capacity = budgets.capacity(account, now);
     let cap = route.largest_cap(call, payer, share(capacity.unheld, capacity.waiting)).max(USEFUL_CAP);
     let helps = cap < route.max_output(call) && route.hold_at(call, payer, cap)? < hold;
     helps.then(|| LoweredCap { cap, budget: payer.budget.name.clone() })

@@ -45,6 +45,7 @@ pub(super) fn exclude_culprit(
     failed: &CallError,
 ) -> FailedAttempt {
     let tried = attempt_result(failed);
+    route.trace_failure(tried.code);
     route.failed(attempt, culprit(&attempt.path, &tried));
     if tried.code == Code::ContextTooLong {
         route.exclude_too_small(&attempt.candidate);

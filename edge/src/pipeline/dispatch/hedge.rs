@@ -55,6 +55,8 @@ impl Dispatcher {
             // The response has already started, so it continues even if it cannot be recorded.
             state.record_intent(false);
         }
+        route.trace_failure(Code::UpstreamTimeout);
+        route.trace_attempt(&second);
         (*planned, *in_flight) = (second, second_in_flight);
         Ok(reply)
     }

@@ -8,6 +8,8 @@ use edge_core::plan::{FailoverPlan, FailureCause, ModelCandidate, NodeLinks, Res
 use edge_core::score::learned::LearningContext;
 
 use super::bound_at;
+use super::filters::ExclusionReason;
+use super::region_pin::serving_region;
 use super::scores::ScoreContext;
 use super::trace::RouteTrace;
 use crate::pipeline::admission::thresholds::Downgrade;
@@ -35,6 +37,8 @@ pub(crate) struct CallRoute {
     pub(super) region: RegionName,
     /// The arrival time, which selects the prices.
     pub(super) at: WallMs,
+    /// The only region that may serve the call, if the client named one.
+    pub(super) pin: Option<RegionName>,
     pub(super) trace: RouteTrace,
 }
 
@@ -71,8 +75,9 @@ impl CallRoute {
         self.has_choice
     }
 
-    pub(crate) fn exclude_models(&mut self, models: &[usize]) {
+    pub(crate) fn exclude_models(&mut self, models: &[usize], reason: &ExclusionReason) {
         self.bounds.retain(|(model, _bound)| !models.contains(model));
+        self.trace_removed(|| reason.clone());
     }
 
     pub(crate) fn payers(&self) -> &[PayingBudget] {
@@ -89,6 +94,7 @@ impl CallRoute {
             return false;
         }
         self.bounds.retain(|(model, _)| !payer.pays_for(*model));
+        self.trace_removed(|| ExclusionReason::Budget(payer.budget.name.clone()));
         self.payers.retain(|payer| payer.id() != budget);
         true
     }
@@ -106,6 +112,7 @@ impl CallRoute {
             && let Some(least) = least
         {
             self.bounds.retain(|(_, bound)| bound.likely_cost == Some(least));
+            self.trace_removed(|| ExclusionReason::Downgrade);
         }
     }
 
@@ -146,20 +153,25 @@ impl CallRoute {
 
     /// The next attempt; `None` when nothing is left to try.
     pub(crate) fn next(&mut self, links: &NodeLinks, regions: &RegionSteering) -> Option<PlannedAttempt> {
-        let Self { plan, steering_context, bounds, demoted, .. } = self;
+        let Self { plan, steering_context, bounds, demoted, pin, region, .. } = self;
         let bound = |candidate: &ModelCandidate| bound_at(bounds, candidate);
         let mut choose = |avoided: &[usize]| {
             plan.choose(
                 links,
                 |candidate| bound(candidate).is_some() && !avoided.contains(&candidate.index),
-                |candidate, paths, last_resort| {
+                |candidate, mut paths, last_resort| {
+                    paths.retain(|path| {
+                        pin.is_none() || serving_region(candidate, path, region) == pin.as_ref()
+                    });
                     // A demoted model is better than a path that appears to be down.
                     let bound = bound(candidate).filter(|_| !last_resort || avoided.is_empty())?;
                     regions.pick(steering_context, candidate, bound, paths, last_resort)
                 },
             )
         };
-        choose(demoted).or_else(|| if demoted.is_empty() { None } else { choose(&[]) })
+        let planned = choose(demoted).or_else(|| if demoted.is_empty() { None } else { choose(&[]) });
+        self.trace_skipped(planned.as_ref());
+        planned
     }
 
     /// The properties of the call that scores depend on.

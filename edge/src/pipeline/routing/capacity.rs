@@ -66,8 +66,13 @@ impl CallRoute {
             other.index == refusing.index
                 || refusing.model.context.is_some_and(|tried| room(&other.model) <= tried)
         };
-        let too_small: Vec<_> =
-            self.offer.candidates().filter(is_too_small).map(|other| other.index).collect();
-        self.exclude_models(&too_small);
+        let too_small: Vec<_> = self.offer.candidates().filter(is_too_small).cloned().collect();
+        for other in too_small {
+            let reason = other
+                .model
+                .context
+                .map_or(ExclusionReason::TooLong, |context| ExclusionReason::Context { context });
+            self.exclude_models(&[other.index], &reason);
+        }
     }
 }

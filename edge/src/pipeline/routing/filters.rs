@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use base::{Name, Tokens};
+use base::{Name, RegionName, Tokens};
 use edge_core::bound::{CostBound, MissingBounds};
 use edge_core::decision::Reason;
 use edge_core::plan::{ModelCandidate, ResolvedRoute};
 use wire::catalog::{Budget, Operation};
 
 use super::trace::RouteTrace;
-use super::{RouteError, RoutingContext, capacity};
+use super::{RouteError, RoutingContext, capacity, region_pin};
 use crate::snapshot::budgets::{PayingBudget, payers};
 
 /// The reason why a model cannot serve a call. Clients read the text, so it names no other tenant.
@@ -21,6 +21,22 @@ pub(crate) enum ExclusionReason {
     EmbeddingSpace,
     #[error("is not served within the request's data residency")]
     Residency,
+    #[error("is not served in {0}, the region that the request pins")]
+    RegionPin(RegionName),
+    #[error("is at its own rate or concurrency limit")]
+    ModelLimit,
+    #[error("the budget {0}, which pays for it, refused")]
+    Budget(Name),
+    #[error("its provider's budgets cannot pay for another attempt")]
+    HoldNotRenewed,
+    #[error("a budget's threshold allows only the cheapest models")]
+    Downgrade,
+    #[error("its server found the input too long")]
+    TooLong,
+    #[error("its API cannot express the request")]
+    Conversion,
+    #[error("no region or provider that serves it is available")]
+    Unavailable,
     #[error("the request's provider ids are not granted at this model")]
     ProviderIds,
     #[error("its cost has no upper bound under the budget {budget}: {}", missing_settings(*.lacks))]
@@ -44,13 +60,19 @@ impl ExclusionReason {
             Self::Operation(_) => "operation",
             Self::EmbeddingSpace => "embedding_space",
             Self::Residency => "residency",
+            Self::RegionPin(_) => "region_pin",
+            Self::ModelLimit => "model_limit",
+            Self::Budget(_) | Self::HoldNotRenewed => "budget",
+            Self::Downgrade => "downgrade",
+            Self::Conversion => "conversion",
+            Self::Unavailable => "unavailable",
             Self::ProviderIds => "provider_ids",
             Self::Unbounded { .. } => "unbounded_cost",
             Self::KeyModels => "key_models",
             Self::RuleQuality { .. } => "min_quality",
             Self::RuleCost { .. } => "max_cost",
             Self::Capability => "capability",
-            Self::Context { .. } => "context",
+            Self::Context { .. } | Self::TooLong => "context",
         }
     }
 
@@ -143,6 +165,7 @@ pub(super) fn eligible<'a>(
     if !is_resident {
         return Err(RouteError::OutsideResidency(residency.clone()));
     }
+    region_pin::retain_pinned(&mut left, context)?;
 
     Ok(left)
 }

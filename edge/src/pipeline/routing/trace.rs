@@ -4,11 +4,15 @@
 
 use std::sync::Arc;
 
+use edge_core::bound::CostBound;
 use edge_core::decision::{CandidateReport, Decision, StepReport};
 use edge_core::plan::{ModelCandidate, ResolvedRoute};
 use runtime::Lock;
 
 use super::filters::ExclusionReason;
+
+/// The reason for a demotion that no step has described.
+const DEMOTED: &str = "recently slow, failing, or refusing this tenant's requests";
 
 /// A handle to a call's decision; clones share it. The default records nothing and allocates nothing.
 #[derive(Clone, Debug, Default)]
@@ -21,6 +25,10 @@ pub(crate) struct RouteTrace {
 impl RouteTrace {
     pub(crate) fn recording() -> Self {
         Self { decision: Some(Arc::default()), is_fallback: false }
+    }
+
+    pub(crate) const fn is_recording(&self) -> bool {
+        self.decision.is_some()
     }
 
     /// A handle that records in [`Decision::last_resort`].
@@ -48,6 +56,7 @@ impl RouteTrace {
     pub(crate) fn exclude(&self, candidate: &ModelCandidate, reason: &ExclusionReason) {
         self.candidate(candidate, |report| {
             report.excluded.get_or_insert_with(|| reason.report());
+            report.rank = None;
         });
     }
 
@@ -62,6 +71,32 @@ impl RouteTrace {
             decision.route.get_or_insert_with(|| offer.name().to_string());
             for candidate in offer.candidates() {
                 decision.candidate(candidate.model.name.as_str());
+            }
+        });
+    }
+
+    /// Records the order of the `usable` models in `ranked`, and the group of every model in `offer`.
+    pub(super) fn ordered(
+        &self,
+        (offer, ranked, drawn): (&ResolvedRoute, &ResolvedRoute, u64),
+        usable: &[(usize, CostBound)],
+        demoted: &[usize],
+    ) {
+        self.record(|decision| {
+            for candidate in offer.candidates() {
+                let group = offer.target_of(candidate).filter(|target| **target != candidate.model.name);
+                decision.candidate(candidate.model.name.as_str()).group = group.map(ToString::to_string);
+            }
+            let mut order: Vec<_> = ranked.in_order(drawn).collect();
+            order.retain(|candidate| usable.iter().any(|(index, _)| *index == candidate.index));
+            order.sort_by_key(|candidate| demoted.contains(&candidate.index));
+            let mut ranks = 1..;
+            for candidate in order {
+                let report = decision.candidate(candidate.model.name.as_str());
+                report.rank = report.rank.or_else(|| ranks.next());
+                if demoted.contains(&candidate.index) {
+                    report.demoted.get_or_insert_with(|| DEMOTED.to_owned());
+                }
             }
         });
     }

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::Poll;
+use std::time::Duration;
 
 use base::{Code, Mono, Name};
 use bytes::Bytes;
@@ -17,6 +18,7 @@ use super::{AttemptProgress, ExchangeError, UpstreamAttempt};
 use crate::call::request;
 use crate::call::source::{DeadlineTimer, RawBody};
 use crate::credential::{AccessTokenError, RequestAuth};
+use crate::forward::DEADLINE_GRACE;
 use crate::payload::{OutgoingBody, UploadProgress};
 use crate::pool::instance::InstancePermit;
 use crate::transport::connection::{SendError, UpstreamConnection};
@@ -137,6 +139,12 @@ impl UpstreamAttempt<'_> {
                 ),
             )
             .await;
+        let shortened = &self.call.shortened;
+        if proof.is_err()
+            && (shortened.first_byte || (shortened.total && remaining < self.timeouts.first_byte))
+        {
+            return Err(ExchangeError::from_fault(UpstreamFault::Deadline));
+        }
         let proof =
             proof.unwrap_or_else(|_elapsed| Err(AccessTokenError::unavailable("the request timed out")));
         proof.map(Some).map_err(|why| {
@@ -171,8 +179,11 @@ impl UpstreamAttempt<'_> {
             let mut head = self
                 .build_head(outgoing, connection.is_shared(), attempt)
                 .map_err(ExchangeError::from_fault)?;
-            let framed = (instance.spec.origin.transport() == Transport::Grpc)
-                .then(|| grpc::frame(head.headers_mut(), outgoing.body, self.timeouts.deadline.since(now)));
+            // The server must not report the client's own deadline as its failure before this node notices it.
+            let grace = if self.call.shortened.total { DEADLINE_GRACE } else { Duration::ZERO };
+            let framed = (instance.spec.origin.transport() == Transport::Grpc).then(|| {
+                grpc::frame(head.headers_mut(), outgoing.body, self.timeouts.deadline.since(now) + grace)
+            });
             let body = OutgoingBody::new(framed.as_ref().unwrap_or(outgoing.body), &self.shared.host);
             let progress = body.progress();
             let result = self
@@ -244,10 +255,8 @@ impl UpstreamAttempt<'_> {
     ) -> Result<(Response<RawBody>, Mono), ExchangeError> {
         let (host, tls) = (&self.shared.host, self.shared.options.tls.as_ref().map(UpstreamTls::http1_only));
         let instance = outgoing.permit.instance();
-        let connected = host.timeout(self.timeouts.connect, instance.connect(host, tls.as_ref())).await;
-        let (stream, _h2) = connected
-            .unwrap_or_else(|_elapsed| Err(DialError::timed_out()))
-            .map_err(|why| ExchangeError::from_dial_error(&why, &instance.spec.name))?;
+        let (stream, _h2) =
+            self.with_connect_timeout(instance.connect(host, tls.as_ref()), &instance.spec.name).await?;
         let now = self.now();
         attempt.connected = Some(now);
         let exchange = pin!(self.exchange_messages(stream, outgoing, attempt));
@@ -324,20 +333,30 @@ impl UpstreamAttempt<'_> {
                 return Poll::Ready(Ok(done));
             }
             let due = upload.map_or(begun, |upload| upload.state.lock().0) + self.timeouts.first_byte;
-            let fault =
-                if due < self.timeouts.deadline { UpstreamFault::FirstByte } else { UpstreamFault::Deadline };
+            let fault = self.timeouts.fault_at(due, UpstreamFault::FirstByte);
             timer.poll_deadline(due.min(self.timeouts.deadline), cx).map(|()| Err(fault))
         })
         .await
     }
 
     async fn dial(&self, permit: &InstancePermit) -> Result<UpstreamConnection, ExchangeError> {
-        let remaining = self.timeouts.deadline.since(self.now());
-        let limit = self.timeouts.connect.min(remaining);
         let (host, tls, instance) = (&self.shared.host, self.shared.options.tls.as_ref(), permit.instance());
-        host.timeout(limit, instance.dial(host, tls, self.shared.keep_alive))
-            .await
-            .unwrap_or_else(|_elapsed| Err(DialError::timed_out()))
-            .map_err(|why| ExchangeError::from_dial_error(&why, &instance.spec.name))
+        self.with_connect_timeout(instance.dial(host, tls, self.shared.keep_alive), &instance.spec.name).await
+    }
+
+    /// A connection that a timeout of the client's own cuts short is no failure of the upstream.
+    async fn with_connect_timeout<T>(
+        &self,
+        connecting: impl Future<Output = Result<T, DialError>>,
+        upstream: &Name,
+    ) -> Result<T, ExchangeError> {
+        let (remaining, shortened) = (self.timeouts.deadline.since(self.now()), &self.call.shortened);
+        let is_callers = shortened.connect || (shortened.total && remaining < self.timeouts.connect);
+        match self.shared.host.timeout(self.timeouts.connect.min(remaining), Box::pin(connecting)).await {
+            Err(_elapsed) if is_callers => Err(ExchangeError::from_fault(UpstreamFault::Deadline)),
+            connected => connected
+                .unwrap_or_else(|_elapsed| Err(DialError::timed_out()))
+                .map_err(|why| ExchangeError::from_dial_error(&why, upstream)),
+        }
     }
 }

@@ -15,7 +15,9 @@ use hyper::body::Incoming;
 use runtime::{Host, Lock};
 use tokio::time::Sleep;
 use upstream::UpstreamFault;
-use wire::catalog::{Timeouts, Transport};
+use wire::call::CallHead;
+use wire::catalog::Transport;
+use wire::catalog::policy::overrides::ShortenedTimeouts;
 
 use crate::pool::connections::KeepAliveOptions;
 use crate::pool::instance::InstancePermit;
@@ -41,17 +43,31 @@ pub(crate) struct AttemptTimeouts {
     pub(crate) connect: Duration,
     pub(crate) first_byte: Duration,
     pub(crate) idle: Duration,
+    shortened: ShortenedTimeouts,
 }
 
 impl AttemptTimeouts {
-    pub(crate) fn new(timeouts: &Timeouts, begun: Mono) -> Self {
+    pub(crate) fn new(call: &CallHead, begun: Mono) -> Self {
+        let timeouts = &call.timeouts;
         let ms = |ms: u32| Duration::from_millis(ms.into());
         Self {
             deadline: begun + ms(timeouts.total_ms),
             connect: ms(timeouts.connect_ms),
             first_byte: ms(timeouts.first_byte_ms),
             idle: ms(timeouts.idle_ms),
+            shortened: call.shortened.0,
         }
+    }
+
+    /// The fault of a timeout that expires at `due`. One that the client lowered is the client's deadline, and says
+    /// nothing about the upstream.
+    pub(crate) fn fault_at(&self, due: Mono, fault: UpstreamFault) -> UpstreamFault {
+        let is_shortened = match fault {
+            UpstreamFault::FirstByte => self.shortened.first_byte,
+            UpstreamFault::Idle => self.shortened.idle,
+            _other => false,
+        };
+        if due < self.deadline && !is_shortened { fault } else { UpstreamFault::Deadline }
     }
 }
 
@@ -233,7 +249,7 @@ impl BodySource {
             ),
         };
         ready!(self.timer.poll_deadline(limit.min(self.timeouts.deadline), cx));
-        Poll::Ready(Err(if limit < self.timeouts.deadline { fault } else { UpstreamFault::Deadline }))
+        Poll::Ready(Err(self.timeouts.fault_at(limit, fault)))
     }
 
     fn on_read(&mut self, data: &[u8]) {

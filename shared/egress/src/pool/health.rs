@@ -224,7 +224,7 @@ impl EgressState {
             shared: self,
             call,
             body: &body.into(),
-            timeouts: AttemptTimeouts::new(&call.timeouts, now),
+            timeouts: AttemptTimeouts::new(&call, now),
             is_retry: false,
         };
         attempt

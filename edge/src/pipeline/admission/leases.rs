@@ -1,0 +1,111 @@
+//! Reports each budget's decision about a hold to the call's trace.
+
+use base::Mono;
+use edge_core::decision::{BudgetReport, LeaseDecision};
+use http::HeaderValue;
+use wire::catalog::{Budget, BudgetMode, BudgetScope};
+
+use crate::budget::BudgetError;
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::routing::CallRoute;
+use crate::pipeline::services::Edge;
+
+/// One try for a call's holds. It is empty unless the call is traced.
+pub(super) struct LeaseTrace<'a>(Option<Box<LeaseTry<'a>>>);
+
+/// The state of the budgets before the try.
+struct LeaseTry<'a> {
+    edge: &'a Edge,
+    arrival: &'a Arrival,
+    began: Mono,
+    /// Each account, with the report that holds if no budget refuses.
+    reports: Vec<(base::BudgetId, BudgetReport)>,
+}
+
+impl<'a> LeaseTrace<'a> {
+    pub(super) fn begin(edge: &'a Edge, arrival: &'a Arrival, route: &CallRoute) -> Self {
+        if !arrival.route_trace.is_recording() {
+            return Self(None);
+        }
+        let amounts = route.hold_amounts();
+        let statuses = edge.budgets.statuses(route.payers(), &amounts);
+        let reports = amounts.iter().filter_map(|(account, hold)| {
+            let budget = &route.payers().iter().find(|payer| payer.id() == *account)?.budget;
+            let status = statuses.iter().find(|status| status.account == *account);
+            let free = status.map(|status| status.free).unwrap_or_default();
+            let report = BudgetReport {
+                budget: budget.name.to_string(),
+                unit: budget.unit,
+                hold: *hold,
+                lease: match budget.mode {
+                    _ if free >= *hold => LeaseDecision::Held,
+                    BudgetMode::Strict => LeaseDecision::Waited,
+                    _soft => LeaseDecision::Overdraft,
+                },
+                waited_us: None,
+                free: (arrival.is_dry_run || !is_shared(budget)).then_some(free),
+                detail: None,
+            };
+            Some((*account, report))
+        });
+        Self(Some(Box::new(LeaseTry { edge, arrival, began: edge.host.now(), reports: reports.collect() })))
+    }
+
+    /// Records the result of the try: the notices for the client, or the refusal. It replaces that of an earlier try.
+    pub(super) fn end(self, result: Result<&[HeaderValue], BudgetError>) {
+        let Some(lease_try) = self.0 else { return };
+        let LeaseTry { edge, arrival, began, reports } = *lease_try;
+        let waited_us = u64::try_from(edge.host.now().since(began).as_micros()).unwrap_or(u64::MAX);
+        arrival.route_trace.record(|decision| {
+            for (account, mut report) in reports {
+                let earlier = decision.budgets.iter().position(|other| other.budget == report.budget);
+                let waited_before = earlier.and_then(|at| decision.budgets.remove(at).waited_us);
+                let is_waiting = report.lease == LeaseDecision::Waited && !arrival.is_dry_run;
+                report.waited_us = is_waiting
+                    .then(|| waited_us.saturating_add(waited_before.unwrap_or(0)))
+                    .or(waited_before);
+                match result {
+                    Ok(_) if report.waited_us.is_some() => report.lease = LeaseDecision::Waited,
+                    Ok(_) => {}
+                    Err(refusal) if super::budget(&refusal).is_none_or(|refusing| refusing == account) => {
+                        (report.lease, report.detail) =
+                            (LeaseDecision::Refused, Some(describe(refusal).to_owned()));
+                    }
+                    Err(_) => report.lease = LeaseDecision::NotHeld,
+                }
+                decision.budgets.push(report);
+            }
+        });
+        for notice in result.unwrap_or_default().iter().filter_map(|notice| notice.to_str().ok()) {
+            arrival.route_trace.step("budget", || notice.to_owned());
+        }
+    }
+}
+
+/// Whether other tenants spend from the budget, so that its credit would tell of their traffic.
+const fn is_shared(budget: &Budget) -> bool {
+    match budget.scope {
+        BudgetScope::Model(None, _)
+        | BudgetScope::Provider(_)
+        | BudgetScope::Overhead(_)
+        | BudgetScope::Shadow(_) => true,
+        BudgetScope::Tenant(_)
+        | BudgetScope::App(..)
+        | BudgetScope::Key(_)
+        | BudgetScope::Scenario(..)
+        | BudgetScope::Model(Some(_), _)
+        | BudgetScope::EachUser(..) => false,
+    }
+}
+
+const fn describe(refusal: BudgetError) -> &'static str {
+    match refusal {
+        BudgetError::Exceeded { .. } => "too little of the budget remains",
+        BudgetError::ThresholdReached { .. } => "spend has reached a threshold that refuses the request",
+        BudgetError::Unavailable { .. } => "the edge lacks credit and central is unavailable",
+        BudgetError::Busy { .. } => "requests in progress or other edges hold the remaining credit",
+        BudgetError::QueueFull { .. } => "too many requests wait for credit",
+        BudgetError::DiskSlow { .. } => "the edge's disk was too slow to record credit",
+        BudgetError::StorageFull => "the edge's disk is full",
+    }
+}

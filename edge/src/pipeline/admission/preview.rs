@@ -1,0 +1,91 @@
+//! The checks of limits and budgets for a call that is only explained. They read, and take nothing.
+
+use base::{Amount, BudgetId};
+use edge_core::wallet::BudgetCapacity;
+use wire::catalog::BudgetMode;
+
+use crate::budget::BudgetError;
+use crate::limits::queue::{LimitGrant, ModelLimitRequest};
+use crate::limits::{LimitLevel, LimitPermits, LimitRefusal, RateLimitStatus};
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::routing::CallRoute;
+use crate::pipeline::services::Edge;
+
+/// Finds the first of `candidates` that its limiters would admit.
+///
+/// # Errors
+/// The [`LimitRefusal`] that the call would get.
+pub(super) fn check_limits(
+    edge: &Edge,
+    arrival: &Arrival,
+    route: &CallRoute,
+    candidates: impl Iterator<Item = ModelLimitRequest>,
+) -> Result<LimitGrant, Box<LimitRefusal>> {
+    let (now, mut limited_models, mut refusal) = (edge.host.now(), Vec::new(), None);
+    for candidate in candidates {
+        let (mut model, mut others) = (None, None);
+        for request in &candidate.limit_requests {
+            match (request.limiter.lock().check(now, &request.cost), request.level) {
+                (Ok(()), _) => {}
+                (Err(refused), LimitLevel::Model) => model = Some(refused),
+                (Err(refused), level) => others = others.or(Some((level, refused))),
+            }
+        }
+        refusal = LimitRefusal::of(model, others, RateLimitStatus::default());
+        match candidate.model.filter(|_| model.is_some()) {
+            Some(index) => limited_models.push(index),
+            None => break,
+        }
+    }
+    if let Some(refusal) = refusal {
+        if !(route.stream() && refusal.can_wait_for_slot()) {
+            return Err(refusal);
+        }
+        let level = refusal.level.as_str();
+        arrival.route_trace.step("limit", || format!("the stream would queue for a slot of its {level}"));
+        limited_models.clear();
+    }
+    let permits = LimitPermits::empty(&edge.limit_queue);
+    Ok(LimitGrant { permits, rate_limits: RateLimitStatus::default(), limited_models })
+}
+
+/// Checks that each strict budget could pay its amount, at once or after a wait.
+///
+/// # Errors
+/// The [`BudgetError`] that the call would get.
+pub(super) fn check_budgets(
+    edge: &Edge,
+    arrival: &Arrival,
+    route: &CallRoute,
+    amounts: &[(BudgetId, Amount)],
+) -> Result<(), BudgetError> {
+    for (budget, amount) in amounts.iter().copied() {
+        let payer = route.payers().iter().find(|payer| payer.id() == budget);
+        let is_strict = payer.is_some_and(|payer| payer.budget.mode == BudgetMode::Strict);
+        // The first answer, which only names the accounts, has no balances.
+        let balance = arrival.central_balances.iter().find(|balance| balance.account == budget);
+        let Some(balance) = balance.filter(|_| is_strict) else { continue };
+        if amount > capacity(edge, arrival, budget).payable {
+            let (limit, spent) = (balance.limit, balance.spent);
+            return Err(if amount <= limit.saturating_sub(spent) && !edge.budgets.is_attached() {
+                BudgetError::Unavailable { budget }
+            } else {
+                BudgetError::Exceeded { budget, limit, spent, waited: false }
+            });
+        }
+    }
+    Ok(())
+}
+
+/// An account's capacity at this edge. For a call that is only explained, central's figures bound it too.
+pub(super) fn capacity(edge: &Edge, arrival: &Arrival, account: BudgetId) -> BudgetCapacity {
+    let known = edge.budgets.capacity(account, edge.host.now());
+    let Some(balance) = arrival.central_balances.iter().find(|balance| balance.account == account) else {
+        return known;
+    };
+    let unspent = balance.limit.saturating_sub(balance.spent);
+    // The wallet has no state for an account that no call has used here.
+    let is_unused = edge.budgets.used(account).is_none() && edge.budgets.is_attached();
+    let payable = if is_unused { unspent } else { known.payable.min(unspent) };
+    BudgetCapacity { payable, unheld: known.unheld.min(payable), ..known }
+}

@@ -1,0 +1,104 @@
+//! Answers `portolan route explain`. The call runs through the pipeline's own stages up to admission, as a dry run:
+//! no upstream is called, and no limit, hold, record or metric is touched.
+
+mod request;
+
+use std::ops::ControlFlow::Continue;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{BudgetId, Code, Role};
+use edge_core::decision::{ExplainedError, Explanation};
+use edge_core::plan::TargetAttempt;
+use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
+use wire::catalog::Timeouts;
+use wire::explain::{RouteAnswer, RouteQuery, RouteReply};
+use wire::frame::FrameKind;
+
+use super::observe::{RequestDetails, served_by};
+use super::routing::trace::RouteTrace;
+use super::services::Edge;
+use super::{AdmissionGuard, AdmittedCall};
+use crate::rejection::Rejection;
+use request::ExplainedRequest;
+
+/// The longest wait for the configuration that central had when it was asked.
+const EPOCH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Serves one query of a central node.
+pub(crate) async fn serve(
+    edge: Arc<Edge>,
+    connection: MeshConnection,
+    mut sender: FrameSender,
+    mut receiver: FrameReceiver,
+) {
+    if connection.peer().role != Role::Central {
+        return tracing::warn!(peer = %connection.peer(), "rejected a route query from a node that is not central");
+    }
+    let served: Result<(), MeshError> = async {
+        let query: RouteQuery = receiver.expect(FrameKind::RPC_REQUEST).await?;
+        sender.send(FrameKind::RPC_REPLY, &Box::pin(explain(&edge, query)).await).await?;
+        sender.finish()
+    }
+    .await;
+    if let Err(error) = served {
+        tracing::debug!(%error, "failed to serve a route query");
+    }
+}
+
+/// Explains what this edge would do with a call.
+pub(crate) async fn explain(edge: &Arc<Edge>, query: RouteQuery) -> RouteReply {
+    let mut configurations = edge.snapshots.watch();
+    let current = async {
+        while edge.snapshots.load().epoch() < query.epoch {
+            configurations.next().await;
+        }
+    };
+    // The answer states its epoch, so an edge that lags is explained as it is.
+    let _current_or_late = edge.host.timeout(EPOCH_TIMEOUT, current).await;
+
+    let request = ExplainedRequest::new(edge, query)?;
+    let (trace, mut accounts) = (RouteTrace::recording(), Vec::new());
+    let mut explanation = Explanation {
+        node: edge.node.to_string(),
+        region: edge.region.to_string(),
+        epoch: edge.snapshots.load().epoch().0,
+        path: request.path(),
+        ..Explanation::default()
+    };
+    match dry_run(edge, request, &trace, &mut accounts).await {
+        Ok((attempt, timeouts)) => {
+            explanation.model = Some(attempt.candidate.served_name().to_string());
+            (explanation.served_by, explanation.timeouts) = (Some(served_by(&attempt.path)), Some(timeouts));
+        }
+        Err(rejection) => {
+            let (code, message) = (rejection.code().as_str().to_owned(), rejection.message().to_owned());
+            explanation.error = Some(ExplainedError { status: rejection.status(), code, message });
+        }
+    }
+    explanation.decision = trace.decision().unwrap_or_default();
+    let json = serde_json::to_string(&explanation).map_err(|error| error.to_string())?;
+    Ok(RouteAnswer { json, accounts })
+}
+
+/// Returns the first attempt that would be sent, and adds the accounts that would pay to `accounts`.
+async fn dry_run(
+    edge: &Arc<Edge>,
+    request: ExplainedRequest,
+    trace: &RouteTrace,
+    accounts: &mut Vec<BudgetId>,
+) -> Result<(TargetAttempt, Timeouts), Rejection> {
+    let (mut arrival, body) = request.arrive(edge, trace)?;
+    let mut caller = edge.authenticate(arrival.key, &arrival.connection)?;
+    let details = RequestDetails::default();
+    // A guard that counts as decided records nothing.
+    let mut guard =
+        AdmissionGuard { edge, arrival: &mut arrival, caller: &mut caller, details, decided: true };
+    let admitted = guard.admit(body).await;
+    drop(guard);
+    let Continue(AdmittedCall { call, mut route, permit }) = admitted? else {
+        return Err(Rejection::new(Code::Internal, "A request without an idempotency key was replayed."));
+    };
+    accounts.extend(permit.hold_amounts.iter().map(|(account, _amount)| *account));
+    edge.dispatcher.preview((&arrival, &caller), &call, &mut route)
+}
