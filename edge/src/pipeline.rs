@@ -183,7 +183,9 @@ impl AdmissionGuard<'_> {
         arrival.recorder = references.authorize(edge, caller, &call).await?;
         // Tokens are counted where the model's tokenizer is known, and estimated elsewhere.
         if let Some(offer) = call.offer(caller).cloned() {
-            call.count_tokens(&edge.token_counter, host, &offer).await;
+            let with_canaries =
+                routing::rollouts::with_canaries(&offer, caller.snapshot().offers()).map(Box::new);
+            call.count_tokens(&edge.token_counter, host, with_canaries.as_deref().unwrap_or(&offer)).await;
             arrival.stale_slot = details.fingerprint.and_then(|fingerprint| {
                 StaleCacheSlot::of(edge, arrival, fingerprint, &offer, call.applied_rule())
             });

@@ -235,8 +235,9 @@ impl ParsedCall {
             .filter(|name| *name != self.scanned.model)
             .map(str::to_owned);
         let named = offers.find(self.model());
-        self.has_several_issuers =
-            self.all_rule_targets().or(named).is_some_and(|all| self.mixes_issuers(all));
+        self.has_several_issuers = self.all_rule_targets().or(named).is_some_and(|all| {
+            self.mixes_issuers(super::routing::rollouts::with_canaries(all, offers).as_ref().unwrap_or(all))
+        });
         let Some(unfit) = self.foreign.as_ref().and_then(ForeignCall::conversion_error) else {
             return Ok(());
         };

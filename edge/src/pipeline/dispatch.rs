@@ -235,7 +235,8 @@ impl Dispatcher {
             let tried = exclude_culprit(route, &planned.attempt, &failed);
             full.take_if(|full| route.bound(&full.attempt.candidate).is_none());
             let is_free = planned.attempt.path == UpstreamPath::Direct && failed.tail.hops.is_empty();
-            let again = self.decide_retry(&mut tries, &tried, is_free);
+            let to_baseline = route.fall_back_to_baseline(&planned.attempt.candidate, tried.code);
+            let again = if to_baseline { Some(None) } else { self.decide_retry(&mut tries, &tried, is_free) };
             last.update(failed.failure, &planned.attempt.candidate, tries.has_backed_off());
             next = match again {
                 None => None,

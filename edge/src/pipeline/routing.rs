@@ -12,6 +12,7 @@ pub(crate) mod detours;
 pub(crate) mod filters;
 mod learning;
 mod region_pin;
+pub(crate) mod rollouts;
 pub(crate) mod rules;
 pub(crate) mod scores;
 pub(crate) mod standing;
@@ -133,8 +134,9 @@ pub(crate) fn route(context: &RoutingContext<'_>) -> Result<CallRoute, RouteErro
     // The tenant's substitutes.
 
     // The rollout's arm.
+    let (with_canaries, rollouts) = rollouts::assign(offer, context);
 
-    route_over(offer, context)
+    Ok(CallRoute { rollouts, ..route_over(with_canaries.as_ref().unwrap_or(offer), context)? })
 }
 
 /// Filters and orders the models of an `offer` that the client is already known to be allowed.
@@ -184,6 +186,8 @@ pub(crate) fn route_over(
         at: arrival.at,
         pin: arrival.overrides.region().cloned(),
         trace: trace.clone(),
+        rollouts: Vec::new(),
+        failed_canaries: Vec::new(),
     })
 }
 

@@ -15,6 +15,7 @@
 //! upstream can have seen it. A realtime session is billed per response (`per_response`), and a crash is covered by the
 //! intent log (`intent`).
 
+mod answer_check;
 mod attempt;
 mod bill;
 mod caller_timeout;
@@ -27,6 +28,7 @@ mod output;
 mod overhead;
 mod per_response;
 mod risk;
+mod rollout;
 pub(crate) mod scenarios;
 
 use std::sync::Arc;
@@ -42,7 +44,7 @@ use egress::{CallError, CallProgress};
 use http::{HeaderMap, HeaderValue};
 use telemetry::record::{AttemptRecord, OverheadRecord};
 use wire::call::{AttemptNote, CallTail, Hop};
-use wire::ledger::{Outcome, Receipt};
+use wire::ledger::{Outcome, Receipt, ReceiptRouting};
 
 use crate::identity::Caller;
 use crate::limits::LimitRefusal;
@@ -119,6 +121,10 @@ pub(crate) struct OpenCall {
     pub(crate) budget_stop: Option<BudgetStop>,
     /// The cached response that the client gets instead of the error.
     pub(crate) stale: Option<Box<StaleResponse>>,
+    /// The routing rule that matched.
+    rule: Option<Name>,
+    /// Set once the call is about to try a model of a rollout.
+    rollout: Option<Box<rollout::RolloutProbe>>,
 }
 
 /// Timestamps of a call's stages.
@@ -193,6 +199,8 @@ impl CallState {
             timed_out: None,
             budget_stop: None,
             stale: None,
+            rule: call.rule().cloned(),
+            rollout: None,
         })))
     }
 
@@ -211,6 +219,7 @@ impl CallState {
         model: &ModelCandidate,
     ) -> Result<(), Box<LimitRefusal>> {
         let Some(open) = &mut self.0 else { return Ok(()) };
+        open.enter_rollout(route, model);
         let Some(limit_request) = admission::model_limit_request(&open.caller, route, model) else {
             return Ok(());
         };
@@ -224,6 +233,7 @@ impl CallState {
                 open.attempt = Some((attempt.clone(), bound));
             }
             open.attempts += 1;
+            open.begin_rollout_attempt(&attempt.candidate);
             open.losses = losses;
             (open.provider_key, open.upstream_request_id) = (None, None);
             if let Some(recorder) = &open.arrival.recorder {
@@ -280,6 +290,7 @@ impl CallState {
                 return;
             }
             let overhead = open.overhead_bill(failed, now);
+            open.fail_rollout_attempt(failed.failure.code);
             open.finish_attempt(&failed.tail, now);
             open.progress = CallProgress::Unknown;
             if let Some(bill) = overhead {
@@ -354,6 +365,7 @@ impl CallState {
     pub(crate) fn on_events(&mut self, events: &Bytes, now: Mono) -> Option<&BudgetStop> {
         let open = self.0.as_deref_mut()?;
         open.count_output(events);
+        open.check_events(events);
         open.record_progress(now);
         let metered = open.meter.as_mut().filter(|metered| metered.is_due())?;
         let written = metered.written();
@@ -367,6 +379,7 @@ impl CallState {
 
     /// Counts the text of a buffered response in the client's API, if `tail` has no final usage for it.
     pub(crate) fn count_buffered(&mut self, body: &[u8], tail: &CallTail) {
+        self.0.iter_mut().for_each(|open| open.check_body(body));
         let Some(open) = self.0.as_deref_mut().filter(|open| open.final_usage(tail).is_none()) else {
             return;
         };
@@ -441,6 +454,7 @@ impl OpenCall {
         let receipt = hold.settle(receipt, &bill.actual);
         let settled = SettledCall { open: &self, receipt: &receipt, ended };
         self.notify_observers(&receipt);
+        self.report_to_rollout(&receipt);
         self.edge.metrics.closed(&settled);
         observe::record_settled(&self.edge, &settled);
         spans::call(&self.edge, &settled);
@@ -505,7 +519,7 @@ impl OpenCall {
             code,
             charges: Vec::new(),
             requested_model: Since(self.requested_model.clone()),
-            routing: Since::default(),
+            routing: Since(ReceiptRouting { rule: self.rule.clone(), rollout: self.rollout_arm() }),
         }
     }
 

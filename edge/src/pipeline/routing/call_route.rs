@@ -40,6 +40,9 @@ pub(crate) struct CallRoute {
     /// The only region that may serve the call, if the client named one.
     pub(super) pin: Option<RegionName>,
     pub(super) trace: RouteTrace,
+    pub(super) rollouts: Vec<super::rollouts::RolloutCall>,
+    /// Indices of the canaries that have had their free retry at the baseline.
+    pub(super) failed_canaries: Vec<usize>,
 }
 
 impl CallRoute {
