@@ -6,6 +6,7 @@ mod holds;
 mod liveness;
 mod mistakes;
 mod rules;
+mod shadow;
 mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -215,6 +216,7 @@ fn steps(
             let mut step = put(current.object(&object.id()).as_ref(), object, at < MAX_DETAILED_STEPS);
             step.warnings.extend(warnings::for_object(object, next, regions, &mut cache));
             step.warnings.extend(mistakes::warnings(object));
+            step.warnings.extend(shadow::warnings(object, next));
             step.warnings.extend(rule_warnings.of(object, next));
             step.warnings.extend(liveness::warnings(object, next));
             step

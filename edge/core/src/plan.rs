@@ -173,9 +173,18 @@ impl FailoverPlan {
         });
     }
 
-    /// Opens all paths again.
-    pub fn forget_failures(&mut self) {
-        self.excluded.clear();
+    /// Forgets all failures, and leaves only upstreams of the same kind for the model of `attempt`: its replicas, or its
+    /// provider.
+    pub fn restart_like(&mut self, attempt: &TargetAttempt) {
+        let (model, regions) = (attempt.candidate.index, attempt.candidate.regions.iter());
+        self.excluded = if attempt.path.is_provider() {
+            regions
+                .map(|region| Exclusion::Region(model, region.clone()))
+                .chain([Exclusion::Local(model)])
+                .collect()
+        } else {
+            vec![Exclusion::Provider(model)]
+        };
     }
 
     /// The paths to a candidate. Nodes that appear partitioned are included only with `last_resort`.

@@ -3,6 +3,7 @@
 //! A check that looks up one object from a tenant, app, key or budget needs that reference in `references` too.
 
 pub(super) mod changed;
+mod copies;
 mod registry;
 mod rules;
 
@@ -144,6 +145,7 @@ impl Checker<'_> {
         catalog.models.values().for_each(|model| self.model(model));
         catalog.groups.values().for_each(|group| self.group(group));
         catalog.routes.values().for_each(|route| self.route(route));
+        self.copies();
     }
 
     fn limits(&mut self, id: &ObjectId, limits: &Limits) {
@@ -455,6 +457,7 @@ impl Checker<'_> {
         if !exists {
             self.add(&id, field, format!("{message}; a budget's scope must name an existing object"));
         }
+        self.shadow_budget(&id, budget);
         if budget.is_per_user() {
             self.per_user_budget(&id, budget);
         }

@@ -44,13 +44,17 @@ fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
         CatalogObject::Tenant(tenant) => of_tenant(tenant),
         CatalogObject::App(app) => of_app(app),
         CatalogObject::Key(key) => of_key(key),
-        CatalogObject::Model(model) => model.provider.iter().cloned().map(ObjectId::Provider).collect(),
+        CatalogObject::Model(model) => {
+            let shadow = model.policy.shadow.iter().map(|shadow| ObjectId::Model(shadow.model.clone()));
+            model.provider.iter().cloned().map(ObjectId::Provider).chain(shadow).collect()
+        }
         CatalogObject::Group(group) => group.models.iter().cloned().map(ObjectId::Model).collect(),
         CatalogObject::Route(route) => {
             let of_rules =
                 route.policy.rules.with_paths().into_iter().flat_map(|(_path, rule)| &rule.targets);
             let targets = route.targets.iter().chain(of_rules).map(|target| &target.model);
-            targets.chain(&route.last_resort).cloned().map(ObjectId::Model).collect()
+            let shadow = route.policy.shadow.iter().map(|shadow| &shadow.model);
+            targets.chain(&route.last_resort).chain(shadow).cloned().map(ObjectId::Model).collect()
         }
         CatalogObject::Budget(budget) => of_budget(budget),
     }

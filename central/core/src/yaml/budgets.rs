@@ -84,7 +84,17 @@ fn standing_ms(value: &SettingValue) -> Result<u32, String> {
 
 fn scope(fields: &mut FieldReader<'_, '_>) -> Option<BudgetScope> {
     let overhead = fields.or("overhead", flag, false);
-    match (call_scope(fields)?, overhead?) {
+    let shadow = fields.or("shadow", flag, false);
+    let scope = match (call_scope(fields)?, shadow?) {
+        (scope, false) => scope,
+        (BudgetScope::Model(None, model), true) => BudgetScope::Shadow(model.into()),
+        (_other, true) => {
+            fields
+                .invalid("shadow", "pays for the copies that one model gets; set `model` and no other scope");
+            return None;
+        }
+    };
+    match (scope, overhead?) {
         (scope, false) => Some(scope),
         (BudgetScope::Provider(provider), true) => Some(BudgetScope::Overhead(provider)),
         (_other, true) => {

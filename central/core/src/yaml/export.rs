@@ -85,6 +85,7 @@ fn tenant_json(tenant: &Tenant) -> Value {
         "weight": tenant.weight,
         "priority": tenant.priority.as_str(),
         "idempotency_fallback": tenant.idempotency_fallback.as_str(),
+        "allow_shadow": tenant.policy.allows_shadow.then_some(true),
         "store_responses": tenant.storage.discards_responses.then_some(false),
         "provider_ids": super::storage::grants_json(&tenant.storage),
         "residency": tenant.steering.residency,
@@ -197,6 +198,8 @@ fn model_json(model: &Model) -> Value {
             "most_tokens": audio.most_tokens,
         })),
         "file_tokens": model.file_tokens,
+        "continuation": model.policy.continuation.map(super::continuation::to_json),
+        "shadow": model.policy.shadow.as_ref().map(super::shadow::to_json),
         "serving": serving::to_json(&model.serving),
         "replicas": model.replicas.iter().filter(|replica| !replica.is_placed() && !replica.is_registered()).map(replica_json).collect::<Vec<_>>(),
         "queue": super::replicas::queue_json(model.policy.queue),
@@ -240,6 +243,7 @@ fn route_json(route: &Route) -> Value {
         "targets": route.targets.iter().map(target).collect::<Vec<_>>(),
         "stale_if_error_s": route.stale_if_error_s,
         "last_resort": route.last_resort,
+        "shadow": route.policy.shadow.as_ref().map(super::shadow::to_json),
     })
 }
 

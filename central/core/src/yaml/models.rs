@@ -166,7 +166,11 @@ pub(super) fn model(
 fn model_policy(fields: &mut FieldReader<'_, '_>) -> Option<ModelPolicy> {
     let (queue, registration) = (super::replicas::queue(fields), super::replicas::registration(fields));
     let (lifecycle, registry) = (super::registry::lifecycle(fields), super::registry::entry(fields));
+    let continuation = fields.mapping("continuation", super::continuation::read);
+    let shadow = fields.mapping("shadow", super::shadow::read);
     Some(ModelPolicy {
+        continuation: continuation?,
+        shadow: shadow?,
         lifecycle: lifecycle?,
         registry: registry?,
         queue: queue?,
@@ -271,6 +275,7 @@ pub(super) fn route(
     let (stale_if_error_s, last_resort) =
         (fields.optional("stale_if_error_s", positive), fields.optional("last_resort", word));
     let rules = super::rules::read(fields, context.source);
+    let shadow = fields.mapping("shadow", super::shadow::read);
     Some(CatalogObject::Route(Route {
         name: name?,
         aliases: aliases?.unwrap_or_default(),
@@ -278,8 +283,7 @@ pub(super) fn route(
         targets: targets?.into_iter().map(|(model, weight)| RouteTarget { model, weight }).collect(),
         stale_if_error_s: stale_if_error_s?,
         last_resort: last_resort?,
-        policy: Arc::new(RoutePolicy { rules: rules?, selection: strategy?.1, ..RoutePolicy::default() })
-            .into(),
+        policy: Arc::new(RoutePolicy { rules: rules?, selection: strategy?.1, shadow: shadow? }).into(),
     }))
 }
 

@@ -35,6 +35,7 @@ pub(super) fn tenant(
     let caller = super::callers::read(fields);
     let (substitutes, scenarios) =
         (super::substitutes::substitutes(fields), super::substitutes::scenarios(fields));
+    let allows_shadow = fields.or("allow_shadow", flag, false);
     Some(CatalogObject::Tenant(Tenant {
         name: name?,
         limits: limits?,
@@ -49,7 +50,7 @@ pub(super) fn tenant(
                 caller: caller?,
                 substitutes: substitutes?,
                 scenarios: scenarios?,
-                ..TenantPolicy::default()
+                allows_shadow: allows_shadow?,
             }
             .into(),
         ),

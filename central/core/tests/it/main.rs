@@ -1,6 +1,7 @@
 //! The package's integration tests, in one executable so that they are linked once.
 
 mod changes;
+mod copies;
 mod credentials;
 mod credit;
 mod edits;

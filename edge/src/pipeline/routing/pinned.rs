@@ -18,7 +18,8 @@ impl CallRoute {
         self.bounds.retain(|(model, _bound)| *model == last.candidate.index);
         self.has_choice = false;
         self.demoted.clear();
-        self.plan.forget_failures();
+        // A receipt names one provider, which must have served all of the stream or none.
+        self.plan.restart_like(last);
         for (attempt, _is_lost) in cut {
             let region = match &attempt.path {
                 UpstreamPath::Local => &self.region,

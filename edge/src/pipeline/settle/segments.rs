@@ -10,7 +10,7 @@ use edge_core::bound::{CallSize, CostBound};
 use edge_core::plan::TargetAttempt;
 use egress::CallProgress;
 use wire::call::{CallPurpose, CallTail};
-use wire::catalog::Dialect;
+use wire::catalog::policy::prefill::PrefillStyle;
 
 use super::bill::amount;
 use super::{CallBill, CallState, OpenCall};
@@ -217,10 +217,16 @@ impl OpenCall {
     fn segment_output(&self, tail: &CallTail, counted: Tokens, deltas: u64) -> Tokens {
         let Some((attempt, _bound)) = &self.attempt else { return counted };
         let model = &attempt.candidate.model;
-        let has_tokenizer = self.edge.token_counter.tokenizer(model).is_some();
-        let percent = if has_tokenizer { MAX_PERCENT_COUNTED } else { MAX_PERCENT_ESTIMATED };
-        let is_token_per_delta = model.dialect == Dialect::Openai
-            && counted.0.saturating_mul(100) <= deltas.saturating_mul(percent);
+        let is_within = |percent: u64| counted.0.saturating_mul(100) <= deltas.saturating_mul(percent);
+        let is_token_per_delta = match model.policy.continuation.map(|settings| settings.prefill) {
+            None | Some(PrefillStyle::Anthropic) => false,
+            Some(_openai) if self.edge.token_counter.tokenizer(model).is_some() => {
+                is_within(MAX_PERCENT_COUNTED)
+            }
+            Some(PrefillStyle::LlamaCpp) => true,
+            // vLLM merges the tokens that are ready when it writes.
+            Some(PrefillStyle::Vllm) => is_within(MAX_PERCENT_ESTIMATED),
+        };
         let output = match self.final_usage(tail) {
             Some(running) => running.output,
             None if is_token_per_delta => Tokens(deltas),
