@@ -18,6 +18,7 @@ mod refusals;
 mod regions;
 mod registration;
 mod rollouts;
+mod route;
 mod secrets;
 mod staging;
 mod usage;
@@ -97,6 +98,7 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .route("/v1/decisions", get(credit::decisions))
         .route("/v1/refusals/{request}", get(refusals::refusal))
         .route("/v1/failures/{request}", get(refusals::failure))
+        .route("/v1/route/explain", post(route::explain))
         .route("/v1/clocks", get(reads::clocks))
         .route("/v1/usage", get(usage::totals))
         .route("/v1/receipts", get(usage::receipts))

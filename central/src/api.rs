@@ -10,6 +10,7 @@ mod refusal;
 mod regions;
 mod registration;
 mod rollouts;
+mod route;
 mod usage;
 
 pub use acme::CertificateRow;
@@ -35,6 +36,7 @@ pub use rollouts::{
     PromoteRolloutRequest, RolloutCheckRow, RolloutShareRequest, RolloutStatus, RolloutsResponse,
     StartRolloutRequest,
 };
+pub use route::RouteExplainRequest;
 pub use usage::{ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageRow};
 
 use std::net::SocketAddr;

@@ -20,6 +20,7 @@ mod probe;
 pub(crate) mod regions;
 pub(crate) mod registration;
 pub(crate) mod rollout;
+pub(crate) mod route;
 mod serve;
 mod usage;
 mod validate;
@@ -194,6 +195,11 @@ pub(crate) enum Command {
     Bills {
         #[command(subcommand)]
         command: BillsCommand,
+    },
+    /// Explain how a request would be routed
+    Route {
+        #[command(subcommand)]
+        command: route::RouteCommand,
     },
     /// Show what happened to a request: its receipt, its refusal or its failed attempts
     Explain(Explain),

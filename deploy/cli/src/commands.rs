@@ -18,6 +18,7 @@ mod refusal;
 pub(crate) mod regions;
 pub(crate) mod replica_tokens;
 pub(crate) mod rollout;
+pub(crate) mod route;
 pub(crate) mod status;
 mod usage;
 

@@ -22,7 +22,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
         &["get", "plan", "apply", "validate", "schema", "set", "delete", "epochs", "rollback", "keys"],
     ),
     ("Usage and budgets", &["usage", "receipts", "budgets", "leases", "ledger", "bills", "prices"]),
-    ("Troubleshooting", &["doctor", "probe", "explain", "explain-refusal", "config", "models", "dialects"]),
+    (
+        "Troubleshooting",
+        &["doctor", "probe", "explain", "explain-refusal", "route", "config", "models", "dialects"],
+    ),
     (
         "Regions and traffic",
         &[

@@ -93,6 +93,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Usage(options) => commands::usage(&options),
         Command::Bills { command } => commands::bills(&command),
         Command::Receipts(options) => commands::receipts(&options),
+        Command::Route { command } => commands::route::run(command),
         Command::Explain(arguments) => commands::explain::run(&arguments),
         Command::ExplainRefusal { request, report } => commands::explain_refusal(request, &report),
         Command::Backup(arguments) => commands::backup::run(&arguments),

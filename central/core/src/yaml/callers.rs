@@ -7,6 +7,7 @@ use base::Since;
 use serde_json::{Value as Json, json};
 use settings::{FieldReader, SettingValue, ValueKind, text, word};
 use wire::catalog::policy::CallerPolicy;
+use wire::catalog::policy::overrides::Override;
 
 use super::values::token;
 
@@ -15,7 +16,14 @@ const MAX_LABEL_BYTES: usize = 128;
 
 pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<CallerPolicy> {
     let (labels, environment) = (labels(fields, "labels"), fields.optional("environment", word));
-    Some(CallerPolicy { labels: labels?, environment: environment?, ..CallerPolicy::default() })
+    let overrides = fields.list("overrides", request_override)?.map(|list| list.into_iter().collect());
+    Some(CallerPolicy { labels: labels?, environment: environment?, overrides })
+}
+
+fn request_override(value: &SettingValue) -> Result<Override, String> {
+    let name = text(value)?;
+    let known = Override::ALL.into_iter().find(|known| known.as_str() == name);
+    known.ok_or_else(|| format!("must be one of {}", Override::ALL.map(Override::as_str).join(", ")))
 }
 
 /// The policy of an app or key, which stores none if it has no setting.
@@ -48,6 +56,7 @@ fn label_value(value: &SettingValue) -> Result<String, String> {
 /// Adds the fields of `policy` to the exported `object`.
 pub(super) fn extended(mut object: Json, policy: Option<&CallerPolicy>) -> Json {
     if let Some((fields, policy)) = object.as_object_mut().zip(policy) {
+        fields.insert("overrides".to_owned(), json!(policy.overrides));
         fields.insert("environment".to_owned(), json!(policy.environment));
         fields.insert("labels".to_owned(), json!(Some(&policy.labels).filter(|labels| !labels.is_empty())));
     }

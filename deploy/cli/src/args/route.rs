@@ -1,0 +1,66 @@
+//! Options of `portolan route`.
+
+use std::path::PathBuf;
+
+use base::{Name, RegionName, WallMs};
+use clap::{Args, Subcommand};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::ReportArgs;
+
+const EXPLAIN_EXAMPLES: &str = "Examples:
+  portolan route explain chat --key web-1 --mesh ./data
+  portolan route explain chat --key web-1 --body request.json --region eu --country DE
+  portolan route explain chat --key web-1 -H x-portolan-scenario:support --at 2026-01-31T22:00:00Z --json";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RouteCommand {
+    /// Show how an edge would route a request now, without calling a model or using limits or budgets
+    Explain(RouteExplainArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = EXPLAIN_EXAMPLES)]
+pub(crate) struct RouteExplainArgs {
+    /// The name that the client requests: a route, a group or a model. It replaces the model in the body or path
+    pub(crate) model: String,
+    /// The name of the client's key, not its secret [default: the mesh's only key]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) key: Option<Name>,
+    /// A file with the request's JSON body, or - for standard input [default: a one-word prompt]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) body: Option<PathBuf>,
+    /// The request's path and query [default: OpenAI's path for the model's operation]
+    #[arg(long)]
+    pub(crate) path: Option<String>,
+    /// A request header; may be repeated
+    #[arg(short = 'H', long = "header", value_name = "NAME:VALUE", value_parser = header)]
+    pub(crate) headers: Vec<(String, String)>,
+    /// Ask an edge of this region [default: one that the tenant's residency allows]
+    #[arg(long)]
+    pub(crate) region: Option<RegionName>,
+    /// Ask this edge
+    #[arg(long, value_name = "NAME")]
+    pub(crate) edge: Option<Name>,
+    /// The client's country, such as DE [default: unknown]
+    #[arg(long, value_name = "CODE")]
+    pub(crate) country: Option<String>,
+    /// The time that rules and prices see, such as 2026-01-31T22:00:00+01:00 [default: now]
+    #[arg(long, value_name = "TIME", value_parser = timestamp)]
+    pub(crate) at: Option<WallMs>,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}
+
+fn header(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) =
+        text.split_once(':').ok_or("write it as NAME:VALUE, such as x-portolan-scenario:support")?;
+    Ok((name.trim().to_owned(), value.trim().to_owned()))
+}
+
+fn timestamp(text: &str) -> Result<WallMs, &'static str> {
+    let parsed = OffsetDateTime::parse(text, &Rfc3339).ok();
+    let ms = parsed.and_then(|at| u64::try_from(at.unix_timestamp_nanos() / 1_000_000).ok());
+    ms.map(WallMs).ok_or("write a time from 1970 on with its offset, such as 2026-01-31T22:00:00Z")
+}
