@@ -12,11 +12,13 @@
 //! tries the remaining nodes there last, so that they do not use up its attempts.
 
 mod links;
+mod replicas;
 mod routes;
 
 use std::sync::Arc;
 
 use base::{Name, RegionName, Role};
+use wire::catalog::policy::replica::ReplicaTags;
 use wire::catalog::{Operation, Residency};
 
 pub use links::{Detour, Detours, NodeLink, NodeLinks};
@@ -106,19 +108,33 @@ pub struct FailoverPlan {
     random: u64,
     excluded: Vec<Exclusion>,
     residency: Residency,
+    tags: ReplicaTags,
 }
 
 impl FailoverPlan {
     /// Creates the plan for one call. `random` alone determines the order of weighted targets.
     #[must_use]
     pub fn new(route: Arc<ResolvedRoute>, operation: Operation, random: u64) -> Self {
-        Self { route, operation, random, excluded: Vec::new(), residency: Residency::default() }
+        Self {
+            route,
+            operation,
+            random,
+            excluded: Vec::new(),
+            residency: Residency::default(),
+            tags: ReplicaTags::new(),
+        }
     }
 
     /// Restricts all paths to `residency`, whatever fails.
     #[must_use]
     pub fn within(self, residency: Residency) -> Self {
         Self { residency, ..self }
+    }
+
+    /// Restricts all paths to regions that have a replica with these `tags`. A provider has none.
+    #[must_use]
+    pub fn with_tags(self, tags: ReplicaTags) -> Self {
+        Self { tags, ..self }
     }
 
     /// The best attempt that has not failed, if any. `usable` filters the models, for example to those with a bounded
@@ -142,7 +158,13 @@ impl FailoverPlan {
             self.route
                 .in_order(self.random)
                 .filter(|candidate| candidate.model.operations.contains(&self.operation) && usable(candidate))
-                .find_map(|candidate| pick(candidate, self.paths(candidate, links, last_resort), last_resort))
+                .find_map(|candidate| {
+                    let paths = self.paths(candidate, links, last_resort);
+                    let regular = candidate.paths_before_standby(&paths, &self.tags);
+                    regular
+                        .and_then(|regular| pick(candidate, regular, last_resort))
+                        .or_else(|| pick(candidate, paths, last_resort))
+                })
         })
     }
 
@@ -205,6 +227,9 @@ impl FailoverPlan {
             && !self.is_excluded(&Exclusion::Provider(candidate.index))
         {
             paths.extend(self.provider_paths(candidate, links, last_resort));
+        }
+        if !self.tags.is_empty() {
+            paths.retain(|path| candidate.replicas_at(path, &self.tags).next().is_some());
         }
         paths.retain(|path| path.node().is_none_or(|link| self.is_resident(link)));
         paths

@@ -584,7 +584,7 @@ pub(crate) fn outbound(
         wildcard_match: attempt.candidate.wildcard_match().map(str::to_owned).into(),
         retries: model.policy.registry.retries.into(),
         batch: batching.map(|limits| BatchTerms { limits, held_input: bound.input }).into(),
-        replica_tags: base::Since::default(),
+        replica_tags: call.replica_tags().clone().into(),
         shortened: base::Since::default(),
         purpose: base::Since::default(),
     };

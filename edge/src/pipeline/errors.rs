@@ -237,6 +237,10 @@ RouteError::Forbidden => Self::new(
                     "The header `x-portolan-region` pins {pin}, where the model is not served. Pin another region or leave the header out."
                 ),
             ),
+            RouteError::NoTaggedReplica => Self::new(
+                Code::NoTarget,
+                "No server for this model has the tags that a routing rule requires. Retry later, or ask the operator.",
+            ),
             RouteError::Unsupported(operation) => Self::new(
                 Code::Unsupported,
                 format!("The model does not offer {}. Choose another model.", operation.as_str()),

@@ -53,6 +53,8 @@ pub(crate) enum RouteError {
     PinOutsideResidency(RegionName, Residency),
     #[error("the model is not served in the pinned region {0}")]
     NotInPinnedRegion(RegionName),
+    #[error("no replica has the tags that a routing rule requires")]
+    NoTaggedReplica,
     /// No candidate supports the operation.
     #[error("the model does not offer {}", .0.as_str())]
     Unsupported(Operation),
@@ -78,6 +80,7 @@ impl RouteError {
             Self::Unbounded { budget, .. } => Some(budget),
             Self::ModelNotFound
             | Self::Forbidden
+            | Self::NoTaggedReplica
             | Self::Rule(..)
             | Self::ContextTooLong { .. }
             | Self::OutsideResidency(_)
@@ -170,7 +173,9 @@ pub(crate) fn route_over(
     trace.ordered((&offer, &ranked, drawn), &bounds, &demoted);
 
     // The region and the replica are chosen for each attempt.
-    let plan = FailoverPlan::new(ranked, call.operation(), drawn).within(caller.residency().clone());
+    let plan = FailoverPlan::new(ranked, call.operation(), drawn)
+        .within(caller.residency().clone())
+        .with_tags(call.replica_tags().clone());
     Ok(CallRoute {
         plan,
         steering_context,

@@ -183,6 +183,36 @@ fn detours(all: &[(&str, &str, u64)]) -> Detours {
     all.iter().map(|(to, via, ms)| (detour(to, via), Duration::from_millis(*ms))).collect()
 }
 
+/// REQ RTE-14, PLC-9
+#[test]
+fn tags_exclude_regions_and_providers_and_standby_regions_come_after_the_others() {
+    let gpu: ReplicaTags = [("gpu".to_owned(), "h100".to_owned())].into();
+    let walk = |standby: [bool; 3], tagged: [bool; 3], required: &ReplicaTags| {
+        let (mut catalog, mut big) = (Catalog::default(), model("big", &["here", "north", "south"], true));
+        for (at, replica) in big.replicas.iter_mut().enumerate() {
+            let policy = Arc::make_mut(&mut replica.policy.0);
+            policy.standby = standby[at];
+            policy.tags.extend(gpu.clone().into_iter().filter(|_| tagged[at]));
+        }
+        catalog.models.insert(big.name.clone(), big);
+        let offers = RouteTable::compile(&catalog, &"here".parse().unwrap());
+        let mut plan = FailoverPlan::new(Arc::clone(offers.find("big").unwrap()), Operation::Chat, 0)
+            .with_tags(required.clone());
+        let mut walked = Vec::new();
+        while let Some(attempt) = plan.next(&links(), |_| true) {
+            walked.push(label(&attempt));
+            plan.record_failure(&attempt, FailureCause::Upstream);
+        }
+        walked
+    };
+    assert_eq!(walk([false; 3], [false, false, true], &gpu), ["big peer far"]);
+    assert_eq!(walk([true, false, false], [true, false, true], &gpu), ["big peer far", "big local"]);
+    assert_eq!(
+        walk([true, false, false], [false; 3], &ReplicaTags::new()),
+        ["big peer near", "big peer far", "big local", "big central c2"]
+    );
+}
+
 fn label(attempt: &TargetAttempt) -> String {
     let node = attempt.path.node().map_or(String::new(), |link| format!(" {}", link.node));
     format!("{} {}{node}", attempt.candidate.model.name, attempt.path.as_str())

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dialect::openai::ScannedRequest;
 use edge_core::plan::ResolvedRoute;
 use wire::catalog::Operation;
+use wire::catalog::policy::replica::ReplicaTags;
 use wire::catalog::policy::rule::Rule;
 
 use super::{ForeignCall, ParsedCall};
@@ -30,6 +31,12 @@ impl ParsedCall {
     /// The routing rule that applies, with the actions that it inherits.
     pub(crate) fn applied_rule(&self) -> Option<&Rule> {
         self.rule_outcome.as_ref()?.applied.as_ref().map(|(rule, _offer)| &**rule)
+    }
+
+    /// The tags that the call's rule requires of a replica.
+    pub(crate) fn replica_tags(&self) -> &ReplicaTags {
+        static NONE: ReplicaTags = ReplicaTags::new();
+        self.applied_rule().map_or(&NONE, |rule| &rule.replica_tags)
     }
 
     /// The name of that rule.

@@ -39,6 +39,8 @@ pub(crate) enum ExclusionReason {
     Unavailable,
     #[error("the request's provider ids are not granted at this model")]
     ProviderIds,
+    #[error("has no replica with the tags that the rule requires")]
+    ReplicaTags,
     #[error("its cost has no upper bound under the budget {budget}: {}", missing_settings(*.lacks))]
     Unbounded { budget: Name, lacks: MissingBounds },
     #[error("the key cannot reach it without the rule")]
@@ -67,6 +69,7 @@ impl ExclusionReason {
             Self::Conversion => "conversion",
             Self::Unavailable => "unavailable",
             Self::ProviderIds => "provider_ids",
+            Self::ReplicaTags => "replica_tags",
             Self::Unbounded { .. } => "unbounded_cost",
             Self::KeyModels => "key_models",
             Self::RuleQuality { .. } => "min_quality",
@@ -164,6 +167,15 @@ pub(super) fn eligible<'a>(
     });
     if !is_resident {
         return Err(RouteError::OutsideResidency(residency.clone()));
+    }
+
+    let tags = call.replica_tags();
+    let is_tagged = tags.is_empty()
+        || left.require(|candidate, ()| {
+            (!candidate.has_tagged_replica(tags, residency)).then_some(ExclusionReason::ReplicaTags)
+        });
+    if !is_tagged {
+        return Err(RouteError::NoTaggedReplica);
     }
     region_pin::retain_pinned(&mut left, context)?;
 
