@@ -11,6 +11,7 @@ mod terms;
 #[cfg(test)]
 mod tests;
 mod upstream;
+mod wildcards;
 
 use std::path::{Path, PathBuf};
 

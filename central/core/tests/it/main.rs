@@ -9,6 +9,7 @@ mod error_patterns;
 mod files;
 mod golden;
 mod inputs;
+mod registry;
 mod state;
 mod storage;
 mod timeouts;

@@ -9,6 +9,7 @@ use super::Conversion;
 use super::input::{given, is_off};
 use super::report::Grade::{Approximate, Exact, Manual};
 use super::upstream::{DeploymentParams, SecretPart, Upstream};
+use super::wildcards::is_pattern;
 use crate::exact_json::{entries, items, nano, text, whole};
 use crate::prices::listing::{Listing, PriceConsent};
 use crate::prices::litellm::{self, is_cost_field};
@@ -75,7 +76,7 @@ pub(super) struct Deployment<'a> {
 }
 
 pub(super) fn is_model_name(name: &str) -> bool {
-    name.parse::<ModelName>().is_ok() && name.len() <= MAX_NAME_CHARS
+    name.parse::<ModelName>().is_ok_and(|name| !name.is_pattern()) && name.len() <= MAX_NAME_CHARS
 }
 
 pub(super) fn convert<'a>(conversion: &mut Conversion<'a>) -> Vec<Deployment<'a>> {
@@ -116,10 +117,10 @@ fn read(
     info: &Value,
 ) -> Result<(String, Upstream, Map<String, Value>), String> {
     let name = conversion.resolve("model_name", given(entry, "model_name").ok_or("it needs model_name")?)?;
-    if name.contains('*') {
-        return Err("wildcards are not supported; list the models that clients use".to_owned());
+    if name.contains('*') && !is_pattern(&name) {
+        return Err("wildcards are converted only at the end of a valid name, as in openai/*".to_owned());
     }
-    if !is_model_name(&name) {
+    if !is_model_name(&name) && !is_pattern(&name) {
         return Err(format!("model_name must be up to {MAX_NAME_CHARS} letters, digits and -_.:/@+"));
     }
     if given(info, "team_id").is_some() {
@@ -129,7 +130,12 @@ fn read(
         return Err("it is blocked".to_owned());
     }
     let upstream = DeploymentParams::new(conversion, params)?.upstream()?;
-    let listings = listings(conversion, &upstream, params, info);
+    let is_wildcard = upstream.model.contains('*');
+    if upstream.model.matches('*').count() > usize::from(is_pattern(&name)) {
+        return Err("its model has more wildcards than its model_name".to_owned());
+    }
+    // A catalogue has no price that is right for every name.
+    let listings = if is_wildcard { Vec::new() } else { listings(conversion, &upstream, params, info) };
     let operation = operation(conversion, &upstream, info, &listings)?;
     let model = ModelReader { conversion, params, info, listings };
     let mut fields = Map::new();
@@ -140,13 +146,24 @@ fn read(
     match model.price(generates_text) {
         Ok(price) => {
             fields.insert("price".to_owned(), price);
+            fields.insert("flat_price".to_owned(), json!(is_wildcard.then_some(true)));
             if generates_text
                 && ["context", "output_cap"].iter().all(|name| fields.get(*name).is_none_or(Value::is_null))
             {
                 missing.push("no `output_cap`, so a budget rejects requests without max_tokens".to_owned());
             }
         }
+        Err(_reason) if is_wildcard => {
+            missing.push("no price, so a budget in usd rejects it; add the models that clients use under their own names".to_owned());
+        }
         Err(reason) => missing.push(format!("no price ({reason}), so a budget in usd rejects it")),
+    }
+    if is_wildcard && operation == "chat" && given(info, "mode").is_none() {
+        let has_own_paths = upstream.request.contains_key("chat_path");
+        if ["openai", "gemini", "mistral"].contains(&upstream.service.as_str()) && !has_own_paths {
+            fields.insert("operations".to_owned(), json!(["chat", "embeddings"]));
+        }
+        missing.push("add any other `operations` that clients use".to_owned());
     }
     if !missing.is_empty() {
         conversion.grades.set(entry, Manual, format!("{name}: {}", missing.join("; ")));

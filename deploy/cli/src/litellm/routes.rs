@@ -11,6 +11,7 @@ use super::Conversion;
 use super::input::given;
 use super::models::{Deployment, is_model_name};
 use super::report::Grade::{Approximate, Exact, Manual};
+use super::wildcards::{is_pattern, member_name};
 use crate::exact_json::{entries, items, nano, whole};
 
 /// The most fallbacks that follow a name's own deployments.
@@ -64,8 +65,11 @@ fn aliases(conversion: &Conversion<'_>, names: &PublicNames) -> BTreeMap<String,
     let mut aliases = BTreeMap::new();
     for setting in ["model_group_alias", "model_alias_map"] {
         for (alias, value) in entries(conversion.config.routing(setting)) {
-            let target =
-                value.get("model").unwrap_or(value).as_str().filter(|name| names.contains_key(*name));
+            let target = value
+                .get("model")
+                .unwrap_or(value)
+                .as_str()
+                .filter(|name| names.contains_key(*name) && !is_pattern(name));
             let (grade, note) = match target {
                 None => (Manual, "the alias is left out: its target is not converted"),
                 Some(_target) if names.contains_key(alias) || !is_model_name(alias) => {
@@ -109,10 +113,18 @@ fn pools(
     score: &str,
 ) -> Vec<String> {
     let weights = weights(conversion, &own);
-    let is_alone = own.len() == 1 && !is_routed;
+    let is_wildcard = |one: &Deployment<'_>| {
+        one.fields.get("upstream_model").and_then(Value::as_str).is_some_and(|model| model.contains('*'))
+    };
+    // A pattern for one fixed model needs a route.
+    let is_alone = !is_routed && matches!(own.as_slice(), [only] if is_wildcard(only) == is_pattern(name));
     let mut by_order: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (at, (deployment, weight)) in own.into_iter().zip(weights).enumerate() {
-        let model = if is_alone { name.to_owned() } else { format!("{name}@{}", at + 1) };
+        let model = if is_alone {
+            name.to_owned()
+        } else {
+            member_name(name, &(at + 1).to_string(), is_wildcard(&deployment))
+        };
         let order = given(deployment.params, "order").and_then(|value| {
             whole(value).inspect(|_order| conversion.grades.set(value, Exact, "the position in the route"))
         });
@@ -125,7 +137,11 @@ fn pools(
         if let [(model, _weight)] = members.as_slice() {
             return model.clone();
         }
-        let group = if is_only_pool { name.to_owned() } else { format!("{name}@pool{}", at + 1) };
+        let group = if is_only_pool {
+            name.to_owned()
+        } else {
+            member_name(name, &format!("pool{}", at + 1), is_pattern(name))
+        };
         let models: Value =
             members.iter().map(|(model, weight)| json!({"model": model, "weight": weight})).collect();
         conversion.output.push("groups", json!({"name": group, "score": {score: 1}, "models": models}));
@@ -173,7 +189,7 @@ impl Fallbacks {
         let mut all = BTreeMap::new();
         for (name, list) in listed.chain(config.routing("default_fallbacks").map(|list| ("*", list))) {
             let resolve = |target: &Value| {
-                let target = target.as_str()?;
+                let target = target.as_str().filter(|target| !is_pattern(target))?;
                 aliases.get(target).cloned().or_else(|| names.contains_key(target).then(|| target.to_owned()))
             };
             let targets: Vec<_> = items(Some(list)).iter().filter_map(resolve).collect();

@@ -19,7 +19,7 @@ model_list:
     litellm_params: {model: claude-x, api_key: canary-2, extra_headers: {x-token: canary-3}}
   - model_name: local
     litellm_params: {model: hosted_vllm/qwen, api_base: 'http://10.0.0.1/api'}
-  - model_name: '*'
+  - model_name: '*-latest'
     litellm_params: {model: 'openai/*'}
 credential_list:
   - {credential_name: eu, credential_values: {api_base: os.environ/BASE, api_key: os.environ/KEY_B, api_version: '2024-10-21'}}
@@ -224,4 +224,34 @@ fn files_that_hide_restrictions_or_are_something_else_are_errors() {
     ] {
         assert!(try_import(&[text], &[]).is_err_and(|error| error.contains(message)), "{text}");
     }
+}
+
+#[test]
+fn wildcards_become_patterns_and_open_no_other_name_to_a_key() {
+    let config = "
+model_list:
+  - {model_name: 'openai/*', litellm_params: {model: 'openai/*', api_key: os.environ/A}}
+  - {model_name: 'openai/*', litellm_params: {model: 'openai/*', api_key: os.environ/B}}
+  - {model_name: 'claude-*', litellm_params: {model: anthropic/claude-x}}
+  - model_name: '*'
+    litellm_params: {model: 'hosted_vllm/org/*', api_base: 'http://h/v1', input_cost_per_token: 1e-6, output_cost_per_token: 2e-6}
+    model_info: {access_groups: [own]}
+  - {model_name: fixed, litellm_params: {model: 'openai/*'}}
+router_settings: {fallbacks: [{'openai/*': ['claude-*']}]}
+";
+    let keys = json!({"keys": [
+        key("some", &json!({"team_id": "t", "models": ["openai/o3", "openai/gpt-*", "claude-*"]})),
+        key("group", &json!({"models": ["own"]})),
+    ]});
+    let imported =
+        import(&[config, &keys.to_string(), &json!([{"team_id": "t", "models": ["openai/*"]}]).to_string()]);
+    assert_eq!(imported.named("groups", "openai/*")["models"][1]["model"], "openai/@2/*");
+    let (hosted, own) = (imported.named("models", "openai/@1/*"), imported.named("models", "*"));
+    assert_eq!((&hosted["upstream_model"], &hosted["price"]), (&json!("*"), &Value::Null));
+    assert_eq!((&own["upstream_model"], &own["flat_price"]), (&json!("org/*"), &json!(true)));
+    assert_eq!(imported.named("routes", "claude-*")["targets"], json!(["claude-@1"]));
+    assert!(imported.row("model_list[0]").note.contains("no price"));
+    assert!(imported.row("model_list[4]").note.contains("more wildcards"));
+    assert_eq!(imported.named("keys", "some")["models"], json!(["openai/gpt-*", "openai/o3"]));
+    assert!(imported.named("keys", "group").is_null(), "`*` would allow every name");
 }

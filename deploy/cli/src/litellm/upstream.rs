@@ -151,9 +151,6 @@ impl<'a> DeploymentParams<'a> {
 
     fn service(self) -> Result<(String, String), String> {
         let model = self.required("model", &[])?;
-        if model.contains('*') {
-            return Err("wildcards are not supported; list the models that clients use".to_owned());
-        }
         let is_openai = [
             "gpt-",
             "chatgpt-",
