@@ -9,6 +9,7 @@ mod members;
 mod model;
 mod observer;
 mod operator;
+mod rollouts;
 
 pub use caller::{CallerActor, CallerSetup};
 pub use concurrent_operators::ConcurrentOperators;

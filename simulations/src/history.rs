@@ -3,6 +3,7 @@
 mod adjustments;
 mod details;
 mod registers;
+mod rollouts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use runtime::{HostClock, Lock};
 pub use adjustments::{Adjustment, ObjectSettings};
 pub use details::{CallDetails, KeyDecision, KeyedRequest};
 pub use registers::{FIRST, RegisterRead, RegisterWrite, SharedObject};
+pub use rollouts::{ObservedRollout, RolloutRead};
 
 /// All observations of the actors in one run.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +31,8 @@ pub struct History {
     pub looks: Vec<RegisterRead>,
     /// Every change of objects that calls use.
     pub adjustments: Vec<Adjustment>,
+    /// The canary rollouts, with the phases that an operator read.
+    pub rollouts: Vec<ObservedRollout>,
     /// Faults that struck.
     pub struck: Vec<InjectedFault>,
     /// What came of what operators did to nodes.

@@ -8,6 +8,7 @@ mod balanced;
 mod baseline;
 mod billed;
 mod budget;
+mod canary;
 mod cancelled;
 mod charged;
 mod crashed;
@@ -108,6 +109,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("idempotent", idempotent::judge),
     ("ended", ended::judge),
     ("resident", resident::judge),
+    ("canary", canary::judge),
     ("steered", steered::judge),
     ("expect", expect::judge),
 ];

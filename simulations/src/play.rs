@@ -232,6 +232,7 @@ fn start_actors(
         operations.start_reading(every, ground.random("operator reads"), stop.clone());
     }
     stage.rivals.start(scenario.load.rivals, scenario.load.rival_every, ground, stop);
+    scenario.load.rollout.iter().for_each(|plan| operations.start_rollout(plan.clone(), stop.clone()));
     let setup = stage.callers(scenario);
     let mut bound = Vec::new();
     if let Some(every) = scenario.load.adjust_every {

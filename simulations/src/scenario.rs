@@ -10,6 +10,7 @@ mod levels;
 mod load;
 mod population;
 mod range;
+mod rollout;
 mod rtt;
 mod topology;
 
@@ -29,6 +30,7 @@ pub use levels::{AccountKey, BudgetOwner, BudgetSpec, BudgetUnit, SCENARIO, Thre
 pub use load::{DisconnectRates, LoadSpec};
 pub use population::{Population, PopulationTenant};
 pub use range::{CountRange, DurationRange, Probability};
+pub use rollout::RolloutPlan;
 pub use rtt::RoundTrips;
 pub use topology::{BudgetWindow, LinkSpec, ModelSpec, ServerBehaviour, ServerSpec, Topology};
 

@@ -49,6 +49,8 @@ pub struct LoadSpec {
     pub rivals: u64,
     /// Between what each of them does.
     pub rival_every: DurationRange,
+    /// Canary rollouts that an operator starts when the load begins.
+    pub rollout: Vec<super::RolloutPlan>,
 }
 
 /// The fractions of clients that disconnect at each point of a call.
@@ -89,6 +91,7 @@ impl Default for LoadSpec {
             adjust_every: None,
             rivals: 0,
             rival_every: DurationRange::ms(50, 250),
+            rollout: Vec::new(),
         }
     }
 }

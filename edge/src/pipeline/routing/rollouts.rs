@@ -156,7 +156,7 @@ impl CallRoute {
             return false;
         };
         if base::mutant!(CanaryWithoutFailover) {
-            self.exclude_models(&[baseline]);
+            self.bounds.retain(|(model, _bound)| *model != baseline);
         }
         let falls_back = self.has_model(baseline)
             && !matches!(code, Code::CallerGone | Code::DeadlineExceeded)
