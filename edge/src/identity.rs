@@ -95,6 +95,11 @@ impl Caller {
         (self.residency, self.granted_ids) = (self.residency.intersect(residency), granted_ids);
     }
 
+    /// Another `principal` with this caller's configuration and residency.
+    pub(crate) fn replaced_by(&self, principal: Principal) -> Self {
+        Self { principal: Arc::new(principal), granted_ids: Vec::new(), ..self.clone() }
+    }
+
     /// Whether the call's provider ids may be sent to `model`.
     pub(crate) fn may_send_ids(&self, model: &Model) -> bool {
         self.granted_ids.iter().all(|id| self.storage().is_some_and(|storage| storage.is_granted(id, model)))

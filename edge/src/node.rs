@@ -244,6 +244,7 @@ impl BoundEdge {
             node_limits: config.node_limits,
             cors: config.cors.clone(),
             debug: config.debug,
+            shadows: crate::pipeline::shadow::ShadowLoad::default(),
             snapshots: snapshots.clone(),
             limiter: Arc::new(Lock::new(Limiter::new(config.node_limits.limits))),
             limit_queue: LimitQueue::new(&host, &config.node_limits, &metrics),

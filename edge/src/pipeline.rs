@@ -14,6 +14,7 @@
 //! | [`admission`] | Checks rate and concurrency limits, then places a hold on the budgets. |
 //! | [`dispatch`](mod@dispatch) | Tries the targets, with retries and hedging, until one responds. |
 //! | [`fallback`] | Serves a cached response or the fallback model when every target has failed. |
+//! | [`shadow`] | Sends a copy of a sampled call to another model, in the background. |
 //! | [`respond`] | Sends the response to the client; [`realtime`] does so for a WebSocket session. |
 //! | [`settle`] | Bills the call: writes its receipt and releases its hold. |
 //! | [`observe`] | Emits the call's record, spans and metrics. |
@@ -42,6 +43,7 @@ pub(crate) mod respond;
 pub(crate) mod routing;
 pub(crate) mod services;
 pub(crate) mod settle;
+pub(crate) mod shadow;
 pub(crate) mod store;
 pub(crate) mod upload;
 pub(crate) mod websocket;
@@ -69,6 +71,7 @@ use fallback::StaleCacheSlot;
 use idempotency::ClaimOutcome;
 use observe::{RequestDetails, refusals};
 use overrides::Overrides;
+use respond::continuer::StreamContinuer;
 use routing::trace::RouteTrace;
 use routing::{CallRoute, RoutingContext};
 use services::Edge;
@@ -180,6 +183,7 @@ impl AdmissionGuard<'_> {
                 ClaimOutcome::Repeat(replayed) => return Ok(Break(replayed)),
             }
         }
+        arrival.has_stored_state = references.has_stored_state();
         arrival.recorder = references.authorize(edge, caller, &call).await?;
         // Tokens are counted where the model's tokenizer is known, and estimated elsewhere.
         if let Some(offer) = call.offer(caller).cloned() {
@@ -295,7 +299,11 @@ async fn dispatch(
     mut state: CallState,
 ) -> DispatchResult {
     let dispatched = match edge.dispatcher.dispatch(&call, &mut route, &mut state).await {
-        Ok(started) => Ok(started),
+        Ok(started) => {
+            shadow::sample(&edge, &call, &mut state);
+            state.set_continuer(StreamContinuer::of(call, route, &state));
+            Ok(started)
+        }
         Err(rejection) => {
             Box::pin(fallback::fall_back(&edge, &mut call, &route, &mut state, rejection)).await
         }

@@ -208,7 +208,7 @@ def check(page: Page, client: Client, number: int, expected: tuple[str, tuple[in
     comparisons: dict[str, tuple[object, object]] = {
         "continuations": (continued, [str(number)]),
         "text": ("".join(deltas), text),
-        "receipt": ((receipt["usage"]["input"], receipt["usage"]["output"]), tokens),
+        "receipt": ((receipt["input"], receipt["output"]), tokens),
         "cost": (receipt["cost"], sum(count * price for count, price in zip(tokens, NANO_USD_PER_TOKEN, strict=True))),
         "receipts": (len(page.receipts()), number),
     }

@@ -50,6 +50,14 @@ impl Hold {
         self.budgets.update(|state| drop(state.bill(part, receipt, actual)));
     }
 
+    /// Releases the hold under one budget, without charge.
+    pub(crate) fn release_part(&mut self, budget: BudgetId) {
+        let Some(unused) = self.held.as_mut().map(|held| held.split_off(|other| other == budget)) else {
+            return;
+        };
+        self.budgets.update(|state| drop(state.wallet.settle(unused, &[])));
+    }
+
     /// Holds again under budgets whose part was settled, all or none. Returns whether it succeeded.
     pub(crate) async fn renew(&mut self, amounts: &[(BudgetId, Amount)]) -> bool {
         let more = self.budgets.hold(self.request, self.identity.clone(), amounts).await;

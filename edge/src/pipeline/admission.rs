@@ -9,6 +9,7 @@
 
 mod leases;
 mod preview;
+pub(crate) mod shadow;
 pub(crate) mod shares;
 mod shortfall;
 pub(crate) mod thresholds;

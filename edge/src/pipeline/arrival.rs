@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use base::{KeyHash, Mono, RequestId, WallMs};
 use edge_core::limits::Cost;
-use http::HeaderMap;
+use egress::call::headers::passes_to_upstream;
+use http::{HeaderMap, HeaderValue};
 use telemetry::trace::TraceContext;
 use wire::catalog::Operation;
 use wire::explain::AccountBalance;
@@ -51,6 +52,8 @@ pub(crate) struct Arrival {
     pub(crate) stale_slot: Option<Arc<StaleCacheSlot>>,
     /// Set if later requests may refer to the response.
     pub(crate) recorder: Option<Arc<ResponseRecorder>>,
+    /// Whether the request reads or creates stored objects.
+    pub(crate) has_stored_state: bool,
     /// Whether the client requested debug output.
     pub(crate) debug: bool,
     /// The routing decision; recorded only if debug output is requested and allowed.
@@ -129,6 +132,7 @@ pub(crate) fn from_head(
         client_sees_headers: false,
         stale_slot: None,
         recorder: None,
+        has_stored_state: false,
         debug: false,
         route_trace: RouteTrace::default(),
         is_dry_run: false,
@@ -157,5 +161,15 @@ fn trace(edge: &Edge, headers: &HeaderMap) -> (TraceContext, Option<u64>) {
             let sampled = edge.tracer.is_enabled() && narrow % 1_000 < u64::from(edge.traced_per_mille);
             (TraceContext::root((wide, narrow), sampled), None)
         }
+    }
+}
+
+impl Arrival {
+    /// Copies of the headers that upstreams get. Unlike the originals, they do not pin the connection's read buffer.
+    pub(crate) fn upstream_headers(&self) -> HeaderMap {
+        let passing = self.headers.iter().filter(|(name, _value)| passes_to_upstream(name.as_str()));
+        passing
+            .filter_map(|(name, value)| Some((name.clone(), HeaderValue::from_bytes(value.as_bytes()).ok()?)))
+            .collect()
     }
 }

@@ -8,10 +8,12 @@
 mod apis;
 mod checks;
 pub(crate) mod continuation;
+mod copy;
 mod foreign;
 mod history;
 pub(crate) mod losses;
 mod media;
+mod prefill;
 pub(crate) mod probe;
 pub(crate) mod repair;
 pub(crate) mod response;

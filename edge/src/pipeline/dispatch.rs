@@ -8,7 +8,8 @@
 //!
 //! An attempt whose history the upstream rejects is repaired and repeated at once, outside that policy and budget.
 //!
-//! No response byte reaches the client during dispatch, and nothing is retried once it has returned a response.
+//! No response byte reaches the client during dispatch, and nothing is retried once it has returned a response. An
+//! interrupted stream may be dispatched again with its text as a prefill (`respond::continuer`).
 //! Dropping the future cancels the attempt in progress at every hop.
 
 mod failure;
@@ -18,6 +19,7 @@ mod mutants;
 mod pool_sync;
 mod preview;
 mod quotes;
+mod single;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -361,7 +363,7 @@ impl Dispatcher {
         let mut outbound = convert::outbound(&open.arrival, &open.caller, call, target, attempt)?;
         let since_arrival = self.host.now().since(open.arrival.started);
         open.arrival.overrides.apply_timeouts(&mut outbound.head, since_arrival)?;
-        Ok(outbound)
+        open.with_prefill(outbound)
     }
 
     /// Sends one copy of an attempt. A hedge passes no `state`, so its progress is not tracked.

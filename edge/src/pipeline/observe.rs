@@ -21,6 +21,7 @@ use crate::pipeline::cache::CachedResponse;
 use crate::pipeline::convert::losses;
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::SettledCall;
+use crate::pipeline::shadow::ShadowRole;
 
 /// The `served_by` value of receipts and records.
 pub(crate) fn served_by(path: &UpstreamPath) -> String {
@@ -46,6 +47,9 @@ pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
         asked: open.requested_model.clone(),
         model: open.attempt.as_ref().map(|(attempt, _)| attempt.candidate.model.name.clone()),
         stream: open.stream,
+        shadow_of: open.shadow.as_ref().and_then(ShadowRole::copied).map(|request| request.to_string()),
+        continuations: open.continuations(),
+        not_continued: open.not_continued,
         served_by: receipt.served_by.clone(),
         provider: receipt.provider.clone(),
         provider_key: receipt.provider_key.clone(),

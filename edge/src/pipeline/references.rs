@@ -87,6 +87,15 @@ pub(crate) async fn check_event(
 }
 
 impl References {
+    /// Whether the request reads or creates objects that are stored at the edge or at a provider.
+    pub(crate) fn has_stored_state(&self) -> bool {
+        !self.ids.is_empty()
+            || self
+                .expansion
+                .as_ref()
+                .is_some_and(|one| one.store || one.has_references || !one.chain.is_empty())
+    }
+
     /// Checks the request's provider ids, and restricts `caller` to the regions and models that its references allow.
     /// Returns a recorder if the response matters to later requests.
     pub(crate) async fn authorize(

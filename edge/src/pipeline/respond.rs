@@ -3,12 +3,13 @@
 //! A response in another API is translated first. A buffered response is sent with its length. An event stream is sent
 //! as fast as the client reads it, so backpressure reaches the upstream. Idle time is filled with keep-alives
 //! between events. A stream that is truncated, or that exceeds its hold under a strict budget, ends with an error
-//! event; a finish reason is never invented.
+//! event; a finish reason is never invented. If its model allows, [`continuer`] continues a truncated stream instead.
 //!
 //! The call is settled when the response ends. If the client disconnects first, the call's state takes over the body to
 //! collect the usage. A client that is charged an estimate finds it in the response.
 
 mod closing;
+pub(crate) mod continuer;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -38,6 +39,7 @@ use crate::pipeline::settle::CallState;
 use crate::pipeline::{DispatchFuture, errors};
 use crate::rejection::Rejection;
 use closing::ClosingEvents;
+use continuer::StreamContinuer;
 
 /// How long a stream's end mark is delayed for the upstream's end. A client that has seen the mark counts the request as
 /// complete, so its receipt should be written first, in case the process dies.
@@ -254,6 +256,8 @@ struct ResponseRelay {
     translator: Option<Box<TranslatedStream>>,
     state: CallState,
     closing: ClosingEvents,
+    /// Set if another upstream may continue the stream.
+    continuer: Option<Box<StreamContinuer>>,
     /// Time of the last event or keep-alive.
     last_activity: Mono,
     /// Whether the client has received an event with an id of the upstream.
@@ -266,7 +270,7 @@ impl ResponseRelay {
         start: Bytes,
         body: UpstreamBody,
         translator: Option<Box<TranslatedStream>>,
-        state: CallState,
+        mut state: CallState,
         now: Mono,
     ) -> Self {
         let (form, closing) = (form(&state), ClosingEvents::of(&state));
@@ -275,6 +279,7 @@ impl ResponseRelay {
             start,
             body,
             translator,
+            continuer: state.take_continuer(),
             state,
             closing,
             last_activity: now,
@@ -288,7 +293,16 @@ impl ResponseRelay {
         loop {
             let last_activity = self.last_activity;
             let next = if ahead.is_some() { ahead.take() } else { self.next(edge, sender).await };
-            let Some(events) = next else { break };
+            let events = match (next, &mut self.continuer) {
+                (Some(events), None) => events,
+                (Some(events), Some(continuer)) => continuer.splice(events),
+                (None, None) => break,
+                // Boxed, so that other streams do not carry a dispatch.
+                (None, Some(_continuer)) => match Box::pin(self.resume(edge, sender)).await {
+                    Some(start) => start,
+                    None => break,
+                },
+            };
             let translated = match self.translate(&events) {
                 Ok(translated) => translated,
                 Err(error) => return self.abort_untranslatable(edge, sender, error).await,
@@ -350,7 +364,19 @@ impl ResponseRelay {
             Some(translator) => translator.push(events)?,
         };
         self.has_sent_id = self.has_sent_id || sse::has_id(&events);
-        Ok(events)
+        Ok(match &mut self.continuer {
+            None => events,
+            Some(continuer) => continuer.mark(events),
+        })
+    }
+
+    /// Moves on to the stream's next segment, if there is one, and returns the events that it has already.
+    async fn resume(&mut self, edge: &Edge, sender: &BodySender) -> Option<Bytes> {
+        let (keep_alive, tail) = (keep_alive(self.form, self.has_sent_id), self.body.tail());
+        let continuer = self.continuer.as_mut()?;
+        let next = continuer.resume((edge, &mut self.state), tail, (sender, keep_alive)).await?;
+        (self.body, self.last_activity) = (next.body, edge.host.now());
+        Some(continuer.splice(next.start))
     }
 
     /// The error event that ends a failed stream.
@@ -363,6 +389,9 @@ impl ResponseRelay {
 
     /// The translator's remaining output for a complete stream, and the final outcome.
     fn finish(&mut self, tail: CallTail) -> (Bytes, CallTail) {
+        if self.continuer.as_ref().is_some_and(|continuer| continuer.is_unfinished()) {
+            return (Bytes::new(), mark_cut(tail, Code::UpstreamInvalid));
+        }
         match self.translator.as_mut().map(|translator| translator.finish()) {
             None => (Bytes::new(), tail),
             Some(Ok(rest)) => (rest, tail),
@@ -424,10 +453,7 @@ impl ResponseRelay {
                 () = idle_timer.as_mut() => {}
             }
             if edge.host.now() >= self.last_activity + edge.node_limits.keep_alive {
-                let keep_alive = self.form.keep_alive();
-                sender
-                    .send(if self.has_sent_id { sse::comment_after_id(&keep_alive) } else { keep_alive })
-                    .await;
+                sender.send(keep_alive(self.form, self.has_sent_id)).await;
                 self.last_activity = edge.host.now();
             }
             idle_timer.set(edge.host.sleep_until(self.last_activity + edge.node_limits.keep_alive));
@@ -451,6 +477,10 @@ impl ResponseRelay {
     }
 }
 
+fn keep_alive(form: ClientFormat, has_sent_id: bool) -> Bytes {
+    if has_sent_id { sse::comment_after_id(&form.keep_alive()) } else { form.keep_alive() }
+}
+
 /// Whether these events end with the end mark of OpenAI's or Anthropic's API.
 fn has_end_mark(events: &[u8]) -> bool {
     let events = events.trim_ascii_end();
@@ -463,7 +493,9 @@ fn mark_cut(tail: CallTail, code: Code) -> CallTail {
 
 impl Drop for ResponseRelay {
     fn drop(&mut self) {
-        if let Some(progress) = self.state.progress_mut() {
+        // Between two segments, the body is billed already and the dispatch reports its own progress.
+        let has_body = self.state.view().is_some_and(|open| !open.is_between_segments());
+        if let Some(progress) = self.state.progress_mut().filter(|_progress| has_body) {
             *progress = CallProgress::Responding(Box::new(self.body.take()));
         }
     }

@@ -14,6 +14,7 @@ mod learning;
 mod region_pin;
 pub(crate) mod rollouts;
 pub(crate) mod rules;
+mod same_model;
 pub(crate) mod scores;
 pub(crate) mod standing;
 pub(crate) mod trace;

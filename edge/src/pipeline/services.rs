@@ -57,6 +57,8 @@ pub(crate) struct Edge {
     /// Responses cached for the stale-if-error fallback.
     pub(crate) stale_cache: ResponseCache<fallback::StaleCacheKey>,
     pub(crate) uploads: Uploads,
+    /// The copies of calls that are in flight.
+    pub(crate) shadows: super::shadow::ShadowLoad,
     /// Bounds the number of scenario names in receipts.
     pub(crate) scenarios: ScenarioLimiter,
     pub(crate) sampling: RecordSampling,

@@ -13,7 +13,7 @@
 //! The charge is the usage that the upstream reported, or else an estimate (`estimate`); the hold's bound is never
 //! billed. A call that fails before its first content costs the client nothing, nor does one that is cancelled before an
 //! upstream can have seen it. A realtime session is billed per response (`per_response`), and a crash is covered by the
-//! intent log (`intent`).
+//! intent log (`intent`). A stream that is continued at another upstream is billed by `segments`.
 
 mod answer_check;
 mod attempt;
@@ -30,6 +30,7 @@ mod per_response;
 mod risk;
 mod rollout;
 pub(crate) mod scenarios;
+mod segments;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +45,7 @@ use egress::{CallError, CallProgress};
 use http::{HeaderMap, HeaderValue};
 use telemetry::record::{AttemptRecord, OverheadRecord};
 use wire::call::{AttemptNote, CallTail, Hop};
-use wire::ledger::{Outcome, Receipt, ReceiptRouting};
+use wire::ledger::{Outcome, Receipt, ReceiptKind, ReceiptRouting};
 
 use crate::identity::Caller;
 use crate::limits::LimitRefusal;
@@ -53,8 +54,10 @@ use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::fallback::StaleResponse;
 use crate::pipeline::observe::{self, spans};
+use crate::pipeline::respond::continuer::StreamContinuer;
 use crate::pipeline::routing::CallRoute;
 use crate::pipeline::services::Edge;
+use crate::pipeline::shadow::ShadowRole;
 use crate::regions::InFlightGuard;
 use crate::snapshot::budgets::PayingBudget;
 use attempt::AttemptTimer;
@@ -125,6 +128,14 @@ pub(crate) struct OpenCall {
     rule: Option<Name>,
     /// Set once the call is about to try a model of a rollout.
     rollout: Option<Box<rollout::RolloutProbe>>,
+    /// Set from dispatch until the response starts, if its stream may be continued.
+    continuer: Option<Box<StreamContinuer>>,
+    /// Set once the stream has been interrupted and is being continued.
+    segments: Option<Box<segments::ClosedSegments>>,
+    /// The reason why an interrupted stream was not continued, although its model allows that.
+    pub(crate) not_continued: Option<&'static str>,
+    /// Set if the call has a shadow copy, or is one.
+    pub(crate) shadow: Option<ShadowRole>,
 }
 
 /// Timestamps of a call's stages.
@@ -199,6 +210,10 @@ impl CallState {
             timed_out: None,
             budget_stop: None,
             stale: None,
+            continuer: None,
+            segments: None,
+            not_continued: None,
+            shadow: None,
             rule: call.rule().cloned(),
             rollout: None,
         })))
@@ -230,7 +245,7 @@ impl CallState {
     pub(crate) fn begin_attempt(&mut self, attempt: &TargetAttempt, bound: CostBound, losses: LossReport) {
         if let Some(open) = &mut self.0 {
             if open.attempt.is_none() || !base::mutant!(FirstModelBilled) {
-                open.attempt = Some((attempt.clone(), bound));
+                open.attempt = Some((attempt.clone(), open.attempt_bound(bound)));
             }
             open.attempts += 1;
             open.begin_rollout_attempt(&attempt.candidate);
@@ -332,13 +347,21 @@ impl CallState {
         }
     }
 
+    /// Pairs the call with its shadow copy, or with the call that it is a copy of.
+    pub(crate) fn set_shadow_role(&mut self, role: ShadowRole) {
+        if let Some(open) = &mut self.0 {
+            open.shadow = Some(role);
+        }
+    }
+
     /// Records the start of the response.
     pub(crate) fn on_response_started(&mut self, status: u16, now: Mono) {
         if let Some(open) = &mut self.0 {
             open.status = status;
             open.times.head = Some(now);
-            // No attempt follows, and the headers would pin the connection's read buffer.
-            open.arrival.headers = HeaderMap::new();
+            // The headers would pin the connection's read buffer, and only a continuation needs them again.
+            open.arrival.headers =
+                if open.continuer.is_some() { open.arrival.upstream_headers() } else { HeaderMap::new() };
             open.meter = CostMeter::of(open);
             open.count_output(&[]);
             if let Some((attempt, _)) = &open.attempt {
@@ -369,7 +392,7 @@ impl CallState {
         open.record_progress(now);
         let metered = open.meter.as_mut().filter(|metered| metered.is_due())?;
         let written = metered.written();
-        let likely = open.attempt.as_ref().map(|(_, bound)| bound.likely).unwrap_or_default();
+        let likely = open.first_bound().map(|bound| bound.likely).unwrap_or_default();
         let usage = open.complete_usage(Usage::of_text(likely, written), now);
         let exceeded = open.meter.as_ref()?.exceeded_budget(&usage)?;
         let payer = open.permit.payers.iter().find(|payer| payer.id() == exceeded)?;
@@ -437,9 +460,12 @@ impl OpenCall {
 
     /// Bills the call, writes its receipt and releases its limits and holds.
     fn settle(mut self: Box<Self>, tail: CallTail, ended: Mono) -> CallCharge {
-        let mut bill = CallBill::of(&self, &tail, ended);
-        let risk = self.remaining_risk(&bill, &tail, ended);
-        self.calibrate(&tail, ended);
+        let (mut bill, risk) = self.bill_segments(&tail, ended).unwrap_or_else(|| {
+            let bill = CallBill::of(&self, &tail, ended);
+            let risk = self.remaining_risk(&bill, &tail, ended);
+            self.calibrate(&tail, ended);
+            (bill, risk)
+        });
         self.finish_attempt(&tail, ended);
         if let Some(risk) = risk {
             bill.actual.retain(|(budget, _)| risk.actual.iter().all(|(paid, _)| paid != budget));
@@ -453,9 +479,12 @@ impl OpenCall {
         let Some(hold) = permit.hold.take() else { return CallCharge::default() };
         let receipt = hold.settle(receipt, &bill.actual);
         let settled = SettledCall { open: &self, receipt: &receipt, ended };
-        self.notify_observers(&receipt);
-        self.report_to_rollout(&receipt);
-        self.edge.metrics.closed(&settled);
+        self.shadow.iter().for_each(|role| role.record(&settled));
+        if !self.is_shadow() {
+            self.notify_observers(&receipt);
+            self.report_to_rollout(&receipt);
+            self.edge.metrics.closed(&settled);
+        }
         observe::record_settled(&self.edge, &settled);
         spans::call(&self.edge, &settled);
         CallCharge::of(&self, &bill)
@@ -470,6 +499,14 @@ impl OpenCall {
         {
             slot.mark_complete();
         }
+        // A continued stream's usage is not one upstream's report, and its interruption is counted already.
+        if self.segments.is_none() {
+            self.report_to_routing(receipt);
+        }
+    }
+
+    /// Reports one upstream's response to the overbilling audit and the model scores.
+    fn report_to_routing(&self, receipt: &Receipt) {
         let Some(attempt) = &self.attempt else { return };
         self.edge.dispatcher.regions().audit(attempt, receipt);
         if receipt.outcome == Outcome::Cut && receipt.code.is_none_or(|code| code.blame() == Blame::Upstream)
@@ -497,7 +534,7 @@ impl OpenCall {
         let model = self.attempt.as_ref().map(|(attempt, _)| &attempt.candidate.model);
         Receipt {
             request: self.arrival.request,
-            kind: wire::ledger::ReceiptKind::Call,
+            kind: if self.is_shadow() { ReceiptKind::Shadow } else { ReceiptKind::Call },
             at: self.edge.host.wall(),
             tenant: principal.tenant.clone(),
             app: principal.app.clone(),

@@ -131,13 +131,14 @@ impl ShadowCopy {
         let request = RequestId::new(edge.host.wall(), edge.rng.next_u128());
         let (target, headers) = (original.target.clone(), original.upstream_headers());
         let no_permits = LimitPermits::empty(&edge.limit_queue);
-        let arrival = arrival::with_permits(
+        let start = (request, edge.host.now(), edge.host.wall());
+        let arrival = arrival::from_head(
             edge,
-            (request, original.key),
+            start,
+            original.key,
             target,
             &original.connection,
-            headers,
-            no_permits,
+            (headers, no_permits),
         )
         .map_err(|_bad_header| DropReason::Ineligible)?;
         let caller = open.caller.replaced_by(Principal::of_mesh(Priority::Batch, budgets));

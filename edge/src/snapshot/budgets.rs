@@ -48,6 +48,11 @@ impl ModelBudgets {
         compiled
     }
 
+    /// The budgets that pay for the shadow copies that `model` gets.
+    pub(crate) fn of_shadow(&self, model: &ModelName) -> &[Arc<Budget>] {
+        self.by_shadow.get(model).map_or(&[], Vec::as_slice)
+    }
+
     /// The budgets that pay if `candidate` serves a call of `tenant`.
     fn of<'a>(
         &'a self,
@@ -98,9 +103,14 @@ impl PayingBudget {
     /// Whether the budget pays if this attempt fails and the provider bills it anyway.
     pub(crate) fn pays_overhead(&self, attempt: &TargetAttempt) -> bool {
         // A model may have replicas of its own beside its provider.
-        matches!(self.budget.scope, BudgetScope::Provider(_) | BudgetScope::Overhead(_))
+        (self.is_of_provider() || matches!(self.budget.scope, BudgetScope::Shadow(_)))
             && attempt.path.is_provider()
             && self.pays_for(attempt.candidate.index)
+    }
+
+    /// Whether the budget bounds what a provider may bill.
+    pub(crate) fn is_of_provider(&self) -> bool {
+        matches!(self.budget.scope, BudgetScope::Provider(_) | BudgetScope::Overhead(_))
     }
 
     /// Whether the budget pays only for certain models.

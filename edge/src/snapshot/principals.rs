@@ -24,6 +24,8 @@ pub struct Principal {
     pub revoked: bool,
     /// Whether the key may request debug output.
     pub debug: bool,
+    /// Whether the tenant consents to shadow copies of its calls.
+    pub allows_shadow: bool,
     /// Maximum age of a configuration that may still serve its calls.
     pub max_stale: Duration,
     /// The handling of idempotency keys while central is unavailable.
@@ -45,6 +47,30 @@ pub struct Principal {
 }
 
 impl Principal {
+    /// The mesh itself as a caller, without limits. Only `budgets` and those of models and providers pay for its calls.
+    pub(crate) fn of_mesh(priority: Priority, budgets: Vec<Arc<Budget>>) -> Self {
+        let unlimited = || Arc::new(Lock::new(Limiter::new(Limits::default())));
+        Self {
+            tenant: TenantName::mesh(),
+            app: Name::mesh(),
+            key: Name::mesh(),
+            revoked: false,
+            debug: false,
+            allows_shadow: false,
+            max_stale: Duration::MAX,
+            idempotency_fallback: IdempotencyFallback::Refuse,
+            weight: 1,
+            priority,
+            steering: Arc::default(),
+            tenant_limiter: unlimited(),
+            app_limiter: unlimited(),
+            key_limiter: unlimited(),
+            budgets,
+            scenarios: Arc::default(),
+            models: None,
+        }
+    }
+
     /// Whether the key may use this model name.
     #[must_use]
     pub fn may_use_model(&self, name: &str) -> bool {
@@ -171,6 +197,7 @@ impl PrincipalIndex {
             key: key.name.clone(),
             revoked: key.revoked,
             debug: key.debug,
+            allows_shadow: tenant.policy.allows_shadow,
             max_stale: Duration::from_secs(tenant.max_stale_s.into()),
             idempotency_fallback: tenant.idempotency_fallback,
             weight: tenant.weight,

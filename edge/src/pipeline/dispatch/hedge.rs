@@ -16,7 +16,7 @@ use std::time::Duration;
 use base::Code;
 use edge_core::plan::{NodeLink, UpstreamPath};
 use egress::{CallError, CallResult, Payload, UpstreamResponse};
-use wire::call::CallHead;
+use wire::call::{CallHead, CallPurpose};
 
 use super::{Dispatcher, unreachable};
 use crate::pipeline::routing::CallRoute;
@@ -34,7 +34,8 @@ impl Dispatcher {
         route: &mut CallRoute,
         state: &mut CallState,
     ) -> CallResult {
-        let copy = body.as_bytes().filter(|_| planned.can_hedge(&head));
+        let copy =
+            body.as_bytes().filter(|_| planned.can_hedge(&head) && head.purpose.0 != CallPurpose::Shadow);
         let copy = copy.map(|body| {
             (CallHead { attempt: head.attempt + 1, ..head.clone() }, Payload::from(body.clone()))
         });

@@ -35,6 +35,8 @@ struct DebugInfo<'a> {
     served_by: Option<String>,
     provider: Option<Name>,
     attempts: u16,
+    continuations: u8,
+    not_continued: Option<&'static str>,
     identified_us: Option<u64>,
     admitted_us: Option<u64>,
     head_us: Option<u64>,
@@ -86,6 +88,8 @@ fn call_info<'a>(edge: &'a Edge, state: &'a CallState, tail: Option<&CallTail>) 
         served_by: attempt.map(|attempt| observe::served_by(&attempt.path)),
         provider: open.provider(),
         attempts: open.attempts,
+        continuations: open.continuations(),
+        not_continued: open.not_continued,
         hops: open.hop_reports(hops).into_iter().map(AttemptRecord::without_message).collect(),
         ..DebugInfo::new(edge, &open.arrival, &open.times)
     })
@@ -104,6 +108,8 @@ impl<'a> DebugInfo<'a> {
             served_by: None,
             provider: None,
             attempts: 0,
+            continuations: 0,
+            not_continued: None,
             identified_us: since(times.identified),
             admitted_us: since(times.admitted),
             head_us: since(times.head),

@@ -22,6 +22,7 @@ pub(crate) fn settled(edge: &Edge, closed: &SettledCall<'_>) {
     let (open, receipt) = (closed.open, closed.receipt);
     let is_instalment = receipt.request != open.arrival.request;
     if is_instalment
+        || open.is_shadow()
         || (receipt.outcome == Outcome::Complete && open.hops.iter().all(|hop| hop.result.is_ok()))
     {
         return;

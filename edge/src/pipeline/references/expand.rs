@@ -68,6 +68,8 @@ struct InputItem {
 pub(super) struct Expansion {
     /// The request's `store`.
     pub(super) store: bool,
+    /// Whether it refers to stored items.
+    pub(super) has_references: bool,
     /// The responses that it continues, the oldest first.
     pub(super) chain: Vec<Arc<StoreRecord>>,
     /// The request's own input items, with references resolved.
@@ -114,6 +116,7 @@ impl<'a> Request<'a> {
         let mut expansion = Expansion {
             store: members.get("store") != Some(b"false"),
             residency: chain.iter().fold(Residency::default(), |all, one| all.intersect(&one.residency)),
+            has_references: items.iter().any(|item| item.is_bare),
             chain,
             input: Vec::with_capacity(items.len()),
             losses: Vec::new(),

@@ -106,7 +106,7 @@ impl StreamContinuer {
         state.close_segment(&self.call, &tail, carried, prefill);
         let is_node_lost = attempt.path.node().is_some() && (tail.hops.is_empty() || code == Code::Draining);
         self.cut.push((attempt, is_node_lost));
-        self.route.pin_model(&self.cut, state.view()?.failed_replicas(), &edge.dispatcher.links());
+        self.route.keep_model(&self.cut, state.view()?.failed_replicas(), &edge.dispatcher.links());
         let dispatched = {
             let mut dispatching = pin!(edge.dispatcher.dispatch(&self.call, &mut self.route, state));
             loop {
@@ -119,7 +119,7 @@ impl StreamContinuer {
         let Ok(started) = dispatched else {
             count(NO_UPSTREAM);
             state.set_not_continued(NO_UPSTREAM);
-            let tail = CallTail::without_usage(Outcome::Cut, Some(code), false, Vec::new());
+            let tail = state.abandon_stream(code);
             return Some(NextSegment { start: Bytes::new(), body: UpstreamBody::ended(tail) });
         };
         count(CONTINUED);

@@ -58,7 +58,7 @@ impl CallBill {
         Some(bill)
     }
 
-    fn of_usage(open: &OpenCall, usage: Usage, estimated: bool, worked: bool) -> Self {
+    pub(super) fn of_usage(open: &OpenCall, usage: Usage, estimated: bool, worked: bool) -> Self {
         let price = open.price();
         let cost = price.filter(|_| worked).map_or(NanoUsd(0), |price| price.cost(&usage));
         let pays = |unit| if worked { amount(unit, &usage, cost) } else { Amount::ZERO };

@@ -38,13 +38,19 @@ impl OpenCall {
         }
     }
 
-    /// Records that no attempt is in flight.
+    /// Records that no attempt is in flight. The client still owes the closed segments of its stream.
     pub(super) fn end_intent(&self) {
-        self.edge.budgets.intents().attempt_ended(self.arrival.request);
+        let intents = self.edge.budgets.intents();
+        match self.segments.as_ref().and_then(|_closed| self.intent(false)) {
+            // While the log cannot be written, a crash is charged up to the ceilings.
+            Some(owed) => _ = intents.begin(owed),
+            None => intents.attempt_ended(self.arrival.request),
+        }
     }
 
     fn intent(&self, queued: bool) -> Option<AttemptIntent> {
         let ((attempt, bound), held) = (self.attempt.as_ref()?, self.permit.hold.as_ref()?.held()?);
+        let carried = self.carried_usage();
         let held_budget = |part: &HoldPart| {
             let payer = self.permit.payers.iter().find(|payer| payer.id() == part.budget)?;
             Some(HeldBudget {
@@ -52,14 +58,16 @@ impl OpenCall {
                 window: part.window,
                 held: part.amount,
                 unit: payer.budget.unit,
-                pays_response: payer.pays(attempt),
-                of_provider: payer.pays_overhead(attempt),
+                pays_response: payer.pays(attempt) && !(carried.is_some() && payer.is_of_provider()),
+                of_provider: payer.pays_overhead(attempt) && self.current_attempt.is_some(),
             })
         };
         let (now, price) = (self.edge.host.now(), self.price());
         let calibration = self.edge.token_counter.calibration(&attempt.candidate.model.name);
         let bill = CallBill {
-            usage: self.complete_usage(Usage::of_text(estimated_input(bound, &calibration), Tokens(0)), now),
+            usage: carried.unwrap_or_else(|| {
+                self.complete_usage(Usage::of_text(estimated_input(bound, &calibration), Tokens(0)), now)
+            }),
             estimated: true,
             price_from: price.map(|price| price.from),
             cost: NanoUsd(0),
@@ -69,7 +77,7 @@ impl OpenCall {
             incarnation: held.incarnation(),
             receipt: Receipt { kind: ReceiptKind::Crash, ..self.receipt(&bill, Outcome::Lost, None) },
             begun_ms: millis(now),
-            waiting: queued || self.arrival.operation == Operation::Realtime,
+            waiting: carried.is_none() && (queued || self.arrival.operation == Operation::Realtime),
             streams: self.stream,
             per_second: calibration.output_after(Duration::from_secs(1)),
             price: price.cloned(),

@@ -14,7 +14,8 @@ impl CallState {
     /// Renews the holds of the attempt's provider budgets if an earlier attempt used them up. Returns whether the
     /// attempt is covered.
     pub(crate) async fn renew_provider_holds(&mut self, attempt: &TargetAttempt) -> bool {
-        let Some(open) = self.0.as_mut().filter(|open| !open.overhead.is_empty()) else { return true };
+        let has_given_up_holds = |open: &OpenCall| !open.overhead.is_empty() || open.segments.is_some();
+        let Some(open) = self.0.as_mut().filter(|open| has_given_up_holds(open)) else { return true };
         let permit = &mut open.permit;
         let Some(hold) = &mut permit.hold else { return false };
         let held = hold.amounts();

@@ -108,9 +108,12 @@ impl OpenCall {
         Some(RolloutArm { rollout: call.rollout.name.clone(), arm: call.assignment.arm })
     }
 
-    /// Counts the settled call for its rollout.
+    /// Counts the settled call for its rollout. A continued stream is counted once, when it is first cut.
     pub(super) fn report_to_rollout(&self, receipt: &Receipt) {
-        let Some(probe) = self.rollout.as_deref().filter(|probe| probe.is_reached) else { return };
+        let Some(probe) = self.rollout.as_deref().filter(|probe| probe.is_reached && self.segments.is_none())
+        else {
+            return;
+        };
         let (edge, now) = (&self.edge, self.edge.host.now());
         let Some(outcome) = self.rollout_outcome(probe, receipt, now) else { return };
         // The serving node may have tried other replicas first.

@@ -4,17 +4,19 @@
 //! segment in full, with the resent text as input. Its budgets therefore hold for each segment and pay all of it, and
 //! whatever the client does not pay for is overhead.
 
-use base::{Mono, Name, NanoUsd, Tokens, Usage};
+use base::{Code, Mono, Name, NanoUsd, Tokens, Usage};
 use dialect::prefill::{CarriedUsage, Prefill, StreamSplicer};
 use edge_core::bound::{CallSize, CostBound};
 use edge_core::plan::TargetAttempt;
 use egress::CallProgress;
 use wire::call::{CallPurpose, CallTail};
 use wire::catalog::policy::prefill::PrefillStyle;
+use wire::ledger::Outcome;
 
 use super::bill::amount;
-use super::{CallBill, CallState, OpenCall};
+use super::{CallBill, CallState, OpenCall, ended};
 use crate::pipeline::convert::{OutboundCall, OutboundError, ParsedCall};
+use crate::pipeline::respond::continuer::StreamContinuer;
 
 /// Tokens that a chat template may add around a prefill.
 const PREFILL_FRAMING: u64 = 64;
@@ -42,6 +44,17 @@ pub(super) struct ClosedSegments {
 }
 
 impl CallState {
+    /// Keeps what is needed to continue the stream until its relay takes it.
+    pub(crate) fn set_continuer(&mut self, continuer: Option<Box<StreamContinuer>>) {
+        if let Some(open) = &mut self.0 {
+            open.continuer = continuer;
+        }
+    }
+
+    pub(crate) fn take_continuer(&mut self) -> Option<Box<StreamContinuer>> {
+        self.0.as_mut()?.continuer.take()
+    }
+
     /// The usage that the client owes if the current segment ends with `tail`.
     pub(crate) fn usage_until_cut(&self, tail: &CallTail, splicer: &StreamSplicer) -> Option<CarriedUsage> {
         let open = self.view()?;
@@ -81,7 +94,9 @@ impl CallState {
         if let Some(overhead) = overhead {
             open.pay_overhead(&overhead, tail.outcome, tail.code);
         }
-        open.record_truncation(tail.code);
+        let cut = open.receipt(&CallBill::of_usage(open, carried.usage, true, true), tail.outcome, tail.code);
+        open.report_to_rollout(&cut);
+        open.report_to_routing(&cut);
         let (continuations, first_bound, mut failed_replicas) = match open.segments.take() {
             Some(closed) => (closed.continuations, closed.first_bound, closed.failed_replicas),
             None => (0, bound, Vec::new()),
@@ -119,14 +134,26 @@ impl CallState {
         open.continuations()
     }
 
-    /// Records why an interrupted stream was not continued. Its receipt names the upstream that served it last.
+    /// Records why an interrupted stream was not continued.
     pub(crate) fn set_not_continued(&mut self, reason: &'static str) {
-        let Some(open) = self.0.as_deref_mut() else { return };
-        open.not_continued = Some(reason);
-        if let Some(closed) = open.segments.as_ref().filter(|closed| closed.prefill.is_some()) {
-            let (attempt, provider_key) = closed.served.clone();
-            (open.attempt, open.provider_key) = (Some((attempt, closed.first_bound)), provider_key);
+        if let Some(open) = &mut self.0 {
+            open.not_continued = Some(reason);
         }
+    }
+
+    /// Returns the tail to settle with if no upstream continues a stream that was cut with `code`. The receipt names the
+    /// upstream that served last, unless the client's own timeout left an attempt that may be billed.
+    pub(crate) fn abandon_stream(&mut self, code: Code) -> CallTail {
+        if let Some(open) = self.0.as_deref_mut() {
+            if let Some(tail) = open.timed_out.take() {
+                return CallTail { outcome: Outcome::Cut, ..*tail };
+            }
+            if let Some(closed) = &open.segments {
+                let (attempt, provider_key) = closed.served.clone();
+                (open.attempt, open.provider_key) = (Some((attempt, closed.first_bound)), provider_key);
+            }
+        }
+        ended(Outcome::Cut, code, false)
     }
 }
 

@@ -6,7 +6,7 @@ use base::RequestId;
 use runtime::Lock;
 use telemetry::metrics::{ShadowMeasures, ShadowMetrics};
 
-use crate::pipeline::settle::SettledCall;
+use crate::pipeline::settle::{OpenCall, SettledCall};
 
 /// A call's side of a [`ShadowPair`].
 #[derive(Debug)]
@@ -54,6 +54,13 @@ impl ShadowRole {
             usage: receipt.usage,
             cost: receipt.cost,
         });
+    }
+}
+
+impl OpenCall {
+    /// Whether the call is the shadow copy of another.
+    pub(crate) fn is_shadow(&self) -> bool {
+        self.shadow.as_ref().and_then(ShadowRole::copied).is_some()
     }
 }
 

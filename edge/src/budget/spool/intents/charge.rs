@@ -20,7 +20,8 @@ const MAX_PER_SECOND: Tokens = Tokens(300);
 pub(crate) struct AttemptIntent {
     /// The incarnation of the request's hold; `None` when no budget pays for it.
     pub(crate) incarnation: Option<Incarnation>,
-    /// The crash receipt as of the dispatch: the estimated input, no output, no cost and no charges.
+    /// The crash receipt as of the dispatch: the estimated input, the output of a stream's earlier segments, no cost
+    /// and no charges.
     pub(crate) receipt: Receipt,
     /// The dispatch time, in milliseconds since the process started.
     pub(crate) begun_ms: u64,
@@ -119,7 +120,10 @@ impl AttemptIntent {
         let output = seen.saturating_add(Tokens(u64::try_from(more).unwrap_or(u64::MAX)));
         let timed = self.price.as_ref().is_some_and(PriceVersion::counts_seconds);
         Usage {
-            output: self.output_cap.map_or(output, |cap| output.min(cap)),
+            output: self
+                .output_cap
+                .map_or(output, |cap| output.min(cap))
+                .saturating_add(self.receipt.usage.output),
             busy_ms: if timed { u32::try_from(elapsed.as_millis()).unwrap_or(u32::MAX) } else { 0 },
             ..self.receipt.usage
         }

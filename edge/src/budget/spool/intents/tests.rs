@@ -62,6 +62,26 @@ async fn a_request_in_flight_is_charged_its_input_and_the_output_of_its_time() {
 }
 
 #[tokio::test]
+async fn a_continued_stream_is_charged_its_prompt_once_and_the_output_of_all_segments() {
+    let dir = tempfile::tempdir().unwrap();
+    let process = Process::attached(&dir).await;
+    for request in [1, 2] {
+        process.intents.begin(AttemptIntent { streams: true, ..intent(request, 0) });
+        let mut later =
+            AttemptIntent { streams: true, output_cap: Some(Tokens(20)), ..intent(request, 1_000) };
+        later.receipt.usage.output = Tokens(30);
+        process.intents.begin(later);
+    }
+    process.intents.progress(RequestId(2), Tokens(5), at(1_100));
+    process.intents.tick(at(3_000));
+
+    let receipts = process.crash(&dir).await.receipts().await;
+    let found: Vec<_> =
+        receipts.iter().map(|one| (one.usage.input.0, one.usage.output.0, one.cost.0)).collect();
+    assert_eq!(found, [(1_000, 30, 1_300), (1_000, 50, 1_500)]);
+}
+
+#[tokio::test]
 async fn a_providers_budget_pays_its_whole_hold_once() {
     let dir = tempfile::tempdir().unwrap();
     let mut process = Process::attached(&dir).await;

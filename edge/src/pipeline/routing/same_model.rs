@@ -8,7 +8,7 @@ use super::CallRoute;
 impl CallRoute {
     /// Leaves the paths to one model, after its attempts in `cut` failed during their responses. Each comes with whether
     /// its node was lost. Paths that failed before the stream began are open again: they may have been merely full.
-    pub(crate) fn pin_model(
+    pub(crate) fn keep_model(
         &mut self,
         cut: &[(TargetAttempt, bool)],
         failed_replicas: &[Name],
