@@ -22,6 +22,7 @@ mod route;
 mod secrets;
 mod staging;
 mod usage;
+mod verification;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -108,6 +109,7 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .route("/v1/set", post(edit::set))
         .route("/v1/rollback", post(catalog::roll_back))
         .route("/v1/keys/{name}/revoke", post(catalog::revoke))
+        .route("/v1/verify", post(verification::verify))
         .route("/v1/backup", get(backup::download))
         .route("/v1/level", post(catalog::raise_level))
         .route("/v1/members", get(members::list).post(members::add))

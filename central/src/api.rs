@@ -12,6 +12,7 @@ mod registration;
 mod rollouts;
 mod route;
 mod usage;
+mod verification;
 
 pub use acme::CertificateRow;
 pub use credit::{
@@ -38,6 +39,9 @@ pub use rollouts::{
 };
 pub use route::RouteExplainRequest;
 pub use usage::{ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageRow};
+pub use verification::{
+    CheckRow, StatusFeedRow, VerificationRow, VerifyRequest, VerifyResponse, status_name,
+};
 
 use std::net::SocketAddr;
 
@@ -269,6 +273,12 @@ pub struct StatusResponse {
     /// Model servers that registered themselves.
     #[serde(default)]
     pub registered_replicas: Vec<RegisteredReplicaRow>,
+    /// Models that were verified, or that central verifies by itself.
+    #[serde(default)]
+    pub verifications: Vec<VerificationRow>,
+    /// Providers that have a status feed.
+    #[serde(default)]
+    pub status_feeds: Vec<StatusFeedRow>,
 }
 
 /// The state of a provider key at one central node. It never includes the credential.

@@ -24,5 +24,7 @@ mod rollouts;
 pub mod seal;
 mod sessions;
 mod status;
+mod status_feeds;
 pub mod usage;
 pub mod vault;
+mod verification;

@@ -76,6 +76,10 @@ impl NodeMetrics {
         self.handles.rollout_aborts.clone()
     }
 
+    pub(crate) fn verification(&self) -> telemetry::metrics::VerificationMetrics {
+        self.handles.verification.clone()
+    }
+
     pub(crate) fn plan(&self) -> PlanMetrics {
         self.handles.plan.clone()
     }

@@ -205,7 +205,7 @@ impl StatusCollector {
         let rows = ledger_scan::rows(&self.consensus).await;
         let certificates =
             acme::status_rows(&self.consensus.read(ReplicatedState::acme), self.consensus.wall());
-        let (catalog, status) = self.consensus.read(|state| {
+        let (catalog, records, status) = self.consensus.read(|state| {
             let edges = state.registry().edges.iter();
             let status = api::StatusResponse {
                 mesh: identity.mesh,
@@ -222,15 +222,18 @@ impl StatusCollector {
                 budgets: Vec::new(),
                 keys,
                 certificates,
+                verifications: Vec::new(),
+                status_feeds: api::StatusFeedRow::all(state),
                 registered_replicas: Vec::new(),
             };
-            (state.shared_catalog(), status)
+            (state.shared_catalog(), state.verifications().clone(), status)
         });
         let models = catalog.models.values().map(model_row).collect();
         let registered_replicas = catalog.models.values().flat_map(api::RegisteredReplicaRow::of).collect();
+        let verifications = api::VerificationRow::all(&catalog, &records);
         // The work is interrupted only when the process ends.
         let budgets = self.host.compute(move || budgets(&catalog, &rows)).await.unwrap_or_default();
-        api::StatusResponse { models, budgets, registered_replicas, ..status }
+        api::StatusResponse { models, budgets, verifications, registered_replicas, ..status }
     }
 
     /// Describes the central node or attached edge that prevents raising the mesh to `level`, if there is one.

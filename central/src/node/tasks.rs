@@ -18,6 +18,7 @@ use crate::publish::{self, EffectPublisher};
 use crate::regions::RegionScheduler;
 use crate::sessions::EdgeSessions;
 use crate::status::StatusCollector;
+use crate::status_feeds::FeedPoller;
 use crate::usage::ClickHouseConfig;
 use crate::usage::clickhouse::ClickHouseExporter;
 use crate::vault::CredentialRefresher;
@@ -111,7 +112,7 @@ impl NodeTasks {
         others.extend(regions.tasks(&node.config.data));
         let judge = crate::rollouts::run(host.clone(), consensus.clone(), metrics.rollout_aborts());
         others.push(host.spawn("rollouts", judge).abort_on_drop());
-        others.extend(identity_tasks.into_iter().chain([start_vault_refresh(&admin_state)]));
+        others.extend(identity_tasks.into_iter().chain(start_upstream_tasks(&admin_state)));
         others.extend(usage.tasks(&consensus, &links));
         let egress = relay.egress().clone();
         let sources = MetricSources { consensus, sessions, links, usage, egress, shipped: None };
@@ -147,6 +148,21 @@ impl NodeTasks {
         }
         drop((others, trace_stopper));
     }
+}
+
+/// Starts the leader's periodic work for upstreams: credentials from Vault, verification and status feeds.
+fn start_upstream_tasks(admin: &AdminState) -> [AbortOnDrop<()>; 3] {
+    let poller = FeedPoller {
+        host: admin.host.clone(),
+        consensus: admin.consensus.clone(),
+        egress: admin.overview.relay.egress().clone(),
+        metrics: admin.metrics.verification(),
+    };
+    [
+        start_vault_refresh(admin),
+        admin.host.spawn("verification", admin.verifier().run_schedule()).abort_on_drop(),
+        admin.host.spawn("status-feeds", poller.run()).abort_on_drop(),
+    ]
 }
 
 fn start_vault_refresh(admin: &AdminState) -> AbortOnDrop<()> {

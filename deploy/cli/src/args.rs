@@ -24,6 +24,7 @@ pub(crate) mod route;
 mod serve;
 mod usage;
 mod validate;
+mod verify;
 
 use std::path::PathBuf;
 
@@ -47,6 +48,7 @@ pub(crate) use probe::ProbeArgs;
 pub(crate) use serve::{Init, Serve};
 pub(crate) use usage::{OutputFormat, Receipts, Usage, UsageFilterArgs};
 pub(crate) use validate::{SchemaArgs, SchemaKind, ValidateArgs};
+pub(crate) use verify::VerifyArgs;
 
 /// A multi-region AI gateway.
 #[derive(Debug, Parser)]
@@ -251,7 +253,7 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// List presets and test API mappings for models (works offline)
+    /// Verify a model with real requests; list presets and traits, and test API mappings (offline)
     Models {
         #[command(subcommand)]
         command: ModelsCommand,

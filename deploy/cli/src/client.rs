@@ -37,6 +37,7 @@ pub(crate) struct AdminClient {
     host: Host,
     nodes: Vec<String>,
     tls: TlsConnector,
+    response_timeout: Duration,
 }
 
 /// A request to one node failed; the next node may succeed.
@@ -92,7 +93,13 @@ impl AdminClient {
             host: host.clone(),
             nodes: nodes.map(str::to_owned).collect(),
             tls: TlsConnector::from(Arc::new(tls)),
+            response_timeout: RESPONSE_TIMEOUT,
         })
+    }
+
+    /// The same client, for a request that takes longer than a commit.
+    pub(crate) fn with_timeout(self, response_timeout: Duration) -> Self {
+        Self { response_timeout, ..self }
     }
 
     /// The first admin address, by which a question names the mesh.
@@ -152,7 +159,7 @@ impl AdminClient {
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), NodeRequestError> {
         let stream = self.host.timeout(CONNECT_TIMEOUT, self.connect(node)).await.map_err(timed_out)??;
-        let timeout = RESPONSE_TIMEOUT + Duration::from_secs((body.len() / BYTES_PER_SECOND) as u64);
+        let timeout = self.response_timeout + Duration::from_secs((body.len() / BYTES_PER_SECOND) as u64);
         let round_trip = async {
             let (mut sender, connection) =
                 hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;

@@ -18,6 +18,8 @@ pub(crate) enum ExitReason {
     Refused = 5,
     /// A check found a problem, such as a ledger that does not balance.
     CheckFailed = 6,
+    /// A transient error kept a check from a result.
+    Inconclusive = 7,
 }
 
 /// The error of a failed command.

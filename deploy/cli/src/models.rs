@@ -1,7 +1,8 @@
-//! `portolan models`: prints presets and traits, and runs fixtures through the same conversions that nodes use. Works
-//! offline.
+//! `portolan models`: prints presets and traits, and runs fixtures through the same conversions that nodes use. Only
+//! [`verify`] needs a mesh.
 
 mod fixture;
+mod verify;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,7 @@ use fixture::MappingFixture;
 
 pub(crate) fn run(command: &ModelsCommand, as_json: bool) -> CliResult {
     match command {
+        ModelsCommand::Verify(arguments) => verify::run(arguments, as_json),
         ModelsCommand::Presets if as_json => {
             let presets = settings::yaml(config::PRESETS).map_err(|error| CliError::local(error.message))?;
             out::json(&config::json(&presets).map_err(CliError::local)?);

@@ -32,13 +32,14 @@ struct InFlightAttempt {
 }
 
 impl RegionSteering {
-    /// Registers an attempt that is being sent; `None` if no router chose it.
+    /// Registers an attempt that is being sent; `None` if no router chose it, or if it verifies a model and so may fail on purpose.
     pub(crate) fn begin(
         self: &Arc<Self>,
         planned: &PlannedAttempt,
         head: &CallHead,
     ) -> Option<InFlightGuard> {
-        let RouterDecision { pool, call, decision, .. } = planned.steered.as_deref()?;
+        let RouterDecision { pool, call, decision, .. } =
+            planned.steered.as_deref().filter(|_| !head.is_verification())?;
         let (site, began, is_prompt) = (decision.site, self.host.now(), head.responds_early());
         let mut attempt = pool.router.lock().begin(call, *decision, began);
         if !is_prompt {

@@ -8,6 +8,7 @@ mod receive;
 pub(crate) mod request;
 mod send;
 pub(crate) mod source;
+pub mod verification;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -354,6 +355,9 @@ impl UpstreamAttempt<'_> {
             .await
             .map_err(|miss| miss.scrubbed(auth.as_ref()))?;
         let mut headers = headers::for_caller(&parts.headers, &instance.spec.profile.response);
+        if self.call.is_verification() {
+            verification::add_announced_limits(&parts.headers, &mut headers, self.shared.host.wall());
+        }
         if let Some(id) = progress.request_id.take().and_then(|id| HeaderValue::try_from(id).ok()) {
             headers.insert(headers::UPSTREAM_REQUEST_ID, id);
         }

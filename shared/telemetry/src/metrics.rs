@@ -18,6 +18,7 @@ mod runtime;
 mod shadow;
 mod store;
 mod vault;
+mod verification;
 
 pub use acme::AcmeMetrics;
 pub use central::{BudgetLevels, CentralMetrics};
@@ -33,6 +34,7 @@ pub use rules::RuleMetrics;
 pub use shadow::{ShadowMeasures, ShadowMetrics};
 pub use store::StoreMetrics;
 pub use vault::VaultMetrics;
+pub use verification::VerificationMetrics;
 
 use std::fmt;
 use std::sync::Arc;

@@ -89,6 +89,12 @@ metrics! {
     DNS_LIMITED = "portolan_dns_limited", "DNS queries over their network's rate limit, which were redirected to TCP or dropped";
     DNS_EDGE_UP = "portolan_dns_edge_up", "1 while this name server considers an edge up, 0 otherwise, by edge";
     DNS_EDGE_SHED = "portolan_dns_edge_shed_ratio", "Share of an edge's prefixes that this name server sends to a neighbour if one is near, by edge";
+    VERIFICATIONS = "portolan_verifications", "Model verifications that this node ran, by result (pass, fail, inconclusive)";
+    VERIFICATION_PASSED = "portolan_verification_passed", "1 if a model's latest verification passed, 0 otherwise, by model";
+    VERIFICATION_TIME = "portolan_verification_timestamp_seconds", "End of a model's latest verification as Unix time in seconds, by model";
+    VERIFICATION_BLOCKED = "portolan_verification_blocked", "1 while a model that must pass verification takes no traffic for that reason, 0 otherwise, by model";
+    STATUS_FEED_POLLS = "portolan_status_feed_polls", "Polls of a status feed by this node, by provider and result (ok, unreachable, stale, malformed)";
+    STATUS_FEED_OUTAGE = "portolan_status_feed_outage", "1 while a provider's status feed reports an outage, 0 otherwise, by provider";
     ACME_EXPIRY = "portolan_acme_expiry_timestamp_seconds", "Expiry of an ACME certificate as Unix time in seconds, or 0 while this node has none, by certificate; an edge reports the one that it serves";
     ACME_FAILING = "portolan_acme_failing", "1 at every central node while the last attempt to order an ACME certificate has failed or cannot start, 0 otherwise, by certificate";
     RAFT_TERM = "portolan_raft_term", "Raft term";

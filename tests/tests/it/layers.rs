@@ -28,7 +28,17 @@ const CENTRAL: Layers = &[
     &["node"],
     &["admin", "publish"],
     &["status", "regions", "rollouts", "metrics", "config", "backup"],
-    &["sessions", "acme", "usage", "relay", "ledger_scan", "vault", "identities"],
+    &[
+        "sessions",
+        "acme",
+        "usage",
+        "relay",
+        "ledger_scan",
+        "vault",
+        "identities",
+        "verification",
+        "status_feeds",
+    ],
     &["consensus"],
     &["api", "receipt_feed", "http_server", "seal"],
 ];

@@ -169,6 +169,15 @@ fn only_repeated_failures_suspend_a_model_and_only_if_that_is_configured() {
     assert!((0..5).all(|_| !log.verify(CheckStatus::Fail)) && log.is_live());
 }
 
+#[test]
+fn one_log_entry_begins_at_most_one_epoch() {
+    let mut log = Log::with(FILE);
+    let CommandReply::Batch(replies) = log.commit(Command::Batch(vec![log.run(CheckStatus::Pass); 2])) else {
+        panic!()
+    };
+    assert!(matches!(replies[..], [CommandReply::Changed(_), CommandReply::Refused(_)]), "{replies:?}");
+}
+
 /// REQ RTE-11
 #[test]
 fn an_outage_survives_an_apply_and_an_unreadable_feed_but_not_for_ever() {

@@ -6,6 +6,8 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ModelsCommand {
+    /// Check a model with real requests through the mesh; exits with 6 if a check fails, and 7 if one is inconclusive
+    Verify(super::VerifyArgs),
     /// Print the definition of each built-in `preset`
     Presets,
     /// Print what each model accepts: its declared traits, completed by its service, family and dialect

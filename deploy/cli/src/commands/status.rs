@@ -3,6 +3,7 @@
 mod certificates;
 mod registered;
 mod summary;
+mod verification;
 
 use base::{Name, Unit, WindowId};
 use central::api::{BudgetRow, EdgeRow, KeyRow, LinkRow, MemberRow, ModelRow, StatusResponse};
@@ -43,6 +44,8 @@ pub(super) async fn show(admin: &AdminClient, as_json: bool, all: bool) -> CliRe
     section("listener certificates", &certificates::table(&status.certificates));
     section("models", &models_table(&status.models));
     section("registered replicas", &registered::table(&status.registered_replicas));
+    section("verification", &verification::table(&status.verifications));
+    section("status feeds", &verification::feeds_table(&status.status_feeds));
     section("budgets", &budgets_table(&status.budgets));
     section("provider keys", &keys_table(&status.keys));
     section("provider keys, per model", &key_models_table(&status.keys));

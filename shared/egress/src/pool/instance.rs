@@ -202,6 +202,8 @@ pub(crate) struct InstancePermit {
     started: Mono,
     is_prompt: bool,
     is_probe: bool,
+    /// Verification provokes errors, so only its successes count as evidence.
+    is_verification: bool,
     tenant: TenantName,
     request: RequestId,
     /// Whether the edge has made earlier attempts for the request.
@@ -252,6 +254,7 @@ impl InstancePermit {
             started: now,
             is_prompt,
             is_probe: false,
+            is_verification: request.call.is_verification(),
             tenant: request.call.tenant.clone(),
             request: request.call.request,
             is_repeat: request.call.attempt > 1,
@@ -327,7 +330,7 @@ impl InstancePermit {
                     return None;
                 }
             }
-            None if was_abandoned && has_probe => {
+            None if was_abandoned && has_probe && !self.is_verification => {
                 return replicas.breaker(index)?.mark_suspect(now).then_some(BreakerOutcome::TimedOut);
             }
             Some(BreakerOutcome::Responded(_))
@@ -425,7 +428,8 @@ impl InstancePermit {
 
     /// Sets the health signal that is recorded for the instance or the key on drop.
     pub(crate) const fn set_health(&mut self, health: HealthSignal) {
-        self.health = health;
+        let is_evidence = !self.is_verification || matches!(health, HealthSignal::Good);
+        self.health = if is_evidence { health } else { HealthSignal::Unknown };
     }
 }
 

@@ -12,7 +12,7 @@ use runtime::Host;
 use crate::transport::connection::UpstreamConnection;
 use crate::transport::dial::{self, DialError};
 use crate::transport::http2::Http2Options;
-use crate::{Origin, UpstreamTls};
+use crate::{Egress, Origin, UpstreamTls};
 
 /// A [`fetch`] failed. The server is known not to have received the request only if connecting failed.
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +32,21 @@ pub enum FetchError {
     /// The path is not a valid request target.
     #[error("{0:?} is not a valid request path")]
     InvalidPath(String),
+}
+
+impl Egress {
+    /// [`fetch`], trusting the CAs that upstreams are trusted by.
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub async fn fetch(
+        &self,
+        origin: &Origin,
+        request: Request<Bytes>,
+        max_bytes: usize,
+    ) -> Result<Response<Bytes>, FetchError> {
+        fetch(&self.shared.host, self.shared.options.tls.as_ref(), origin, request, max_bytes).await
+    }
 }
 
 /// Sends `request`, whose URI is a path under `origin`, and reads a response of at most `max_bytes`. The caller

@@ -41,6 +41,8 @@ pub struct CentralMetrics {
     pub rollout_aborts: Counter,
     /// Listener certificates.
     pub acme: super::AcmeMetrics,
+    /// Model verification and status feeds.
+    pub verification: super::VerificationMetrics,
     /// Raft term.
     pub term: Gauge,
     /// 1 on the leader.
@@ -106,6 +108,7 @@ impl CentralMetrics {
             vault: super::VaultMetrics::default(),
             rollout_aborts: Counter::default(),
             acme: super::AcmeMetrics::default(),
+            verification: super::VerificationMetrics::default(),
             term: Gauge::default(),
             is_leader: Gauge::default(),
             committed: Gauge::default(),
@@ -140,6 +143,7 @@ impl CentralMetrics {
         register(&mut registry, names::VAULT_ROTATIONS, &metrics.vault.rotations);
         register(&mut registry, names::ROLLOUT_ABORTS, &metrics.rollout_aborts);
         metrics.acme.register(&mut registry);
+        metrics.verification.register(&mut registry);
         register(&mut registry, names::PROPOSAL_SECONDS, &metrics.proposal);
         register(&mut registry, names::RAFT_TERM, &metrics.term);
         register(&mut registry, names::RAFT_LEADER, &metrics.is_leader);

@@ -6,7 +6,7 @@ use super::ChangeAuthor;
 use crate::state::{ApplyTime, ReplicatedState};
 use crate::status_feed::{FeedReading, FeedReadings};
 use crate::verification::{VerificationRecords, VerificationRun};
-use crate::{CommandReply, StateEffect};
+use crate::{CommandRejection, CommandReply, StateEffect};
 
 impl ReplicatedState {
     /// The verification histories of models.
@@ -28,6 +28,9 @@ impl ReplicatedState {
         run: &VerificationRun,
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
+        if self.catalog_stamp == now.stamp {
+            return self.shared_entry_conflict();
+        }
         if !self.verifications.record(run, &self.catalog, now.at) {
             return CommandReply::Superseded;
         }
@@ -46,6 +49,9 @@ impl ReplicatedState {
         reading: &FeedReading,
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
+        if self.catalog_stamp == now.stamp {
+            return self.shared_entry_conflict();
+        }
         if !self.feed_readings.record(reading, &self.catalog) {
             return CommandReply::Superseded;
         }
@@ -57,6 +63,11 @@ impl ReplicatedState {
             reading.feed.outage.as_deref().unwrap_or("no outage")
         );
         self.publish(now, self.candidate(next), ChangeAuthor { by: "status feed".to_owned(), note }, effects)
+    }
+
+    /// An attached edge takes only one change per log entry, so the proposer must try again.
+    fn shared_entry_conflict(&self) -> CommandReply {
+        CommandReply::Refused(CommandRejection::Conflict { base: self.epoch(), now: self.epoch() })
     }
 
     /// Derives the passes and outages of the objects that `next` changes. Those in files and old epochs are ignored.

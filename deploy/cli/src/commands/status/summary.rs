@@ -40,6 +40,12 @@ impl OmittedRows {
             summary.counts.push(format!("registered replicas: {total} (the first {MAX_ROWS} are shown)"));
             status.registered_replicas.truncate(MAX_ROWS);
         }
+        summary.list(&mut status.verifications, "verified models", "blocked or with a problem", |row| {
+            row.blocked || !row.problems.is_empty()
+        });
+        summary.list(&mut status.status_feeds, "status feeds", "in an outage or unreadable", |row| {
+            row.outage.is_some() || row.error.is_some()
+        });
         let is_throttled = |of: &KeyModelRow| of.suspended_ms.is_some() || of.spent_ms.is_some();
         summary.list(
             &mut status.keys,

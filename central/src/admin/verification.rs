@@ -1,0 +1,38 @@
+//! The admin handler that verifies a model.
+
+use axum::Json;
+use axum::extract::State;
+
+use super::error::AdminError;
+use super::extract::BufferedBody;
+use super::members::audit;
+use super::{AdminState, ApiResult, OperatorExtension, SharedState, parse_json};
+use crate::api;
+use crate::verification::{Verifier, VerifyError};
+
+pub(super) async fn verify(
+    State(admin): SharedState,
+    axum::Extension(by): OperatorExtension,
+    BufferedBody(body): BufferedBody,
+) -> ApiResult<api::VerifyResponse> {
+    let request: api::VerifyRequest = parse_json(&body)?;
+    admin.consensus.read_index().await?;
+    // No error has status 503, at which a client would spend again at another node.
+    let done = Box::pin(admin.verifier().verify(&request)).await.map_err(|error| match error {
+        VerifyError::NotFound(why) => AdminError::not_found(why),
+        VerifyError::Refused(why) | VerifyError::Interrupted(why) => AdminError::conflict(why),
+    });
+    audit(&by, "verify model", request.model.as_str(), &done);
+    done.map(Json)
+}
+
+impl AdminState {
+    pub(crate) fn verifier(&self) -> Verifier {
+        Verifier {
+            host: self.host.clone(),
+            consensus: self.consensus.clone(),
+            links: self.overview.links.clone(),
+            metrics: self.metrics.verification(),
+        }
+    }
+}

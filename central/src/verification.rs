@@ -1,0 +1,206 @@
+//! Verifies a model at an edge, and records the result in the log. Operators and the leader's [`schedule`] both use it.
+
+pub(crate) mod schedule;
+
+use std::time::Duration;
+
+use base::{ModelName, Name, NanoUsd, Only, Role};
+use central_core::verification::{ModelFingerprint, VerificationRun};
+use central_core::{Command, CommandRejection, CommandReply};
+use mesh::{MeshError, PeerLinks};
+use runtime::Host;
+use telemetry::metrics::VerificationMetrics;
+use wire::catalog::policy::verification::DEFAULT_MAX_COST;
+use wire::catalog::{Catalog, Model};
+use wire::control::{NodeAddr, StreamPurpose};
+use wire::frame::FrameKind;
+use wire::verification::{CheckStatus, VerificationReply, VerificationReport, VerificationRequest};
+
+use crate::api;
+use crate::consensus::{Consensus, ProposeError};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// An edge starts its last call after four minutes, and a call takes at most one.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(330);
+/// Edges that are asked before giving up.
+const MAX_EDGES: usize = 3;
+/// Proposals of one result, while other changes share its log entry.
+const MAX_PROPOSALS: usize = 5;
+
+/// The reason why a verification has no recorded result.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VerifyError {
+    #[error("{0}")]
+    NotFound(String),
+    /// The request does not fit the state of the mesh. No call was made.
+    #[error("{0}")]
+    Refused(String),
+    /// Calls may have been made.
+    #[error("{0}")]
+    Interrupted(String),
+}
+
+/// Runs verifications. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Verifier {
+    pub(crate) host: Host,
+    pub(crate) consensus: Consensus,
+    pub(crate) links: PeerLinks,
+    pub(crate) metrics: VerificationMetrics,
+}
+
+impl Verifier {
+    /// Verifies a model with the configuration that this node has applied.
+    pub(crate) async fn verify(
+        &self,
+        wanted: &api::VerifyRequest,
+    ) -> Result<api::VerifyResponse, VerifyError> {
+        let (catalog, nodes, level) =
+            self.consensus.read(|state| (state.shared_catalog(), state.nodes(), state.level()));
+        if level < 2 {
+            let why = "verification needs format level 2; upgrade every node, then run `portolan level 2`";
+            return Err(VerifyError::Refused(why.to_owned()));
+        }
+        let (model, name) = resolve(&catalog, &wanted.model)?;
+        let max_cost = wanted.max_cost.or(model.policy.verification.max_cost).unwrap_or(DEFAULT_MAX_COST);
+        let request = VerificationRequest { model: name, epoch: catalog.epoch, max_cost };
+        let report = self.ask(&self.edges(nodes, model, wanted.edge.as_ref())?, &request).await?;
+        let run = VerificationRun::new(model.name.clone(), ModelFingerprint::of(model, &catalog), &report);
+        self.record(&run).await?;
+        let now = self.consensus.read(|state| state.catalog().models.get(&model.name).map(Model::not_live));
+        let not_live = now.flatten().map(|why| why.describe().to_owned());
+        Ok(response(run, report, max_cost, not_live))
+    }
+
+    /// The edges to ask: connected ones first, and among them those in a region that has a replica.
+    fn edges(
+        &self,
+        mut nodes: Vec<NodeAddr>,
+        model: &Model,
+        only: Option<&Name>,
+    ) -> Result<Vec<NodeAddr>, VerifyError> {
+        nodes.retain(|node| node.role == Role::Edge && only.is_none_or(|only| node.name == *only));
+        nodes.sort_by_cached_key(|edge| {
+            (
+                self.links.live(&edge.name).is_none(),
+                model.replicas.iter().all(|replica| replica.region != edge.region),
+            )
+        });
+        nodes.truncate(MAX_EDGES);
+        match only {
+            _ if !nodes.is_empty() => Ok(nodes),
+            Some(edge) => {
+                Err(VerifyError::NotFound(format!("no edge {edge}; `portolan status` lists the edges")))
+            }
+            None => Err(VerifyError::Refused("the mesh has no edge to make the calls; start one".to_owned())),
+        }
+    }
+
+    /// Returns the report of the first edge that accepts the request.
+    async fn ask(
+        &self,
+        edges: &[NodeAddr],
+        request: &VerificationRequest,
+    ) -> Result<VerificationReport, VerifyError> {
+        let mut refusals = Vec::new();
+        for edge in edges {
+            let Ok(Ok(connection)) = self.host.timeout(CONNECT_TIMEOUT, self.links.connect(edge)).await
+            else {
+                refusals.push(format!("{}: cannot be reached", edge.name));
+                continue;
+            };
+            let exchange = async {
+                let (mut sender, mut receiver) =
+                    connection.open(StreamPurpose::Verification(Only(()))).await?;
+                sender.send(FrameKind::RPC_REQUEST, request).await?;
+                sender.finish()?;
+                Ok::<VerificationReply, MeshError>(receiver.expect(FrameKind::RPC_REPLY).await?)
+            };
+            let lost = |why: &dyn std::fmt::Display| {
+                VerifyError::Interrupted(format!("{} sent no report: {why}", edge.name))
+            };
+            let reply =
+                self.host.timeout(REPORT_TIMEOUT, exchange).await.map_err(|_late| lost(&"timed out"))?;
+            match reply.map_err(|error| lost(&error))? {
+                Ok(report) => return Ok(report),
+                Err(why) => refusals.push(format!("{}: {why}", edge.name)),
+            }
+        }
+        Err(VerifyError::Refused(format!("no edge can verify {}: {}", request.model, refusals.join("; "))))
+    }
+
+    async fn record(&self, run: &VerificationRun) -> Result<(), VerifyError> {
+        let (model, result, cost) = (&run.model, api::status_name(run.status), run.cost);
+        self.metrics.record_run(result);
+        match run.problems.first() {
+            None => tracing::info!(%model, %cost, "a model passed verification"),
+            Some(first) => {
+                tracing::warn!(%model, result, check = first.check.as_str(), "a model did not pass verification")
+            }
+        }
+        let unrecorded = |why: &dyn std::fmt::Display| {
+            VerifyError::Interrupted(format!(
+                "the result ({result}) was not recorded: {why}; verify the model again"
+            ))
+        };
+        for _try in 0..MAX_PROPOSALS {
+            let reply = self.consensus.propose(Command::Verified(Only(Box::new(run.clone())))).await;
+            match reply.map_err(|error: ProposeError| unrecorded(&error))? {
+                CommandReply::Refused(CommandRejection::Conflict { .. }) => {}
+                CommandReply::Superseded => return Err(unrecorded(&"the model was changed meanwhile")),
+                // A follower may not have applied the entry yet.
+                _recorded => {
+                    return self.consensus.read_index().await.map(drop).map_err(|error| unrecorded(&error));
+                }
+            }
+        }
+        Err(unrecorded(&"other changes kept intervening"))
+    }
+}
+
+/// The configured model that `name` selects, and the name to request from it.
+fn resolve<'a>(catalog: &'a Catalog, name: &ModelName) -> Result<(&'a Model, ModelName), VerifyError> {
+    let serving = |name: &ModelName| {
+        let matching = || catalog.models.values().filter(|model| model.name.covers(name.as_str()));
+        catalog.models.get(name).or_else(|| matching().max_by_key(|model| model.name.as_str().len()))
+    };
+    let Some(model) = serving(name) else {
+        let is_route = catalog.routes.contains_key(name) || catalog.groups.contains_key(name);
+        let hint = if is_route {
+            "it is a route or a group; verify each of its models"
+        } else {
+            "`portolan get models` lists them"
+        };
+        return Err(VerifyError::NotFound(format!("no model {name}; {hint}")));
+    };
+    if !name.is_pattern() {
+        return Ok((model, name.clone()));
+    }
+    let sample = model.policy.verification.sample_model.as_ref().and_then(|sample| sample.parse().ok());
+    let sample = sample.filter(|sample| serving(sample).is_some_and(|other| other.name == model.name));
+    let why = || {
+        format!(
+            "{name} is a wildcard; give a name that only it matches, here or in its `verify.sample_model`"
+        )
+    };
+    Ok((model, sample.ok_or_else(|| VerifyError::Refused(why()))?))
+}
+
+fn response(
+    run: VerificationRun,
+    report: VerificationReport,
+    max_cost: NanoUsd,
+    not_live: Option<String>,
+) -> api::VerifyResponse {
+    api::VerifyResponse {
+        model: run.model,
+        status: run.status,
+        passed: run.status == CheckStatus::Pass,
+        not_live,
+        edge: report.edge,
+        calls: report.calls,
+        cost: report.cost,
+        max_cost,
+        checks: report.checks.into_iter().map(api::CheckRow::from).collect(),
+    }
+}

@@ -1,0 +1,83 @@
+//! The link between model verification and one of its calls: it supplies the caller, caps the cost, and collects the bill.
+//!
+//! Only verification creates a tap. No header or key leads to one, so clients cannot use its caller.
+
+use base::{Code, NanoUsd};
+use edge_core::bound::CostBound;
+use runtime::Lock;
+use telemetry::record::AttemptRecord;
+use wire::ledger::Receipt;
+
+use crate::identity::Caller;
+use crate::pipeline::routing::CallRoute;
+use crate::pipeline::settle::SettledCall;
+use crate::rejection::Rejection;
+
+/// The caller and the spending cap of one call, and the pipeline's observations of it.
+#[derive(Debug)]
+pub(crate) struct CallTap {
+    /// Replaces authentication.
+    pub(crate) caller: Caller,
+    allowance: NanoUsd,
+    observed: Lock<TapObservations>,
+}
+
+/// The pipeline's observations of a call.
+#[derive(Debug, Default)]
+pub(crate) struct TapObservations {
+    /// Set once the call is routed.
+    pub(crate) bound: Option<CostBound>,
+    /// Whether the call was refused because it may cost more than its allowance.
+    pub(crate) is_over_allowance: bool,
+    /// Set once the call is settled.
+    pub(crate) receipt: Option<Receipt>,
+    /// The cost of failed attempts that a provider may bill, which the receipt does not include.
+    pub(crate) overhead: NanoUsd,
+    pub(crate) attempts: Vec<AttemptRecord>,
+}
+
+impl CallTap {
+    pub(crate) fn new(caller: Caller, allowance: NanoUsd) -> Self {
+        Self { caller, allowance, observed: Lock::default() }
+    }
+
+    /// Checks the call's maximum cost against the allowance. A model without a price has no cost to check.
+    ///
+    /// # Errors
+    /// [`Rejection`] if the cost may exceed the allowance.
+    pub(crate) fn authorize(&self, route: &CallRoute) -> Result<(), Rejection> {
+        let mut observed = self.observed.lock();
+        observed.bound = route.bounds().next().copied();
+        for bound in route.bounds().filter(|bound| bound.price_from.is_some()) {
+            let Some(cost) = bound.cost else {
+                let part = bound.unbounded.unwrap_or("output");
+                return Err(Rejection::new(
+                    Code::UnboundedCost,
+                    format!("the model's settings do not bound its {part}"),
+                ));
+            };
+            if cost > self.allowance {
+                observed.is_over_allowance = true;
+                let message = format!(
+                    "the call may cost {cost}, and {} of the spending cap is available",
+                    self.allowance
+                );
+                return Err(Rejection::new(Code::BudgetExceeded, message));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn record(&self, settled: &SettledCall<'_>) {
+        let (open, mut observed) = (settled.open, self.observed.lock());
+        observed.bound = open.attempt.as_ref().map(|(_attempt, bound)| *bound).or(observed.bound);
+        observed.receipt = Some(settled.receipt.clone());
+        observed.overhead =
+            open.overhead.iter().fold(NanoUsd(0), |sum, attempt| sum.saturating_add(attempt.cost));
+        observed.attempts = open.hop_reports(open.hops.iter());
+    }
+
+    pub(crate) fn take(&self) -> TapObservations {
+        std::mem::take(&mut *self.observed.lock())
+    }
+}
