@@ -45,6 +45,7 @@ use crate::pipeline::observe::metrics::CallMetrics;
 use crate::pipeline::observe::refusals::RefusalLog;
 use crate::pipeline::routing::detours;
 use crate::pipeline::services::{Edge, WaitGroup};
+use crate::pipeline::settle::names::ModelNameLimiter;
 use crate::pipeline::settle::scenarios::ScenarioLimiter;
 use crate::pipeline::store::ResponseStore;
 use crate::pipeline::upload::Uploads;
@@ -261,6 +262,7 @@ impl BoundEdge {
             stale_cache: ResponseCache::default(),
             uploads: Uploads::new(&host, &config),
             scenarios: ScenarioLimiter::default(),
+            model_names: ModelNameLimiter::default(),
             sampling: config.record.sampling,
             tracer,
             traced_per_mille: config.traces.as_ref().map_or(0, |traces| traces.sample_per_mille),

@@ -63,8 +63,13 @@ async fn count(
         return Err(RouteError::Forbidden.into());
     }
     rules::check(&call)?;
+    let offer = caller.snapshot().offers().filled(call.model(), &offer).map_err(RouteError::from)?;
+    if offer.candidates().all(|candidate| candidate.not_live.is_some()) {
+        return Err(crate::pipeline::routing::access::not_live(&offer).into());
+    }
     call.count_tokens(&edge.token_counter, host, &offer).await;
-    let mut models = offer.candidates().map(|candidate| &candidate.model);
+    let mut models =
+        offer.candidates().filter(|candidate| candidate.not_live.is_none()).map(|candidate| &candidate.model);
     let model = models.find(|model| model.operations.contains(&Operation::Chat));
     let model = model.ok_or(RouteError::Unsupported(Operation::Chat))?;
     let exact = edge.token_counter.tokenizer(model).is_some() && is_text(&call, model);

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use dialect::{ClientApi, ListedModel, anthropic, gemini, openai};
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, Response, StatusCode};
-use wire::catalog::Operation;
+use wire::catalog::policy::lifecycle::ModelStatus;
+use wire::catalog::policy::registry::BillingUnit;
+use wire::catalog::{Model, Operation};
 
 use crate::identity::{self, AuthError, Caller};
 use crate::ingress::ResponseBody;
@@ -50,24 +52,46 @@ pub(crate) fn model(
     }))
 }
 
-/// The entry of a name, if the client's key and residency allow it. A route or group has the largest limits of its
+/// The entry of a name, if it has a live model and the client's key and residency allow it.
+/// A route or group has the largest limits of its
 /// models, since a request goes to a model that it fits.
 fn listed<'a>(caller: &'a Caller, name: &'a str) -> Option<ListedModel<'a>> {
     let offer = caller.snapshot().offer(name).filter(|_offer| caller.principal().may_use_model(name))?;
+    let offer = caller.snapshot().offers().filled(name, offer).ok()?;
     let (residency, is_anywhere) = (caller.residency(), caller.residency().regions().is_none());
     let models =
         || offer.candidates().chain(crate::pipeline::routing::rules::reachable_targets(caller, name));
-    let allowed = || models().filter(|candidate| is_anywhere || candidate.is_within(residency));
+    let allowed = || {
+        models()
+            .filter(|candidate| candidate.not_live.is_none())
+            .filter(|candidate| is_anywhere || candidate.is_within(residency))
+    };
     let offers = |operation| allowed().any(|candidate| candidate.model.operations.contains(&operation));
-    (is_anywhere || allowed().next().is_some()).then(|| ListedModel {
+    allowed().next().is_some().then(|| ListedModel {
         name,
         owner: owner(caller, name),
-        details: Vec::new(),
+        details: caller
+            .snapshot()
+            .offers()
+            .model(name)
+            .map(|candidate| details(&candidate.model))
+            .unwrap_or_default(),
         chats: offers(Operation::Chat),
         embeds: offers(Operation::Embeddings),
         context: allowed().filter_map(|candidate| candidate.model.context).max().map(|tokens| tokens.0),
         output: allowed().filter_map(|candidate| candidate.model.output_cap).max().map(|tokens| tokens.0),
     })
+}
+
+/// The registry data that the operator has set.
+fn details(model: &Model) -> Vec<(&'static str, &str)> {
+    let (status, entry) = (model.policy.lifecycle.status, &model.policy.registry);
+    let details = [
+        ("status", (status == ModelStatus::Deprecated).then(|| status.as_str())),
+        ("build_version", entry.build_version.as_deref()),
+        ("billing_unit", entry.billing_unit.map(BillingUnit::as_str)),
+    ];
+    details.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
 /// The provider of a model that only a provider serves.

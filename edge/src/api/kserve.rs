@@ -66,7 +66,11 @@ pub(super) fn server_metadata(endpoint: &EndpointRequest) -> Result<ServerMetada
 pub(super) fn metadata(endpoint: &EndpointRequest, name: &str) -> Result<ModelMetadata, Rejection> {
     let caller = endpoint.caller()?;
     let offer = caller.snapshot().offer(name).filter(|_offer| caller.principal().may_use_model(name));
-    let mut models = offer.into_iter().flat_map(|offer| offer.candidates()).map(|candidate| &candidate.model);
+    let mut models = offer
+        .into_iter()
+        .flat_map(|offer| offer.candidates())
+        .filter(|candidate| candidate.not_live.is_none())
+        .map(|candidate| &candidate.model);
     let schema = &models
         .find(|model| model.operations.contains(&Operation::Infer))
         .ok_or(RouteError::ModelNotFound)?

@@ -33,6 +33,12 @@ pub(crate) const COUNT: HeaderName = HeaderName::from_static("x-portolan-count")
 /// In a response, the charge in dollars. In a request, `true` asks a stream to end with it.
 pub(crate) const COST: HeaderName = HeaderName::from_static("x-portolan-cost");
 
+/// The model that served a call as a substitute or through a wildcard.
+pub(crate) const MODEL: HeaderName = HeaderName::from_static("x-portolan-model");
+
+/// The `build_version` of the model that served a call.
+pub(crate) const MODEL_VERSION: HeaderName = HeaderName::from_static("x-portolan-model-version");
+
 pub(crate) const ERROR: &str = "x-portolan-error";
 
 /// Names the fallback that produced the response.

@@ -371,6 +371,7 @@ async fn hold_budgets(
         match held {
             Ok(hold) => return Ok((hold, amounts, reached.notices, shortfall.lowered)),
             Err(refusal) if budget(&refusal).is_some_and(|id| route.exclude_budget(id)) => {}
+            Err(BudgetError::Exceeded { budget, .. }) if route.economize(budget) => {}
             Err(refusal) if shortfall.should_retry(refusal, call, route, capacity) => {}
             Err(refusal) => {
                 let short = budget(&refusal).and_then(|id| budget_and_amount(id, route.payers(), &amounts));

@@ -584,7 +584,7 @@ pub(crate) fn outbound(
         native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
         is_compaction: call.is_compaction().into(),
         wildcard_match: attempt.candidate.wildcard_match().map(str::to_owned).into(),
-        retries: model.policy.registry.retries.into(),
+        retries: base::Since::default(),
         batch: batching.map(|limits| BatchTerms { limits, held_input: bound.input }).into(),
         replica_tags: call.replica_tags().clone().into(),
         shortened: base::Since::default(),

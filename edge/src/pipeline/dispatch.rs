@@ -234,7 +234,7 @@ impl Dispatcher {
             let mut failed = *failed;
             // The error body is in the target's API, which the client would not understand.
             failed.failure.body.take_if(|_| is_translated);
-            let tried = exclude_culprit(route, &planned.attempt, &failed);
+            let tried = exclude_culprit(route, &planned.attempt, &failed, &mut tries);
             full.take_if(|full| route.bound(&full.attempt.candidate).is_none());
             let is_free = planned.attempt.path == UpstreamPath::Direct && failed.tail.hops.is_empty();
             let to_baseline = route.fall_back_to_baseline(&planned.attempt.candidate, tried.code);
@@ -243,6 +243,7 @@ impl Dispatcher {
             next = match again {
                 None => None,
                 Some(again) => {
+                    let again = again.filter(|_| route.bound(&planned.attempt.candidate).is_some());
                     if again == Some(SameTargetRetry::Queue) {
                         full.get_or_insert_with(|| planned.clone());
                     }
@@ -273,7 +274,8 @@ impl Dispatcher {
         route: &mut CallRoute,
         state: &mut CallState,
     ) -> Result<StartedResponse, Box<CallError>> {
-        let OutboundCall { head, body, losses, translation } = outbound;
+        let OutboundCall { mut head, body, losses, translation } = outbound;
+        head.retries.0 = route.retries_left(&planned.attempt.candidate);
         state.begin_attempt(&planned.attempt, bound, losses);
         route.trace_attempt(planned);
         if !state.record_intent(head.queue_timeout_ms > 0) {
@@ -281,6 +283,7 @@ impl Dispatcher {
             return Err(CallError::aborted(Code::StorageFull, why, false));
         }
         let mut in_flight = self.regions.begin(planned, &head);
+        state.set_outstanding(self.scores.count(&planned.attempt.candidate, &head, route.score_context()));
         let scored_attempt = self.scores.begin(&planned.attempt.candidate, &head, route.score_context());
         let observed =
             route.has_choice().then(|| self.standings.begin(&planned.attempt.candidate, call, &head));
@@ -291,7 +294,7 @@ impl Dispatcher {
         } else {
             self.send(&planned.attempt.path, (head, body), Some(state)).await
         };
-        let started = match sent {
+        let mut started = match sent {
             Ok(mut reply) => {
                 quotes::remove(&mut reply.notes, call.json());
                 state.add_notes(std::mem::take(&mut reply.notes));
@@ -320,6 +323,9 @@ impl Dispatcher {
         }
         if let Some(observed) = observed {
             self.standings.end(observed, started.as_ref().err().map(|failed| &failed.failure));
+        }
+        if let Some((started, open)) = started.as_mut().ok().zip(state.view()) {
+            route.announce(&planned.attempt.candidate, open.caller.snapshot(), &mut started.headers);
         }
         state.set_in_flight(in_flight.filter(|_| started.is_ok()));
         started

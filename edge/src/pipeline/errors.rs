@@ -241,6 +241,7 @@ RouteError::Forbidden => Self::new(
                 Code::NoTarget,
                 "No server for this model has the tags that a routing rule requires. Retry later, or ask the operator.",
             ),
+            RouteError::Refused(code, message) => Self::new(code, message).with_param("model"),
             RouteError::Unsupported(operation) => Self::new(
                 Code::Unsupported,
                 format!("The model does not offer {}. Choose another model.", operation.as_str()),

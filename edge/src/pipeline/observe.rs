@@ -45,7 +45,7 @@ pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
     edge.recorder.record(CallRecord {
         replay_of: open.stale.as_ref().map(|stale| stale.cached.request.to_string()),
         asked: open.requested_model.clone(),
-        model: open.attempt.as_ref().map(|(attempt, _)| attempt.candidate.model.name.clone()),
+        model: open.attempt.as_ref().map(|(attempt, _)| attempt.candidate.served_name().clone()),
         stream: open.stream,
         shadow_of: open.shadow.as_ref().and_then(ShadowRole::copied).map(|request| request.to_string()),
         continuations: open.continuations(),

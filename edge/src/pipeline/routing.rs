@@ -4,6 +4,8 @@
 //! No I/O. The only changing input is a view of the links and their round-trip times, which a task refreshes. The route
 //! is consulted again after each failure.
 
+pub(crate) mod access;
+mod announce;
 mod call_route;
 pub(crate) mod capacity;
 mod caps;
@@ -12,18 +14,21 @@ pub(crate) mod detours;
 pub(crate) mod filters;
 mod learning;
 mod region_pin;
+mod retries;
 pub(crate) mod rollouts;
 pub(crate) mod rules;
 mod same_model;
 pub(crate) mod scores;
 pub(crate) mod standing;
+pub(crate) mod strategy;
+mod substitutes;
 pub(crate) mod trace;
 
 use std::sync::Arc;
 
-use base::{ModelName, Name, RegionName, Tokens};
+use base::{Code, ModelName, Name, RegionName, Tokens};
 use edge_core::bound::{CostBound, MissingBounds};
-use edge_core::plan::{FailoverPlan, ModelCandidate, ResolvedRoute};
+use edge_core::plan::{FailoverPlan, InvalidName, ModelCandidate, ResolvedRoute};
 use edge_core::score::learned::LearningContext;
 use wire::catalog::{Operation, Residency};
 
@@ -56,6 +61,9 @@ pub(crate) enum RouteError {
     NotInPinnedRegion(RegionName),
     #[error("no replica has the tags that a routing rule requires")]
     NoTaggedReplica,
+    /// The name is invalid, or no candidate is live or allowed. Holds the code and the message for the client.
+    #[error("{1}")]
+    Refused(Code, String),
     /// No candidate supports the operation.
     #[error("the model does not offer {}", .0.as_str())]
     Unsupported(Operation),
@@ -74,6 +82,13 @@ pub(crate) enum RouteError {
     },
 }
 
+impl From<InvalidName> for RouteError {
+    fn from(_invalid: InvalidName) -> Self {
+        let message = "There is no model of that name. A name has up to 127 letters, digits and -_.:/@+, and each part between slashes begins with a letter, a digit or @.";
+        Self::Refused(Code::ModelNotFound, message.to_owned())
+    }
+}
+
 impl RouteError {
     /// The budget that refused.
     pub(crate) const fn budget(&self) -> Option<&Name> {
@@ -81,6 +96,7 @@ impl RouteError {
             Self::Unbounded { budget, .. } => Some(budget),
             Self::ModelNotFound
             | Self::Forbidden
+            | Self::Refused(..)
             | Self::NoTaggedReplica
             | Self::Rule(..)
             | Self::ContextTooLong { .. }
@@ -135,12 +151,14 @@ pub(crate) fn route(context: &RoutingContext<'_>) -> Result<CallRoute, RouteErro
     rules::check(call)?;
     let offer = call.rule_offer().unwrap_or(offer);
 
-    // The tenant's substitutes.
+    // The wildcard's match, and the tenant's substitutes.
+    let offer = caller.snapshot().offers().filled(call.model(), offer)?;
+    let offer = &*substitutes::add(&offer, context);
 
     // The rollout's arm.
     let (with_canaries, rollouts) = rollouts::assign(offer, context);
 
-    Ok(CallRoute { rollouts, ..route_over(with_canaries.as_ref().unwrap_or(offer), context)? })
+    Ok(CallRoute { rollouts, ..substitutes::route_over(with_canaries.as_ref().unwrap_or(offer), context)? })
 }
 
 /// Filters and orders the models of an `offer` that the client is already known to be allowed.
@@ -170,7 +188,12 @@ pub(crate) fn route_over(
     let mut steering_context = SteeringContext::new(caller, attribution.priority, session);
     (steering_context.is_dry_run, steering_context.skipped) =
         (arrival.is_dry_run, trace.is_recording().then(Vec::new));
-    let (ranked, learning) = rank_by_score(&offer, &bounds, context, steering_context.session);
+    let replacement = strategy::replacement(context);
+    let (ranked, learning) = match replacement {
+        Some(_strategy) => (Arc::clone(&offer), None),
+        None => rank_by_score(&offer, &bounds, context, steering_context.session),
+    };
+    let ranked = strategy::arrange(ranked, &bounds, replacement, context);
     trace.ordered((&offer, &ranked, drawn), &bounds, &demoted);
 
     // The region and the replica are chosen for each attempt.
@@ -178,6 +201,9 @@ pub(crate) fn route_over(
         .within(caller.residency().clone())
         .with_tags(call.replica_tags().clone());
     Ok(CallRoute {
+        gate: substitutes::gate(&offer, &bounds),
+        attempted: Vec::new(),
+        is_measured: offer.needs_measurements(replacement),
         plan,
         steering_context,
         bounds,
@@ -212,7 +238,7 @@ fn rank_by_score(
         let bound = bounds.first().map(|(_, bound)| bound);
         let learning = scoring.learning.map(|settings| learning::context(routing, bound, settings));
         first_learning = first_learning.or(learning);
-        let context = ScoreContext { stream: call.stream(), session, learning };
+        let context = ScoreContext { stream: call.stream(), session, learning, is_measured: false };
         *models = edge.dispatcher.scores().rank(&usable, scoring, own, context, trace);
     });
     (ranked.map_or_else(|| Arc::clone(offer), Arc::new), first_learning)

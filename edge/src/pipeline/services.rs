@@ -22,6 +22,7 @@ use crate::pipeline::fallback;
 use crate::pipeline::idempotency::IdempotencyStore;
 use crate::pipeline::observe::metrics::CallMetrics;
 use crate::pipeline::observe::refusals::RefusalLog;
+use crate::pipeline::settle::names::ModelNameLimiter;
 use crate::pipeline::settle::scenarios::ScenarioLimiter;
 use crate::pipeline::store::ResponseStore;
 use crate::pipeline::upload::Uploads;
@@ -61,6 +62,7 @@ pub(crate) struct Edge {
     pub(crate) shadows: super::shadow::ShadowLoad,
     /// Bounds the number of scenario names in receipts.
     pub(crate) scenarios: ScenarioLimiter,
+    pub(crate) model_names: ModelNameLimiter,
     pub(crate) sampling: RecordSampling,
     pub(crate) tracer: Tracer,
     pub(crate) traced_per_mille: u16,

@@ -24,6 +24,7 @@ mod disconnect;
 mod estimate;
 mod intent;
 mod metered;
+pub(crate) mod names;
 mod output;
 mod overhead;
 mod per_response;
@@ -56,6 +57,7 @@ use crate::pipeline::fallback::StaleResponse;
 use crate::pipeline::observe::{self, spans};
 use crate::pipeline::respond::continuer::StreamContinuer;
 use crate::pipeline::routing::CallRoute;
+use crate::pipeline::routing::strategy::OutstandingCall;
 use crate::pipeline::services::Edge;
 use crate::pipeline::shadow::ShadowRole;
 use crate::regions::InFlightGuard;
@@ -92,6 +94,8 @@ pub(crate) struct OpenCall {
     current_attempt: Option<AttemptTimer>,
     /// Counts the winning attempt as in flight at its site.
     in_flight: Option<InFlightGuard>,
+    /// Counts the last attempt at its model, for strategies.
+    outstanding: Option<OutstandingCall>,
     /// How far the attempt has come, for settlement if the client disconnects now.
     progress: CallProgress,
     pub(crate) attempts: u16,
@@ -192,6 +196,7 @@ impl CallState {
             attempt: None,
             current_attempt: None,
             in_flight: None,
+            outstanding: None,
             progress: CallProgress::not_started(),
             attempts: 0,
             losses: ClientApi::Openai.losses(),
@@ -315,6 +320,13 @@ impl CallState {
             if let Some((attempt, _)) = &open.attempt {
                 open.edge.metrics.failed(&attempt.path, failed);
             }
+        }
+    }
+
+    /// Counts an attempt as outstanding at its model until the next one, or until the call settles.
+    pub(crate) fn set_outstanding(&mut self, outstanding: Option<OutstandingCall>) {
+        if let Some(open) = &mut self.0 {
+            open.outstanding = outstanding;
         }
     }
 
@@ -531,7 +543,7 @@ impl OpenCall {
 
     fn receipt(&self, bill: &CallBill, outcome: Outcome, code: Option<Code>) -> Receipt {
         let principal = self.caller.principal();
-        let model = self.attempt.as_ref().map(|(attempt, _)| &attempt.candidate.model);
+        let (model, requested_model) = self.receipt_names();
         Receipt {
             request: self.arrival.request,
             kind: if self.is_shadow() { ReceiptKind::Shadow } else { ReceiptKind::Call },
@@ -541,7 +553,7 @@ impl OpenCall {
             key: principal.key.clone(),
             scenario: self.scenario(),
             user: self.arrival.attribution.named_user(),
-            model: model.map(|model| model.name.clone()).or_else(|| self.requested_model.clone()),
+            model,
             operation: Some(self.arrival.operation),
             region: self.edge.region.clone(),
             served_by: self.attempt.as_ref().map(|(attempt, _)| observe::served_by(&attempt.path)),
@@ -555,7 +567,7 @@ impl OpenCall {
             outcome,
             code,
             charges: Vec::new(),
-            requested_model: Since(self.requested_model.clone()),
+            requested_model: Since(requested_model),
             routing: Since(ReceiptRouting { rule: self.rule.clone(), rollout: self.rollout_arm() }),
         }
     }

@@ -36,6 +36,8 @@ pub struct Principal {
     pub priority: Priority,
     /// The tenant's residency and steering settings.
     pub steering: Arc<TenantSteering>,
+    /// The tenant's substitutes and scenario restrictions.
+    pub tenant_policy: Arc<wire::catalog::policy::TenantPolicy>,
     pub tenant_limiter: SharedLimiter,
     pub app_limiter: SharedLimiter,
     pub key_limiter: SharedLimiter,
@@ -74,7 +76,10 @@ impl Principal {
     /// Whether the key may use this model name.
     #[must_use]
     pub fn may_use_model(&self, name: &str) -> bool {
-        self.models.as_ref().is_none_or(|models| models.contains(name) || base::mutant!(ListIgnored))
+        let is_listed = |models: &BTreeSet<ModelName>| {
+            models.contains(name) || models.iter().any(|pattern| pattern.is_pattern() && pattern.covers(name))
+        };
+        self.models.as_ref().is_none_or(|models| is_listed(models) || base::mutant!(ListIgnored))
     }
 }
 
@@ -202,6 +207,7 @@ impl PrincipalIndex {
             idempotency_fallback: tenant.idempotency_fallback,
             weight: tenant.weight,
             steering: Arc::clone(&tenant.steering),
+            tenant_policy: Arc::clone(&tenant.policy),
             priority: tenant.priority.max(key.priority),
             tenant_limiter: Arc::clone(self.tenant_limiters.get(&key.tenant)?),
             app_limiter: Arc::clone(self.app_limiters.get(&(key.tenant.clone(), key.app.clone()))?),

@@ -24,7 +24,7 @@ use arrange::GroupOrder;
 pub use arrange::OrderRequest;
 use substitutes::RouteSubstitutes;
 pub use substitutes::SubstituteGate;
-pub use wildcards::NameError;
+pub use wildcards::InvalidName;
 use wildcards::Wildcards;
 
 /// A model and the places where it is served, as seen from this region.
@@ -465,7 +465,7 @@ impl RouteTable {
     }
 
     /// Looks up a name: exactly, or else by the longest pattern that matches. Wildcard models in the result cannot be
-    /// called yet; see [`Self::route_for`].
+    /// called yet; see [`Self::filled`].
     #[must_use]
     pub fn find(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
         self.by_name.get(name).or_else(|| self.by_name.get(self.wildcards.longest_match(name)?))

@@ -15,12 +15,14 @@ pub(crate) use generated::generate;
 /// Returns `None` if probes are off, or the model takes only audio, images or tensors, which are too costly for a
 /// periodic check.
 pub(crate) fn probe(model: &Model) -> Option<HealthProbe> {
-    model.operations.iter().filter(|_| model.serving.probe).find_map(|&operation| {
-        let written = serialize(&text_call(model, operation)?, model)
-            .ok()
-            .filter(|written| written.content_headers.is_empty())?;
-        Some(HealthProbe { operation, body: written.body.as_bytes()?.clone(), timeouts: model.timeouts })
-    })
+    model.operations.iter().filter(|_| model.serving.probe && !model.name.is_pattern()).find_map(
+        |&operation| {
+            let written = serialize(&text_call(model, operation)?, model)
+                .ok()
+                .filter(|written| written.content_headers.is_empty())?;
+            Some(HealthProbe { operation, body: written.body.as_bytes()?.clone(), timeouts: model.timeouts })
+        },
+    )
 }
 
 /// The smallest call of an operation that takes text and returns little.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::{Code, Tokens};
 use edge_core::plan::{FailureCause, ModelCandidate, TargetAttempt, UpstreamPath};
-use edge_core::retry::FailedAttempt;
+use edge_core::retry::{FailedAttempt, RetryState};
 use egress::CallError;
 use wire::call::CallFailure;
 
@@ -43,10 +43,14 @@ pub(super) fn exclude_culprit(
     route: &mut CallRoute,
     attempt: &TargetAttempt,
     failed: &CallError,
+    tries: &mut RetryState,
 ) -> FailedAttempt {
     let tried = attempt_result(failed);
     route.trace_failure(tried.code);
     route.failed(attempt, culprit(&attempt.path, &tried));
+    route.release_substitutes(&tried);
+    route.count_attempts(&attempt.candidate, &failed.tail);
+    tries.allow_retries(attempt.candidate.model.policy.registry.retries.unwrap_or_default());
     if tried.code == Code::ContextTooLong {
         route.exclude_too_small(&attempt.candidate);
     }

@@ -34,8 +34,9 @@ impl Dispatcher {
         route: &mut CallRoute,
         state: &mut CallState,
     ) -> CallResult {
-        let copy =
-            body.as_bytes().filter(|_| planned.can_hedge(&head) && head.purpose.0 != CallPurpose::Shadow);
+        let copy = body.as_bytes().filter(|_| {
+            planned.can_hedge(&head) && head.retries.0 != Some(0) && head.purpose.0 != CallPurpose::Shadow
+        });
         let copy = copy.map(|body| {
             (CallHead { attempt: head.attempt + 1, ..head.clone() }, Payload::from(body.clone()))
         });

@@ -78,7 +78,7 @@ pub(crate) fn attempt(edge: &Edge, open: &OpenCall, started: Mono, code: Option<
         started,
         ended,
         attributes: vec![
-            ("gen_ai.request.model", attempt.candidate.model.name.to_string().into()),
+            ("gen_ai.request.model", attempt.candidate.served_name().to_string().into()),
             ("portolan.attempt", i64::from(open.attempts).into()),
             ("portolan.node", open.target_node(&attempt.path).to_string().into()),
             ("portolan.path", path.into()),

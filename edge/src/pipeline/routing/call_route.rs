@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use base::{Amount, BudgetId, RegionName, Tokens, WallMs};
 use edge_core::bound::{CallSize, CostBound};
-use edge_core::plan::{FailoverPlan, FailureCause, ModelCandidate, NodeLinks, ResolvedRoute, TargetAttempt};
+use edge_core::plan::{
+    FailoverPlan, FailureCause, ModelCandidate, NodeLinks, ResolvedRoute, SubstituteGate, TargetAttempt,
+};
 use edge_core::score::learned::LearningContext;
+use wire::catalog::policy::substitutes::SubstituteWhen;
 
 use super::bound_at;
 use super::filters::ExclusionReason;
@@ -28,6 +31,12 @@ pub(crate) struct CallRoute {
     pub(super) has_choice: bool,
     /// Indices of the models that the first attempt avoids.
     pub(super) demoted: Vec<usize>,
+    /// Keeps substitutes unused until their condition is met.
+    pub(super) gate: SubstituteGate,
+    /// The model's index for each failed attempt at a model that sets `retries`.
+    pub(super) attempted: Vec<usize>,
+    /// Whether the call's strategy relies on measurements, to which its attempts then contribute.
+    pub(super) is_measured: bool,
     pub(super) payers: Vec<PayingBudget>,
     pub(super) offer: Arc<ResolvedRoute>,
     pub(super) stream: bool,
@@ -63,14 +72,24 @@ impl CallRoute {
 
     /// The first model to try, skipping the `limited` ones; `None` if none is reachable.
     pub(crate) fn first(&self, links: &NodeLinks, limited: &[usize]) -> Option<Arc<ModelCandidate>> {
-        let usable =
-            |candidate: &ModelCandidate| self.may_use(candidate) && !limited.contains(&candidate.index);
-        let preferred =
-            |candidate: &ModelCandidate| usable(candidate) && !self.demoted.contains(&candidate.index);
-        self.plan
-            .next(links, preferred)
-            .or_else(|| self.plan.next(links, usable))
-            .map(|attempt| attempt.candidate)
+        let first = |assumed: Option<SubstituteWhen>| {
+            let usable = |candidate: &ModelCandidate| {
+                self.may_use(candidate)
+                    && !limited.contains(&candidate.index)
+                    && self.gate.admits(candidate.index, assumed)
+            };
+            let preferred =
+                |candidate: &ModelCandidate| usable(candidate) && !self.demoted.contains(&candidate.index);
+            self.plan
+                .next(links, preferred)
+                .or_else(|| self.plan.next(links, usable))
+                .map(|attempt| attempt.candidate)
+        };
+        if limited.is_empty() {
+            first(None).or_else(|| first(Some(self.gate.default_cause()?)))
+        } else {
+            first(Some(SubstituteWhen::Limited))
+        }
     }
 
     /// Whether the call had several models to choose among.
@@ -79,6 +98,7 @@ impl CallRoute {
     }
 
     pub(crate) fn exclude_models(&mut self, models: &[usize], reason: &ExclusionReason) {
+        self.release_for(models, reason);
         self.bounds.retain(|(model, _bound)| !models.contains(model));
         self.trace_removed(|| reason.clone());
     }
@@ -93,11 +113,13 @@ impl CallRoute {
         else {
             return false;
         };
-        if self.bounds.iter().all(|(model, _)| payer.pays_for(*model)) {
+        let (paid, others): (Vec<_>, Vec<_>) =
+            self.bounds.iter().map(|(model, _)| *model).partition(|model| payer.pays_for(*model));
+        if !others.iter().any(|model| self.gate.admits(*model, Some(SubstituteWhen::OutOfBudget))) {
             return false;
         }
-        self.bounds.retain(|(model, _)| !payer.pays_for(*model));
-        self.trace_removed(|| ExclusionReason::Budget(payer.budget.name.clone()));
+        let reason = ExclusionReason::Budget(payer.budget.name.clone());
+        self.exclude_models(&paid, &reason);
         self.payers.retain(|payer| payer.id() != budget);
         true
     }
@@ -110,11 +132,12 @@ impl CallRoute {
             self.recompute_bounds(call, cap);
         }
         // Compare likely costs, because models' worst cases are bounded in different ways.
-        let least = self.bounds.iter().filter_map(|(_, bound)| bound.likely_cost).min();
+        let admitted = self.bounds.iter().filter(|(model, _)| self.gate.admits(*model, None));
+        let least = admitted.filter_map(|(_, bound)| bound.likely_cost).min();
         if downgrade.cheapest
             && let Some(least) = least
         {
-            self.bounds.retain(|(_, bound)| bound.likely_cost == Some(least));
+            self.bounds.retain(|(_, bound)| bound.likely_cost.is_some_and(|cost| cost <= least));
             self.trace_removed(|| ExclusionReason::Downgrade);
         }
     }
@@ -156,12 +179,16 @@ impl CallRoute {
 
     /// The next attempt; `None` when nothing is left to try.
     pub(crate) fn next(&mut self, links: &NodeLinks, regions: &RegionSteering) -> Option<PlannedAttempt> {
-        let Self { plan, steering_context, bounds, demoted, pin, region, .. } = self;
+        let Self { plan, steering_context, bounds, demoted, pin, region, gate, .. } = self;
         let bound = |candidate: &ModelCandidate| bound_at(bounds, candidate);
-        let mut choose = |avoided: &[usize]| {
+        let mut choose = |avoided: &[usize], assumed: Option<SubstituteWhen>| {
             plan.choose(
                 links,
-                |candidate| bound(candidate).is_some() && !avoided.contains(&candidate.index),
+                |candidate| {
+                    bound(candidate).is_some()
+                        && !avoided.contains(&candidate.index)
+                        && gate.admits(candidate.index, assumed)
+                },
                 |candidate, mut paths, last_resort| {
                     paths.retain(|path| {
                         pin.is_none() || serving_region(candidate, path, region) == pin.as_ref()
@@ -172,14 +199,21 @@ impl CallRoute {
                 },
             )
         };
-        let planned = choose(demoted).or_else(|| if demoted.is_empty() { None } else { choose(&[]) });
+        let planned = choose(demoted, None)
+            .or_else(|| if demoted.is_empty() { None } else { choose(&[], None) })
+            .or_else(|| choose(&[], Some(gate.default_cause()?)));
         self.trace_skipped(planned.as_ref());
         planned
     }
 
     /// The properties of the call that scores depend on.
     pub(crate) const fn score_context(&self) -> ScoreContext {
-        ScoreContext { stream: self.stream, session: self.steering_context.session, learning: self.learning }
+        ScoreContext {
+            is_measured: self.is_measured,
+            stream: self.stream,
+            session: self.steering_context.session,
+            learning: self.learning,
+        }
     }
 
     /// The inputs for steering among regions.

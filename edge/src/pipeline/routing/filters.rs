@@ -15,6 +15,14 @@ use crate::snapshot::budgets::{PayingBudget, payers};
 /// The reason why a model cannot serve a call. Clients read the text, so it names no other tenant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ExclusionReason {
+    #[error("is not among the models of the request's scenario")]
+    Scenario,
+    #[error("is a substitute that the key may not use")]
+    SubstituteBeyondKey,
+    #[error("{}", .0.describe())]
+    NotLive(wire::catalog::policy::lifecycle::NotLive),
+    #[error("cannot stream")]
+    Streaming,
     #[error("does not offer {}", .0.as_str())]
     Operation(Operation),
     #[error("its vectors are not comparable with those of the first model")]
@@ -59,6 +67,8 @@ impl ExclusionReason {
     /// The stable name in the debug header; docs/routing.md lists them.
     const fn code(&self) -> &'static str {
         match self {
+            Self::Scenario => "scenario",
+            Self::NotLive(_) => "not_live",
             Self::Operation(_) => "operation",
             Self::EmbeddingSpace => "embedding_space",
             Self::Residency => "residency",
@@ -71,10 +81,10 @@ impl ExclusionReason {
             Self::ProviderIds => "provider_ids",
             Self::ReplicaTags => "replica_tags",
             Self::Unbounded { .. } => "unbounded_cost",
-            Self::KeyModels => "key_models",
+            Self::KeyModels | Self::SubstituteBeyondKey => "key_models",
             Self::RuleQuality { .. } => "min_quality",
             Self::RuleCost { .. } => "max_cost",
-            Self::Capability => "capability",
+            Self::Capability | Self::Streaming => "capability",
             Self::Context { .. } | Self::TooLong => "context",
         }
     }
@@ -146,7 +156,10 @@ pub(super) fn eligible<'a>(
     trace.offered(offer);
     let mut left = Candidates { left: offer.candidates().map(|candidate| (candidate, ())).collect(), trace };
 
-    let (operation, space) = (call.operation(), embedding_space(context));
+    super::access::retain_usable(&mut left, offer, context)?;
+
+    let (operation, first) = (call.operation(), first_embedding_model(context));
+    let space = first.as_ref().map(|first| first.model.embedding_space());
     let is_offered = left.require(|candidate, ()| {
         if !candidate.model.operations.contains(&operation) {
             return Some(ExclusionReason::Operation(operation));
@@ -218,13 +231,15 @@ pub(super) fn affordable<'a>(
     Ok((left, payers))
 }
 
-/// For embeddings, the space of the first model under the requested name. Vectors of another space would be useless to
+/// For embeddings, the first model under the requested name. Vectors of another space than its own would be useless to
 /// the client, who could not tell.
-fn embedding_space<'a>(context: &RoutingContext<'a>) -> Option<&'a str> {
-    let RoutingContext { caller, call, .. } = *context;
+fn first_embedding_model(
+    RoutingContext { caller, call, .. }: &RoutingContext<'_>,
+) -> Option<Arc<ModelCandidate>> {
     let operation = Some(call.operation()).filter(|operation| *operation == Operation::Embeddings)?;
-    let mut models = caller.snapshot().offer(call.model())?.candidates().map(|candidate| &candidate.model);
-    Some(models.find(|model| model.operations.contains(&operation))?.embedding_space())
+    let offers = caller.snapshot().offers();
+    let offer = offers.filled(call.model(), offers.find(call.model())?).ok()?;
+    offer.candidates().find(|candidate| candidate.model.operations.contains(&operation)).cloned()
 }
 
 /// Removes the models whose cost a budget cannot bound. If that is all of them, the error describes the first.

@@ -44,6 +44,7 @@ impl RolloutCall {
 fn applicable(offer: &ResolvedRoute) -> impl Iterator<Item = (&Arc<ModelCandidate>, &Arc<CanaryRollout>)> {
     let all = offer
         .candidates()
+        .filter(move |model| !model.model.policy.rollouts.is_empty() && offer.target_of(model).is_some())
         .flat_map(|model| model.model.policy.rollouts.iter().map(move |rollout| (model, rollout)));
     all.filter(move |(baseline, rollout)| {
         rollout

@@ -76,7 +76,9 @@ pub(crate) fn apply(
         return Ok(call);
     }
     let name = snapshot.offers().resolve(call.model());
-    let Some(route) = snapshot.rules().find(name).filter(|_rules| caller.principal().may_use_model(name))
+    let configured = snapshot.offers().pattern_of(name).map_or(name, base::ModelName::as_str);
+    let Some(route) =
+        snapshot.rules().find(configured).filter(|_rules| caller.principal().may_use_model(name))
     else {
         return Ok(call);
     };
@@ -150,7 +152,7 @@ pub(crate) fn reachable_targets<'a>(
 }
 
 /// Whether the caller's key reaches a model without rules, through any name on its list.
-fn is_reachable(caller: &Caller, candidate: &ModelCandidate) -> bool {
+pub(super) fn is_reachable(caller: &Caller, candidate: &ModelCandidate) -> bool {
     let (snapshot, principal) = (caller.snapshot(), caller.principal());
     let leads_to_it = |name: &base::ModelName| {
         let offer = snapshot.offers().find(name.as_str());

@@ -1,5 +1,5 @@
 //! Observations of the models in scored groups, and their resulting order for a call. The scoring is in
-//! `edge_core::score`. Other models are not tracked, and their calls take no lock here.
+//! `edge_core::score`. Strategies use the same observations. Other models are not tracked, and their calls take no lock here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use edge_core::bound::CostBound;
 use edge_core::plan::ModelCandidate;
 use edge_core::score::learned::{self, LearningContext};
 use edge_core::score::{self, ModelStats, REFERENCE_OUTPUT, ScoreInput, WaitOutcome};
+use edge_core::strategy::ModelFigures;
 use egress::CallError;
 use runtime::{Host, Lock};
 use upstream::{AffinityTable, TenantFailureFilter};
@@ -18,6 +19,7 @@ use wire::feedback::Feedback;
 use wire::ledger::Receipt;
 
 use super::learning::{AnsweredCall, LearningState};
+use super::strategy::{OutstandingCall, OutstandingCalls};
 use super::trace::RouteTrace;
 use crate::pipeline::dispatch::{RemainingBody, StartedResponse};
 use crate::rng::Rng;
@@ -36,6 +38,7 @@ pub(crate) struct ModelScores {
     /// Each conversation's model, by a hash of its name, which is stable across configurations.
     sessions: Lock<AffinityTable<u32>>,
     learning: Lock<LearningState>,
+    outstanding: OutstandingCalls,
 }
 
 /// The properties of a call that scores depend on.
@@ -43,6 +46,8 @@ pub(crate) struct ModelScores {
 pub(crate) struct ScoreContext {
     pub(crate) stream: bool,
     pub(crate) session: Option<u64>,
+    /// Whether the call's strategy needs observations of every model that it tries.
+    pub(crate) is_measured: bool,
     /// Set if the call's group learns.
     pub(crate) learning: Option<LearningContext>,
 }
@@ -68,6 +73,7 @@ impl ModelScores {
             seen: Lock::default(),
             sessions,
             learning: Lock::default(),
+            outstanding: OutstandingCalls::default(),
         }
     }
 
@@ -127,7 +133,8 @@ impl ModelScores {
         head: &CallHead,
         context: ScoreContext,
     ) -> Option<ScoredAttempt<'_>> {
-        let model = candidate.is_scored.then(|| candidate.model.name.clone())?;
+        let model = (candidate.is_scored || is_measured(candidate, head, context))
+            .then(|| candidate.model.name.clone())?;
         let (began, mut seen) = (self.host.now(), self.seen.lock());
         if !seen.contains_key(&model) {
             // This also removes models that are no longer configured.
@@ -145,10 +152,32 @@ impl ModelScores {
         })
     }
 
+    /// Counts an attempt as outstanding until the result is dropped; `None` if no strategy needs that.
+    pub(crate) fn count(
+        &self,
+        candidate: &ModelCandidate,
+        head: &CallHead,
+        context: ScoreContext,
+    ) -> Option<OutstandingCall> {
+        is_measured(candidate, head, context).then(|| self.outstanding.begin(&candidate.model.name))
+    }
+
+    /// The observations of a model for a strategy, without a cost.
+    pub(super) fn figures(&self, model: &ModelName, stream: bool) -> ModelFigures {
+        let stats = self.seen.lock().get(model).map(|(seen, _)| *seen).unwrap_or_default();
+        let (now, outstanding) = (self.host.now(), self.outstanding.at(model));
+        ModelFigures {
+            cost: None,
+            latency: stats.expected_latency(stream, now),
+            outstanding,
+            is_failing: stats.is_failing(now),
+        }
+    }
+
     /// Records a response that was cut off after it started.
     pub(crate) fn record_truncation(&self, candidate: &ModelCandidate, receipt: &Receipt) {
         let now = self.host.now();
-        if candidate.is_scored
+        if (candidate.is_scored || candidate.is_measured)
             && let Some((seen, witnesses)) = self.seen.lock().get_mut(&candidate.model.name)
             && witnesses.record_failure(0, &receipt.tenant, now)
         {
@@ -217,7 +246,11 @@ impl Drop for ScoredAttempt<'_> {
     }
 }
 
-fn expected_cost(candidate: &ModelCandidate, bound: &CostBound) -> Option<NanoUsd> {
+fn is_measured(candidate: &ModelCandidate, head: &CallHead, context: ScoreContext) -> bool {
+    (candidate.is_measured || context.is_measured) && head.purpose.0 != wire::call::CallPurpose::Shadow
+}
+
+pub(super) fn expected_cost(candidate: &ModelCandidate, bound: &CostBound) -> Option<NanoUsd> {
     let output = bound.output.map_or(REFERENCE_OUTPUT, |most| most.min(REFERENCE_OUTPUT));
     let usage =
         Usage { images: bound.images, busy_ms: ASSUMED_DURATION_MS, ..Usage::of_text(bound.likely, output) };

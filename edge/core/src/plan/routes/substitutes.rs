@@ -87,6 +87,14 @@ impl ResolvedRoute {
             || self.substitutes.models().any(|substitute| substitute.index == model.index)
     }
 
+    /// A copy without the substitutes that have a condition; `None` if there are none.
+    #[must_use]
+    pub fn without_conditional_substitutes(&self) -> Option<Self> {
+        let mut copy = (!self.substitutes.conditional.is_empty()).then(|| self.clone())?;
+        copy.substitutes.conditional.clear();
+        Some(copy)
+    }
+
     /// The gate of a call for which no condition is met yet.
     #[must_use]
     pub fn substitute_gate(&self) -> SubstituteGate {
@@ -100,19 +108,17 @@ impl ResolvedRoute {
 }
 
 /// Collects the substitutes of one route.
-struct Substitution<'a, F> {
+struct Substitution<'a> {
     targets: &'a BTreeMap<ModelName, ResolvedTarget>,
     rules: &'a BTreeMap<ModelName, Substitutes>,
-    is_allowed: F,
     found: RouteSubstitutes,
 }
 
-impl<F: Fn(&ModelName) -> bool> Substitution<'_, F> {
+impl Substitution<'_> {
     /// Notes the substitutes of `name`. Returns them if they always take its place.
     fn visit(&mut self, name: &str) -> Option<Vec<ResolvedTarget>> {
         let Substitutes { models, when } = self.rules.get(name)?;
-        let allowed = models.iter().filter(|name| (self.is_allowed)(name));
-        let targets: Vec<_> = allowed.filter_map(|name| self.targets.get(name).cloned()).collect();
+        let targets: Vec<_> = models.iter().filter_map(|name| self.targets.get(name).cloned()).collect();
         let candidates = targets.iter().flat_map(|target| &target.candidates);
         if when.contains(&SubstituteWhen::Always) {
             self.found.unconditional.extend(candidates.map(|candidate| candidate.index));
@@ -147,12 +153,13 @@ impl<F: Fn(&ModelName) -> bool> Substitution<'_, F> {
 
 impl RouteTable {
     /// A copy of `route` with the substitutes of the `requested` name, of the route, and of its groups and models.
-    /// Only substitutes that are `is_allowed` are used. `None` if no rule concerns the route.
+    /// `None` if no rule concerns the route.
+    #[must_use]
     pub fn substituted(
         &self,
-        (requested, route): (&str, &ResolvedRoute),
+        requested: &str,
+        route: &ResolvedRoute,
         rules: &BTreeMap<ModelName, Substitutes>,
-        is_allowed: impl Fn(&ModelName) -> bool,
     ) -> Option<ResolvedRoute> {
         let targets = route.targets.iter().map(|target| &target.name);
         let mut names = targets.chain(route.candidates().map(|one| &one.model.name)).chain([&route.name]);
@@ -160,8 +167,7 @@ impl RouteTable {
             return None;
         }
         let found = RouteSubstitutes::default();
-        let (mut walk, mut copy) =
-            (Substitution { targets: &self.targets, rules, is_allowed, found }, route.clone());
+        let (mut walk, mut copy) = (Substitution { targets: &self.targets, rules, found }, route.clone());
         match walk.visit(requested).or_else(|| walk.visit(route.name.as_str())) {
             Some(targets) => {
                 (copy.targets, copy.strategy, copy.selection) =

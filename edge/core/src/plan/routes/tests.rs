@@ -53,7 +53,8 @@ fn names(route: &ResolvedRoute) -> String {
 fn exact_and_dated_names_win_and_then_the_longest_prefix() {
     let (_catalog, table) = compile();
     let called = |name: &str| {
-        let route = table.route_for(table.resolve(name))?;
+        let name = table.resolve(name);
+        let route = table.filled(name, table.find(name).unwrap())?;
         let described =
             route.candidates().map(|one| format!("{}={}", one.model.name, one.model.upstream_name()));
         Ok(described.collect::<Vec<_>>().join(" "))
@@ -66,18 +67,19 @@ fn exact_and_dated_names_win_and_then_the_longest_prefix() {
         ("p/dear", "a=dear"),
         ("any/m:1", "p/*=m:1 q/*=org/m:1 c=c"),
     ] {
-        assert_eq!(called(name).as_deref(), Ok(wanted), "{name}");
+        assert_eq!(called(name), Ok(wanted.to_owned()), "{name}");
     }
     for name in ["p/*", "p/x*", "p/../files", "p/x?y", "p//x", "p/x y", &format!("p/{}", "x".repeat(126))] {
-        assert_eq!(called(name), Err(NameError::Invalid), "{name}");
+        assert_eq!(called(name), Err(InvalidName), "{name}");
     }
-    assert_eq!((called("p/"), called("other")), (Err(NameError::Unknown), Err(NameError::Unknown)));
+    assert!(table.find("p/").is_none() && table.find("other").is_none());
     assert!(table.names().all(|name| !name.is_pattern()));
 }
 
 #[test]
 fn a_wildcard_model_has_the_traits_of_the_name_that_fills_it() {
-    let route = compile().1.route_for("q/claude-sonnet-4-5").unwrap();
+    let (table, name) = (compile().1, "q/claude-sonnet-4-5");
+    let route = table.filled(name, table.find(name).unwrap()).unwrap();
     let filled = route.candidates().next().unwrap();
     assert!(filled.model.profile.traits.family.as_deref().is_some_and(|family| family.contains("claude")));
     assert_eq!(filled.wildcard_match(), Some("claude-sonnet-4-5"));
@@ -110,12 +112,10 @@ fn priority_orders_a_group_whatever_strategy_a_request_names() {
 fn substitutes_replace_a_model_in_place_or_wait_behind_the_route() {
     let (catalog, table) = compile();
     let rules = &catalog.tenants.get("t").unwrap().policy.substitutes;
-    let of = |name: &str, denied: &str| {
-        table.substituted((name, table.find(name).unwrap()), rules, |name| name.as_str() != denied)
-    };
-    assert!(of("b", "").is_none());
-    assert_eq!([names(&of("pair", "").unwrap()), names(&of("a", "c").unwrap())], ["c d b", "d"]);
-    let tiers = of("tiers", "").unwrap();
+    let of = |name: &str| table.substituted(name, table.find(name).unwrap(), rules);
+    assert!(of("b").is_none());
+    assert_eq!([names(&of("pair").unwrap()), names(&of("a").unwrap())], ["c d b", "c d"]);
+    let tiers = of("tiers").unwrap();
     assert_eq!(names(&tiers), "d c d b");
     let ([b, d], mut gate) = (["b", "d"].map(|name| table.model(name).unwrap()), tiers.substitute_gate());
     assert!(tiers.is_substitute(b) && !tiers.is_substitute(d));

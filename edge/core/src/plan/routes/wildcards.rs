@@ -4,6 +4,7 @@
 //! callers send. A name that a configured model already has at the same provider goes to that model instead, with its
 //! price, status, limits and budgets.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,16 +14,10 @@ use wire::catalog::{Catalog, Model, Provider};
 
 use super::{ModelCandidate, ModelUse, ResolvedRoute, RouteTable};
 
-/// The reason why a requested name has no route.
+/// A pattern matches the requested name, but the name cannot be sent upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NameError {
-    /// Neither a name nor a pattern matches.
-    #[error("no such model")]
-    Unknown,
-    /// A pattern matches, but the name cannot be sent upstream.
-    #[error("the name is not valid")]
-    Invalid,
-}
+#[error("the name is not valid")]
+pub struct InvalidName;
 
 /// The patterns of one configuration.
 #[derive(Debug, Default)]
@@ -104,23 +99,22 @@ impl RouteTable {
         self.wildcards.longest_match(name).filter(|_pattern| !is_exact())
     }
 
-    /// The route for one call that requests `name`, with its wildcard models filled in.
+    /// `route` for one call that requests `name`, with the matched part in its wildcard models.
     ///
     /// # Errors
-    /// [`NameError`] if there is none.
-    pub fn route_for(&self, name: &str) -> Result<Arc<ResolvedRoute>, NameError> {
-        if let Some(exact) = self.by_name.get(name).filter(|_| !name.ends_with(wildcard::WILDCARD)) {
-            return Ok(Arc::clone(exact));
-        }
-        let pattern = self.wildcards.longest_match(name).ok_or(NameError::Unknown)?;
+    /// [`InvalidName`] if a pattern resolves `name`, and the name is malformed.
+    pub fn filled<'a>(
+        &self,
+        name: &str,
+        route: &'a Arc<ResolvedRoute>,
+    ) -> Result<Cow<'a, Arc<ResolvedRoute>>, InvalidName> {
+        let Some(pattern) = self.pattern_of(name) else { return Ok(Cow::Borrowed(route)) };
         let part = pattern.wildcard_prefix().and_then(|prefix| name.strip_prefix(prefix));
         let is_valid = name.parse::<ModelName>().is_ok_and(|name| !name.is_pattern());
-        let (part, route) =
-            part.filter(|_| is_valid).zip(self.by_name.get(pattern)).ok_or(NameError::Invalid)?;
-        let mut route = ResolvedRoute::clone(route);
+        let (part, mut route) = (part.filter(|_| is_valid).ok_or(InvalidName)?, ResolvedRoute::clone(route));
         for candidate in route.candidates_mut().filter(|candidate| candidate.model.name.is_pattern()) {
-            *candidate = self.wildcards.instantiate(candidate, part).ok_or(NameError::Invalid)?;
+            *candidate = self.wildcards.instantiate(candidate, part).ok_or(InvalidName)?;
         }
-        Ok(Arc::new(route))
+        Ok(Cow::Owned(Arc::new(route)))
     }
 }

@@ -1,0 +1,91 @@
+//! Leaves out the models that a call may not use: those outside its scenario, substitutes outside its key's models,
+//! and models that are not live.
+
+use base::{Code, ModelName};
+use edge_core::plan::{ModelCandidate, ResolvedRoute};
+
+use super::filters::{Candidates, ExclusionReason};
+use super::{RouteError, RoutingContext, rules};
+use crate::ingress::headers::SCENARIO;
+
+/// Runs the filters.
+///
+/// # Errors
+/// [`RouteError::Refused`] if no model is left.
+pub(super) fn retain_usable(
+    left: &mut Candidates<'_>,
+    offer: &ResolvedRoute,
+    context: &RoutingContext<'_>,
+) -> Result<(), RouteError> {
+    retain_in_scenario(left, offer, context)?;
+    let is_any = left.require(|candidate, ()| {
+        let is_beyond_key = offer.is_substitute(candidate) && !rules::is_reachable(context.caller, candidate);
+        is_beyond_key.then_some(ExclusionReason::SubstituteBeyondKey)
+    });
+    if !is_any && offer.candidates().next().is_some() {
+        let message = "Your tenant replaces this model with others that the API key may not use. Ask your operator to add them to the key's `models`.";
+        return Err(RouteError::Refused(Code::Forbidden, message.to_owned()));
+    }
+    if is_any && !left.require(|candidate, ()| candidate.not_live.map(ExclusionReason::NotLive)) {
+        return Err(not_live(offer));
+    }
+    let cannot_stream = |candidate: &ModelCandidate| candidate.model.profile.traits.streaming == Some(false);
+    if is_any
+        && context.call.stream()
+        && !left.require(|one, ()| cannot_stream(one).then_some(ExclusionReason::Streaming))
+    {
+        let message = "The model cannot stream. Send the request without `stream`, or choose another model.";
+        return Err(RouteError::Refused(Code::Unsupported, message.to_owned()));
+    }
+    Ok(())
+}
+
+/// The error for a route that has no live model.
+pub(crate) fn not_live(offer: &ResolvedRoute) -> RouteError {
+    let named = offer.candidates().find(|candidate| candidate.model.name == *offer.name());
+    let cause = match named.and_then(|candidate| candidate.not_live) {
+        Some(reason) => format!("The model {} {}.", offer.name(), reason.describe()),
+        None => format!("No model that could serve this request for {} is live.", offer.name()),
+    };
+    RouteError::Refused(Code::ModelNotFound, format!("{cause} GET /v1/models lists the available names."))
+}
+
+fn retain_in_scenario(
+    left: &mut Candidates<'_>,
+    offer: &ResolvedRoute,
+    RoutingContext { caller, call, arrival, .. }: &RoutingContext<'_>,
+) -> Result<(), RouteError> {
+    let scenarios = &caller.principal().tenant_policy.scenarios;
+    if scenarios.listed.is_empty() {
+        return Ok(());
+    }
+    let scenario =
+        arrival.attribution.scenario.as_ref().and_then(|name| scenarios.listed.get_key_value(name));
+    let allowed = scenario.map_or(&scenarios.others, |(_name, models)| models);
+    let is_requested_name = allowed.iter().any(|name| name.covers(call.model()) || name == offer.name());
+    let leads_to = |name: &ModelName, candidate: &ModelCandidate| {
+        // All names of a wildcard model share its index.
+        let route = caller.snapshot().offer(name.as_str()).filter(|_route| candidate.matched.is_none());
+        name.covers(candidate.served_name().as_str())
+            || route.is_some_and(|route| route.candidates().any(|other| other.index == candidate.index))
+    };
+    left.require(|candidate, ()| {
+        let is_allowed = (is_requested_name && !offer.is_substitute(candidate))
+            || allowed.iter().any(|name| leads_to(name, candidate));
+        (!is_allowed).then_some(ExclusionReason::Scenario)
+    });
+    // A refusal is no reason to use a substitute.
+    let gate = offer.substitute_gate();
+    if left.models().any(|candidate| !gate.is_conditional(candidate.index)) {
+        return Ok(());
+    }
+    let message = match scenario {
+        Some((name, _models)) => format!(
+            "The scenario {name} may not use this model. Choose one of its models, or ask your operator."
+        ),
+        None => format!(
+            "Your tenant allows this model only in certain scenarios. Name one in the header {SCENARIO}."
+        ),
+    };
+    Err(RouteError::Refused(Code::Forbidden, message))
+}

@@ -1,0 +1,106 @@
+//! Adds a tenant's substitutes to a call's route, and releases them when their condition is met.
+//!
+//! Substitutes pass the same filters as the route's own models, and the call's hold covers them.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use base::{BudgetId, Code};
+use edge_core::bound::CostBound;
+use edge_core::plan::{ResolvedRoute, SubstituteGate};
+use edge_core::retry::FailedAttempt;
+use wire::catalog::policy::substitutes::SubstituteWhen;
+
+use super::filters::ExclusionReason;
+use super::{CallRoute, RouteError, RoutingContext};
+
+/// The route with the substitutes of the caller's tenant.
+pub(super) fn add<'a>(
+    offer: &'a Arc<ResolvedRoute>,
+    context: &RoutingContext<'_>,
+) -> Cow<'a, Arc<ResolvedRoute>> {
+    let RoutingContext { caller, call, trace, .. } = *context;
+    let rules = &caller.principal().tenant_policy.substitutes;
+    let substituted = || caller.snapshot().offers().substituted(call.model(), offer, rules);
+    let Some(route) = (!rules.is_empty()).then(substituted).flatten() else { return Cow::Borrowed(offer) };
+    let gate = route.substitute_gate();
+    for model in route.candidates().filter(|model| route.is_substitute(model)) {
+        let when = if gate.is_conditional(model.index) {
+            "if the route's own models cannot serve"
+        } else {
+            "always"
+        };
+        trace.step("substitute", || format!("{} is a substitute, used {when}", model.model.name));
+    }
+    Cow::Owned(Arc::new(route))
+}
+
+/// Like [`super::route_over`], but if no model can serve, the error is about the route's own models.
+///
+/// # Errors
+/// [`RouteError`] if the call has no target.
+pub(super) fn route_over(
+    offer: &Arc<ResolvedRoute>,
+    context: &RoutingContext<'_>,
+) -> Result<CallRoute, RouteError> {
+    let routed = super::route_over(offer, context);
+    let can_serve = |route: &CallRoute| route.bounds.iter().any(|(model, _)| route.gate.admits(*model, None));
+    if routed.as_ref().is_ok_and(can_serve) {
+        return routed;
+    }
+    offer.without_conditional_substitutes().map_or(routed, |own| super::route_over(&Arc::new(own), context))
+}
+
+/// The gate of a call whose filters have left the models in `bounds`.
+pub(super) fn gate(offer: &ResolvedRoute, bounds: &[(usize, CostBound)]) -> SubstituteGate {
+    let mut gate = offer.substitute_gate();
+    if bounds.iter().all(|(model, _bound)| gate.is_conditional(*model)) {
+        gate.meet(SubstituteWhen::Failing);
+    }
+    gate
+}
+
+impl CallRoute {
+    /// Releases the substitutes for the `reason` for which `models` are being removed.
+    pub(super) fn release_for(&mut self, models: &[usize], reason: &ExclusionReason) {
+        let condition = match reason {
+            ExclusionReason::ModelLimit => SubstituteWhen::Limited,
+            ExclusionReason::Budget(_) | ExclusionReason::HoldNotRenewed => SubstituteWhen::OutOfBudget,
+            _other => SubstituteWhen::Failing,
+        };
+        if models.iter().any(|model| self.gate.admits(*model, None)) {
+            self.gate.meet(condition);
+        }
+    }
+
+    /// Releases the substitutes for the kind of a failure.
+    pub(crate) const fn release_substitutes(&mut self, failed: &FailedAttempt) {
+        self.gate.meet(match failed.code {
+            Code::UpstreamRateLimited | Code::RateLimited | Code::QueueFull => SubstituteWhen::Limited,
+            Code::ModelOverloaded if !failed.reached_upstream => SubstituteWhen::Limited,
+            _other => SubstituteWhen::Failing,
+        });
+    }
+
+    /// Lowers the hold under a budget that cannot pay it, by removing the most expensive models: substitutes that are
+    /// not needed yet, or models that have a cheaper substitute for this case. Returns whether it did.
+    pub(crate) fn economize(&mut self, budget: BudgetId) -> bool {
+        let Some(payer) = self.payers.iter().find(|payer| payer.id() == budget) else { return false };
+        let amounts = self.bounds.iter().map(|(model, bound)| {
+            (*model, bound.amount(payer.budget.unit).filter(|_amount| payer.pays_for(*model)))
+        });
+        let most = amounts.clone().filter_map(|(_model, amount)| amount).max();
+        let (dearest, cheaper): (Vec<_>, Vec<_>) = amounts.partition(|(_model, amount)| *amount == most);
+        let dearest: Vec<_> = dearest.into_iter().map(|(model, _amount)| model).collect();
+        let is_unused = dearest.iter().all(|model| !self.gate.admits(*model, None));
+        let replaces = |(model, _amount): &(usize, _)| {
+            self.gate.is_conditional(*model) && self.gate.admits(*model, Some(SubstituteWhen::OutOfBudget))
+        };
+        let is_possible = !cheaper.is_empty() && (is_unused || cheaper.iter().any(replaces));
+        if is_possible {
+            let reason = ExclusionReason::Budget(payer.budget.name.clone());
+            self.exclude_models(&dearest, &reason);
+        }
+        is_possible
+    }
+}
