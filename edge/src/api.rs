@@ -14,6 +14,7 @@ mod registration;
 mod responses;
 pub(crate) mod router;
 pub(crate) mod stored;
+pub(crate) mod verification;
 
 use std::sync::Arc;
 

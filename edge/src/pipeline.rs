@@ -45,6 +45,7 @@ pub(crate) mod services;
 pub(crate) mod settle;
 pub(crate) mod shadow;
 pub(crate) mod store;
+pub(crate) mod tap;
 pub(crate) mod upload;
 pub(crate) mod websocket;
 
@@ -89,7 +90,8 @@ pub(crate) async fn call(
 ) -> Result<Response<ResponseBody>, Rejection> {
     let host = &edge.host;
     // Identity comes before the body is read, so that an unauthenticated client cannot upload much.
-    let mut caller = match edge.authenticate(arrival.key, &arrival.connection) {
+    let of_tap = arrival.tap.as_ref().map(|tap| Ok(tap.caller.clone()));
+    let mut caller = match of_tap.unwrap_or_else(|| edge.authenticate(arrival.key, &arrival.connection)) {
         Ok(caller) => caller,
         Err(unknown) => {
             return Err(refusals::record_rejection(
@@ -197,6 +199,7 @@ impl AdmissionGuard<'_> {
         // Routing: the candidate models and the worst-case cost at each.
         let mut route = routing::route(&RoutingContext::new(edge, arrival, caller, &call))
             .inspect_err(|no_route| details.budget = no_route.budget().cloned())?;
+        arrival.tap.as_ref().map_or(Ok(()), |tap| tap.authorize(&route))?;
         // Admission: rate and concurrency limits, then budgets.
         let admitted = match arrival.overrides.time_left(host.now().since(arrival.started)) {
             None => admission::admit(edge, arrival, caller, &mut call, &mut route).await,

@@ -7,6 +7,7 @@
 //! A snapshot shares with its predecessor everything that a change leaves alone, so compiling costs in proportion to the change.
 
 pub(crate) mod budgets;
+pub(crate) mod isolated;
 mod principals;
 pub(crate) mod rollouts;
 pub(crate) mod rules;
@@ -36,6 +37,7 @@ pub struct ConfigSnapshot {
     principals: PrincipalIndex,
     serving_stamp: Stamp,
     offers: Arc<RouteTable>,
+    has_outages: bool,
     rules: Arc<rules::RuleTable>,
     model_budgets: Arc<ModelBudgets>,
     model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
@@ -90,6 +92,11 @@ impl ConfigSnapshot {
         &self.rules
     }
 
+    /// Whether any provider's status feed reports an outage.
+    pub(crate) const fn has_outages(&self) -> bool {
+        self.has_outages
+    }
+
     /// Budgets of models and of providers.
     pub(crate) fn model_budgets(&self) -> &ModelBudgets {
         &self.model_budgets
@@ -119,6 +126,7 @@ impl ConfigSnapshot {
             principals: self.principals.successor(&self.catalog, &catalog, now),
             serving_stamp: self.serving_stamp,
             offers: Arc::clone(&self.offers),
+            has_outages: self.has_outages,
             rules: Arc::clone(&self.rules),
             model_budgets: Arc::clone(&self.model_budgets),
             model_limiters: Arc::clone(&self.model_limiters),
@@ -132,6 +140,7 @@ impl ConfigSnapshot {
             next.offers = Arc::new(RouteTable::compile(new, home));
             next.rules = Arc::new(self.rules.successor(new, &next.offers));
             next.rollouts = Arc::new(self.rollouts.successor(new));
+            next.has_outages = new.providers.values().any(|provider| provider.policy.outage().is_some());
             next.serving_stamp = stamp;
         }
         let is_of_models = |budget: &Budget| {

@@ -40,5 +40,6 @@ mod stored_responses;
 mod tensors;
 mod uploads;
 mod usage;
+mod verification;
 mod ways_in;
 mod world;

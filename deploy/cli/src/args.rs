@@ -70,7 +70,8 @@ PORTOLAN_ADMIN, PORTOLAN_CREDENTIALS and PORTOLAN_CONTEXT, then by the current c
 `portolan COMMAND --help` shows a command's options and examples.
 
 Exit codes: 0 success; 1 local error; 2 invalid arguments; 3 invalid files or configuration (nothing was changed);
-4 no central node is reachable; 5 the mesh rejected the request; 6 a check found a problem.";
+4 no central node is reachable; 5 the mesh rejected the request; 6 a check found a problem;
+7 a check was inconclusive.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

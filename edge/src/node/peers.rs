@@ -13,6 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use wire::control::StreamPurpose;
 
 use crate::api::stored::{self, StoredObjects};
+use crate::api::verification;
 use crate::node::dns;
 use crate::pipeline::explain;
 use crate::pipeline::observe::refusals;
@@ -115,6 +116,11 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 let edge = Arc::clone(&server.edge);
                 drop(host.spawn("detour", detour(edge, connection.clone(), (sender, receiver), permit)));
             }
+            StreamPurpose::Verification(_) => {
+                let serving =
+                    verification::serve(Arc::clone(&server.edge), connection.clone(), sender, receiver);
+                drop(host.spawn("verification", serving));
+            }
             StreamPurpose::Ping(_) => drop(host.spawn("ping", MeshConnection::pong(sender))),
             StreamPurpose::Refusal => {
                 let (edge, connection) = (Arc::clone(&server.edge), connection.clone());
@@ -173,7 +179,6 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Acme(_)
             | StreamPurpose::KeyPauses(_)
             | StreamPurpose::Identity(_)
-            | StreamPurpose::Verification(_)
             | StreamPurpose::Registration(_)
             | StreamPurpose::Detour(_)
             | StreamPurpose::Regions => {

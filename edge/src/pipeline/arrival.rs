@@ -54,6 +54,8 @@ pub(crate) struct Arrival {
     pub(crate) recorder: Option<Arc<ResponseRecorder>>,
     /// Whether the request reads or creates stored objects.
     pub(crate) has_stored_state: bool,
+    /// Set if model verification makes the call.
+    pub(crate) tap: Option<Arc<super::tap::CallTap>>,
     /// Whether the client requested debug output.
     pub(crate) debug: bool,
     /// The routing decision; recorded only if debug output is requested and allowed.
@@ -132,6 +134,7 @@ pub(crate) fn from_head(
         client_sees_headers: false,
         stale_slot: None,
         recorder: None,
+        tap: None,
         has_stored_state: false,
         debug: false,
         route_trace: RouteTrace::default(),

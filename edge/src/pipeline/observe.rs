@@ -36,6 +36,9 @@ pub(crate) fn served_by(path: &UpstreamPath) -> String {
 /// Records a settled call, subject to sampling.
 pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
     failures::settled(edge, closed);
+    if let Some(tap) = &closed.open.arrival.tap {
+        tap.record(closed);
+    }
     let (open, receipt) = (closed.open, closed.receipt);
     let total = closed.ended.since(open.arrival.started);
     if !edge.recorder.is_enabled() || !edge.sampling.should_record(receipt.request, receipt.outcome, total) {

@@ -13,6 +13,7 @@ mod choices;
 pub(crate) mod detours;
 pub(crate) mod filters;
 mod learning;
+mod outages;
 mod region_pin;
 mod retries;
 pub(crate) mod rollouts;
@@ -180,8 +181,11 @@ pub(crate) fn route_over(
 
     // The order: health, then strategy or score.
     let (has_choice, standings) = (left.models().nth(1).is_some(), edge.dispatcher.standings());
-    let demoted =
-        if has_choice { standings.demoted(left.models(), &caller.principal().tenant) } else { Vec::new() };
+    let in_outage = outages::demoted(left.models(), context);
+    let others = left.models().filter(|candidate| !in_outage.contains(&candidate.index));
+    let mut demoted =
+        if has_choice { standings.demoted(others, &caller.principal().tenant) } else { Vec::new() };
+    demoted.extend(&in_outage);
     let bounds: Vec<_> =
         left.into_vec().into_iter().map(|(candidate, bound)| (candidate.index, bound)).collect();
     let session = has_affinity.then(|| attribution.session.or_else(|| call.prefix_hash())).flatten();
@@ -209,6 +213,7 @@ pub(crate) fn route_over(
         bounds,
         has_choice,
         demoted,
+        in_outage,
         payers,
         offer,
         stream: call.stream(),

@@ -31,6 +31,8 @@ pub(crate) struct CallRoute {
     pub(super) has_choice: bool,
     /// Indices of the models that the first attempt avoids.
     pub(super) demoted: Vec<usize>,
+    /// Those of them that later attempts avoid too, because their providers report an outage.
+    pub(super) in_outage: Vec<usize>,
     /// Keeps substitutes unused until their condition is met.
     pub(super) gate: SubstituteGate,
     /// The model's index for each failed attempt at a model that sets `retries`.
@@ -63,6 +65,11 @@ impl CallRoute {
             paid.take(priced).filter_map(|(_, bound)| bound.amount(payer.budget.unit)).max()
         };
         self.payers.iter().filter_map(|payer| Some((payer.id(), most(payer)?))).collect()
+    }
+
+    /// The cost bound at each model that is left.
+    pub(crate) fn bounds(&self) -> impl Iterator<Item = &CostBound> {
+        self.bounds.iter().map(|(_model, bound)| bound)
     }
 
     /// The call's likely tokens at the model where they are highest.
@@ -234,6 +241,6 @@ impl CallRoute {
     pub(crate) fn failed(&mut self, attempt: &TargetAttempt, culprit: FailureCause) {
         self.plan.record_failure(attempt, culprit);
         // A slow model is better than a second failure.
-        self.demoted.clear();
+        self.demoted.clone_from(&self.in_outage);
     }
 }

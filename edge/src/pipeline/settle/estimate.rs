@@ -53,7 +53,9 @@ impl OpenCall {
     /// Calibrates the model's estimates from a complete response with reported usage.
     pub(super) fn calibrate(&self, tail: &CallTail, ended: Mono) {
         let Some((attempt, bound)) = &self.attempt else { return };
-        let is_sample = self.is_finished(tail) && self.arrival.operation != Operation::Realtime;
+        let is_sample = self.is_finished(tail)
+            && self.arrival.operation != Operation::Realtime
+            && self.arrival.tap.is_none();
         let Some(usage) = self.final_usage(tail).filter(|usage| is_sample && usage.input > Tokens(0)) else {
             return;
         };
