@@ -53,6 +53,10 @@ pub struct History {
     pub revoked: Option<Mono>,
     /// When each part of the run began.
     pub phases: Vec<(Mono, &'static str)>,
+    /// The requests in `served` that had a prefill, by index, each with the tokens of its prefill.
+    pub prefills: BTreeMap<usize, u64>,
+    /// The requests in `served` that are shadow copies, by index, each with the number of its original.
+    pub copies: BTreeMap<usize, u64>,
 }
 
 /// A shared handle through which actors write the history. It uses one clock for all actors, because each host's clock
@@ -339,6 +343,13 @@ impl History {
     #[must_use]
     pub fn call(&self, id: u64) -> Option<&ObservedCall> {
         self.calls.get(usize::try_from(id).ok()?)
+    }
+
+    /// The requests with a prefill for the call numbered `id`, each with the tokens of its prefill.
+    pub fn continuations(&self, id: u64) -> impl Iterator<Item = (&ServedRequest, u64)> {
+        let prefilled =
+            self.prefills.iter().filter_map(|(at, resent)| Some((self.served.get(*at)?, *resent)));
+        prefilled.filter(move |(served, _resent)| served.call == Some(id))
     }
 
     /// The tenant of a population that made `call`.

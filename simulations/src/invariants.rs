@@ -11,6 +11,7 @@ mod budget;
 mod canary;
 mod cancelled;
 mod charged;
+mod continued;
 mod crashed;
 mod crowded;
 mod current;
@@ -37,6 +38,7 @@ mod priced;
 mod receipts;
 mod resident;
 mod rested;
+mod shadowed;
 mod shares;
 mod stale;
 mod standing;
@@ -77,6 +79,8 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("billed", billed::judge),
     ("invoiced", invoiced::judge),
     ("metered", metered::judge),
+    ("continued", continued::judge),
+    ("shadowed", shadowed::judge),
     ("crashed", crashed::judge),
     ("funded", funded::judge),
     ("standing", standing::judge),

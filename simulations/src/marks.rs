@@ -38,6 +38,10 @@ marks! {
     CallerMoved,
     /// A caller's stream broke off or failed after its first byte.
     StreamCut,
+    /// A stream was completed by another server than had begun it.
+    StreamContinued,
+    /// A model server got a shadow copy.
+    ShadowCopied,
     /// A caller hung up after the first byte.
     HungUpMidway,
     /// A caller hung up before the head.
@@ -144,6 +148,8 @@ fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
             any_call(|call| call.outcome == CallOutcome::HungUp && call.first_byte.is_some())
         }
         Mark::HungUpBeforeHead => any_call(|call| call.outcome == CallOutcome::HungUp && call.head.is_none()),
+        Mark::StreamContinued => history.extras.values().any(|extra| extra.marks_read > 0),
+        Mark::ShadowCopied => !history.copies.is_empty(),
         Mark::HungUpAtFinish => history.extras.values().any(|extra| extra.left_at_finish),
         Mark::AnsweredByAnother => history.calls.iter().any(|call| {
             let tries = history.served.iter().filter(|served| served.call == Some(call.id)).count();

@@ -79,7 +79,9 @@ class Page:
         (directory / "portolan.yaml").write_text(configuration)
 
     def run(self, url: str, command: str) -> None:
-        words = [os.environ["PORTOLAN"] if word == "portolan" else os.path.expandvars(word) for word in shlex.split(command)]
+        words = [
+            os.environ["PORTOLAN"] if word == "portolan" else os.path.expandvars(word) for word in shlex.split(command)
+        ]
         with (self.directory / "log").open("ab") as log:
             self.processes[url] = subprocess.Popen(words, cwd=self.directory, stdout=log, stderr=log)
 
@@ -95,7 +97,9 @@ class Page:
         wait_for("both replicas in service", lambda: "portolan_instances_ejected 0" in fetch(f"{self.gateway}/metrics"))
 
     def kill_busy_replica(self) -> None:
-        busy = [url for url in self.commands if any(slot["is_processing"] for slot in json.loads(fetch(f"{url}/slots")))]
+        busy = [
+            url for url in self.commands if any(slot["is_processing"] for slot in json.loads(fetch(f"{url}/slots")))
+        ]
         process = self.processes.pop(busy[0])
         process.kill()
         process.wait()
@@ -113,10 +117,19 @@ class Page:
 
     def uninterrupted(self, is_chat: bool) -> tuple[str, tuple[int, int]]:
         """A replica's own text and token counts."""
-        path, body = ("chat/completions", {"messages": [{"role": "user", "content": PROMPT}]}) if is_chat else ("completions", {"prompt": PROMPT})
-        answer = json.loads(fetch(f"{next(iter(self.commands))}/v1/{path}", {**body, "max_tokens": MAX_TOKENS, "temperature": 0}))
+        path, body = (
+            ("chat/completions", {"messages": [{"role": "user", "content": PROMPT}]})
+            if is_chat
+            else ("completions", {"prompt": PROMPT})
+        )
+        answer = json.loads(
+            fetch(f"{next(iter(self.commands))}/v1/{path}", {**body, "max_tokens": MAX_TOKENS, "temperature": 0})
+        )
         choice, usage = answer["choices"][0], answer["usage"]
-        return choice["message"]["content"] if is_chat else choice["text"], (usage["prompt_tokens"], usage["completion_tokens"])
+        return choice["message"]["content"] if is_chat else choice["text"], (
+            usage["prompt_tokens"],
+            usage["completion_tokens"],
+        )
 
 
 def page_client(page: Page, answer: Answer) -> Iterator[str]:
@@ -131,13 +144,19 @@ def page_client(page: Page, answer: Answer) -> Iterator[str]:
 def openai_chat(page: Page, answer: Answer) -> Iterator[str]:
     client = openai.OpenAI(base_url=f"{page.gateway}/v1", api_key=page.key, max_retries=0)
     with client.chat.completions.stream(
-        model="chat", messages=[{"role": "user", "content": PROMPT}], max_tokens=MAX_TOKENS, temperature=0, stream_options={"include_usage": True}
+        model="chat",
+        messages=[{"role": "user", "content": PROMPT}],
+        max_tokens=MAX_TOKENS,
+        temperature=0,
+        stream_options={"include_usage": True},
     ) as stream:
         for event in stream:
             if event.type == "chunk":
                 answer.ids.add(event.chunk.id)
                 answer.marks += MARK in (event.chunk.model_extra or {})
-                answer.usages += [(usage.prompt_tokens, usage.completion_tokens) for usage in [event.chunk.usage] if usage]
+                answer.usages += [
+                    (usage.prompt_tokens, usage.completion_tokens) for usage in [event.chunk.usage] if usage
+                ]
             elif event.type == "content.delta":
                 yield event.delta
         assert stream.current_completion_snapshot.choices[0].message.role == "assistant"
@@ -146,7 +165,12 @@ def openai_chat(page: Page, answer: Answer) -> Iterator[str]:
 def openai_completions(page: Page, answer: Answer) -> Iterator[str]:
     client = openai.OpenAI(base_url=f"{page.gateway}/v1", api_key=page.key, max_retries=0)
     for chunk in client.completions.create(
-        model="chat", prompt=PROMPT, max_tokens=MAX_TOKENS, temperature=0, stream=True, stream_options={"include_usage": True}
+        model="chat",
+        prompt=PROMPT,
+        max_tokens=MAX_TOKENS,
+        temperature=0,
+        stream=True,
+        stream_options={"include_usage": True},
     ):
         answer.ids.add(chunk.id)
         answer.marks += MARK in (chunk.model_extra or {})
@@ -161,15 +185,24 @@ def openai_responses(page: Page, answer: Answer) -> Iterator[str]:
             assert event.sequence_number == number
             if event.type == "response.output_text.delta":
                 yield event.delta
-            elif event.type == "response.created" or event.type == "response.completed" or event.type == "response.incomplete":
+            elif (
+                event.type == "response.created"
+                or event.type == "response.completed"
+                or event.type == "response.incomplete"
+            ):
                 answer.ids.add(event.response.id)
-                answer.usages += [(usage.input_tokens, usage.output_tokens) for usage in [event.response.usage] if usage]
+                answer.usages += [
+                    (usage.input_tokens, usage.output_tokens) for usage in [event.response.usage] if usage
+                ]
 
 
 def anthropic_messages(page: Page, answer: Answer) -> Iterator[str]:
     client = anthropic.Anthropic(base_url=page.gateway, api_key=page.key, max_retries=0)
     with client.messages.stream(
-        model="chat", messages=[{"role": "user", "content": PROMPT}], max_tokens=MAX_TOKENS, extra_body={"temperature": 0}
+        model="chat",
+        messages=[{"role": "user", "content": PROMPT}],
+        max_tokens=MAX_TOKENS,
+        extra_body={"temperature": 0},
     ) as stream:
         for event in stream:
             answer.marks += MARK in (event.model_extra or {})
@@ -184,9 +217,15 @@ def anthropic_messages(page: Page, answer: Answer) -> Iterator[str]:
 
 def gemini(page: Page, answer: Answer) -> Iterator[str]:
     client = genai.Client(api_key=page.key, http_options={"base_url": page.gateway})
-    for chunk in client.models.generate_content_stream(model="chat", contents=PROMPT, config={"max_output_tokens": MAX_TOKENS, "temperature": 0}):
+    for chunk in client.models.generate_content_stream(
+        model="chat", contents=PROMPT, config={"max_output_tokens": MAX_TOKENS, "temperature": 0}
+    ):
         answer.ids.add(chunk.response_id or "")
-        answer.usages += [(usage.prompt_token_count or 0, usage.candidates_token_count or 0) for usage in [chunk.usage_metadata] if usage]
+        answer.usages += [
+            (usage.prompt_token_count or 0, usage.candidates_token_count or 0)
+            for usage in [chunk.usage_metadata]
+            if usage
+        ]
         yield chunk.text or ""
 
 
@@ -204,7 +243,9 @@ def check(page: Page, client: Client, number: int, expected: tuple[str, tuple[in
             page.kill_busy_replica()
     wait_for("the receipt", lambda: len(page.receipts()) >= number)
     receipt, (text, tokens) = page.receipts()[-1], expected
-    continued = re.findall(r'portolan_continuations_total\{model="chat",result="continued"\} (\d+)', fetch(f"{page.gateway}/metrics"))
+    continued = re.findall(
+        r'portolan_continuations_total\{model="chat",result="continued"\} (\d+)', fetch(f"{page.gateway}/metrics")
+    )
     comparisons: dict[str, tuple[object, object]] = {
         "continuations": (continued, [str(number)]),
         "text": ("".join(deltas), text),
@@ -216,7 +257,9 @@ def check(page: Page, client: Client, number: int, expected: tuple[str, tuple[in
         comparisons |= {"ids": (len(answer.ids), 1), "usage": (answer.usages, [tokens])}
     if client not in SHOWS_NO_MARK:
         comparisons["marks"] = (answer.marks, 1)
-    wrong = [f"{name}: {found!r}, expected {wanted!r}" for name, (found, wanted) in comparisons.items() if found != wanted]
+    wrong = [
+        f"{name}: {found!r}, expected {wanted!r}" for name, (found, wanted) in comparisons.items() if found != wanted
+    ]
     print("FAIL" if wrong else "PASS", client.__name__, *wrong, flush=True)
     return not wrong
 
@@ -227,8 +270,18 @@ def main() -> int:
         try:
             page.start()
             chat, completion = page.uninterrupted(is_chat=True), page.uninterrupted(is_chat=False)
-            clients: list[Client] = [page_client, openai_chat, openai_completions, openai_responses, anthropic_messages, gemini]
-            passed = [check(page, client, number, completion if client is openai_completions else chat) for number, client in enumerate(clients, 1)]
+            clients: list[Client] = [
+                page_client,
+                openai_chat,
+                openai_completions,
+                openai_responses,
+                anthropic_messages,
+                gemini,
+            ]
+            passed = [
+                check(page, client, number, completion if client is openai_completions else chat)
+                for number, client in enumerate(clients, 1)
+            ]
         finally:
             page.stop()
     return 0 if all(passed) else 1

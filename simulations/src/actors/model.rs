@@ -175,7 +175,8 @@ impl ModelServer {
         let does = self.0.spec.does;
         let mood = ResponsePlan::draw(&does, &mut random);
         let tokens = does.tokens.draw(&mut random).min(ask.most).max(1);
-        let entry = RequestLogEntry::new(&self.0.recorder, &self.0.spec.name, (by, key), &ask);
+        let entry =
+            RequestLogEntry::new(&self.0.recorder, &self.0.spec.name, (by, key), &ask, does.takes_copies);
         host.sleep(mood.first_token + self.warm()).await;
         let forbidden =
             (does.forbids_tools && ask.tools).then_some(InjectedRefusal::Error(StatusCode::FORBIDDEN));

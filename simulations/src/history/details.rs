@@ -23,6 +23,10 @@ pub struct CallDetails {
     pub idempotency_key: Option<u64>,
     /// Of a call with such a key: the call whose answer its caller read, whole or in part.
     pub answer_of: Option<u64>,
+    /// The tokens of a stream that was read to its end.
+    pub tokens_read: u64,
+    /// The events of that stream that mark a continuation.
+    pub marks_read: u64,
 }
 
 /// A request to a provider that has several API keys.

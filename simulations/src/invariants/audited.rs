@@ -32,7 +32,7 @@ fn audit(evidence: &Evidence, level: &BudgetSpec) -> Option<Violation> {
 }
 
 /// A provider bills neither what it refused or broke off itself, nor what it died over.
-fn is_billed(evidence: &Evidence, served: &ServedRequest) -> bool {
+pub(super) fn is_billed(evidence: &Evidence, served: &ServedRequest) -> bool {
     let mut deaths = evidence.struck(&served.server, &["crash", "power_off", "lose_region"]);
     match served.end {
         ServedEnd::Complete | ServedEnd::Empty | ServedEnd::Open => true,

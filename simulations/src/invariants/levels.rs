@@ -21,7 +21,9 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         if let Some(span) = level.span() {
             found.extend(exceeded(evidence, level, span));
         }
-        if level.window != "minute" && billed::is_exact(evidence) {
+        // `shadowed` checks the total of a shadow budget.
+        let is_shadow = matches!(level.of, BudgetOwner::Shadow(_));
+        if level.window != "minute" && !is_shadow && billed::is_exact(evidence) {
             found.extend(differs(evidence, level));
         }
     }
@@ -74,7 +76,7 @@ fn amount(evidence: &Evidence, level: &BudgetSpec, call: &ObservedCall) -> Optio
             call.strict && !whole.is_empty() && whole.iter().all(|served| served.model == *model)
         }
         BudgetOwner::Provider(name) => !whole.is_empty() && whole.iter().all(|served| served.server == *name),
-        BudgetOwner::Overhead(_) => false,
+        BudgetOwner::Overhead(_) | BudgetOwner::Shadow(_) => false,
     };
     let told = whole.iter().filter_map(|served| Some((&served.model, served.told?)));
     let amount = match level.unit {
@@ -98,7 +100,7 @@ fn differs(evidence: &Evidence, level: &BudgetSpec) -> Option<Violation> {
             record.tenant.as_deref() == Some("strict") && record.paid.model.as_ref() == Some(model)
         }
         BudgetOwner::Provider(provider) => record.paid.provider.as_ref() == Some(provider),
-        BudgetOwner::Overhead(_) => false,
+        BudgetOwner::Overhead(_) | BudgetOwner::Shadow(_) => false,
     };
     let amount = |(tokens, cost): (u64, u64)| match level.unit {
         BudgetUnit::Requests => u64::from(cost > 0),

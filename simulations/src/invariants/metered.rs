@@ -27,7 +27,9 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         attempts.entry(served.call).or_default().push(served);
     }
     let wrong = evidence.records.iter().filter_map(|record| {
-        let call = history.call(record.paid.call?)?;
+        // `continued` checks the charge of a stream that several servers wrote.
+        let call =
+            history.call(record.paid.call?).filter(|call| history.continuations(call.id).next().is_none())?;
         let attempts = attempts.get(&Some(call.id)).map_or(&[][..], Vec::as_slice);
         let why = if record.paid.estimated {
             wrong_estimate(evidence, record, (call, history.extras.get(&call.id)?), attempts)

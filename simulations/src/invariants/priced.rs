@@ -8,7 +8,8 @@ use crate::history::{CallOutcome, ObservedCall, ServedEnd};
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut found = Vec::new();
     let calls = evidence.history.calls.iter().filter(|call| call.outcome == CallOutcome::Complete);
-    for call in calls {
+    // `continued` checks the charge of a stream that several servers wrote.
+    for call in calls.filter(|call| evidence.history.continuations(call.id).next().is_none()) {
         let is_its = |record: &&EdgeRecord| {
             Some(&record.request) == call.request.as_ref() && record.outcome == "complete"
         };

@@ -24,8 +24,12 @@ const SENT_AGAIN: Duration = Duration::from_secs(7);
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut found = Vec::new();
     for call in &evidence.history.calls {
-        let asked = evidence.history.served.iter().filter(|served| served.call == Some(call.id));
-        let asked: Vec<_> = asked.collect();
+        // `continued` checks the requests with a prefill.
+        let history = &evidence.history;
+        let fresh =
+            history.served.iter().enumerate().filter(|(at, _served)| !history.prefills.contains_key(at));
+        let asked: Vec<_> =
+            fresh.map(|(_at, served)| served).filter(|served| served.call == Some(call.id)).collect();
         if let Some(first_byte) = call.first_byte.filter(|_| call.status == Some(200)) {
             let copies = u32::from(call.stream && evidence.facts.hedged.contains(&call.model));
             let late = asked.iter().filter(|served| served.asked > first_byte + UNDER_WAY * copies);

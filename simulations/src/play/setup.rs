@@ -294,8 +294,9 @@ fn catalog(topology: &Topology, ground: &dyn Backend) -> String {
     let horizon = topology.horizon_ms.map_or_else(String::new, |ms| format!(", horizon_ms: {ms}"));
     let levels: String = topology.level.iter().map(|level| format!(", {}", level.text(&horizon))).collect();
     let stale = topology.max_stale_s.map_or_else(String::new, |s| format!(", max_stale_s: {s}"));
+    let consent = if topology.shadow.is_empty() { "" } else { ", allow_shadow: true" };
     let mut text = format!(
-        "tenants: [{{name: strict{stale}}}, {{name: free{stale}}}]\n\
+        "tenants: [{{name: strict{stale}{consent}}}, {{name: free{stale}}}]\n\
          apps: [{{tenant: strict, name: web}}, {{tenant: free, name: web}}]\n\
          keys: [{{name: strict-key, tenant: strict, app: web, secret: {STRICT}}}, {{name: free-key, tenant: free, app: web, secret: {FREE}}}, \
            {{name: former-key, tenant: free, app: web, secret: {REVOKED}}}]\n\
@@ -339,7 +340,14 @@ fn catalog(topology: &Topology, ground: &dyn Backend) -> String {
             let replicas: Vec<String> = replicas.iter().map(replica).collect();
             let _infallible = write!(text, ", replicas: [{}]", replicas.join(", "));
         }
-        text.extend(topology.serving.get(&model).map(|serving| format!(", serving: {serving}")));
+        let settings = [
+            ("serving", &topology.serving),
+            ("continuation", &topology.continuation),
+            ("shadow", &topology.shadow),
+        ];
+        text.extend(
+            settings.iter().filter_map(|(name, all)| Some(format!(", {name}: {}", all.get(&model)?))),
+        );
         if let Some(limits) = topology.limits.get(&model) {
             let _infallible = write!(text, ", limits: {}", limits.text());
         }

@@ -32,7 +32,7 @@ pub struct BudgetSpec {
     pub threshold: Vec<ThresholdSpec>,
 }
 
-/// Selects the calls that a budget covers. All but the last two variants belong to the strict tenant, whose calls all
+/// Selects the calls that a budget covers. All but the last three variants belong to the strict tenant, whose calls all
 /// name the same scenario and give the client's name as the user.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -53,6 +53,8 @@ pub enum BudgetOwner {
     Provider(String),
     /// Those of them that gave no answer.
     Overhead(String),
+    /// The shadow copies that a model gets.
+    Shadow(String),
 }
 
 /// The unit of a budget.
@@ -154,6 +156,7 @@ impl BudgetSpec {
             BudgetOwner::Model(model) => format!("tenant: strict, model: {model}"),
             BudgetOwner::Provider(provider) => format!("provider: {provider}"),
             BudgetOwner::Overhead(provider) => format!("provider: {provider}, overhead: true"),
+            BudgetOwner::Shadow(model) => format!("model: {model}, shadow: true"),
         };
         let (unit, limit, overdraft) = match self.unit {
             BudgetUnit::Usd => ("usd", dollars(self.limit), dollars(self.overdraft)),

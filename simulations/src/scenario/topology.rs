@@ -55,6 +55,12 @@ pub struct Topology {
     /// What the configuration says under `serving`, by model.
     #[serde(default)]
     pub serving: BTreeMap<String, serde_json::Value>,
+    /// The `continuation` settings of the configuration, by model.
+    #[serde(default)]
+    pub continuation: BTreeMap<String, serde_json::Value>,
+    /// The `shadow` settings of the configuration, by model. Only the strict tenant consents.
+    #[serde(default)]
+    pub shadow: BTreeMap<String, serde_json::Value>,
     /// How old the configuration may be that tenants' calls are served from, in seconds; absent: a day.
     #[serde(default)]
     pub max_stale_s: Option<u64>,
@@ -185,6 +191,8 @@ pub struct ServerBehaviour {
     pub ends_after: Option<DurationRange>,
     /// It answers 403 to every request that offers a tool.
     pub forbids_tools: bool,
+    /// A request for another model than its caller named is a shadow copy.
+    pub takes_copies: bool,
     /// Its answers say in an ORCA header that it is idle.
     pub claims_idle: bool,
     /// Milliseconds more until the first token while its cache is cold: in full after a start, not at all after 20 requests.
@@ -210,6 +218,7 @@ impl Default for ServerBehaviour {
             lying_usage: Probability(0),
             ends_after: None,
             forbids_tools: false,
+            takes_copies: false,
             claims_idle: false,
             cold_ms: 0,
         }

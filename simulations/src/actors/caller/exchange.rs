@@ -213,6 +213,11 @@ impl CallerRequest {
             self.note(|call| call.code = code);
             return CallOutcome::Refused;
         }
+        if call.stream {
+            let count = |part: &str| text.matches(part).count() as u64;
+            let read = (count("call-") + count(" word"), count("\"portolan_continuation\""));
+            self.note_extra(|extra| (extra.tokens_read, extra.marks_read) = read);
+        }
         let mine = format!("call-{} by ", self.id);
         let whole = if call.stream {
             text.ends_with(DONE)

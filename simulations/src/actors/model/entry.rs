@@ -18,11 +18,17 @@ impl RequestLogEntry {
         server: &str,
         (by, credential): (Option<String>, Option<String>),
         ask: &ParsedChatRequest,
+        takes_copies: bool,
     ) -> Self {
+        let is_of_other_model = |call: &u64| {
+            recorder.write(|history| history.call(*call).is_some_and(|call| call.model != ask.model))
+        };
+        let copied = ask.call.filter(|call| takes_copies && is_of_other_model(call));
+        let call = ask.call.filter(|_call| copied.is_none());
         let served = ServedRequest {
             server: server.to_owned(),
             by,
-            call: ask.call,
+            call,
             credential,
             model: ask.model.clone(),
             asked: recorder.now(),
@@ -34,11 +40,14 @@ impl RequestLogEntry {
             told: None,
         };
         let at = recorder.write(|history| {
+            let at = history.served.len();
             history.served.push(served);
-            if let Some(call) = ask.call {
+            history.prefills.extend(ask.resent().map(|resent| (at, resent)));
+            history.copies.extend(copied.map(|original| (at, original)));
+            if let Some(call) = call {
                 history.extras.entry(call).or_default().reached.push(ask.tools);
             }
-            history.served.len() - 1
+            at
         });
         Self { recorder: recorder.clone(), at }
     }

@@ -6,6 +6,8 @@ use super::UsageReporting;
 
 /// What stands before a call's number in prompts and answers.
 const CALL: &str = "call-";
+/// Every token of an answer but the first.
+const WORD: &str = " word";
 
 /// The fields of a chat request that the server reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +19,8 @@ pub(super) struct ParsedChatRequest {
     pub(super) most: u64,
     pub(super) input: u64,
     pub(super) tools: bool,
+    /// The start of the answer, which the server continues.
+    prefill: Option<String>,
     stream: bool,
     include_usage: bool,
 }
@@ -34,20 +38,37 @@ impl ParsedChatRequest {
     pub(super) fn read(body: &[u8]) -> Option<Self> {
         let request: Value = serde_json::from_slice(body).ok()?;
         let messages = request.get("messages")?.as_array()?;
-        let said: String = messages.iter().filter_map(|message| message.get("content")?.as_str()).collect();
+        let text_of = |is_assistant: bool| -> String {
+            let own = messages.iter().filter(|message| {
+                message.get("role").is_some_and(|role| role == "assistant") == is_assistant
+            });
+            own.filter_map(|message| message.get("content")?.as_str()).collect()
+        };
         let cap =
             ["max_tokens", "max_completion_tokens"].iter().filter_map(|name| request.get(*name)?.as_u64());
         let flag = |at: &str| request.pointer(at).and_then(Value::as_bool).unwrap_or(false);
+        let (said, prefill) = (text_of(false), flag("/continue_final_message").then(|| text_of(true)));
         Some(Self {
             call: call_in(&said),
             model: request.get("model")?.as_str()?.to_owned(),
             most: cap.min().unwrap_or(u64::MAX),
-            input: (said.len() as u64).div_ceil(4),
+            input: (said.len() as u64).div_ceil(4) + prefill.as_deref().map_or(0, tokens_in),
             tools: request.get("tools").is_some(),
             stream: flag("/stream"),
             include_usage: flag("/stream_options/include_usage"),
+            prefill,
         })
     }
+
+    /// The tokens of the prefill, if there is one.
+    pub(super) fn resent(&self) -> Option<u64> {
+        self.prefill.as_deref().map(tokens_in)
+    }
+}
+
+/// The tokens in the text of an answer.
+fn tokens_in(answer: &str) -> u64 {
+    1 + answer.matches(WORD).count() as u64
 }
 
 /// The number of the call in a text.
@@ -153,10 +174,15 @@ impl ChatReply {
     }
 
     fn token(&self, at: u64) -> String {
+        if let Some(prefill) = &self.ask.prefill {
+            // Every second call's server repeats the prefill, as some releases of llama.cpp do.
+            let echoes = at == 0 && self.ask.call.is_some_and(|call| call % 2 == 1);
+            return [if echoes { prefill.as_str() } else { "" }, WORD].concat();
+        }
         match (at, self.ask.call) {
             (0, Some(call)) => format!("{CALL}{call} by {}", self.server),
             (0, None) => format!("by {}", self.server),
-            _ => " word".to_owned(),
+            _ => WORD.to_owned(),
         }
     }
 }
