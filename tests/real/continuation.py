@@ -1,4 +1,4 @@
-"""Runs the commands, the configuration and the client of the continuation page, with free ports in place of the page's.
+"""Runs the commands, the configuration and the client of the continuation page, on free ports.
 
 Each stream's replica is killed with SIGKILL. The expected text and token counts come from llama.cpp itself, for the same
 request without an interruption.

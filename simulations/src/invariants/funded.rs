@@ -87,6 +87,7 @@ fn payers<'a>(
     let own = evidence.history.tenant(call).and_then(|tenant| tenant_rows.get(tenant));
     let rows = evidence.ledger.iter().flat_map(|ledger| &ledger.rows);
     let shared = rows.filter(|row| match evidence.level(row.budget.as_str()) {
+        Some(level) if matches!(level.of, BudgetOwner::Shadow(_)) => false,
         Some(level) => call.strict || matches!(level.of, BudgetOwner::Provider(_) | BudgetOwner::Overhead(_)),
         None => call.strict && evidence.is_own(row),
     });

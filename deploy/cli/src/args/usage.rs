@@ -86,7 +86,7 @@ pub(crate) struct UsageFilterArgs {
     /// Only calls with this outcome: complete, `caller_gone`, cut, failed, lost
     #[arg(long)]
     pub(crate) outcome: Option<String>,
-    /// Only receipts of this kind: call, overhead, crash
+    /// Only receipts of this kind: call, overhead, crash, shadow
     #[arg(long)]
     pub(crate) kind: Option<String>,
     /// Only calls that this routing rule matched

@@ -149,7 +149,7 @@ async fn compare(
     Ok(BillComparison { bill, since, until, outside, lines })
 }
 
-/// Fetches the recorded usage of the provider. Failed attempts are excluded, because only an upper bound is known for
+/// Fetches the recorded usage of the provider, shadow copies included. Failed attempts are excluded, because only an upper bound is known for
 /// them.
 async fn counted(
     admin: &AdminClient,
@@ -168,8 +168,7 @@ async fn counted(
     while from < until {
         let to = from.saturating_add(PERIODS_PER_QUERY).min(until);
         let mut query = QueryString::default();
-        query.put("by", &format!("{},model,provider_key,outcome", grain.as_str()));
-        query.put("kind", "call");
+        query.put("by", &format!("{},model,provider_key,outcome,kind", grain.as_str()));
         query.put("provider", options.provider.as_str());
         query.put("since", &instant(from));
         query.put("until", &instant(to));
@@ -188,7 +187,9 @@ fn add(
     let time = if bill.granularity == Granularity::Day { Dimension::Day } else { Dimension::Hour };
     for mut row in report.rows {
         let mut value = |by| row.values.remove(&by).flatten().unwrap_or_default();
-        if value(Dimension::Outcome) == "failed" {
+        if value(Dimension::Outcome) == "failed"
+            || !matches!(value(Dimension::Kind).as_str(), "call" | "shadow")
+        {
             continue;
         }
         let period = bill.granularity.parse(&value(time)).map_err(CliError::local)?;
