@@ -5,6 +5,7 @@
 mod acme;
 mod configuration;
 mod levels;
+mod upstream_checks;
 mod vault;
 mod world;
 

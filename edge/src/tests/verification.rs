@@ -109,7 +109,7 @@ async fn each_fault_fails_its_own_check_and_no_other() {
         (Fault::InvalidGets(401), "", ["errors", ""]),
         (Fault::LowQuota, "limits: {requests_per_min: 101}", ["rate_limits", ""]),
         (Fault::LowQuota, "limits: {requests_per_min: 100}", ["", ""]),
-        (Fault::None, "tokenizer: absent@0123456789ab", ["tokenizer", ""]),
+        (Fault::None, "tokenizer: absent", ["tokenizer", ""]),
         (Fault::None, "operations: [embeddings]", ["", ""]),
         (Fault::SameVectors, "operations: [embeddings]", ["response", ""]),
     ];
