@@ -76,6 +76,8 @@ pub struct ScenarioFacts {
     pub converge_within: Duration,
     /// The region of each machine.
     pub regions: BTreeMap<String, String>,
+    /// The `verify` settings of the configuration, by model.
+    pub verified: BTreeMap<String, serde_json::Value>,
     /// Models whose late calls get a second copy.
     pub hedged: BTreeSet<String>,
     /// The region of each edge.

@@ -45,6 +45,7 @@ mod standing;
 mod steered;
 mod terms;
 mod upstream;
+mod verified;
 mod waited;
 mod yields;
 
@@ -114,6 +115,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("ended", ended::judge),
     ("resident", resident::judge),
     ("canary", canary::judge),
+    ("verified", verified::judge),
     ("steered", steered::judge),
     ("expect", expect::judge),
 ];

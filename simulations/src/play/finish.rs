@@ -220,6 +220,7 @@ impl RunEnvironment {
             input_price: scenario.topology.model.input_price * 1_000,
             output_price: scenario.topology.model.output_price * 1_000,
             output_cap: scenario.topology.model.output_cap,
+            verified: scenario.topology.verify.clone(),
             dear: scenario.topology.dear.clone(),
             crowds: crowds.collect(),
             limits: scenario.topology.limits.clone(),

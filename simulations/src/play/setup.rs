@@ -344,6 +344,7 @@ fn catalog(topology: &Topology, ground: &dyn Backend) -> String {
             ("serving", &topology.serving),
             ("continuation", &topology.continuation),
             ("shadow", &topology.shadow),
+            ("verify", &topology.verify),
         ];
         text.extend(
             settings.iter().filter_map(|(name, all)| Some(format!(", {name}: {}", all.get(&model)?))),

@@ -61,6 +61,9 @@ pub struct Topology {
     /// The `shadow` settings of the configuration, by model. Only the strict tenant consents.
     #[serde(default)]
     pub shadow: BTreeMap<String, serde_json::Value>,
+    /// The `verify` settings of the configuration, by model.
+    #[serde(default)]
+    pub verify: BTreeMap<String, serde_json::Value>,
     /// How old the configuration may be that tenants' calls are served from, in seconds; absent: a day.
     #[serde(default)]
     pub max_stale_s: Option<u64>,
