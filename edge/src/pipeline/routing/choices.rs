@@ -34,7 +34,7 @@ impl CallRoute {
             }
             let chosen =
                 planned.and_then(|one| decision.candidate(one.attempt.candidate.model.name.as_str()).rank);
-            let is_before = |rank| chosen.is_none_or(|chosen| rank < chosen);
+            let is_before = |rank| planned.is_none() || chosen.is_some_and(|chosen| rank < chosen);
             for report in decision.candidates.iter_mut().filter(|report| report.rank.is_some_and(is_before)) {
                 (report.rank, report.excluded) = (None, Some(ExclusionReason::Unavailable.report()));
             }
