@@ -3,6 +3,7 @@
 //! credit.
 
 mod acme;
+mod adapters;
 mod credentials;
 mod dns;
 pub(crate) mod peers;
@@ -458,7 +459,7 @@ async fn apply_snapshots(
 ) {
     let mut changes = edge.snapshots.watch();
     let mut plan = edge.dispatcher.regions().plan.subscribe();
-    let mut last = None;
+    let (mut last, mut adapters) = (None, adapters::AdapterLoaders::default());
     while !stop.is_requested() {
         let snapshot = edge.snapshots.load();
         edge.metrics.configure(snapshot.catalog());
@@ -467,6 +468,7 @@ async fn apply_snapshots(
             let (_, latches) = last.insert(now);
             let (catalog, credentials) = (snapshot.catalog(), Arc::clone(&secrets.borrow_and_update()));
             egress.install(upstreams::replicas(catalog, &edge.region, latches, &credentials));
+            adapters.install((&edge.host, &egress), catalog, &edge.region, &credentials);
             edge.dispatcher.install_providers(upstreams::providers(catalog, &edge.region, &credentials));
             edge.dispatcher.pool_sync().mark_installed(snapshot.serving_stamp());
         }

@@ -15,6 +15,7 @@ mod errors;
 mod export;
 mod groups;
 mod learning;
+mod lora;
 mod mapping;
 mod models;
 mod network;

@@ -562,7 +562,7 @@ pub(crate) fn outbound(
         attempt: number,
         tenant: principal.tenant.clone(),
         key: principal.key.clone(),
-        model: model.name.clone(),
+        model: attempt.candidate.pool_name().clone(),
         operation: call.operation,
         serve_at: match attempt.path {
             UpstreamPath::Local | UpstreamPath::Peer(_) => ServeAt::Replicas,
@@ -583,7 +583,7 @@ pub(crate) fn outbound(
         session,
         native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
         is_compaction: call.is_compaction().into(),
-        wildcard_match: attempt.candidate.wildcard_match().map(str::to_owned).into(),
+        wildcard_match: attempt.candidate.name_in_pool().map(str::to_owned).into(),
         retries: base::Since::default(),
         batch: batching.map(|limits| BatchTerms { limits, held_input: bound.input }).into(),
         replica_tags: call.replica_tags().clone().into(),

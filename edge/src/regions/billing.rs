@@ -55,7 +55,7 @@ impl RegionSteering {
             UpstreamPath::Peer(link) => SiteName::Region(link.region.clone()),
             UpstreamPath::Central(_) | UpstreamPath::Direct => SiteName::Provider(model.provider.clone()?),
         };
-        let latch = Latch { site, model: model.name.clone(), replica: None };
+        let latch = Latch { site, model: attempt.candidate.pool_name().clone(), replica: None };
         self.audit.lock().record(latch, &receipt.tenant, self.host.now());
         Some(())
     }

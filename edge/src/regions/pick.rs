@@ -107,7 +107,7 @@ impl RegionSteering {
     ) -> Option<PlannedAttempt> {
         let (routers, now, model) = (self.routers.load(), self.host.now(), &candidate.model);
         let (ids, latched) =
-            (&routers.notice.ids, routers.latched.get(&model.name).copied().unwrap_or_default());
+            (&routers.notice.ids, routers.latched.get(candidate.pool_name()).copied().unwrap_or_default());
         let site = |path: &UpstreamPath| match path {
             UpstreamPath::Local => ids.region(&self.home),
             UpstreamPath::Peer(link) => ids.region(&link.region),
@@ -127,7 +127,7 @@ impl RegionSteering {
                 || steering_context.skip(model, (path, &self.home), "a node does not respond")
         });
 
-        if let Some(pool) = routers.pools.get(&model.name) {
+        if let Some(pool) = routers.pools.get(candidate.pool_name()) {
             let mut router = pool.router.lock();
             paths.retain(|(site, path)| {
                 last_resort

@@ -4,6 +4,7 @@
 
 pub(super) mod changed;
 mod copies;
+mod lora;
 mod registry;
 mod rules;
 
@@ -143,6 +144,7 @@ impl Checker<'_> {
         catalog.providers.values().for_each(|provider| self.provider(provider));
         self.unique_names();
         catalog.models.values().for_each(|model| self.model(model));
+        self.adapters();
         catalog.groups.values().for_each(|group| self.group(group));
         catalog.routes.values().for_each(|route| self.route(route));
         self.copies();
@@ -280,7 +282,8 @@ impl Checker<'_> {
     fn model(&mut self, model: &Model) {
         let id = ObjectId::Model(model.name.clone());
         let is_dynamic = model.serving.placement.is_some() || model.policy.registration.is_some();
-        if model.replicas.is_empty() && model.provider.is_none() && !is_dynamic {
+        if model.replicas.is_empty() && model.provider.is_none() && !is_dynamic && model.policy.lora.is_none()
+        {
             self.add(&id, "replicas", "nothing serves this model; give it replicas, a provider, or both");
         }
         if let Some(provider) = &model.provider {

@@ -46,7 +46,8 @@ fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
         CatalogObject::Key(key) => of_key(key),
         CatalogObject::Model(model) => {
             let shadow = model.policy.shadow.iter().map(|shadow| ObjectId::Model(shadow.model.clone()));
-            model.provider.iter().cloned().map(ObjectId::Provider).chain(shadow).collect()
+            let base = model.policy.lora.iter().map(|lora| ObjectId::Model(lora.base.clone()));
+            model.provider.iter().cloned().map(ObjectId::Provider).chain(shadow).chain(base).collect()
         }
         CatalogObject::Group(group) => group.models.iter().cloned().map(ObjectId::Model).collect(),
         CatalogObject::Route(route) => {

@@ -205,6 +205,7 @@ fn model_json(model: &Model) -> Value {
         "queue": super::replicas::queue_json(model.policy.queue),
         "registration": model.policy.registration.as_ref().map(super::replicas::registration_json),
         "provider": model.provider,
+        "lora": model.policy.lora.as_ref().map(super::lora::to_json),
         "verify": super::verification::to_json(&model.policy.verification),
         "timeouts": super::timeouts::to_json(model.timeouts),
         "limits": limits_json(&model.limits),

@@ -138,6 +138,7 @@ pub(super) fn model(
     let (policy, verification) = (model_policy(fields), super::verification::read(fields, name.as_ref()));
     let policy =
         policy.zip(verification).map(|(policy, verification)| ModelPolicy { verification, ..policy });
+    let policy = policy.zip(super::lora::read(fields)).map(|(policy, lora)| ModelPolicy { lora, ..policy });
     Some(CatalogObject::Model(Model {
         name: name?,
         upstream_model: upstream_model?,

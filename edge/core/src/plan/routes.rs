@@ -61,6 +61,18 @@ impl ModelCandidate {
         self.matched.as_ref().unwrap_or(&self.model.name)
     }
 
+    /// The model whose servers, queue and regional load the calls share: for an adapter, its base.
+    #[must_use]
+    pub fn pool_name(&self) -> &ModelName {
+        self.model.policy.lora.as_ref().map_or(&self.model.name, |lora| &lora.base)
+    }
+
+    /// The name that tells this model from others in its pool, whose failures must not open their circuit breaker.
+    #[must_use]
+    pub fn name_in_pool(&self) -> Option<&str> {
+        self.wildcard_match().or_else(|| self.model.policy.lora.as_ref().map(|_| self.model.upstream_name()))
+    }
+
     /// The part of the matched name that `*` stands for.
     #[must_use]
     pub fn wildcard_match(&self) -> Option<&str> {
@@ -382,6 +394,16 @@ impl<'a> TargetOrder<'a> {
     }
 }
 
+/// A copy of `model` that, if it is an adapter, has the replicas and serving settings of its base.
+fn with_base_servers(model: &Model, catalog: &Catalog) -> Model {
+    match model.policy.lora.as_ref().and_then(|lora| catalog.models.get(&lora.base)) {
+        Some(base) => {
+            Model { replicas: base.replicas.clone(), serving: Arc::clone(&base.serving), ..model.clone() }
+        }
+        None => model.clone(),
+    }
+}
+
 /// All model names that clients can request.
 #[derive(Debug, Default)]
 pub struct RouteTable {
@@ -400,7 +422,13 @@ impl RouteTable {
         for (index, model) in catalog.models.values().enumerate() {
             let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
             let usage = uses.get(&model.name).copied().unwrap_or_default();
-            let candidate = Arc::new(ModelCandidate::new(index, model.clone(), provider, home, usage));
+            let candidate = Arc::new(ModelCandidate::new(
+                index,
+                with_base_servers(model, catalog),
+                provider,
+                home,
+                usage,
+            ));
             table.targets.insert(model.name.clone(), ResolvedTarget::of_model(Arc::clone(&candidate)));
             table.models.insert(model.name.clone(), candidate);
         }
