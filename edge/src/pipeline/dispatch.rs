@@ -284,9 +284,11 @@ impl Dispatcher {
         }
         let mut in_flight = self.regions.begin(planned, &head);
         state.set_outstanding(self.scores.count(&planned.attempt.candidate, &head, route.score_context()));
-        let scored_attempt = self.scores.begin(&planned.attempt.candidate, &head, route.score_context());
-        let observed =
-            route.has_choice().then(|| self.standings.begin(&planned.attempt.candidate, call, &head));
+        let scored_attempt = (!route.is_pinned())
+            .then(|| self.scores.begin(&planned.attempt.candidate, &head, route.score_context()))
+            .flatten();
+        let observed = (route.has_choice() && !route.is_pinned())
+            .then(|| self.standings.begin(&planned.attempt.candidate, call, &head));
         let memory = self.egress.response_memory().for_tenant(&head.tenant);
         let sent = if planned.may_fail_over() {
             // Boxed, so that calls with no alternative do not carry its state.

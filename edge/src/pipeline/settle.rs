@@ -521,6 +521,9 @@ impl OpenCall {
     fn report_to_routing(&self, receipt: &Receipt) {
         let Some(attempt) = &self.attempt else { return };
         self.edge.dispatcher.regions().audit(attempt, receipt);
+        if self.arrival.overrides.region().is_some() {
+            return;
+        }
         if receipt.outcome == Outcome::Cut && receipt.code.is_none_or(|code| code.blame() == Blame::Upstream)
         {
             self.edge.dispatcher.scores().record_truncation(&attempt.0.candidate, receipt);

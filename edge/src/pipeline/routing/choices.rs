@@ -35,8 +35,12 @@ impl CallRoute {
             let chosen =
                 planned.and_then(|one| decision.candidate(one.attempt.candidate.model.name.as_str()).rank);
             let is_before = |rank| planned.is_none() || chosen.is_some_and(|chosen| rank < chosen);
-            for report in decision.candidates.iter_mut().filter(|report| report.rank.is_some_and(is_before)) {
-                (report.rank, report.excluded) = (None, Some(ExclusionReason::Unavailable.report()));
+            // A substitute that is not needed yet was not looked at.
+            for candidate in self.offer.candidates().filter(|one| self.gate.admits(one.index, None)) {
+                let report = decision.candidate(candidate.model.name.as_str());
+                if report.rank.is_some_and(is_before) {
+                    (report.rank, report.excluded) = (None, Some(ExclusionReason::Unavailable.report()));
+                }
             }
         });
     }

@@ -4,7 +4,7 @@ use base::RegionName;
 use edge_core::plan::{ModelCandidate, UpstreamPath};
 
 use super::filters::{Candidates, ExclusionReason};
-use super::{RouteError, RoutingContext};
+use super::{CallRoute, RouteError, RoutingContext};
 
 /// Removes the models that the pinned region does not serve.
 ///
@@ -38,5 +38,13 @@ pub(super) fn serving_region<'a>(
         UpstreamPath::Local => Some(home),
         UpstreamPath::Peer(link) => Some(&link.region),
         UpstreamPath::Central(_) | UpstreamPath::Direct => candidate.provider_region.as_ref(),
+    }
+}
+
+impl CallRoute {
+    /// Whether the client chose the region. The call's latency and errors then say nothing about the model as other
+    /// calls reach it, and stay out of its score and standing.
+    pub(crate) const fn is_pinned(&self) -> bool {
+        self.pin.is_some()
     }
 }

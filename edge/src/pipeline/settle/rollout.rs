@@ -114,6 +114,10 @@ impl OpenCall {
         else {
             return;
         };
+        // A client that chooses its own region or timeouts could make either arm look bad.
+        if self.arrival.overrides.region().is_some() || self.arrival.overrides.has_timeouts() {
+            return;
+        }
         let (edge, now) = (&self.edge, self.edge.host.now());
         let Some(outcome) = self.rollout_outcome(probe, receipt, now) else { return };
         // The serving node may have tried other replicas first.
