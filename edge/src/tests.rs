@@ -26,6 +26,7 @@ mod pressure;
 mod prices;
 mod refusals;
 mod rejected_history;
+mod rules;
 mod scores;
 mod server;
 mod serving;

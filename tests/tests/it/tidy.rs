@@ -49,6 +49,7 @@ const BAN_EXEMPT_FILES: &[&str] = &[
     "edge/steering/benches/decision.rs",
     "shared/mesh/src/pki.rs",
     "shared/mesh/src/tests/reconnecting.rs",
+    "shared/rules/benches/evaluation.rs",
     "shared/runtime/src/host.rs",
     "shared/runtime/src/lock.rs",
     "shared/runtime/src/quic.rs",

@@ -1,0 +1,302 @@
+//! Routing rules, from the client's request to the model server.
+
+use std::collections::BTreeSet;
+
+use base::{Amount, Unit};
+use central_core::yaml::{self, SourceFile};
+use runtime::Host;
+use serde_json::{Value, json};
+use wire::catalog::{Budget, Catalog, Change, Window};
+
+use super::caller::{TestResponse, Transport};
+use super::server::{Behaviour, MockServer};
+use super::stage::{self, until, with};
+use super::world::TestEdge;
+use crate::tests::fixtures;
+
+const PATH: &str = "/v1/chat/completions";
+const OOPS: Behaviour = Behaviour::Fail(500, "{}");
+
+/// A request for the route `r` in each client API, with an output cap of 900 tokens.
+const REQUESTS: [(&str, &str); 4] = [
+    (PATH, r#"{"model":"r","max_completion_tokens":900,"messages":[{"role":"user","content":"hi"}]}"#),
+    ("/v1/responses", r#"{"model":"r","max_output_tokens":900,"input":"hi"}"#),
+    ("/v1/messages", r#"{"model":"r","max_tokens":900,"messages":[{"role":"user","content":"hi"}]}"#),
+    (
+        "/v1beta/models/r:generateContent",
+        r#"{"contents":[{"parts":[{"text":"hi"}]}],"generationConfig":{"maxOutputTokens":900}}"#,
+    ),
+];
+
+/// One edge, and one server for all models.
+struct Setup {
+    world: TestEdge,
+    server: MockServer,
+}
+
+impl Setup {
+    /// `route` holds further fields of the route `r`, whose own target is `cheap`.
+    async fn start(route: &str, adjust: impl FnOnce(&mut Catalog)) -> Self {
+        let server = MockServer::start(&Host::real(), Behaviour::Complete).await;
+        let model = |name: &str, fields: &str, region: &str| {
+            format!(
+                "{{name: {name}, {fields}, replicas: [{{name: a, region: {region}, url: '{}'}}]}}",
+                server.url
+            )
+        };
+        let models = [
+            model(
+                "cheap",
+                "quality: 30, operations: [chat, embeddings], price: {input: 1, output: 1}",
+                "here",
+            ),
+            model(
+                "good",
+                "quality: 90, operations: [chat, embeddings], price: {input: 100, output: 100}",
+                "here",
+            ),
+            model("spare", "price: {input: 1, output: 1}", "here"),
+            model("abroad", "context: 9000", "there"),
+        ];
+        let yaml = format!(
+            "models: [{}]\ngroups: [{{name: both, models: [good, spare]}}]\nroutes: [{{name: r, aliases: [alias], targets: [cheap], {route}}}]",
+            models.join(", ")
+        );
+        let mut catalog = stage::catalog(&yaml);
+        adjust(&mut catalog);
+        Self { world: TestEdge::start(&server.url, |_, own| *own = catalog).await, server }
+    }
+
+    async fn post(&self, path: &str, body: &str, headers: &[(&'static str, &'static str)]) -> TestResponse {
+        let caller = self.world.caller();
+        let request = caller.post(path, body.to_owned());
+        let request = headers.iter().fold(request, |request, (name, value)| with(request, name, value));
+        caller.over(Transport::Plain1, request).await
+    }
+
+    /// The model that serves a chat completion with these headers.
+    async fn served(&self, headers: &[(&'static str, &'static str)]) -> Value {
+        let response = self.post(PATH, REQUESTS[0].1, headers).await;
+        assert_eq!(response.status, 200, "{}", response.text());
+        self.last()["model"].clone()
+    }
+
+    fn last(&self) -> Value {
+        self.server.asked().pop().unwrap()
+    }
+
+    async fn metrics(&self) -> String {
+        self.world.caller().over(Transport::Plain1, self.world.caller().get("/metrics")).await.text()
+    }
+}
+
+#[tokio::test]
+async fn the_documented_rules_do_what_the_page_says() {
+    let page = include_str!("../../../docs/rules.md");
+    let mut text = page.split("```").find_map(|block| block.strip_prefix("yaml rules")).unwrap().to_owned();
+    let mut servers = Vec::new();
+    for port in 8001..=8003 {
+        let server = MockServer::start(&Host::real(), Behaviour::Complete).await;
+        text = text.replace(&format!("\"http://127.0.0.1:{port}\""), &format!("\"{}\"", server.url));
+        servers.push(server);
+    }
+    let source = SourceFile { name: "rules.md".into(), text: text.replace("region: local", "region: here") };
+    let mut catalog = Catalog::default();
+    let parsed = yaml::read(&[source], &catalog, &BTreeSet::new(), &crate::identity::hash).unwrap();
+    parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
+    let world = TestEdge::start(&servers[0].url, |_, own| *own = catalog).await;
+    let [paid, free] = ["replace-with-a-random-secret-1", "replace-with-a-random-secret-2"]
+        .map(|key| world.caller().with_key(key));
+    let body = |content: Value, cap: u64| {
+        let messages = json!([{"role": "user", "content": content}]);
+        json!({"model": "chat", "messages": messages, "max_tokens": cap, "metadata": {"task": "analysis"}})
+            .to_string()
+    };
+    let counts = || servers.iter().map(|server| server.asked().len()).collect::<Vec<_>>();
+
+    for _ in 0..6 {
+        let request = with(paid.post(PATH, body(json!("hi"), 9)), "x-data-class", "confidential");
+        assert_eq!(paid.over(Transport::Plain1, request).await.status, 200);
+    }
+    assert_eq!(counts(), [0, 6, 0]);
+
+    assert_eq!(free.chat(body(json!("free"), 4_000)).await.status, 200);
+    let is_capped = |asked: &Value| asked["messages"][0]["content"] == "free" && asked["max_tokens"] == 256;
+    assert!(servers.iter().flat_map(MockServer::asked).any(|asked| is_capped(&asked)));
+    let denied =
+        free.chat(body(json!([{"type": "image_url", "image_url": {"url": "https://a.example/b"}}]), 9)).await;
+    assert_eq!(denied.error(), (403, "rule_denied".into()));
+    assert!(denied.text().contains("Images need a paid plan."));
+
+    // At $15 per million, 4,000 output tokens pass `max_cost`.
+    for cap in [100, 4_000] {
+        assert_eq!(paid.chat(body(json!("hi"), cap)).await.status, 200);
+    }
+    assert_eq!((counts()[2], counts().iter().sum::<usize>()), (1, 9));
+    let records = world.records(10).await;
+    let count = |rule: &str| records.iter().filter(|record| record["rule"] == rule).count();
+    assert_eq!(["confidential", "free", "free-images", "hard"].map(count), [6, 1, 1, 2]);
+}
+
+#[tokio::test]
+async fn conditions_read_the_request_and_a_missing_field_is_counted() {
+    let when = [
+        r#"request.headers["x-tier"] == "a, b" && request.query.q == "x y/" && request.path == "/v1/messages""#,
+        r#"request.api == "anthropic" && request.operation == "chat" && request.model == "alias" && !request.stream"#,
+        r#"request.priority == "batch" && request.max_tokens == 900 && request.body.system == "Be brief.""#,
+        r#"prompt.tokens > 0 && prompt.tokens < 20 && prompt.bytes > 80 && prompt.messages == 2 && !prompt.has_tools"#,
+        r#"prompt.modalities == ["text"] && caller.tenant + caller.app + caller.key == "acmewebk1""#,
+        r#"caller.scenario == "eval" && !has(caller.country) && !has(caller.environment) && time.hour < 24"#,
+    ];
+    let rules = format!("rules: [{{name: all, when: '{}', targets: [good]}}]", when.join(" && "));
+    let setup = Setup::start(&rules, |_| {}).await;
+    let body = REQUESTS[2].1.replace(r#""r""#, r#""alias","system":"Be brief.""#);
+    let caller = setup.world.caller();
+    for (has_tier, expected) in [(true, "good"), (false, "cheap")] {
+        let request =
+            with(caller.post("/v1/messages?p&q=x+y%2F", body.clone()), "x-portolan-scenario", "eval");
+        let mut request = with(request, "x-portolan-priority", "batch");
+        for tier in ["a", "b"].into_iter().filter(|_tier| has_tier) {
+            request.headers_mut().append("x-tier", tier.parse().unwrap());
+        }
+        assert_eq!(caller.over(Transport::Plain1, request).await.status, 200);
+        assert_eq!(setup.last()["model"], expected);
+    }
+    let page = setup.metrics().await;
+    assert!(page.contains(r#"portolan_rule_matches_total{route="r",rule="all"} 1"#), "{page}");
+    assert!(page.contains(r#"portolan_rule_errors_total{route="r",rule="all",reason="missing_field"} 1"#));
+}
+
+#[tokio::test]
+async fn overrides_reach_the_upstream_from_every_api_and_are_inside_the_hold() {
+    let rules = "rules: [
+        {name: large, when: '\"x-large\" in request.headers', parameters: {max_tokens: 5000000}},
+        {name: small, parameters: {max_tokens: 20, temperature: 0.25, top_p: 0.5, reasoning_effort: low}}]";
+    let budget =
+        Budget { limit: Amount(500), window: Window::Total, ..fixtures::budget("all", Unit::OutputTokens) };
+    let setup =
+        Setup::start(rules, |catalog| drop(catalog.budgets.insert(budget.name.clone(), budget.clone())))
+            .await;
+    let _central = setup.world.fund(&budget);
+    for (path, body) in REQUESTS {
+        until(async || (setup.post(path, body, &[]).await.status == 200).then_some(())).await;
+        let asked = setup.last();
+        let cap = asked.get("max_completion_tokens").unwrap_or(&asked["max_tokens"]);
+        let sent = json!([cap, asked["temperature"], asked["top_p"], asked["reasoning_effort"]]);
+        assert_eq!(sent, json!([20, 0.25, 0.5, "low"]), "{path}");
+    }
+    let refused = setup.post(PATH, &REQUESTS[0].1.replace("900", "1"), &[("x-large", "1")]).await;
+    assert_eq!((refused.error(), setup.server.asked().len()), ((402, "budget_exceeded".into()), 4));
+}
+
+#[tokio::test]
+async fn a_denial_has_the_shape_of_the_clients_api_and_reaches_no_upstream() {
+    let setup =
+        Setup::start("last_resort: spare, rules: [{name: closed, deny: Come back later.}]", |_| {}).await;
+    let counting = ("/v1/messages/count_tokens", REQUESTS[2].1);
+    for (path, body) in REQUESTS.into_iter().chain([counting]) {
+        let denied = setup.post(path, body, &[]).await;
+        let message = "The routing rule closed denies this request: Come back later.";
+        assert_eq!(
+            (denied.status.as_u16(), &denied.json()["error"]["message"]),
+            (403, &json!(message)),
+            "{path}"
+        );
+        assert_eq!(denied.json()["type"] == "error", path.starts_with("/v1/messages"));
+    }
+    assert!(setup.server.asked().is_empty());
+}
+
+#[tokio::test]
+async fn a_rule_sends_a_key_only_to_models_that_it_reaches_without_rules() {
+    let rules = "rules: [{name: best, targets: [good]}, {name: next, targets: [both, cheap]}]";
+    for (listed, expected) in [(&["r"][..], "cheap"), (&["r", "spare"], "spare"), (&["r", "both"], "good")] {
+        let models = Some(listed.iter().map(|name| name.parse().unwrap()).collect());
+        let setup = Setup::start(rules, |catalog| catalog.keys.get_mut("k1").unwrap().models = models).await;
+        assert_eq!(setup.served(&[]).await, expected);
+        let response = setup.post(PATH, REQUESTS[0].1, &[("x-portolan-debug", "true")]).await;
+        let debug = response.headers["x-portolan-debug"].to_str().unwrap();
+        assert_eq!(debug.contains("best matches but is skipped"), expected != "good", "{debug}");
+    }
+}
+
+#[tokio::test]
+async fn a_rule_leaves_neither_the_residency_nor_the_embedding_space() {
+    let rules = "rules: [{name: far, targets: [abroad]}, {name: near, targets: [good]}]";
+    let setup = Setup::start(rules, |catalog| {
+        let source = stage::catalog("---\ntenants: [{name: acme, residency: [here]}]");
+        catalog.tenants = source.tenants;
+    })
+    .await;
+    assert_eq!(setup.served(&[]).await, "good");
+    assert_eq!(setup.post("/v1/embeddings", r#"{"model":"r","input":"hi"}"#, &[]).await.status, 200);
+    assert_eq!(setup.last()["model"], "cheap");
+}
+
+#[tokio::test]
+async fn constraints_exclude_targets_and_the_last_resort() {
+    let rule = |name: &str, action: &str| {
+        format!("{{name: {name}, when: 'request.headers.x == \"{name}\"', {action}}}")
+    };
+    let rules = [
+        rule("quality", "targets: [cheap, good], min_quality: 80"),
+        rule("perfect", "min_quality: 100"),
+        rule("cost", "targets: [good, cheap], max_cost: 0.01"),
+        rule("free", "max_cost: 0"),
+    ];
+    let setup = Setup::start(&format!("last_resort: spare, rules: [{}]", rules.join(", ")), |_| {}).await;
+    assert_eq!(setup.served(&[("x", "quality")]).await, "good");
+    assert_eq!(setup.served(&[("x", "cost")]).await, "cheap");
+    for (name, hint) in [("perfect", "a quality of 100"), ("free", "Lower max_tokens")] {
+        let refused = setup.post(PATH, REQUESTS[0].1, &[("x", name)]).await;
+        assert!(
+            refused.error() == (403, "rule_denied".into()) && refused.text().contains(hint),
+            "{}",
+            refused.text()
+        );
+    }
+    setup.server.does(OOPS);
+    for (name, reaches_spare) in [("quality", false), ("cost", true)] {
+        assert!(setup.post(PATH, REQUESTS[0].1, &[("x", name)]).await.status.is_server_error());
+        assert_eq!(setup.last()["model"] == "spare", reaches_spare);
+    }
+}
+
+#[tokio::test]
+async fn a_cached_response_is_not_served_under_other_parameters() {
+    let rules = "stale_if_error_s: 60, rules: [{name: cold, when: 'has(request.headers.x)', parameters: {temperature: 0}}]";
+    let setup = Setup::start(rules, |_| {}).await;
+    setup.served(&[("x", "1")]).await;
+    setup.server.does(OOPS);
+    until(async || (setup.post(PATH, REQUESTS[0].1, &[("x", "1")]).await.status == 200).then_some(())).await;
+    assert!(setup.post(PATH, REQUESTS[0].1, &[]).await.status.is_server_error());
+}
+
+#[tokio::test]
+async fn a_rule_follows_the_remaining_budget() {
+    let budget =
+        Budget { limit: Amount(10_000_000), window: Window::Total, ..fixtures::budget("all", Unit::NanoUsd) };
+    let rules = "rules: [{name: low, when: budget.remaining_usd < 0.01 && budget.remaining_share > 0.5, targets: [spare]}]";
+    let setup =
+        Setup::start(rules, |catalog| drop(catalog.budgets.insert(budget.name.clone(), budget.clone())))
+            .await;
+    let _central = setup.world.fund(&budget);
+    until(async || {
+        let is_served = setup.post(PATH, REQUESTS[0].1, &[]).await.status == 200;
+        (is_served && setup.last()["model"] == "spare").then_some(())
+    })
+    .await;
+    assert_eq!(setup.server.asked()[0]["model"], "cheap");
+}
+
+#[tokio::test]
+async fn an_edge_that_cannot_compile_a_rule_serves_the_others() {
+    let setup =
+        Setup::start("rules: [{name: newer, targets: [spare]}, {name: next, targets: [good]}]", |catalog| {
+            let policy = std::sync::Arc::make_mut(&mut catalog.routes.get_mut("r").unwrap().policy.0);
+            policy.rules.rules[0].when = Some("request.future()".to_owned());
+        })
+        .await;
+    assert_eq!(setup.served(&[]).await, "good");
+    assert!(setup.metrics().await.contains(r#"rule="newer",reason="invalid"} 1"#));
+}
