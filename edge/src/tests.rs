@@ -25,6 +25,7 @@ mod peering;
 mod pressure;
 mod prices;
 mod refusals;
+mod registration;
 mod rejected_history;
 mod rules;
 mod scores;

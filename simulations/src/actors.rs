@@ -9,6 +9,7 @@ mod members;
 mod model;
 mod observer;
 mod operator;
+mod registrant;
 mod rollouts;
 
 pub use caller::{CallerActor, CallerSetup};
@@ -19,3 +20,4 @@ pub use members::CentralMembers;
 pub use model::ModelServer;
 pub use observer::{MeshObserver, observation};
 pub use operator::ConfigOperator;
+pub use registrant::{HEARTBEAT_TIMEOUT, Registrant, watch_registrations};

@@ -3,6 +3,7 @@
 mod adjustments;
 mod details;
 mod registers;
+mod registrations;
 mod rollouts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use runtime::{HostClock, Lock};
 pub use adjustments::{Adjustment, ObjectSettings};
 pub use details::{CallDetails, KeyDecision, KeyedRequest};
 pub use registers::{FIRST, RegisterRead, RegisterWrite, SharedObject};
+pub use registrations::{RegistrationEvent, ReplicaListing};
 pub use rollouts::{ObservedRollout, RolloutRead};
 
 /// All observations of the actors in one run.
@@ -33,6 +35,10 @@ pub struct History {
     pub adjustments: Vec<Adjustment>,
     /// The canary rollouts, with the phases that an operator read.
     pub rollouts: Vec<ObservedRollout>,
+    /// Responses to the model servers that register themselves.
+    pub registrations: Vec<RegistrationEvent>,
+    /// Reads of the registered servers.
+    pub listings: Vec<ReplicaListing>,
     /// Faults that struck.
     pub struck: Vec<InjectedFault>,
     /// What came of what operators did to nodes.

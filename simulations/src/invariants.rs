@@ -36,6 +36,7 @@ mod overrun;
 mod places;
 mod priced;
 mod receipts;
+mod registered;
 mod resident;
 mod rested;
 mod shadowed;
@@ -114,6 +115,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("idempotent", idempotent::judge),
     ("ended", ended::judge),
     ("resident", resident::judge),
+    ("registered", registered::judge),
     ("canary", canary::judge),
     ("verified", verified::judge),
     ("steered", steered::judge),

@@ -233,6 +233,9 @@ fn start_actors(
     }
     stage.rivals.start(scenario.load.rivals, scenario.load.rival_every, ground, stop);
     scenario.load.rollout.iter().for_each(|plan| operations.start_rollout(plan.clone(), stop.clone()));
+    if scenario.topology.server.iter().any(|server| server.registers) {
+        crate::actors::watch_registrations(&operations.operator, &operations.centrals, recorder, stop);
+    }
     let setup = stage.callers(scenario);
     let mut bound = Vec::new();
     if let Some(every) = scenario.load.adjust_every {

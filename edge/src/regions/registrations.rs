@@ -32,7 +32,7 @@ impl Registrations {
     }
 
     /// The IDs of the registrations in `home` whose heartbeats are overdue. A draining edge cannot receive any.
-    pub(super) fn missed(
+    pub(crate) fn missed(
         &self,
         catalog: &Catalog,
         home: &RegionName,

@@ -68,6 +68,31 @@ async fn calls_at_once_are_refused_beyond_the_limit_at_every_level_and_places_co
     }
 }
 
+/// REQ LIM-3
+#[tokio::test]
+async fn a_models_queue_settings_bound_the_wait_for_its_limit_and_for_its_replica() {
+    for (is_replica, late) in [(false, "concurrency_limited"), (true, "model_overloaded")] {
+        for (depth, code) in [(0, "queue_full"), (1, late)] {
+            let server = MockServer::start(&runtime::Host::real(), Behaviour::Hang(&["one"])).await;
+            let starting = TestEdge::start(&server.url, |_config, catalog| {
+                let model = catalog.models.get_mut("tiny").unwrap();
+                *if is_replica {
+                    &mut model.replicas[0].concurrency
+                } else {
+                    &mut model.limits.concurrency
+                } = Some(1);
+                let queue = &mut std::sync::Arc::make_mut(&mut model.policy.0).queue;
+                (queue.depth, queue.timeout_ms) = (Some(depth), Some(20));
+            });
+            let world = starting.await;
+            let caller = world.caller();
+            let _held = stream(&caller).await;
+            let refused = world.host.timeout(Duration::from_secs(5), caller.chat(STREAM)).await.unwrap();
+            assert_eq!(refused.error().1, code);
+        }
+    }
+}
+
 const EMBED: &str = r#"{"model":"tiny","input":"hi"}"#;
 
 #[tokio::test]

@@ -54,6 +54,8 @@ struct ModelServerInner {
     account: Lock<ProviderAccount>,
     /// Requests until its cache is warm.
     cold: Lock<u64>,
+    /// Present if the server registers itself.
+    registrant: Lock<Option<super::Registrant>>,
 }
 
 /// The body error with which the server aborts a connection.
@@ -109,13 +111,23 @@ impl ModelServer {
             asked: Lock::default(),
             account: Lock::default(),
             cold: Lock::default(),
+            registrant: Lock::default(),
         }))
+    }
+
+    /// Restarts the server. From now on each of its processes keeps itself registered.
+    pub fn start_registering(&self, registrant: super::Registrant) {
+        *self.0.registrant.lock() = Some(registrant);
+        self.start();
     }
 
     /// Starts its process, after killing the one that runs.
     pub fn start(&self) {
         let Some(host) = self.0.ground.boot(&self.0.spec.name) else { return };
         *self.0.cold.lock() = COLD;
+        if let Some(registrant) = self.0.registrant.lock().clone() {
+            drop(host.spawn("registrant", registrant.run(host.clone())));
+        }
         let (server, serving) = (self.clone(), host.clone());
         drop(host.spawn("model server", async move {
             if let Ok(listener) = serving.listen(([0, 0, 0, 0], MODELS).into()).await {

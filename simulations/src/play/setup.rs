@@ -11,7 +11,7 @@ use runtime::Host;
 use super::PlayError;
 use crate::actors::{
     CallerActor, CallerSetup, CentralMembers, ConcurrentOperators, ConfigOperator, EdgeResolver,
-    LiveChangeOperator, ModelServer,
+    HEARTBEAT_TIMEOUT, LiveChangeOperator, ModelServer, Registrant,
 };
 use crate::backend::{Backend, SimulatedBackend};
 use crate::deployment::{Deployment, DeploymentPlan, MODELS, NodeLocation, PROVIDER_KEY};
@@ -94,7 +94,7 @@ impl RunEnvironment {
             sync_jitter: Duration::from_micros(most.saturating_sub(least)),
             ..DiskFaults::default()
         };
-        let field = FaultInjector::new(ground, places(topology, schedule), servers, disk);
+        let field = FaultInjector::new(ground, places(topology, schedule), servers.clone(), disk);
         field.set_absent(spares(topology, schedule).into_iter().map(|spot| spot.name).collect());
         lay_links(&field, schedule);
         let operations = ConfigOperator {
@@ -127,6 +127,16 @@ impl RunEnvironment {
         for crowd in &scenario.crowd {
             let applied = operator.apply_when_led(&first, &crowd.catalog()).await;
             applied.map_err(PlayError::Apply)?;
+        }
+        for (spec, server) in topology
+            .server
+            .iter()
+            .filter(|spec| spec.registers)
+            .filter_map(|spec| Some((spec, servers.get(&spec.name)?)))
+        {
+            let issuing =
+                Registrant::issue((operator, &first), topology, (spec, ground.address(&spec.name)), recorder);
+            server.start_registering(issuing.await.map_err(PlayError::Apply)?);
         }
         stage.first_answers(scenario).await?;
         Ok(stage)
@@ -320,6 +330,8 @@ fn catalog(topology: &Topology, ground: &dyn Backend) -> String {
     for model in topology.models() {
         let serving = topology.server.iter().filter(|server| server.serves.contains(&model));
         let (providers, replicas): (Vec<_>, Vec<_>) = serving.partition(|server| server.provider);
+        let (registering, replicas): (Vec<_>, Vec<_>) =
+            replicas.into_iter().partition(|server| server.registers);
         let replica = |server: &&ServerSpec| {
             let (name, region, at) = (&server.name, &server.region, ground.address(&server.name));
             let room = server.concurrency.map_or_else(String::new, |most| format!(", concurrency: {most}"));
@@ -335,6 +347,9 @@ fn catalog(topology: &Topology, ground: &dyn Backend) -> String {
         );
         if let Some(provider) = providers.first() {
             let _infallible = write!(text, ", provider: {}", provider.name);
+        }
+        if !registering.is_empty() {
+            let _infallible = write!(text, ", registration: {{timeout_s: {}}}", HEARTBEAT_TIMEOUT.as_secs());
         }
         if !replicas.is_empty() {
             let replicas: Vec<String> = replicas.iter().map(replica).collect();

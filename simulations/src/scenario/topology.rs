@@ -136,6 +136,9 @@ pub struct ServerSpec {
     /// Whether it is a provider, which central alone may reach.
     #[serde(default)]
     pub provider: bool,
+    /// Whether it registers itself for the first of its models, instead of being configured.
+    #[serde(default)]
+    pub registers: bool,
     /// Regions whose edges call this provider directly.
     #[serde(default)]
     pub direct: Vec<String>,

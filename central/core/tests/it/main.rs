@@ -10,6 +10,7 @@ mod files;
 mod golden;
 mod inputs;
 mod registry;
+mod replicas;
 mod rules;
 mod state;
 mod storage;

@@ -5,6 +5,7 @@
 mod crashes;
 mod identities;
 mod recovery;
+mod registration;
 
 use std::net::SocketAddr;
 

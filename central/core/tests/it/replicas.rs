@@ -1,0 +1,49 @@
+//! The settings of replicas, queues and registration in configuration files.
+
+use central_core::yaml;
+use wire::catalog::Catalog;
+use wire::codec::required_level;
+
+use crate::files::{applied, faults};
+
+const TEXT: &str = "providers:
+  - {name: p, base_url: 'http://p', keys: [{name: k, credential: sk-1, requests_per_s: 2, streams: 3, tokens_per_day: 4}]}
+models:
+  - {name: plain, replicas: [{name: a, region: eu, url: 'http://a', weight: 1, standby: false}]}
+  - name: m
+    queue: {depth: 5, tenant_depth: 2, timeout_ms: 700}
+    registration: {timeout_s: 30}
+    serving: {balance: round_robin}
+    replicas: [{name: a, region: eu, url: 'http://a', weight: 3, standby: true, tags: {gpu: h100}, streams: 6, tokens_per_day: 7}]";
+
+#[test]
+fn the_settings_are_read_and_exported_and_need_level_2() {
+    let catalog = applied(&Catalog::default(), TEXT);
+    assert_eq!(applied(&catalog, &yaml::export(&catalog).to_string()), catalog);
+    let (model, key) = (&catalog.models["m"], catalog.providers["p"].keys[0].extra_limits);
+    assert_eq!((key.requests_per_s, key.streams, key.tokens_per_day), (Some(2), Some(3), Some(4)));
+    let (replica, queue) = (&model.replicas[0].policy, model.policy.queue);
+    assert_eq!(
+        (replica.weight, replica.standby, replica.streams, replica.tokens_per_day),
+        (3, true, Some(6), Some(7))
+    );
+    assert_eq!((queue.depth, queue.tenant_depth, queue.timeout_ms), (Some(5), Some(2), Some(700)));
+    assert_eq!((replica.tags["gpu"].as_str(), model.serving.balance.as_str()), ("h100", "round_robin"));
+    assert_eq!([required_level(&catalog.models["plain"]), required_level(model)], [Ok(1), Ok(2)]);
+}
+
+#[test]
+fn values_out_of_range_are_refused_with_their_field() {
+    for (right, wrong, told) in [
+        ("weight: 3", "weight: 0", "weight: must be from 1 to 1000"),
+        ("{gpu: h100}", "{gpu: 'h 100'}", "tags.gpu"),
+        ("{gpu: h100}", "[gpu]", "tags"),
+        ("streams: 6", "streams: 0", "streams"),
+        ("tenant_depth: 2", "tenant_depth: 6", "exceeds `depth`"),
+        ("timeout_ms: 700", "timeout_ms: 0", "timeout_ms: must be from 1"),
+        ("timeout_s: 30", "timeout_s: 1", "timeout_s: must be from 3"),
+    ] {
+        let faults = faults(&Catalog::default(), &TEXT.replace(right, wrong)).concat();
+        assert!(faults.contains(told), "{wrong}: {faults}");
+    }
+}

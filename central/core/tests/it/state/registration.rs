@@ -1,0 +1,147 @@
+//! Registration tokens and registered replicas: what may be added, and what survives changes of configuration.
+
+use base::{Code, Only};
+use central_core::registration::RegistrationCommand;
+use central_core::yaml;
+use wire::catalog::Replica;
+use wire::catalog::policy::ReplicaPolicy;
+use wire::catalog::policy::registration::{RegistrationToken, ReplicaRegistration};
+use wire::registration::RegistrationId;
+
+use super::*;
+use crate::files::resolved;
+
+const MODEL: &str = "models: [{name: m, registration: {max_replicas: 2}}]";
+
+impl Log {
+    /// Model `m` with the tokens 1, valid in `eu`, and 2, valid everywhere.
+    fn with_tokens() -> Self {
+        let mut log = Self::new();
+        log.apply(Command::RaiseLevel { to: 2 });
+        log.apply_file(MODEL);
+        for (number, regions) in [(1, vec!["eu".parse().unwrap()]), (2, Vec::new())] {
+            let token = RegistrationToken {
+                name: format!("t{number}").parse().unwrap(),
+                hash: KeyHash([number; 32]),
+                regions,
+                networks: Vec::new(),
+                domains: Vec::new(),
+                by: "ops".into(),
+                issued: WallMs::default(),
+            };
+            assert_eq!(
+                log.register(RegistrationCommand::IssueToken { model: "m".parse().unwrap(), token }),
+                Ok(true)
+            );
+        }
+        log
+    }
+
+    fn apply_file(&mut self, text: &str) -> CommandReply {
+        let change = resolved(self.state.catalog(), text, true);
+        assert_eq!(change.faults, []);
+        self.change(change.changes).reply
+    }
+
+    /// Whether the command made an epoch, or the code of its refusal.
+    fn register(&mut self, command: RegistrationCommand) -> Result<bool, Code> {
+        match self.apply(Command::ServerRegistration(Only(Box::new(command)))).reply {
+            CommandReply::Refused(CommandRejection::Registration(Only(refusal))) => Err(refusal.code),
+            reply => Ok(matches!(reply, CommandReply::Changed(_))),
+        }
+    }
+
+    fn replica_urls(&self) -> Vec<&str> {
+        self.state.catalog().models["m"].replicas.iter().map(|replica| replica.url.as_str()).collect()
+    }
+}
+
+/// Registers `name` in `region` at `http://hID`.
+fn add(token: u8, name: &str, region: &str, id: u64) -> RegistrationCommand {
+    let registration = ReplicaRegistration {
+        id,
+        token: format!("t{token}").parse().unwrap(),
+        version: String::new(),
+        resources: [].into(),
+        since: WallMs::default(),
+    };
+    let replica = Replica {
+        name: name.parse().unwrap(),
+        region: region.parse().unwrap(),
+        url: format!("http://h{id}"),
+        concurrency: None,
+        requests_per_s: None,
+        requests_per_min: None,
+        tokens_per_min: None,
+        authenticated: false.into(),
+        policy: std::sync::Arc::new(ReplicaPolicy {
+            registration: Some(registration),
+            ..ReplicaPolicy::default()
+        })
+        .into(),
+    };
+    RegistrationCommand::Add { model: "m".parse().unwrap(), token: KeyHash([token; 32]), replica }
+}
+
+fn remove(region: &str, id: u64) -> RegistrationCommand {
+    let replicas = vec![RegistrationId { model: "m".parse().unwrap(), replica: "a".parse().unwrap(), id }];
+    RegistrationCommand::Remove { region: region.parse().unwrap(), replicas, is_expired: true }
+}
+
+/// REQ OPS-4
+#[test]
+fn a_token_adds_and_replaces_only_its_own_replicas_within_the_limits() {
+    let mut log = Log::with_tokens();
+    for (command, expected) in [
+        (add(9, "a", "eu", 1), Err(Code::InvalidKey)),
+        (add(1, "a", "us", 1), Err(Code::Forbidden)),
+        (add(1, "placed-a", "eu", 1), Err(Code::InvalidRequest)),
+        (add(1, "a", "eu", 1), Ok(true)),
+        (add(1, "a", "eu", 1), Ok(false)),
+        (add(2, "a", "eu", 2), Err(Code::RegistrationConflict)),
+        (add(2, "b", "eu", 1), Err(Code::RegistrationConflict)),
+        (add(2, "b", "us", 2), Ok(true)),
+        (add(2, "c", "us", 3), Err(Code::RegistrationConflict)),
+        (add(1, "a", "eu", 4), Ok(true)),
+        // A removal that was decided before the replacement, and one from another region.
+        (remove("eu", 1), Ok(false)),
+        (remove("us", 4), Ok(false)),
+    ] {
+        assert_eq!(log.register(command.clone()), expected, "{command:?}");
+    }
+    assert_eq!(log.replica_urls(), ["http://h4", "http://h2"]);
+    assert_eq!(log.register(remove("eu", 4)), Ok(true));
+    assert_eq!(log.replica_urls(), ["http://h2"]);
+}
+
+#[test]
+fn registered_replicas_survive_apply_and_rollback_and_are_not_exported() {
+    let mut log = Log::with_tokens();
+    let before = log.state.epoch();
+    log.register(add(1, "a", "eu", 1)).unwrap();
+    log.register(add(2, "b", "eu", 2)).unwrap();
+    let exported = yaml::export(log.state.catalog()).to_string();
+    assert!(!exported.contains("http://h") && !exported.contains("t1"), "{exported}");
+    assert!(matches!(log.apply_file(&exported), CommandReply::Unchanged(_)));
+    log.apply_file("models: [{name: m, context: 99, registration: {}}]");
+    assert_eq!(log.replica_urls(), ["http://h1", "http://h2"]);
+
+    let revoke = RegistrationCommand::RevokeToken {
+        model: "m".parse().unwrap(),
+        token: KeyHash([1; 32]),
+        by: "ops".into(),
+    };
+    assert_eq!(log.register(revoke), Ok(true));
+    log.apply(Command::Rollback { base: log.state.epoch(), to: before, by: "ops".into() });
+    assert_eq!((log.replica_urls(), log.state.catalog().models["m"].context), (vec!["http://h2"], None));
+    assert_eq!(log.register(add(1, "a", "eu", 1)), Err(Code::InvalidKey), "a rollback restores no token");
+
+    log.apply_file(
+        "models: [{name: m, registration: {}, replicas: [{name: b, region: eu, url: 'http://own'}]}]",
+    );
+    assert_eq!(log.replica_urls(), ["http://own"]);
+    log.register(add(2, "c", "eu", 3)).unwrap();
+    log.apply_file("models: [{name: m, replicas: [{name: b, region: eu, url: 'http://own'}]}]");
+    assert_eq!(log.replica_urls(), ["http://own"]);
+    assert_eq!(log.register(add(2, "c", "eu", 3)), Err(Code::InvalidKey));
+}
