@@ -49,6 +49,9 @@ pub struct Topology {
     /// Models that cost so many times what the others do.
     #[serde(default)]
     pub dear: BTreeMap<String, u64>,
+    /// Both tenants' substitutes, by model.
+    #[serde(default)]
+    pub substitutes: BTreeMap<String, Vec<String>>,
     /// Limits of models at one edge.
     #[serde(default)]
     pub limits: BTreeMap<String, LimitsSpec>,
