@@ -116,6 +116,8 @@ async fn hops_of_two(server: &TlsServer, host: &Host, trusted: &str) -> Result<u
         serving: Arc::default(),
         profile: Arc::default(),
         probe: None,
+        policy: Arc::default(),
+        queue: wire::catalog::policy::replica::QueueSettings::default(),
     }]);
     let mut hops = 0;
     for _call in 0..2 {
