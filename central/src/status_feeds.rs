@@ -103,7 +103,7 @@ impl FeedPoller {
         let origin = origin.with_proxy(provider.network.proxy.clone());
         self.egress.fetch(&origin, request, MAX_DOCUMENT_BYTES).await.map_err(|error| match error {
             FetchError::TooLong(_) => FeedErrorKind::Malformed.because(error.to_string()),
-            _other => FeedErrorKind::Unreachable.because(error.to_string()),
+            other => FeedErrorKind::Unreachable.because(other.to_string()),
         })
     }
 }

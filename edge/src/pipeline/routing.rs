@@ -182,9 +182,9 @@ pub(crate) fn route_over(
     // The order: health, then strategy or score.
     let (has_choice, standings) = (left.models().nth(1).is_some(), edge.dispatcher.standings());
     let in_outage = outages::demoted(left.models(), context);
-    let others = left.models().filter(|candidate| !in_outage.contains(&candidate.index));
+    let others = || left.models().filter(|candidate| !in_outage.contains(&candidate.index));
     let mut demoted =
-        if has_choice { standings.demoted(others, &caller.principal().tenant) } else { Vec::new() };
+        if has_choice { standings.demoted(others(), &caller.principal().tenant) } else { Vec::new() };
     demoted.extend(&in_outage);
     let bounds: Vec<_> =
         left.into_vec().into_iter().map(|(candidate, bound)| (candidate.index, bound)).collect();
