@@ -64,6 +64,7 @@ impl Principal {
             weight: 1,
             priority,
             steering: Arc::default(),
+            tenant_policy: Arc::default(),
             tenant_limiter: unlimited(),
             app_limiter: unlimited(),
             key_limiter: unlimited(),

@@ -57,8 +57,4 @@ impl ParsedCall {
         let mut given = EFFECT_FIELDS.into_iter().filter_map(|name| fields.get(name));
         given.any(|value| !matches!(value.get(), "null" | "false" | "[]"))
     }
-
-    fn client_body(&self) -> &Bytes {
-        self.foreign.as_ref().map_or(&self.body, ForeignCall::body)
-    }
 }
