@@ -44,6 +44,8 @@ pub(crate) struct RegionScheduler {
     observations: Lock<MeshObservations>,
     /// The committed state that is pushed to edges.
     agreed: watch::Sender<Arc<RegionsState>>,
+    /// Held while a change of registered replicas is proposed, because a log entry can hold only one.
+    registration_turn: tokio::sync::Mutex<()>,
 }
 
 impl RegionScheduler {
@@ -61,6 +63,7 @@ impl RegionScheduler {
             metrics,
             observations,
             agreed: watch::Sender::default(),
+            registration_turn: tokio::sync::Mutex::default(),
         })
     }
 

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
-use base::Only;
+use central_core::CommandReply;
 use central_core::registration::RegistrationCommand;
-use central_core::{Command, CommandReply};
 use mesh::join::{hash, token_id};
 use upstream::registration::{AddressRange, parse_domain};
 use wire::catalog::Model;
@@ -110,7 +109,7 @@ impl AdminState {
     }
 
     async fn change_registrations(&self, command: RegistrationCommand) -> Result<(), AdminError> {
-        match self.consensus.propose(Command::ServerRegistration(Only(Box::new(command)))).await? {
+        match self.regions.propose_registration(command).await? {
             CommandReply::Refused(why) => Err(why.into()),
             _done => Ok(()),
         }

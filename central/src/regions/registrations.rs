@@ -18,7 +18,11 @@ use wire::registration::{RegistrationId, RegistrationRefusal, RegistrationReques
 
 use super::RegionScheduler;
 use super::observations::MeshObservations;
+use crate::consensus::ProposeError;
 
+const MAX_ATTEMPTS: u32 = 16;
+/// By then the edge has turned to another node, so requests do not pile up during an outage.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// An edge that shut down gracefully is expected back for this long, so that its restart removes no server.
 const RESTART_GRACE: Duration = Duration::from_secs(120);
@@ -56,7 +60,10 @@ impl RegionScheduler {
                 },
             ),
         };
-        let committed = self.commit_registration(command).await;
+        let late =
+            || RegistrationRefusal::new(Code::MeshUnreachable, "The request was not committed in time.");
+        let committing = self.host.timeout(COMMIT_TIMEOUT, Box::pin(self.commit_registration(command)));
+        let committed = committing.await.unwrap_or_else(|_elapsed| Err(late()));
         match &committed {
             Ok(_epoch) => tracing::info!(target: "audit", by = %edge.node, action, "done"),
             Err(why) => tracing::warn!(target: "audit", by = %edge.node, action, %why, "refused"),
@@ -65,10 +72,30 @@ impl RegionScheduler {
         sender.finish()
     }
 
+    /// Proposes one command at a time, and again if another change of configuration shared its log entry.
+    pub(crate) async fn propose_registration(
+        &self,
+        command: RegistrationCommand,
+    ) -> Result<CommandReply, ProposeError> {
+        let (command, mut attempts) = (Command::ServerRegistration(Only(Box::new(command))), 1);
+        let _turn = self.registration_turn.lock().await;
+        loop {
+            match self.consensus.propose(command.clone()).await {
+                Ok(CommandReply::Refused(CommandRejection::Conflict { .. })) if attempts < MAX_ATTEMPTS => {
+                    attempts += 1
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
     async fn commit_registration(&self, command: RegistrationCommand) -> Result<Epoch, RegistrationRefusal> {
-        match self.consensus.propose(Command::ServerRegistration(Only(Box::new(command)))).await {
+        match self.propose_registration(command).await {
             Ok(CommandReply::Changed(epoch) | CommandReply::Unchanged(epoch)) => Ok(epoch),
             Ok(CommandReply::Refused(CommandRejection::Registration(Only(refusal)))) => Err(refusal),
+            Ok(CommandReply::Refused(busy @ CommandRejection::Conflict { .. })) => {
+                Err(RegistrationRefusal::new(Code::MeshUnreachable, busy.to_string()))
+            }
             Ok(_other) => Err(RegistrationRefusal::new(
                 Code::Internal,
                 "The log returned a reply of an unexpected type.",

@@ -117,6 +117,13 @@ impl ReplicatedState {
         ready: &[(ModelName, Replica)],
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
+        // An attached edge takes only one change per stamp. Nodes of the first release do not check this.
+        if self.level() > FIRST_LEVEL && self.catalog_stamp == now.stamp {
+            return CommandReply::Refused(CommandRejection::Conflict {
+                base: self.epoch(),
+                now: self.epoch(),
+            });
+        }
         let mut next = Catalog::clone(&self.catalog);
         for model in self.catalog.models.values().filter(|model| model.serving.placement.is_some()) {
             let Some(model) = next.models.get_mut(&model.name) else { continue };

@@ -17,6 +17,13 @@ impl ReplicatedState {
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
         let refused = |refusal| CommandReply::Refused(CommandRejection::Registration(Only(refusal)));
+        // An attached edge takes only one change per stamp, and the commands of a batch share theirs.
+        if self.catalog_stamp == now.stamp {
+            return CommandReply::Refused(CommandRejection::Conflict {
+                base: self.epoch(),
+                now: self.epoch(),
+            });
+        }
         let mut next = Catalog::clone(&self.catalog);
         let (by, note) = match command.apply(&mut next, now.at) {
             Ok(author) => author,

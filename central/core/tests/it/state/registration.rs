@@ -145,3 +145,19 @@ fn registered_replicas_survive_apply_and_rollback_and_are_not_exported() {
     assert_eq!(log.replica_urls(), ["http://own"]);
     assert_eq!(log.register(add(2, "c", "eu", 3)), Err(Code::InvalidKey));
 }
+
+#[test]
+fn a_log_entry_makes_at_most_one_epoch() {
+    let mut log = Log::with_tokens();
+    let [first, second] = [add(1, "a", "eu", 1), add(1, "b", "eu", 2)]
+        .map(|one| Command::ServerRegistration(Only(Box::new(one))));
+    let placed = Command::SetPlacedReplicas("eu".parse().unwrap(), Vec::new());
+    let CommandReply::Batch(replies) = log.apply(Command::Batch(vec![first, second, placed])).reply else {
+        panic!("no batch")
+    };
+    let conflicts: Vec<_> = replies
+        .iter()
+        .map(|reply| matches!(reply, CommandReply::Refused(CommandRejection::Conflict { .. })))
+        .collect();
+    assert_eq!((conflicts, log.replica_urls()), (vec![false, true, true], vec!["http://h1"]));
+}
