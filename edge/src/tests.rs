@@ -28,6 +28,7 @@ mod pressure;
 mod prices;
 mod refusals;
 mod registration;
+mod registry;
 mod rejected_history;
 mod rules;
 mod scores;

@@ -304,9 +304,10 @@ fn catalog(topology: &Topology, ground: &dyn Backend) -> String {
     let horizon = topology.horizon_ms.map_or_else(String::new, |ms| format!(", horizon_ms: {ms}"));
     let levels: String = topology.level.iter().map(|level| format!(", {}", level.text(&horizon))).collect();
     let stale = topology.max_stale_s.map_or_else(String::new, |s| format!(", max_stale_s: {s}"));
+    let substitutes = substitutes(topology);
     let consent = if topology.shadow.is_empty() { "" } else { ", allow_shadow: true" };
     let mut text = format!(
-        "tenants: [{{name: strict{stale}{consent}}}, {{name: free{stale}}}]\n\
+        "tenants: [{{name: strict{stale}{consent}{substitutes}}}, {{name: free{stale}{substitutes}}}]\n\
          apps: [{{tenant: strict, name: web}}, {{tenant: free, name: web}}]\n\
          keys: [{{name: strict-key, tenant: strict, app: web, secret: {STRICT}}}, {{name: free-key, tenant: free, app: web, secret: {FREE}}}, \
            {{name: former-key, tenant: free, app: web, secret: {REVOKED}}}]\n\
@@ -377,6 +378,14 @@ fn catalog(topology: &Topology, ground: &dyn Backend) -> String {
         let _infallible = writeln!(text, "- {{name: {route}, strategy: ordered, targets: [{targets}]}}");
     }
     text
+}
+
+/// A tenant's field `substitutes`, after a comma; empty if the topology has none.
+fn substitutes(topology: &Topology) -> String {
+    let entry =
+        |(model, with): (&String, &Vec<String>)| format!("{{model: {model}, with: [{}]}}", with.join(", "));
+    let entries: Vec<_> = topology.substitutes.iter().map(entry).collect();
+    if entries.is_empty() { String::new() } else { format!(", substitutes: [{}]", entries.join(", ")) }
 }
 
 /// A provider's credential, or its keys, and its limit.
