@@ -1,6 +1,7 @@
 //! Tests of a whole edge over loopback, without central: real listeners, a scripted model server, and clients of every
 //! HTTP version.
 
+mod adapters;
 mod answers;
 mod bad_input;
 mod body_memory;
@@ -18,6 +19,7 @@ pub(crate) mod fixtures;
 mod framing;
 mod golden;
 mod instances;
+mod learning;
 mod lifecycle;
 mod limits;
 mod northbound;

@@ -1,7 +1,7 @@
 //! Parsing and export of a model's `lora` field.
 
 use serde_json::json;
-use settings::{FieldReader, SettingValue, non_empty, word};
+use settings::{FieldReader, SettingValue, word};
 use wire::catalog::policy::lora::LoraAdapter;
 
 const MAX_PATH_BYTES: usize = 1_024;
@@ -14,7 +14,7 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<Option<LoraAdapte
 }
 
 fn path(value: &SettingValue) -> Result<String, String> {
-    let path = Some(non_empty(value)?).filter(|path| path.len() <= MAX_PATH_BYTES);
+    let path = Some(super::models::non_empty(value)?).filter(|path| path.len() <= MAX_PATH_BYTES);
     path.ok_or_else(|| format!("must have at most {MAX_PATH_BYTES} bytes"))
 }
 

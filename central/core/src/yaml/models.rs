@@ -311,7 +311,7 @@ pub(super) fn named_items<T: Copy>(
     all.into_iter().collect()
 }
 
-fn non_empty(value: &SettingValue) -> Result<String, String> {
+pub(super) fn non_empty(value: &SettingValue) -> Result<String, String> {
     match text(value)? {
         empty if empty.is_empty() => Err("must not be empty; leave it out".to_owned()),
         given => Ok(given),
