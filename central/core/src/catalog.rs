@@ -3,6 +3,7 @@
 mod check;
 mod compatibility;
 mod indexed;
+mod inference;
 pub mod limits;
 pub(crate) mod references;
 pub(crate) mod url;

@@ -14,6 +14,7 @@ pub(crate) mod defaults;
 mod errors;
 mod export;
 mod groups;
+mod inference;
 mod learning;
 mod lora;
 mod mapping;

@@ -92,6 +92,8 @@ pub(crate) enum CallKind {
     Grpc,
     /// Tensor inference within a gRPC stream.
     GrpcStream,
+    /// Inference on bytes and parameters, which the model maps to tensors.
+    MappedInfer,
     /// An operation that only one API has.
     Other(Operation),
 }
@@ -102,7 +104,7 @@ impl CallKind {
         match self {
             Self::Chat | Self::ChatStream | Self::CountTokens | Self::Compact => Operation::Chat,
             Self::Embed | Self::EmbedBatch => Operation::Embeddings,
-            Self::Grpc | Self::GrpcStream => Operation::Infer,
+            Self::Grpc | Self::GrpcStream | Self::MappedInfer => Operation::Infer,
             Self::Other(operation) => operation,
         }
     }
@@ -118,6 +120,7 @@ impl CallKind {
             Self::Grpc => 5,
             Self::GrpcStream => 6,
             Self::Compact => 7,
+            Self::MappedInfer => 8,
             Self::Other(operation) => 64 + operation as u8,
         }
     }
@@ -154,7 +157,7 @@ pub(crate) fn form(uri: &Uri, headers: &HeaderMap) -> ClientFormat {
         ClientApi::Gemini
     } else if matches!(path, RESPONSES | RESPONSES_COUNT | RESPONSES_COMPACT) {
         ClientApi::Responses
-    } else if operation(path).is_some() {
+    } else if operation(path).is_some() || path == INFER {
         ClientApi::Openai
     } else if headers.contains_key("anthropic-version") {
         ClientApi::Anthropic
@@ -185,6 +188,7 @@ pub(crate) fn match_path(
         COUNT | RESPONSES_COUNT => call(CallKind::CountTokens),
         RESPONSES_COMPACT => call(CallKind::Compact),
         EMBEDDINGS => call(CallKind::Embed),
+        INFER => call(CallKind::MappedInfer),
         "/v1/models" | "/v1beta/models" => PathMatch::Models,
         "/healthz" => PathMatch::Health,
         "/readyz" => PathMatch::Ready,
@@ -269,6 +273,7 @@ const RESPONSES: &str = "/v1/responses";
 const RESPONSES_COUNT: &str = "/v1/responses/input_tokens";
 const RESPONSES_COMPACT: &str = "/v1/responses/compact";
 const EMBEDDINGS: &str = "/v1/embeddings";
+const INFER: &str = "/v1/infer";
 const MESSAGES: &str = "/v1/messages";
 const COUNT: &str = "/v1/messages/count_tokens";
 

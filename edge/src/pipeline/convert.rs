@@ -12,9 +12,11 @@ mod copy;
 mod foreign;
 mod history;
 pub(crate) mod losses;
+pub(crate) mod mapped;
 mod media;
 mod prefill;
 pub(crate) mod probe;
+mod recording;
 pub(crate) mod repair;
 pub(crate) mod response;
 pub(crate) mod rule;
@@ -31,7 +33,7 @@ use dialect::canon::{ConversionError, LossReport};
 use dialect::gemini::EmbedMethod;
 use dialect::gemini::ResponseFraming;
 use dialect::openai::responses::EchoedSettings;
-use dialect::openai::{self, BadRequestError, InputSize, MediaTokenBounds, ScannedRequest};
+use dialect::openai::{self, BadRequestError, MediaTokenBounds, ScannedRequest};
 use dialect::wav::BadAudioError;
 use dialect::{ClientApi, ClientFormat, PricedFields};
 use edge_core::bound::{CallSize, CostBound};
@@ -117,6 +119,7 @@ pub(crate) struct ParsedCall {
 enum Attachment {
     Files(UploadedFiles),
     Tensors(TensorRequest),
+    Infer(mapped::InferInput),
 }
 
 /// How a call uses a feature.
@@ -340,6 +343,7 @@ impl ParsedCall {
         match self.attachment.as_deref() {
             Some(Attachment::Files(files)) => files.len(),
             Some(Attachment::Tensors(tensors)) => tensors.len(),
+            Some(Attachment::Infer(input)) => input.len,
             None => self.foreign.as_ref().map_or(self.body.len(), ForeignCall::len),
         }
     }
@@ -390,10 +394,10 @@ impl ParsedCall {
 
     /// The call's input and output size at a model.
     pub(crate) fn size(&self, model: &Model) -> CallSize {
-        let facts = &self.scanned.facts;
-        if self.operation == Operation::Infer {
-            return CallSize { input: Some(Tokens(0)), ..CallSize::default() };
+        if let Some(size) = self.size_as_tensors(model) {
+            return size;
         }
+        let facts = &self.facts_at(model);
         let images = if self.operation.generates_images() {
             self.scanned.choices
         } else {
@@ -405,7 +409,7 @@ impl ParsedCall {
             }
             _no_messages => 0,
         };
-        let media = media(facts, model);
+        let media = media::token_bounds(facts, model);
         let likely_image = model.image_tokens.or(Some(LIKELY_IMAGE_TOKENS)).min(media.image);
         let likely_media =
             facts.media_token_bound(MediaTokenBounds { image: likely_image, ..media }).unwrap_or_default();
@@ -458,21 +462,6 @@ impl ParsedCall {
             },
             images,
         }
-    }
-}
-
-/// Upper bounds on the tokens of a call's media at a model.
-fn media(facts: &InputSize, model: &Model) -> MediaTokenBounds {
-    let sounds = model.audio.and_then(|audio| {
-        let length = facts.audio.max_duration_ms(audio.least_kbps).zip(audio.tokens_per_s);
-        let by_length = length.map(|(ms, per_s)| ms.saturating_mul(per_s.into()).div_ceil(1_000));
-        let by_part = audio.most_tokens.map(|most| most.0.saturating_mul(facts.audio.parts as u64));
-        by_length.into_iter().chain(by_part).min().map(Tokens)
-    });
-    MediaTokenBounds {
-        image: (facts.images > 0).then(|| model.image_bound()),
-        audio: sounds,
-        file: model.file_tokens,
     }
 }
 
@@ -590,7 +579,8 @@ pub(crate) fn outbound(
         shortened: base::Since::default(),
         purpose: base::Since::default(),
     };
-    Ok(OutboundCall { head, body, losses, translation })
+    let outbound = OutboundCall { head, body, losses, translation };
+    call.map_response(arrival, model, outbound).map_err(OutboundError::Unsupported)
 }
 
 #[cfg(test)]

@@ -124,6 +124,7 @@ impl StaleCacheSlot {
         if !arrival.client_sees_headers
             || has_cache_directive(headers, "no-store")
             || convert::is_multipart(arrival.operation, headers)
+            || arrival.target.verb == crate::ingress::CallKind::MappedInfer
         {
             return None;
         }

@@ -4,6 +4,7 @@
 pub(crate) mod body;
 mod end_user;
 mod generated;
+pub(crate) mod infer;
 pub(crate) mod json_text;
 pub(crate) mod temp_file;
 
@@ -83,7 +84,7 @@ impl MultipartForm {
         edge: &Edge,
         caller: &Caller,
         headers: &HeaderMap,
-        mut body: RequestBody,
+        body: RequestBody,
     ) -> Result<Self, Rejection> {
         convert::check_unencoded(headers)?;
         let header = |name| headers.get(name)?.to_str().ok();
@@ -93,6 +94,18 @@ impl MultipartForm {
                 "The body must be `multipart/form-data` with a boundary, as `curl -F` sends it.",
             )
         })?;
+        Self::spool(edge, caller, headers, body, Some(parser)).await
+    }
+
+    /// Stores a body. Without a `parser`, all of it is one file.
+    async fn spool(
+        edge: &Edge,
+        caller: &Caller,
+        headers: &HeaderMap,
+        mut body: RequestBody,
+        parser: Option<MultipartParser>,
+    ) -> Result<Self, Rejection> {
+        let header = |name| headers.get(name)?.to_str().ok();
         let (limit, timeout) = (edge.uploads.max_bytes, edge.uploads.timeout);
         if header(CONTENT_LENGTH)
             .is_some_and(|length| !length.parse().is_ok_and(|length: usize| length <= limit))
@@ -172,19 +185,28 @@ impl FormPart {
 impl FormReader<'_> {
     async fn read_all(
         &mut self,
-        mut parser: MultipartParser,
+        mut parser: Option<MultipartParser>,
         mut body: RequestBody,
         limit: usize,
     ) -> Result<(), Rejection> {
         let mut remaining = limit;
+        if parser.is_none() {
+            let file =
+                PartHeader { name: "file".to_owned(), filename: Some(String::new()), media_type: None };
+            self.handle_item(MultipartItem::PartHeader(file)).await?;
+        }
         while let Some(read) = body.next().await? {
             remaining = remaining.checked_sub(read.len()).ok_or(BodyError::TooLarge { limit })?;
+            let Some(parser) = &mut parser else {
+                self.handle_item(MultipartItem::Data(read)).await?;
+                continue;
+            };
             parser.push(&read);
             while let Some(item) = parser.pop()? {
                 self.handle_item(item).await?;
             }
         }
-        if parser.is_complete() {
+        if parser.is_none_or(|parser| parser.is_complete()) {
             Ok(())
         } else {
             Err(MultipartError("it ends before its closing boundary; send all of it").into())

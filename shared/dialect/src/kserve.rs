@@ -3,8 +3,10 @@
 
 mod elements;
 pub mod grpc;
+pub mod mapping;
 pub mod proto;
 pub mod rest;
+mod rows;
 
 use std::collections::BTreeMap;
 
@@ -56,7 +58,7 @@ pub struct InferTensor {
     datatype: Datatype,
     shape: Vec<i64>,
     parameters: InferParameters,
-    /// Row-major and little-endian. Each `MAX_CACHE_BYTES` element has a four-byte length prefix.
+    /// Row-major and little-endian. Each `BYTES` element has a four-byte length prefix.
     data: Bytes,
 }
 
@@ -134,6 +136,14 @@ impl InferMessage {
     #[must_use]
     pub fn flag(&self, name: &str) -> bool {
         flag(&self.parameters, name) == Some(true)
+    }
+
+    /// The size in bytes of each tensor's data, if the last has `following` more bytes than it holds.
+    fn data_lens(&self, following: u64) -> impl Iterator<Item = u64> {
+        let len = move |(at, tensor): (usize, &InferTensor)| {
+            tensor.data.len() as u64 + if at + 1 == self.tensors.len() { following } else { 0 }
+        };
+        self.tensors.iter().enumerate().map(len)
     }
 
     /// Rejects shared memory parameters, because a server's shared memory is not isolated between tenants.

@@ -8,6 +8,7 @@
 mod adapter;
 pub mod anthropic;
 mod api;
+pub mod batch;
 mod bedrock;
 pub mod canon;
 mod cohere;

@@ -1,19 +1,23 @@
 //! Validates the sizes in WAV files (RIFF; format tags by RFC 2361) and converts their sample format.
 //!
-//! Samples are rescaled, and channels are mixed down to mono or copied from mono. The sample rate is never changed,
-//! because that needs a filter; the error suggests a command for it.
+//! Samples are rescaled, and channels are mixed down to mono or copied from mono. Only an uploaded [`Recording`]
+//! is also decoded and resampled.
 
 mod inline;
+mod recording;
 mod samples;
 mod trailer;
 
 use std::fmt;
 use std::ops::Range;
 
+use audio::g711::Companding;
 use bytes::{Buf as _, BufMut as _};
 use wire::catalog::schema::{SampleFormat, WavSpec};
 
+pub use audio::mp3::Mp3Scanner;
 pub use inline::convert_inline_audio;
+pub use recording::{Recording, Transcoder, Transcoding};
 pub use trailer::{check_trailer, trailer_range};
 
 /// The samples must start within this many bytes of the start of the file.
@@ -24,6 +28,8 @@ const UNKNOWN_SIZE: u32 = 0x7fff_0000;
 
 const PCM: u16 = 1;
 const FLOAT: u16 = 3;
+const A_LAW: u16 = 6;
+const MU_LAW: u16 = 7;
 const EXTENSIBLE: u16 = 0xfffe;
 
 /// Audio is rejected. Displays the problem and a command that fixes it.
@@ -48,6 +54,8 @@ struct PcmFormat {
     sample: SampleFormat,
     rate: u32,
     channels: u16,
+    /// Set for telephone audio, whose samples have 8 bits.
+    companding: Option<Companding>,
 }
 
 /// Checks a file of `len` bytes from its first [`MAX_HEADER_BYTES`]. Returns `None` if it can be sent unchanged, which
@@ -62,16 +70,12 @@ pub fn plan_conversion(
 ) -> Result<Option<WavConversion>, BadAudioError> {
     let bad = |problem: String| BadAudioError { problem, wanted };
     let found = if is_wav(head) { read(head, len).map_err(bad)? } else { None };
-    let Some(WavSpec { sample, rate, channels }) = wanted else { return Ok(None) };
+    let Some(spec) = wanted else { return Ok(None) };
     let (from, data) =
         found.ok_or_else(|| bad("is not uncompressed WAV, which the model takes".to_owned()))?;
-    let to =
-        PcmFormat { sample, rate: rate.unwrap_or(from.rate), channels: channels.unwrap_or(from.channels) };
+    let to = from.converted(spec).map_err(bad)?;
     if to.rate != from.rate {
         return Err(bad(format!("has {} samples a second, and the model takes {}", from.rate, to.rate)));
-    }
-    if to.channels != from.channels && to.channels.min(from.channels) != 1 {
-        return Err(bad(format!("has {} channels, and the model takes {}", from.channels, to.channels)));
     }
     let conversion = WavConversion { from, to, data };
     if conversion.data_len() >= UNKNOWN_SIZE.into() {
@@ -104,19 +108,7 @@ impl WavConversion {
     /// Builds the header of the converted file.
     #[must_use]
     pub fn header(&self) -> Vec<u8> {
-        let (to, len) = (self.to, u32::try_from(self.data_len()).unwrap_or(UNKNOWN_SIZE));
-        let mut out = b"RIFF".to_vec();
-        out.put_u32_le(len + 36);
-        out.put_slice(b"WAVEfmt \x10\0\0\0");
-        out.put_u16_le(if matches!(to.sample, SampleFormat::F32 | SampleFormat::F64) { FLOAT } else { PCM });
-        out.put_u16_le(to.channels);
-        out.put_u32_le(to.rate);
-        out.put_u32_le(to.rate.saturating_mul(to.frame_bytes().into()));
-        out.put_u16_le(to.frame_bytes());
-        out.put_u16_le(samples::width(to.sample) * 8);
-        out.put_slice(b"data");
-        out.put_u32_le(len);
-        out
+        self.to.header(self.data_len())
     }
 
     /// Converts complete [frames](Self::frame_bytes).
@@ -125,9 +117,7 @@ impl WavConversion {
         let Self { from, to, .. } = *self;
         let mut out = Vec::with_capacity(frames.len() / self.frame_bytes() * usize::from(to.frame_bytes()));
         for frame in frames.chunks_exact(self.frame_bytes()) {
-            let levels = frame
-                .chunks_exact(samples::width(from.sample).into())
-                .map(|one| samples::read(from.sample, one));
+            let levels = from.levels(frame);
             if from.channels == to.channels {
                 levels.for_each(|level| samples::write(to.sample, level, &mut out));
             } else {
@@ -144,6 +134,46 @@ impl PcmFormat {
         samples::width(self.sample).saturating_mul(self.channels)
     }
 
+    /// The format that audio of this one has at a model that takes `wanted`.
+    fn converted(self, wanted: WavSpec) -> Result<Self, String> {
+        let (rate, channels) = (wanted.rate.unwrap_or(self.rate), wanted.channels.unwrap_or(self.channels));
+        if channels != self.channels && channels.min(self.channels) != 1 {
+            return Err(format!("has {} channels, and the model takes {channels}", self.channels));
+        }
+        Ok(Self { sample: wanted.sample, rate, channels, companding: None })
+    }
+
+    /// Reads samples as levels between -1 and 1.
+    fn levels(self, data: &[u8]) -> impl Iterator<Item = f64> {
+        data.chunks_exact(samples::width(self.sample).into()).map(move |one| {
+            match self.companding.zip(one.first()) {
+                Some((law, sample)) => f64::from(law.expand(*sample)) / 32_768.0,
+                None => samples::read(self.sample, one),
+            }
+        })
+    }
+
+    /// Builds the header of a file with `data_len` bytes of samples.
+    fn header(self, data_len: u64) -> Vec<u8> {
+        let len = u32::try_from(data_len).unwrap_or(UNKNOWN_SIZE);
+        let mut out = b"RIFF".to_vec();
+        out.put_u32_le(len + 36);
+        out.put_slice(b"WAVEfmt \x10\0\0\0");
+        out.put_u16_le(if matches!(self.sample, SampleFormat::F32 | SampleFormat::F64) {
+            FLOAT
+        } else {
+            PCM
+        });
+        out.put_u16_le(self.channels);
+        out.put_u32_le(self.rate);
+        out.put_u32_le(self.rate.saturating_mul(self.frame_bytes().into()));
+        out.put_u16_le(self.frame_bytes());
+        out.put_u16_le(samples::width(self.sample) * 8);
+        out.put_slice(b"data");
+        out.put_u32_le(len);
+        out
+    }
+
     /// Parses a `fmt ` chunk; `None` for compressed audio.
     fn read(chunk: &[u8]) -> Result<Option<Self>, String> {
         let mut fields = chunk.get(..16).ok_or("has a `fmt ` chunk that is too short")?;
@@ -157,7 +187,7 @@ impl PcmFormat {
             return Err(format!("claims {channels} channels at {rate} samples a second"));
         }
         let sample = match (tag, bits.div_ceil(8)) {
-            (PCM, 1) => SampleFormat::U8,
+            (PCM | A_LAW | MU_LAW, 1) => SampleFormat::U8,
             (PCM, 2) => SampleFormat::S16,
             (PCM, 3) => SampleFormat::S24,
             (PCM, 4) => SampleFormat::S32,
@@ -166,7 +196,12 @@ impl PcmFormat {
             (PCM | FLOAT, _) => return Err(format!("claims samples of {bits} bits")),
             _compressed => return Ok(None),
         };
-        let format = Self { sample, rate, channels };
+        let companding = match tag {
+            A_LAW => Some(Companding::ALaw),
+            MU_LAW => Some(Companding::MuLaw),
+            _linear => None,
+        };
+        let format = Self { sample, rate, channels, companding };
         if frame != format.frame_bytes() {
             return Err(format!("claims blocks of {frame} bytes for {channels} channels of {bits} bits"));
         }

@@ -37,6 +37,8 @@ pub struct UpstreamBody {
 enum BodyOrigin {
     Local(Box<LocalBody>),
     Forwarded(Box<ForwardedBody>),
+    /// A call's part of a batch's response, until it is read.
+    Batched(Option<Bytes>, Box<CallTail>),
     /// The body was moved out by [`UpstreamBody::take`].
     Taken(Box<CallTail>),
 }
@@ -84,6 +86,10 @@ impl UpstreamBody {
         Self { kind: BodyOrigin::Forwarded(Box::new(forwarded)), bytes: 0 }
     }
 
+    pub(crate) fn complete(body: Bytes, tail: CallTail) -> Self {
+        Self { kind: BodyOrigin::Batched(Some(body), Box::new(tail)), bytes: 0 }
+    }
+
     /// A body without items that has ended with `tail`.
     #[must_use]
     pub fn ended(tail: CallTail) -> Self {
@@ -100,6 +106,7 @@ impl UpstreamBody {
         let next = match &mut self.kind {
             BodyOrigin::Local(local) => local.poll_next(cx),
             BodyOrigin::Forwarded(forwarded) => forwarded.poll_next(cx),
+            BodyOrigin::Batched(body, _tail) => Poll::Ready(body.take()),
             BodyOrigin::Taken(_) => Poll::Ready(None),
         };
         if let Poll::Ready(Some(item)) = &next {
@@ -115,6 +122,7 @@ impl UpstreamBody {
                 LocalContent::Buffered(body, _usage) => body.take(),
                 LocalContent::Events(_) | LocalContent::Opaque(_) => None,
             },
+            BodyOrigin::Batched(body, _tail) => body.take(),
             BodyOrigin::Forwarded(_) | BodyOrigin::Taken(_) => None,
         }
     }
@@ -131,7 +139,7 @@ impl UpstreamBody {
                 }
             }
             BodyOrigin::Forwarded(forwarded) => forwarded.uplink(),
-            BodyOrigin::Taken(_) => None,
+            BodyOrigin::Batched(..) | BodyOrigin::Taken(_) => None,
         }
     }
 
@@ -154,7 +162,7 @@ impl UpstreamBody {
         match &self.kind {
             BodyOrigin::Local(local) => local.events().is_none_or(UpstreamEvents::is_final),
             BodyOrigin::Forwarded(forwarded) => forwarded.has_ended(),
-            BodyOrigin::Taken(_) => true,
+            BodyOrigin::Batched(..) | BodyOrigin::Taken(_) => true,
         }
     }
 
@@ -164,7 +172,7 @@ impl UpstreamBody {
         match self.kind {
             BodyOrigin::Local(local) => local.cancel(unsent).await,
             BodyOrigin::Forwarded(forwarded) => forwarded.cancel(unsent).await,
-            BodyOrigin::Taken(tail) => *tail,
+            BodyOrigin::Batched(_, tail) | BodyOrigin::Taken(tail) => *tail,
         }
     }
 
@@ -175,7 +183,7 @@ impl UpstreamBody {
         match &self.kind {
             BodyOrigin::Local(local) => local.tail(),
             BodyOrigin::Forwarded(forwarded) => forwarded.tail(),
-            BodyOrigin::Taken(tail) => (**tail).clone(),
+            BodyOrigin::Batched(_, tail) | BodyOrigin::Taken(tail) => (**tail).clone(),
         }
     }
 }

@@ -12,6 +12,7 @@
 //! response or its future closes the connection, which cancels the upstream request. [`CallProgress`] reports how far
 //! the call got.
 
+mod batching;
 mod body;
 pub mod call;
 mod credential;

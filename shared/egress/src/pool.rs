@@ -181,6 +181,7 @@ pub(crate) struct EgressState {
     /// Removed instances that may still have calls in flight.
     pub(crate) retired: Lock<Vec<Arc<UpstreamInstance>>>,
     accounts: ArcSwap<Accounts>,
+    pub(crate) batches: crate::batching::BatchLanes,
     pauses: PauseFeed,
     served_names: wildcards::ServedNames,
     rotation: AtomicU32,
@@ -214,6 +215,7 @@ impl Egress {
             groups: ArcSwap::default(),
             retired: Lock::default(),
             accounts: ArcSwap::default(),
+            batches: crate::batching::BatchLanes::default(),
             pauses: PauseFeed::default(),
             served_names: wildcards::ServedNames::default(),
             rotation: AtomicU32::new(0),

@@ -50,6 +50,9 @@ impl Egress {
         body: Payload,
         progress: Option<&mut CallProgress>,
     ) -> CallResult {
+        if let Some(terms) = call.batch.0 {
+            return self.serve_batched((call, terms), body, progress).await;
+        }
         let shared = &self.shared;
         let timeouts = AttemptTimeouts::new(&call, shared.host.now());
         let mut attempt =

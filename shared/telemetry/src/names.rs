@@ -53,6 +53,7 @@ metrics! {
     CONNECTIONS = "portolan_connections", "Open client connections, by HTTP version";
     QUEUE_DEPTH = "portolan_queue_depth", "Queued calls, by queue (server: waiting for a model server; limit: waiting for a limit) and priority";
     QUEUE_WAIT_SECONDS = "portolan_queue_wait_seconds", "Time that served calls spent queued, in seconds, by queue and priority";
+    MICRO_BATCH_CALLS = "portolan_micro_batch_calls", "Calls in each upstream request that this node joined from two or more";
     TOKENS = "portolan_tokens", "Tokens settled, by model and kind (input, cached, output)";
     INPUT_RATIO = "portolan_input_ratio", "Ratio of a call's counted or estimated input tokens to those that its upstream reported, by model";
     INPUT_DEVIATES = "portolan_input_deviates", "1 while the token-weighted input ratio over an hour is more than 15 % off, 0 otherwise, by model";

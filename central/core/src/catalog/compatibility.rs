@@ -11,13 +11,19 @@ type Rule = (bool, &'static str, &'static str);
 
 pub(super) fn problems(model: &Model, provider: Option<&Provider>) -> Vec<FieldProblem> {
     let dialect = model.dialect.as_str();
+    let is_mapped = |one: Operation| one.takes_audio() && model.policy.inference.tensors.is_some();
     let unsupported =
-        model.operations.iter().filter(|one| !model.dialect.supports(**one)).map(|one| one.as_str());
+        model.operations.iter().filter(|one| !model.dialect.supports(**one) && !is_mapped(**one));
     let mut problems: Vec<_> = unsupported
-        .map(|one| ("operations".to_owned(), format!("`dialect: {dialect}` has no {one}; leave `{one}` out")))
+        .map(|one| {
+            let can_map = one.takes_audio() && model.dialect.supports(Operation::Infer);
+            let (one, or_map) = (one.as_str(), if can_map { ", or add `tensors`" } else { "" });
+            ("operations".to_owned(), format!("`dialect: {dialect}` has no {one}; leave `{one}` out{or_map}"))
+        })
         .collect();
     problems.extend(violated(model_rules(model)).chain(violated(mapping_rules(model, provider))));
     problems.extend(violated(registration_rules(model)));
+    problems.extend(super::inference::problems(model));
     for (at, replica) in model.replicas.iter().enumerate() {
         problems.extend(upstream_problems(
             model,
@@ -50,6 +56,9 @@ fn model_rules(model: &Model) -> [Rule; 4] {
     let by_token =
         model.price.iter().flat_map(|price| &price.versions).any(|price| !price.is_free_by_token());
     let transcribes = model.operations.iter().any(|one| one.takes_audio());
+    let maps_tensors = model.policy.inference.tensors.is_some();
+    // The edge measures each recording that it maps to tensors.
+    let measures = maps_tensors && schema.wav.is_some();
     [
         (
             model.dialect == Dialect::Anthropic
@@ -59,23 +68,25 @@ fn model_rules(model: &Model) -> [Rule; 4] {
             "is required with `dialect: anthropic`, whose API needs an output limit in every request; set it to the model's maximum output tokens",
         ),
         (
-            transcribes
+            (transcribes || measures)
                 && by_token
                 && model.audio.is_none_or(|audio| {
                     audio.tokens_per_s.is_none()
-                        || (audio.least_kbps.is_none() && audio.most_tokens.is_none())
+                        || (audio.least_kbps.is_none() && audio.most_tokens.is_none() && !measures)
                 }),
             "audio",
             "needs `tokens_per_s` when audio is priced per token; use 1 for a price per second. Compressed audio also needs `least_kbps` or `most_tokens`",
         ),
         (
-            infers && by_token,
+            infers && by_token && !measures,
             "price",
             "counts tokens, but tensor requests have none; set `input: 0` and a `call` or `second` rate",
         ),
         (
-            if infers {
-                schema.request.is_some() || schema.response.is_some() || schema.wav.is_some()
+            if infers || maps_tensors {
+                schema.request.is_some()
+                    || schema.response.is_some()
+                    || (schema.wav.is_some() && !maps_tensors)
             } else {
                 !schema.inputs.is_empty() || !schema.outputs.is_empty()
             },

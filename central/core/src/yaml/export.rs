@@ -51,7 +51,8 @@ pub fn object(object: &CatalogObject) -> Value {
         CatalogObject::Key(key) => super::callers::extended(key_json(key), key.policy.as_deref()),
         CatalogObject::Provider(provider) => provider_json(provider),
         CatalogObject::Model(model) => {
-            with_fields(model_json(model), super::registry::to_json(&model.policy))
+            let own = with_fields(model_json(model), super::inference::to_json(&model.policy.inference));
+            with_fields(own, super::registry::to_json(&model.policy))
         }
         CatalogObject::Group(group) => {
             with_fields(groups::to_json(group), super::strategies::to_json(group.policy.selection))

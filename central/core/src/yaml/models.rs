@@ -169,7 +169,9 @@ fn model_policy(fields: &mut FieldReader<'_, '_>) -> Option<ModelPolicy> {
     let (lifecycle, registry) = (super::registry::lifecycle(fields), super::registry::entry(fields));
     let continuation = fields.mapping("continuation", super::continuation::read);
     let shadow = fields.mapping("shadow", super::shadow::read);
+    let inference = super::inference::read(fields);
     Some(ModelPolicy {
+        inference: inference?,
         continuation: continuation?,
         shadow: shadow?,
         lifecycle: lifecycle?,

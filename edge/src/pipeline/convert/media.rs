@@ -1,18 +1,20 @@
 //! Calls with file uploads. The multipart form is serialized again for each target, so that no server can parse
 //! different fields from it than the edge did. Files pass unchanged, except that audio is converted to the model's
-//! declared sample format.
+//! declared format.
 
+use base::Tokens;
 use bytes::Bytes;
 use dialect::canon::ConversionError;
-use dialect::framing::multipart;
-use dialect::openai::{AudioInput, InputSize};
+use dialect::framing::multipart::{self, PartHeader};
+use dialect::openai::{AudioInput, InputSize, MediaTokenBounds};
 use dialect::{ClientApi, wav};
 use egress::Payload;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use wire::catalog::{Mapping, Model, Operation};
 
-use super::{ParseError, SerializedCall};
+use super::recording::UploadedFile;
+use super::{ParseError, SerializedCall, mapped};
 use crate::pipeline::upload::{FormPart, MultipartForm};
 use crate::rejection::Rejection;
 
@@ -25,10 +27,8 @@ const FRAMES_PER_CHUNK: usize = 4 * 1024;
 #[derive(Debug)]
 pub(super) struct UploadedFiles {
     form: MultipartForm,
-    /// The first bytes and the total size of the audio file.
-    recording: Option<(Bytes, u64)>,
-    /// The same of what follows the samples of a WAV file.
-    trailer: (Bytes, u64),
+    /// The recording, if the operation takes one.
+    pub(super) audio: Option<UploadedFile>,
 }
 
 impl UploadedFiles {
@@ -41,21 +41,15 @@ impl UploadedFiles {
                 .iter()
                 .find(|part| part.text.is_none())
                 .ok_or_else(|| ConversionError::new("image", "is missing; send it as a file"))?;
-            return Ok(Self { form, recording: None, trailer: Default::default() });
+            return Ok(Self { form, audio: None });
         }
-        let file = form.file(AUDIO_FIELD)?;
-        let (head, size) =
-            (form.stored.read_prefix(file.range.clone(), wav::MAX_HEADER_BYTES).await?, file.size());
-        let start = file.range.start + wav::trailer_range(&head, size).start;
-        let trailer = if start < file.range.end {
-            (
-                form.stored.read_prefix(start..file.range.end, wav::MAX_HEADER_BYTES).await?,
-                file.range.end - start,
-            )
-        } else {
-            Default::default()
-        };
-        Ok(Self { form, recording: Some((head, size)), trailer })
+        let audio = UploadedFile::read(form.stored.clone(), form.file(AUDIO_FIELD)?.range.clone()).await?;
+        Ok(Self { form, audio: Some(audio) })
+    }
+
+    /// The text fields as the parameters of a tensor mapping.
+    pub(super) fn parameters(&self) -> Map<String, Value> {
+        self.form.text_fields()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -79,21 +73,25 @@ impl UploadedFiles {
 
     /// Adds the files to the facts from which the cost bound is computed.
     pub(super) fn add_to_facts(&self, facts: &mut InputSize) {
-        match &self.recording {
-            Some((head, size)) => {
-                facts.audio = AudioInput::from_file(head, wav::max_audio_bytes(head, *size));
+        match &self.audio {
+            Some(file) => {
+                facts.audio =
+                    AudioInput::from_file(&file.head, wav::max_audio_bytes(&file.head, file.size()));
             }
             None => facts.images = self.form.parts.iter().filter(|part| part.text.is_none()).count(),
         }
     }
 
     pub(super) fn serialize(&self, model: &Model) -> Result<SerializedCall, ParseError> {
+        if model.policy.inference.tensors.is_some() {
+            return mapped::serialize(model, &self.parameters(), self.audio.as_ref());
+        }
         if let Some(mapping) = &model.mapping {
             return self.mapped(model, mapping);
         }
         let (boundary, mut chunks) = (&self.form.boundary, Vec::new());
         for part in &self.form.parts {
-            chunks.push(part.head.write(boundary, chunks.is_empty()).into());
+            chunks.push(self.header(part, model).write(boundary, chunks.is_empty()).into());
             chunks.push(self.content(part, model)?);
         }
         chunks.push(multipart::closing_boundary(boundary).into());
@@ -119,12 +117,32 @@ impl UploadedFiles {
         Ok(SerializedCall::new(Payload::concat([text(before), audio, text(after)]), losses))
     }
 
+    /// Servers choose a decoder by a file's name or type, so those of decoded MP3 are replaced.
+    fn header(&self, part: &FormPart, model: &Model) -> PartHeader {
+        let is_decoded = model.schema.wav.is_some() && self.audio.as_ref().is_some_and(|file| file.is_mp3);
+        let mut header = part.head.clone();
+        if is_decoded && header.name == AUDIO_FIELD {
+            (header.filename, header.media_type) =
+                (Some("audio.wav".to_owned()), Some("audio/wav".to_owned()));
+        }
+        header
+    }
+
     fn content(&self, part: &FormPart, model: &Model) -> Result<Payload, ParseError> {
-        let conversion = match (part.head.name.as_str(), &self.recording) {
+        let conversion = match (part.head.name.as_str(), &self.audio) {
             ("model", _) => return Ok(text(model.upstream_name())),
-            (AUDIO_FIELD, Some((head, size))) => {
-                wav::check_trailer(&self.trailer.0, self.trailer.1, model.schema.wav)?;
-                wav::plan_conversion(head, *size, model.schema.wav)?
+            (AUDIO_FIELD, Some(file)) => {
+                if let Some(wanted) = model.schema.wav.filter(|_wanted| file.is_mp3) {
+                    return Ok(file.wav(&file.plan(wanted, model)?));
+                }
+                wav::check_trailer(&file.trailer.0, file.trailer.1, model.schema.wav)?;
+                let conversion = wav::plan_conversion(&file.head, file.size(), model.schema.wav)?;
+                if let Some(wanted) =
+                    model.schema.wav.filter(|_| model.policy.inference.max_audio_ms.is_some())
+                {
+                    file.plan(wanted, model)?;
+                }
+                conversion
             }
             _other => None,
         };
@@ -140,6 +158,21 @@ impl UploadedFiles {
             frames.map_ok(move |frames| conversion.convert(&frames).into()).boxed()
         });
         Ok(Payload::concat([header.into(), samples]))
+    }
+}
+
+/// Upper bounds on the tokens of a call's media at a model.
+pub(super) fn token_bounds(facts: &InputSize, model: &Model) -> MediaTokenBounds {
+    let sounds = model.audio.and_then(|audio| {
+        let length = facts.audio.max_duration_ms(audio.least_kbps).zip(audio.tokens_per_s);
+        let by_length = length.map(|(ms, per_s)| ms.saturating_mul(per_s.into()).div_ceil(1_000));
+        let by_part = audio.most_tokens.map(|most| most.0.saturating_mul(facts.audio.parts as u64));
+        by_length.into_iter().chain(by_part).min().map(Tokens)
+    });
+    MediaTokenBounds {
+        image: (facts.images > 0).then(|| model.image_bound()),
+        audio: sounds,
+        file: model.file_tokens,
     }
 }
 

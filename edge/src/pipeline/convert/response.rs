@@ -12,10 +12,12 @@ use dialect::stops::StopSequences;
 use dialect::{
     ClientApi, ClientFormat, MAX_EVENT, ResponseDefaults, StreamTranslator, TranslationError, UpstreamApi,
 };
+use http::HeaderMap;
 use wire::catalog::Operation;
 
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::convert::mapped::TensorTranslator;
 
 /// Largest non-streaming response that is translated; egress rejects larger ones.
 pub(crate) const MAX_TRANSLATED_BYTES: usize = 32 << 20;
@@ -37,6 +39,8 @@ pub(crate) struct ResponseTranslator {
     is_verbatim: bool,
     /// The number of dimensions that the client requested.
     width: Option<u64>,
+    /// Set if the response is tensors that the model's mapping describes.
+    tensors: Option<Box<TensorTranslator>>,
 }
 
 impl ResponseTranslator {
@@ -74,7 +78,20 @@ impl ResponseTranslator {
             names: ReplacedNames::default(),
             is_verbatim: false,
             width: call.requested_width(),
+            tensors: None,
         }
+    }
+
+    pub(super) fn with_tensors(self, tensors: TensorTranslator) -> Self {
+        Self { tensors: Some(Box::new(tensors)), ..self }
+    }
+
+    /// If the response is tensors: sets the `headers` that the client gets, and returns the translator of its body,
+    /// which is never a stream.
+    pub(crate) fn for_tensors(&self, headers: &mut HeaderMap) -> Option<Box<Self>> {
+        let mut tensors = self.tensors.clone()?;
+        tensors.take_headers(headers);
+        Some(Box::new(Self { tensors: Some(tensors), ..self.clone() }))
     }
 
     /// Ends the response's text at the first of `stops`.
@@ -106,10 +123,13 @@ impl ResponseTranslator {
     ///
     /// # Errors
     /// [`BadResponseError`] if the body is not a valid response.
-    pub(crate) fn translate_body(&self, body: &[u8]) -> Result<Bytes, BadResponseError> {
+    pub(crate) fn translate_body(&self, body: &Bytes) -> Result<Bytes, BadResponseError> {
+        if let Some(tensors) = &self.tensors {
+            return tensors.translate(&self.stamp.model, body).ok_or(BadResponseError::Malformed);
+        }
         let translated = match self.operation {
             Operation::Chat if self.is_verbatim => {
-                let body = self.names.restore_json(&Bytes::copy_from_slice(body));
+                let body = self.names.restore_json(body);
                 return Ok(self
                     .passthrough_tagger
                     .as_ref()

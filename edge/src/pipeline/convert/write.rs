@@ -46,6 +46,7 @@ impl ParsedCall {
         let mut written = match self.attachment.as_deref() {
             Some(Attachment::Files(files)) => return files.serialize(model),
             Some(Attachment::Tensors(tensors)) => return Ok(tensors.serialize(model, self.stream())?),
+            Some(Attachment::Infer(input)) => return input.serialize(model),
             None => self.serialize_json((model, bound))?,
         };
         let recordings = self.scanned.facts.audio.parts;

@@ -61,7 +61,9 @@ pub(super) async fn read_start(
     memory: &MemoryBudget,
     progress: Option<&mut CallProgress>,
 ) -> Result<StartedResponse, Box<CallError>> {
-    let UpstreamResponse { status, headers, body, provider_key: _unused, notes: _noted } = reply;
+    let UpstreamResponse { status, mut headers, body, provider_key: _unused, notes: _noted } = reply;
+    let tensors = translation.and_then(|translation| translation.for_tensors(&mut headers));
+    let (stream, translation) = (stream && tensors.is_none(), tensors.as_deref().or(translation));
     let mut guard = BodyGuard { body, progress };
     let started = read(status, headers, &mut guard.body, stream, translation, memory).await;
     guard.progress = None;

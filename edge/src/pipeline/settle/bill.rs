@@ -93,6 +93,15 @@ impl OpenCall {
         let limit = attempt.candidate.model.timeouts.total_ms;
         let busy_ms =
             timed.map_or(0, |timer| timer.busy_ms(ended).min(limit).saturating_sub(self.paid.busy_ms));
-        bound.extras.complete(Usage { images: bound.images, busy_ms, ..usage })
+        let inference = &attempt.candidate.model.policy.inference;
+        // A call in a batch pays for its share of the time.
+        let is_share = inference.batching.is_some() && usage.busy_ms > 0;
+        let busy_ms = if is_share { busy_ms.min(usage.busy_ms) } else { busy_ms };
+        // A KServe server reports no usage, and the edge has measured the recording.
+        let (input, audio_input) = match inference.tensors {
+            Some(_) => (bound.likely, bound.likely),
+            None => (usage.input, usage.audio_input),
+        };
+        bound.extras.complete(Usage { input, audio_input, images: bound.images, busy_ms, ..usage })
     }
 }

@@ -7,7 +7,7 @@ use wire::catalog::Operation;
 
 use crate::identity;
 use crate::ingress::headers::user_hash;
-use crate::ingress::{BodyError, BodyLimits, ContentCoding, RequestBody};
+use crate::ingress::{BodyError, BodyLimits, CallKind, ContentCoding, RequestBody};
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::{self, ParsedCall};
 use crate::pipeline::idempotency;
@@ -15,6 +15,7 @@ use crate::pipeline::observe::RequestDetails;
 use crate::pipeline::references::{self, References};
 use crate::pipeline::routing::rules;
 use crate::pipeline::services::Edge;
+use crate::pipeline::upload::infer::InferUpload;
 use crate::pipeline::upload::{MultipartForm, end_user, json_text};
 use crate::rejection::Rejection;
 
@@ -27,7 +28,13 @@ pub(crate) async fn read_call(
     details: &mut RequestDetails,
 ) -> Result<(ParsedCall, References), Rejection> {
     let (target, headers) = (&arrival.target, &arrival.headers);
-    let ((call, references), content) = if convert::is_multipart(arrival.operation, headers) {
+    let ((mut call, references), content) = if target.verb == CallKind::MappedInfer {
+        let upload = Box::pin(InferUpload::read(edge, arrival, caller, body)).await?;
+        details.bytes_in = upload.size;
+        details.body_user = upload.fields.get("user").and_then(|name| user_hash(name.as_str()?.as_bytes()));
+        let content = upload.identity.clone();
+        ((Box::pin(convert::mapped::read_infer(target, upload)).await?, References::default()), content)
+    } else if convert::is_multipart(arrival.operation, headers) {
         let mut form = Box::pin(MultipartForm::read(edge, caller, headers, body)).await?;
         if let Some(deployment) = target.deployment() {
             form.set_text("model", deployment);
@@ -54,6 +61,7 @@ pub(crate) async fn read_call(
         }
         (references::read_call(edge, arrival, caller, &body).await?, body)
     };
+    call.measure_audio(&edge.host, caller.snapshot().catalog()).await?;
     let mut call = rules::apply(edge, arrival, caller, call)?;
     details.rule = call.rule().cloned();
     call.resolve(caller.snapshot().offers(), arrival.native_responses)?;

@@ -60,7 +60,7 @@ pub(super) fn to_json(datatype: Datatype, data: &[u8]) -> Option<String> {
 }
 
 /// Iterates over the elements, ending after the first truncated one.
-fn split_elements(datatype: Datatype, mut data: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
+pub(super) fn split_elements(datatype: Datatype, mut data: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
     std::iter::from_fn(move || {
         data.first()?;
         let len = datatype.width().or_else(|| data.try_get_u32_le().ok().map(|len| len as usize));
@@ -70,7 +70,7 @@ fn split_elements(datatype: Datatype, mut data: &[u8]) -> impl Iterator<Item = O
     })
 }
 
-fn word(datatype: Datatype, mut element: &[u8]) -> Option<String> {
+pub(super) fn word(datatype: Datatype, mut element: &[u8]) -> Option<String> {
     let single = |number: f32| number.is_finite().then(|| format!("{number:?}"));
     match datatype {
         Bool => Some((element.get_u8() != 0).to_string()),

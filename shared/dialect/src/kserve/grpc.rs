@@ -71,6 +71,11 @@ pub fn read(side: InferDirection, body: &Bytes) -> Result<InferMessage, Conversi
 /// Encodes a message as a list of buffers, which share the tensors' data.
 #[must_use]
 pub fn write(side: InferDirection, message: &InferMessage) -> Vec<Bytes> {
+    write_start(side, message, 0)
+}
+
+/// Encodes a message whose last tensor has `following` more bytes, which the caller appends.
+pub(super) fn write_start(side: InferDirection, message: &InferMessage, following: u64) -> Vec<Bytes> {
     let InferMessage { model, version, id, parameters, tensors, requested_outputs } =
         message.clone().without_rest_params();
     let head = |InferTensor { name, datatype, shape, parameters, data: _raw }| proto::ProtoTensor {
@@ -94,9 +99,9 @@ pub fn write(side: InferDirection, message: &InferMessage) -> Vec<Bytes> {
         InferDirection::Request => 7 << 3 | 2,
         InferDirection::Response => 6 << 3 | 2,
     };
-    let raw = message.tensors.iter().flat_map(|tensor| {
+    let raw = message.tensors.iter().zip(message.data_lens(following)).flat_map(|(tensor, len)| {
         let mut prefix = vec![key];
-        prost::encoding::encode_varint(tensor.data.len() as u64, &mut prefix);
+        prost::encoding::encode_varint(len, &mut prefix);
         [prefix.into(), tensor.data.clone()]
     });
     [head.encode_to_vec().into()].into_iter().chain(raw).collect()

@@ -92,6 +92,15 @@ pub fn read(
 /// # Errors
 /// [`ConversionError`] names a tensor that JSON cannot hold.
 pub fn write_request(request: &InferMessage, binary: bool) -> Result<RestBody, ConversionError> {
+    write_request_start(request, binary, 0)
+}
+
+/// Writes a request whose last tensor has `following` more bytes, which the caller appends. Those need `binary`.
+pub(super) fn write_request_start(
+    request: &InferMessage,
+    binary: bool,
+    following: u64,
+) -> Result<RestBody, ConversionError> {
     let mut request = InferMessage {
         model: String::new(),
         version: String::new(),
@@ -105,7 +114,7 @@ pub fn write_request(request: &InferMessage, binary: bool) -> Result<RestBody, C
             .iter_mut()
             .for_each(|one| drop(one.parameters.insert(BINARY_DATA_PARAM.to_owned(), true.into())));
     }
-    write(InferDirection::Request, &request, |_name| binary)
+    write(InferDirection::Request, &request, following, |_name| binary)
 }
 
 /// Writes a response, each tensor in the form that `request` asked for.
@@ -113,7 +122,7 @@ pub fn write_request(request: &InferMessage, binary: bool) -> Result<RestBody, C
 /// # Errors
 /// [`ConversionError`] names a tensor that JSON cannot hold.
 pub fn write_response(response: &InferMessage, request: &InferMessage) -> Result<RestBody, ConversionError> {
-    write(InferDirection::Response, response, |name| {
+    write(InferDirection::Response, response, 0, |name| {
         let own = request
             .requested_outputs
             .iter()
@@ -245,14 +254,15 @@ fn wanted(json: &RawValue, losses: &mut LossReport) -> Result<RequestedOutput, S
 fn write(
     side: InferDirection,
     message: &InferMessage,
+    following: u64,
     is_binary: impl Fn(&str) -> bool,
 ) -> Result<RestBody, ConversionError> {
     let (mut tensors, mut pieces) = (Vec::new(), Vec::new());
-    for (at, tensor) in message.tensors.iter().enumerate() {
+    for (at, (tensor, len)) in message.tensors.iter().zip(message.data_lens(following)).enumerate() {
         let binary = is_binary(&tensor.name);
         let why =
             "has values that JSON cannot hold (non-UTF-8 bytes or non-finite numbers); use binary tensors";
-        tensors.push(write_tensor(tensor, binary).ok_or_else(|| side.tensor_error(at, why))?);
+        tensors.push(write_tensor(tensor, len, binary).ok_or_else(|| side.tensor_error(at, why))?);
         pieces.extend(binary.then(|| tensor.data.clone()));
     }
     let text = |text: &str| json!((!text.is_empty()).then_some(text));
@@ -273,14 +283,11 @@ fn write(
     Ok(RestBody { pieces, json_length })
 }
 
-fn write_tensor(tensor: &InferTensor, binary: bool) -> Option<String> {
+fn write_tensor(tensor: &InferTensor, len: u64, binary: bool) -> Option<String> {
     let mut parameters = tensor.parameters.clone();
-    parameters.extend(binary.then(|| {
-        (
-            BINARY_SIZE_PARAM.to_owned(),
-            InferParameter { choice: Some(Choice::Uint(tensor.data.len() as u64)) },
-        )
-    }));
+    parameters.extend(
+        binary.then(|| (BINARY_SIZE_PARAM.to_owned(), InferParameter { choice: Some(Choice::Uint(len)) })),
+    );
     let head = object([
         ("name", json!(tensor.name)),
         ("datatype", json!(tensor.datatype)),

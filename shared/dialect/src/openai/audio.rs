@@ -45,6 +45,12 @@ impl AudioInput {
         }
     }
 
+    /// One recording whose duration has been measured.
+    #[must_use]
+    pub fn lasting(ms: u64) -> Self {
+        Self { parts: 1, known_ms: ms.next_multiple_of(BILLING_UNIT_MS), ..Self::default() }
+    }
+
     /// Returns an upper bound on the total duration, assuming at least `min_kbps` kbit/s for audio of unknown rate.
     /// `None` if there is no bound.
     #[must_use]

@@ -6,11 +6,13 @@ use std::time::Duration;
 use base::Code;
 use mesh::FrameReceiver;
 use runtime::Host;
+use tokio::sync::oneshot;
 use wire::call::{CallTail, Hop};
 use wire::frame::FrameKind;
 use wire::ledger::Outcome;
 
 use crate::UpstreamBody;
+use crate::batching::BatchReply;
 
 /// How long the peer has to send the tail of a cancelled call: its wait for usage plus a round trip. The call's hold
 /// stays open that long.
@@ -21,7 +23,7 @@ pub(crate) const TAIL_TIMEOUT: Duration = Duration::from_secs(3);
 pub enum CallProgress {
     /// The tail is known locally.
     Known(CallTail),
-    /// The serving node will report the tail shortly.
+    /// The serving node, or the call's batch, will report the tail shortly.
     Pending(Box<PendingTail>),
     /// The response had started. [`UpstreamBody::cancel`] returns its tail.
     Responding(Box<UpstreamBody>),
@@ -29,11 +31,19 @@ pub enum CallProgress {
     Unknown,
 }
 
-/// The tail that another node will send for a cancelled call. Dropping this stops waiting for it.
+/// The tail that will follow for a cancelled call. Dropping this stops waiting for it.
 #[derive(Debug)]
 pub struct PendingTail {
     host: Host,
-    receiver: FrameReceiver,
+    source: TailSource,
+}
+
+/// The sender of a pending tail.
+#[derive(Debug)]
+enum TailSource {
+    Peer(Box<FrameReceiver>),
+    /// A batch that goes on for its other calls.
+    Batch(oneshot::Receiver<BatchReply>),
 }
 
 impl CallProgress {
@@ -45,13 +55,23 @@ impl CallProgress {
 }
 
 impl PendingTail {
-    pub(crate) const fn new(host: Host, receiver: FrameReceiver) -> Self {
-        Self { host, receiver }
+    pub(crate) fn new(host: Host, receiver: FrameReceiver) -> Self {
+        Self { host, source: TailSource::Peer(Box::new(receiver)) }
+    }
+
+    pub(crate) const fn of_batch(host: Host, reply: oneshot::Receiver<BatchReply>) -> Self {
+        Self { host, source: TailSource::Batch(reply) }
     }
 
     /// Waits for the tail. Returns `None` if the peer sends none within [`TAIL_TIMEOUT`], as older releases do.
-    pub async fn wait(mut self) -> Option<CallTail> {
-        let received = self.host.timeout(TAIL_TIMEOUT, read_tail(&mut self.receiver)).await;
+    pub async fn wait(self) -> Option<CallTail> {
+        let receiving = async move {
+            match self.source {
+                TailSource::Peer(mut receiver) => read_tail(&mut receiver).await,
+                TailSource::Batch(reply) => reply.await.ok().map(BatchReply::into_tail),
+            }
+        };
+        let received = self.host.timeout(TAIL_TIMEOUT, receiving).await;
         // The call may have finished there before the cancellation arrived.
         Some(CallTail { outcome: Outcome::CallerGone, code: Some(Code::CallerGone), ..received.ok()?? })
     }

@@ -55,7 +55,7 @@ async fn serve(
     let (body, inbound) = match body(receiver, &egress.shared.options, &call.tenant).await {
         Ok(Ok(body)) => body,
         Ok(Err(refused)) => return send_failure(sender, refused).await,
-        Err(error) => return tail_after_reset(error, CallProgress::not_started()),
+        Err(error) => return tail_after_reset(error, CallProgress::not_started()).await,
     };
     let stopped = sender.stopped();
     // Checked before each step of the call: after a process stall, nothing else reveals that the caller timed out.
@@ -65,7 +65,7 @@ async fn serve(
         biased;
         error = given_up => return Err(error),
         () = stopped => return Err(MeshError::Stopped),
-        error = wait_for_reset(receiver, inbound.as_ref()) => return tail_after_reset(error, progress),
+        error = wait_for_reset(receiver, inbound.as_ref()) => return tail_after_reset(error, progress).await,
         exchange = egress.serve(call, body, Some(&mut progress)) => exchange,
     };
     match exchange {
@@ -141,9 +141,12 @@ async fn wait_for_reset(receiver: &mut FrameReceiver, inbound: Option<&InboundSe
 }
 
 /// Returns the tail of a call that its caller reset before the response started.
-fn tail_after_reset(error: MeshError, progress: CallProgress) -> Result<CallTail, MeshError> {
+async fn tail_after_reset(error: MeshError, progress: CallProgress) -> Result<CallTail, MeshError> {
     match (error, progress) {
         (MeshError::Reset, CallProgress::Known(tail)) => Ok(tail),
+        (MeshError::Reset, CallProgress::Pending(batch)) => {
+            Ok(Box::pin(batch.wait()).await.unwrap_or_else(|| cancelled_tail(true, Vec::new())))
+        }
         (error, _) => Err(error),
     }
 }

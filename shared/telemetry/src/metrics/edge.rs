@@ -88,6 +88,7 @@ pub struct EdgeMetrics {
     connections: Family<Labels<1>, Gauge>,
     queue_depth: Family<Labels<2>, Gauge>,
     queue_wait: Family<Labels<2>, Histogram, fn() -> Histogram>,
+    batch_sizes: Histogram,
     /// Credit recalls.
     pub recalls: RecallMetrics,
     /// Geolocation and DNS.
@@ -179,6 +180,7 @@ impl EdgeMetrics {
             connections: Family::default(),
             queue_depth: Family::default(),
             queue_wait: Family::new_with_constructor(SECONDS),
+            batch_sizes: super::queue::BATCH_SIZES(),
             recalls: RecallMetrics::default(),
             geo: GeoMetrics::default(),
             keys: super::KeyMetrics::default(),
@@ -238,6 +240,7 @@ impl EdgeMetrics {
         register(registry, names::CONNECTIONS, &self.connections);
         register(registry, names::QUEUE_DEPTH, &self.queue_depth);
         register(registry, names::QUEUE_WAIT_SECONDS, &self.queue_wait);
+        register(registry, names::MICRO_BATCH_CALLS, &self.batch_sizes);
     }
 
     fn register_singles(&self, registry: &mut Registry) {
@@ -378,6 +381,7 @@ impl EdgeMetrics {
         QueueMetrics {
             depth: Priority::ALL.map(|priority| self.queue_depth.get_or_create_owned(&labels(priority))),
             wait: Priority::ALL.map(|priority| self.queue_wait.get_or_create_owned(&labels(priority))),
+            batch_sizes: self.batch_sizes.clone(),
         }
     }
 

@@ -8,17 +8,21 @@ use prometheus_client::metrics::histogram::Histogram;
 
 use super::SECONDS;
 
+/// Buckets for the calls in a batch.
+pub(super) const BATCH_SIZES: fn() -> Histogram = || Histogram::new([2.0, 4.0, 8.0, 16.0, 32.0]);
+
 /// Metric handles of one kind of queue. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct QueueMetrics {
     pub(super) depth: [Gauge; 2],
     pub(super) wait: [Histogram; 2],
+    pub(super) batch_sizes: Histogram,
 }
 
 impl Default for QueueMetrics {
     /// Creates handles that are not registered for export.
     fn default() -> Self {
-        Self { depth: Default::default(), wait: [SECONDS(), SECONDS()] }
+        Self { depth: Default::default(), wait: [SECONDS(), SECONDS()], batch_sizes: BATCH_SIZES() }
     }
 }
 
@@ -33,6 +37,11 @@ impl QueueMetrics {
         let depth = for_priority(&self.depth, priority);
         depth.inc();
         QueueDepthGuard(depth.clone())
+    }
+
+    /// Records an upstream request that several calls share.
+    pub fn record_batch(&self, calls: usize) {
+        self.batch_sizes.observe(calls as f64);
     }
 
     /// Records how long a served call waited.

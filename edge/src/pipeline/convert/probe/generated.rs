@@ -44,6 +44,7 @@ pub(crate) async fn generate(
         call
     };
     let written = super::serialize(&call, model).map_err(describe)?;
+    let operation = if model.policy.inference.tensors.is_some() { Operation::Infer } else { operation };
     let chunks: Vec<Bytes> = written.body.chunks().try_collect().await.map_err(|error| error.to_string())?;
     let headers =
         written.content_headers.into_iter().map(|(name, value)| (name.to_owned(), value.into_bytes()));

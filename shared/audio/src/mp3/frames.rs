@@ -1,0 +1,132 @@
+//! Splits an MP3 file that arrives in chunks into frames (ISO/IEC 11172-3 and 13818-3), and skips its ID3 and APE tags.
+//! The result does not depend on where the chunks end.
+
+/// Bit rates of layer III in kbit/s, from index 1. Index 0, the free format, is not supported.
+const MPEG_1_KBPS: [u32; 14] = [32, 40, 48, 56, 64, 80, 96, 112, 128, 160, 192, 224, 256, 320];
+const MPEG_2_KBPS: [u32; 14] = [8, 16, 24, 32, 40, 48, 56, 64, 80, 96, 112, 128, 144, 160];
+const MPEG_1_RATES: [u32; 3] = [44_100, 48_000, 32_000];
+
+/// Bytes that are needed to classify a position: the largest frame and the next header.
+const LOOKAHEAD: usize = 1_441 + 4;
+
+const ID3_V1_BYTES: u64 = 128;
+const APE_HEADER_BYTES: u64 = 32;
+
+/// The fields of a frame's header.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FrameHeader {
+    /// Sample rate in Hz.
+    pub(super) rate: u32,
+    pub(super) channels: u16,
+    /// Samples per channel.
+    pub(super) samples: usize,
+    /// The frame's length with its header.
+    bytes: usize,
+}
+
+impl FrameHeader {
+    pub(super) fn parse([sync, kind, rates, mode]: [u8; 4]) -> Option<Self> {
+        let (kbps, divisor, samples) = match (sync, kind & 0xfe) {
+            (0xff, 0xfa) => (&MPEG_1_KBPS, 1, 1_152),
+            (0xff, 0xf2) => (&MPEG_2_KBPS, 2, 576),
+            (0xff, 0xe2) => (&MPEG_2_KBPS, 4, 576),
+            _other => return None,
+        };
+        let kbps = kbps.get(usize::from(rates >> 4).checked_sub(1)?)?;
+        let rate = MPEG_1_RATES.get(usize::from((rates >> 2) & 3))? / divisor;
+        let bytes = samples * 125 * *kbps as usize / rate as usize + usize::from((rates >> 1) & 1);
+        Some(Self { rate, channels: if mode >> 6 == 3 { 1 } else { 2 }, samples, bytes })
+    }
+
+    fn at(bytes: &[u8]) -> Option<Self> {
+        Self::parse(*bytes.first_chunk()?)
+    }
+}
+
+/// Buffers at most one chunk and one frame.
+#[derive(Debug)]
+pub(super) struct FrameSplitter {
+    len: u64,
+    buffer: Vec<u8>,
+    /// The buffer's offset in the file.
+    start: u64,
+    /// The offset of the first unclassified byte. Within a tag, it can lie beyond the buffer.
+    position: u64,
+    /// The sample rate of the frame that ends at `position`, if one does.
+    preceding_rate: Option<u32>,
+    has_frames: bool,
+    /// The offset of the first byte that is neither frame nor tag, and the number of such bytes.
+    junk: Option<(u64, u64)>,
+}
+
+impl FrameSplitter {
+    /// Starts on a file of `len` bytes.
+    pub(super) const fn new(len: u64) -> Self {
+        Self {
+            len,
+            buffer: Vec::new(),
+            start: 0,
+            position: 0,
+            preceding_rate: None,
+            has_frames: false,
+            junk: None,
+        }
+    }
+
+    pub(super) const fn junk(&self) -> Option<(u64, u64)> {
+        self.junk
+    }
+
+    pub(super) fn push(&mut self, bytes: &[u8]) {
+        let used = self.index().min(self.buffer.len());
+        self.buffer.drain(..used);
+        self.start += used as u64;
+        self.buffer.extend_from_slice(bytes);
+    }
+
+    /// Returns the next frame; `None` if more bytes are needed or the file has ended.
+    pub(super) fn pop(&mut self) -> Option<(FrameHeader, &[u8])> {
+        let is_complete = self.start + self.buffer.len() as u64 >= self.len;
+        loop {
+            let at = self.index();
+            let rest = self.buffer.get(at..).filter(|rest| is_complete || rest.len() >= LOOKAHEAD)?;
+            let first = *rest.first()?;
+            if let Some(header) = frame(rest, self.preceding_rate) {
+                self.position += header.bytes as u64;
+                (self.preceding_rate, self.has_frames) = (Some(header.rate), true);
+                return Some((header, self.buffer.get(at..at + header.bytes)?));
+            }
+            let tag = tag_len(rest).filter(|tag| self.position + tag <= self.len);
+            // Taggers leave zeros between a tag and the audio.
+            if tag.is_none() && (first != 0 || self.has_frames) {
+                self.junk.get_or_insert((self.position, 0)).1 += 1;
+            }
+            self.position += tag.unwrap_or(1);
+            self.preceding_rate = None;
+        }
+    }
+
+    fn index(&self) -> usize {
+        usize::try_from(self.position - self.start).unwrap_or(usize::MAX)
+    }
+}
+
+/// A header can occur by chance in other data, so it counts only next to another frame.
+fn frame(bytes: &[u8], preceding_rate: Option<u32>) -> Option<FrameHeader> {
+    let header = FrameHeader::at(bytes)?;
+    let following_rate = FrameHeader::at(bytes.get(header.bytes..)?).map(|next| next.rate);
+    [preceding_rate, following_rate].contains(&Some(header.rate)).then_some(header)
+}
+
+fn tag_len(bytes: &[u8]) -> Option<u64> {
+    match bytes {
+        [b'I', b'D', b'3', ..] => Some(nanomp3::id3v2_len(bytes) as u64).filter(|len| *len > 0),
+        [b'T', b'A', b'G', ..] => Some(ID3_V1_BYTES),
+        [b'A', b'P', b'E', b'T', b'A', b'G', b'E', b'X', fields @ ..] => {
+            let (size, flags) = (fields.get(4..)?.first_chunk()?, fields.get(12..)?.first_chunk()?);
+            let is_header = u32::from_le_bytes(*flags) & (1 << 29) != 0;
+            Some(APE_HEADER_BYTES + if is_header { u32::from_le_bytes(*size).into() } else { 0 })
+        }
+        _other => None,
+    }
+}

@@ -1,0 +1,216 @@
+//! Micro-batching: joins compatible embeddings or tensor calls into one upstream request.
+//!
+//! A call waits only while every server of its model has such a request in progress. Its batch is sent when one of those
+//! ends, when the batch is full, or when its first call has waited for the model's limit. A batch runs in a task of its
+//! own, so no caller's disconnect or deadline affects the others.
+
+mod lanes;
+mod send;
+mod shares;
+
+use std::time::Duration;
+
+use base::{Code, Mono, Since, Tokens};
+use bytes::Bytes;
+use dialect::batch::BatchItem;
+use dialect::kserve::rest::JSON_LENGTH_HEADER;
+use futures_util::TryStreamExt as _;
+use futures_util::future::BoxFuture;
+use tokio::sync::oneshot;
+use wire::call::{CallHead, CallPurpose, CallTail, ServeAt};
+use wire::catalog::policy::inference::BatchTerms;
+use wire::catalog::policy::overrides::ShortenedTimeouts;
+
+use crate::forward::progress::{PendingTail, cancelled_tail};
+use crate::{CallError, CallProgress, CallResult, Egress, Payload};
+pub(crate) use lanes::BatchLanes;
+use lanes::{Joined, LaneSlot};
+
+/// A larger call is sent alone: joining copies it, and its size outweighs a fixed cost per call.
+const MAX_CALL_BYTES: u64 = 1 << 20;
+
+/// A call in a batch.
+#[derive(Debug)]
+struct BatchMember {
+    call: CallHead,
+    item: BatchItem,
+    /// The size of the body.
+    bytes: usize,
+    /// The input tokens that the call's hold covers.
+    held_input: Option<Tokens>,
+    deadline: Mono,
+    reply: oneshot::Sender<BatchReply>,
+}
+
+/// The end of a call's part in a batch.
+#[derive(Debug)]
+pub(crate) enum BatchReply {
+    /// The call's own part of the batch's result.
+    Done(Box<CallResult>),
+    /// No other call has joined, so the call sends itself.
+    Alone(LaneSlot),
+    /// The batch failed at no cost, so the call is sent again alone. `reached`: a server had accepted the batch.
+    Resend { reached: bool },
+}
+
+/// A call that waits for its batch. Dropping it takes the call out of a batch that has not been sent.
+struct WaitingCall<'a> {
+    egress: &'a Egress,
+    joined: Joined,
+    reply: Option<oneshot::Receiver<BatchReply>>,
+    /// Receives the call's progress if it is cancelled.
+    progress: Option<&'a mut CallProgress>,
+}
+
+impl BatchReply {
+    /// The tail of a call whose client has left.
+    pub(crate) fn into_tail(self) -> CallTail {
+        match self {
+            Self::Done(result) => (*result).map_or_else(|failed| failed.tail, |reply| reply.body.tail()),
+            Self::Alone(_) | Self::Resend { .. } => cancelled_tail(false, Vec::new()),
+        }
+    }
+}
+
+impl Egress {
+    /// Serves a call whose model declares batching. The future is boxed because it calls [`Self::serve`] again.
+    pub(crate) fn serve_batched<'a>(
+        &'a self,
+        (call, terms): (CallHead, BatchTerms),
+        body: Payload,
+        mut progress: Option<&'a mut CallProgress>,
+    ) -> BoxFuture<'a, CallResult> {
+        Box::pin(async move {
+            let mut call = CallHead { batch: Since(None), ..call };
+            let (host, servers) = (&self.shared.host, self.servers_in_service(&call));
+            let deadline = host.now() + Duration::from_millis(call.timeouts.total_ms.into());
+            if !may_join(&call, &body) {
+                return self.serve(call, body, progress).await;
+            }
+            if let Some(_slot) = self.shared.batches.take_idle_slot(self, &call.model, servers) {
+                return self.serve(call, body, progress).await;
+            }
+            let Some((item, bytes)) = self.read_item(&call, &body).await else {
+                return self.serve(call, body, progress).await;
+            };
+            let (reply, replied) = oneshot::channel();
+            let (held_input, len) = (terms.held_input, bytes.len());
+            let member = BatchMember {
+                call: without_client_headers(&call),
+                item,
+                bytes: len,
+                held_input,
+                deadline,
+                reply,
+            };
+            let Some(joined) = self.shared.batches.join(self, member, terms.limits, servers) else {
+                return self.serve(call, bytes.into(), progress).await;
+            };
+            let waiting =
+                WaitingCall { egress: self, joined, reply: Some(replied), progress: progress.as_deref_mut() };
+            let reply = waiting.wait(deadline).await?;
+            let remaining = deadline.since(host.now()).as_millis();
+            call.timeouts.total_ms = u32::try_from(remaining).unwrap_or(u32::MAX).max(1);
+            let _slot = match reply {
+                BatchReply::Done(result) => return *result,
+                BatchReply::Alone(slot) => Some(slot),
+                // The calls of a batch need more slots alone than they did together.
+                BatchReply::Resend { reached: true } => {
+                    call.queue_timeout_ms = call.timeouts.total_ms;
+                    None
+                }
+                BatchReply::Resend { reached: false } => None,
+            };
+            self.serve(call, bytes.into(), progress).await
+        })
+    }
+
+    fn servers_in_service(&self, call: &CallHead) -> usize {
+        let groups = self.shared.groups.load();
+        let instances = groups.get(&call.model).into_iter().flat_map(|group| &group.instances);
+        let usable = instances
+            .filter(|one| one.spec.at == call.serve_at && !one.spec.policy.standby && one.is_in_service());
+        usable.count().max(1)
+    }
+
+    /// Buffers and parses a body. Returns `None` if it must be sent alone.
+    async fn read_item(&self, call: &CallHead, body: &Payload) -> Option<(BatchItem, Bytes)> {
+        let bytes = match body.as_bytes() {
+            Some(bytes) => bytes.clone(),
+            None => {
+                let (mut all, mut chunks) =
+                    (self.shared.options.bodies.for_tenant(&call.tenant).buffer(), body.chunks());
+                while let Some(chunk) = chunks.try_next().await.ok()? {
+                    all.push(chunk).ok()?;
+                }
+                all.finish()
+            }
+        };
+        let json_length = call.headers.iter().find(|(name, _value)| name == JSON_LENGTH_HEADER);
+        let json_length = json_length.map(|(_name, value)| value.as_slice());
+        Some((BatchItem::read(call.operation, call.dialect, &bytes, json_length)?, bytes))
+    }
+}
+
+/// Keeps the one header that selects features of the upstream. The others describe a single client or body.
+fn without_client_headers(call: &CallHead) -> CallHead {
+    let mut call = call.clone();
+    call.headers.retain(|(name, _value)| name == "openai-beta");
+    call
+}
+
+fn may_join(call: &CallHead, body: &Payload) -> bool {
+    // A provider's failure may have been billed, so it is not repeated here; the edge's retry must then be alone.
+    let is_paid_retry = call.serve_at == ServeAt::Provider && call.attempt > 1;
+    // Of a call's own timeouts, only the deadline can be enforced within a batch.
+    let has_own_timeouts =
+        ShortenedTimeouts { total: false, ..call.shortened.0 } != ShortenedTimeouts::default();
+    body.size() <= MAX_CALL_BYTES
+        && !body.is_one_shot()
+        && !call.stream
+        && call.purpose.0 == CallPurpose::Request
+        && !is_paid_retry
+        && !has_own_timeouts
+}
+
+impl WaitingCall<'_> {
+    async fn wait(mut self, deadline: Mono) -> Result<BatchReply, Box<CallError>> {
+        let (egress, host) = (self.egress, &self.egress.shared.host);
+        let (due, mut replied) = (self.joined.due, None);
+        if let Some(reply) = &mut self.reply {
+            replied = host.timeout(due.min(deadline).since(host.now()), &mut *reply).await.ok();
+            if replied.is_none() && due < deadline {
+                egress.shared.batches.send_now(egress, &self.joined);
+                replied = host.timeout(deadline.since(host.now()), reply).await.ok();
+            }
+        }
+        self.reply = None;
+        if let Some(progress) = self.progress.take() {
+            *progress = CallProgress::not_started();
+        }
+        match replied {
+            Some(Ok(reply)) => Ok(reply),
+            Some(Err(_task_ended)) => {
+                Err(CallError::aborted(Code::Internal, "the request's batch was aborted", true))
+            }
+            None => {
+                let reached = !egress.shared.batches.leave(&self.joined);
+                Err(CallError::aborted(Code::DeadlineExceeded, "the request timed out", reached))
+            }
+        }
+    }
+}
+
+impl Drop for WaitingCall<'_> {
+    fn drop(&mut self) {
+        let Some(reply) = self.reply.take() else { return };
+        let was_waiting = self.egress.shared.batches.leave(&self.joined);
+        if let Some(progress) = self.progress.take() {
+            *progress = if was_waiting {
+                CallProgress::not_started()
+            } else {
+                CallProgress::Pending(Box::new(PendingTail::of_batch(self.egress.shared.host.clone(), reply)))
+            };
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Sends a batch and gives each call its own results and its share of the usage.
+//!
+//! An error of a batch may be caused by, or quote, any call's input, so no client sees it. The calls are sent again
+//! alone, unless a provider may have billed the batch: then each fails with its share, and its edge retries it.
+
+use std::future::poll_fn;
+use std::task::Poll;
+
+use base::{Blame, Code, Since, Tokens, Usage};
+use bytes::Bytes;
+use dialect::batch::{self, BatchItem};
+use dialect::kserve::rest::{JSON_LENGTH_HEADER, RestBody};
+use http::HeaderValue;
+use http::header::CONTENT_TYPE;
+use wire::call::{AttemptNote, CallFailure, CallHead, CallTail, ServeAt};
+use wire::catalog::Operation;
+use wire::ledger::Outcome;
+
+use super::lanes::LaneSlot;
+use super::shares::{Claim, split_usage};
+use super::{BatchMember, BatchReply};
+use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse};
+
+/// Runs a batch until it has a result or none of its calls waits for one.
+pub(super) async fn send(egress: Egress, mut members: Vec<BatchMember>, slot: LaneSlot) {
+    let request =
+        batch::join(&items(&members)).and_then(|body| Some((head(&egress, &members, &body)?, body)));
+    let mut replies = match request {
+        Some((call, body)) => {
+            egress.shared.options.queue.record_batch(members.len());
+            let all_gone = poll_fn(|cx| {
+                let gone = members.iter_mut().all(|member| member.reply.poll_closed(cx).is_ready());
+                if gone { Poll::Ready(()) } else { Poll::Pending }
+            });
+            let result = tokio::select! {
+                biased;
+                result = egress.serve(call, Payload::concat(body.pieces), None) => result,
+                () = all_gone => return,
+            };
+            drop(slot);
+            match result {
+                Ok(response) => split_response(&egress, &members, response),
+                Err(failed) => split_failure(&members, &failed),
+            }
+        }
+        None => resend(&members, false),
+    };
+    if base::mutant!(BatchResultsReversed) {
+        replies.reverse();
+    }
+    for (member, reply) in members.into_iter().zip(replies) {
+        drop(member.reply.send(reply));
+    }
+}
+
+fn items(members: &[BatchMember]) -> Vec<&BatchItem> {
+    members.iter().map(|member| &member.item).collect()
+}
+
+/// The head of the call with the latest deadline, with the size of all calls.
+fn head(egress: &Egress, members: &[BatchMember], body: &RestBody) -> Option<CallHead> {
+    let last = members.iter().max_by_key(|member| member.deadline)?;
+    let mut call = CallHead {
+        tokens: members.iter().map(|member| member.call.tokens).fold(0, u64::saturating_add),
+        input: members.iter().map(|member| member.call.input).fold(Tokens(0), Tokens::saturating_add),
+        session: None,
+        // A failure is retried with each call alone.
+        retries: Since(Some(0)),
+        ..last.call.clone()
+    };
+    let remaining = last.deadline.since(egress.shared.host.now()).as_millis();
+    call.timeouts.total_ms = u32::try_from(remaining).unwrap_or(u32::MAX);
+    call.headers.push((CONTENT_TYPE.as_str().to_owned(), body.media_type().into()));
+    call.headers
+        .extend(body.json_length.map(|length| (JSON_LENGTH_HEADER.to_owned(), length.to_string().into())));
+    Some(call)
+}
+
+/// Splits the usage in `tail`, and the time that the upstream took.
+fn shares(members: &[BatchMember], tail: &CallTail) -> Vec<Option<Usage>> {
+    let Some(usage) = tail.usage else { return vec![None; members.len()] };
+    if base::mutant!(BatchBilledWhole) {
+        return vec![Some(usage); members.len()];
+    }
+    let claim = |member: &BatchMember| Claim {
+        weight: match member.call.operation {
+            Operation::Embeddings => member.call.input.0,
+            _tensors => member.item.inputs() as u64,
+        },
+        held_input: member.held_input,
+    };
+    let busy_ms = tail.hops.last().map_or(0, |hop| hop.total_us.div_ceil(1_000));
+    let claims: Vec<_> = members.iter().map(claim).collect();
+    split_usage(&Usage { busy_ms, ..usage }, &claims).into_iter().map(Some).collect()
+}
+
+fn split_response(
+    egress: &Egress,
+    members: &[BatchMember],
+    mut response: UpstreamResponse,
+) -> Vec<BatchReply> {
+    let (body, tail) = (response.body.take_buffered().unwrap_or_default(), response.body.tail());
+    let (shares, json_length) = (shares(members, &tail), response.headers.remove(JSON_LENGTH_HEADER));
+    let parts =
+        batch::split(&items(members), (&body, json_length.as_ref().map(HeaderValue::as_bytes)), &shares);
+    let Some(parts) = parts else {
+        let message = "the model's response does not have one result for each input";
+        let mut failed = CallError::aborted(Code::UpstreamInvalid, message, true);
+        (failed.tail.usage, failed.tail.hops) = (tail.usage, tail.hops);
+        return split_failure(members, &failed);
+    };
+    let reply = |((member, part), usage): ((&BatchMember, RestBody), Option<Usage>)| {
+        done(own_response(egress, member, &response, part, CallTail { usage, ..tail.clone() }))
+    };
+    members.iter().zip(parts).zip(shares).map(reply).collect()
+}
+
+/// Builds one call's response, within its tenant's share of the memory budget.
+fn own_response(
+    egress: &Egress,
+    member: &BatchMember,
+    response: &UpstreamResponse,
+    part: RestBody,
+    tail: CallTail,
+) -> CallResult {
+    let mut headers = response.headers.clone();
+    if !member.call.dialect.is_grpc() {
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(part.media_type()));
+    }
+    if let Some(length) = part.json_length {
+        headers.insert(JSON_LENGTH_HEADER, length.into());
+    }
+    let mut held = egress.shared.options.responses.for_tenant(&member.call.tenant).buffer();
+    if held.push(Bytes::from(part.pieces.concat())).is_err() {
+        let message = "this node has no memory for more responses; try again shortly";
+        let mut failed = CallError::aborted(Code::Overloaded, message, true);
+        (failed.tail.usage, failed.tail.hops) = (tail.usage, tail.hops);
+        return Err(failed);
+    }
+    let (status, provider_key) = (response.status, response.provider_key.clone());
+    Ok(UpstreamResponse {
+        status,
+        headers,
+        body: UpstreamBody::complete(held.finish(), tail),
+        provider_key,
+        notes: Vec::new(),
+    })
+}
+
+fn split_failure(members: &[BatchMember], failed: &CallError) -> Vec<BatchReply> {
+    let CallError { failure, tail, .. } = failed;
+    let is_refusal = failure.upstream_status.is_some_and(|status| (400..500).contains(&status))
+        && tail.usage.is_none_or(|usage| usage == Usage::default());
+    let at_provider = members.iter().any(|member| member.call.serve_at == ServeAt::Provider);
+    if !at_provider || !tail.reached_upstream || is_refusal {
+        return resend(members, tail.reached_upstream);
+    }
+    let code = if failure.code.blame() == Blame::Caller { Code::UpstreamError } else { failure.code };
+    let hop = u16::try_from(tail.hops.len().saturating_sub(1)).unwrap_or(u16::MAX);
+    let own_failure = |usage: Option<Usage>| {
+        let message = "the model's provider failed to answer a batch that included the request".to_owned();
+        let (status, request_id) = (failure.upstream_status, Since(None));
+        done(Err(Box::new(CallError {
+            failure: CallFailure { code, message, body: None, ..failure.clone() },
+            tail: CallTail { outcome: Outcome::Failed, code: Some(code), usage, ..tail.clone() },
+            notes: vec![AttemptNote { hop, status, message: String::new(), usage: Since(usage), request_id }],
+        })))
+    };
+    shares(members, tail).into_iter().map(own_failure).collect()
+}
+
+fn resend(members: &[BatchMember], reached: bool) -> Vec<BatchReply> {
+    members.iter().map(|_member| BatchReply::Resend { reached }).collect()
+}
+
+fn done(result: CallResult) -> BatchReply {
+    BatchReply::Done(Box::new(result))
+}
