@@ -188,7 +188,9 @@ impl AdmissionGuard<'_> {
         arrival.has_stored_state = references.has_stored_state();
         arrival.recorder = references.authorize(edge, caller, &call).await?;
         // Tokens are counted where the model's tokenizer is known, and estimated elsewhere.
-        if let Some(offer) = call.offer(caller).cloned() {
+        let extended =
+            routing::substitutes::extended_offer(caller, &call).inspect(|offer| call.add_issuers(offer));
+        if let Some(offer) = extended.or_else(|| call.offer(caller).cloned()) {
             let with_canaries =
                 routing::rollouts::with_canaries(&offer, caller.snapshot().offers()).map(Box::new);
             call.count_tokens(&edge.token_counter, host, with_canaries.as_deref().unwrap_or(&offer)).await;

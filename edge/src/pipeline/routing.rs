@@ -22,7 +22,7 @@ mod same_model;
 pub(crate) mod scores;
 pub(crate) mod standing;
 pub(crate) mod strategy;
-mod substitutes;
+pub(crate) mod substitutes;
 pub(crate) mod trace;
 
 use std::sync::Arc;

@@ -43,6 +43,11 @@ impl ParsedCall {
             && issuers.next().is_some_and(|first| issuers.any(|other| other != first))
     }
 
+    /// Takes the families of a route into account that has more models than the one of the requested name.
+    pub(crate) fn add_issuers(&mut self, offer: &ResolvedRoute) {
+        self.has_several_issuers |= self.mixes_issuers(offer);
+    }
+
     /// A tagger for the response of `model` in the client's own API, if the route's other families would mistake its
     /// signatures for theirs.
     pub(super) fn passthrough_tagger(&self, model: &Model) -> Option<PassthroughTagger> {

@@ -13,6 +13,19 @@ use wire::catalog::policy::substitutes::SubstituteWhen;
 
 use super::filters::ExclusionReason;
 use super::{CallRoute, RouteError, RoutingContext};
+use crate::identity::Caller;
+use crate::pipeline::convert::ParsedCall;
+
+/// The call's route with every model that its wildcard match and its tenant's substitutes add, for the stages before
+/// routing. `None` if they add nothing.
+pub(crate) fn extended_offer(caller: &Caller, call: &ParsedCall) -> Option<Arc<ResolvedRoute>> {
+    let (offers, rules) = (caller.snapshot().offers(), &caller.principal().tenant_policy.substitutes);
+    if rules.is_empty() && offers.pattern_of(call.model()).is_none() {
+        return None;
+    }
+    let filled = offers.filled(call.model(), call.offer(caller)?).ok()?;
+    Some(offers.substituted(call.model(), &filled, rules).map_or_else(|| filled.into_owned(), Arc::new))
+}
 
 /// The route with the substitutes of the caller's tenant.
 pub(super) fn add<'a>(
