@@ -4,6 +4,7 @@
 mod caller;
 mod concurrent_operators;
 mod dns;
+mod embeddings;
 mod live_changes;
 mod members;
 mod model;
@@ -15,6 +16,7 @@ mod rollouts;
 pub use caller::{CallerActor, CallerSetup};
 pub use concurrent_operators::ConcurrentOperators;
 pub use dns::EdgeResolver;
+pub use embeddings::{EmbeddingsClient, embeddings_model};
 pub use live_changes::{BOUND, LiveChangeOperator};
 pub use members::CentralMembers;
 pub use model::ModelServer;

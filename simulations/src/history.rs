@@ -2,6 +2,7 @@
 
 mod adjustments;
 mod details;
+mod embeddings;
 mod registers;
 mod registrations;
 mod rollouts;
@@ -14,6 +15,7 @@ use runtime::{HostClock, Lock};
 
 pub use adjustments::{Adjustment, ObjectSettings};
 pub use details::{CallDetails, KeyDecision, KeyedRequest};
+pub use embeddings::{EmbeddingsCall, ServedEmbeddings};
 pub use registers::{FIRST, RegisterRead, RegisterWrite, SharedObject};
 pub use registrations::{RegistrationEvent, ReplicaListing};
 pub use rollouts::{ObservedRollout, RolloutRead};
@@ -39,6 +41,10 @@ pub struct History {
     pub registrations: Vec<RegistrationEvent>,
     /// Reads of the registered servers.
     pub listings: Vec<ReplicaListing>,
+    /// Embeddings requests of clients.
+    pub embeddings: Vec<EmbeddingsCall>,
+    /// Embeddings requests that model servers answered.
+    pub served_embeddings: Vec<ServedEmbeddings>,
     /// Faults that struck.
     pub struck: Vec<InjectedFault>,
     /// What came of what operators did to nodes.

@@ -6,6 +6,7 @@ mod adjusted;
 mod audited;
 mod balanced;
 mod baseline;
+mod batched;
 mod billed;
 mod budget;
 mod canary;
@@ -115,6 +116,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("idempotent", idempotent::judge),
     ("ended", ended::judge),
     ("resident", resident::judge),
+    ("batched", batched::judge),
     ("registered", registered::judge),
     ("canary", canary::judge),
     ("verified", verified::judge),

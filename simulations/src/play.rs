@@ -250,7 +250,8 @@ fn start_actors(
         Some(CallerActor::new(host, plan.clone(), setup, random).start(stop.clone()))
     };
     let tenants = stage.start_tenants(scenario, &setup, stop);
-    schedule.callers.iter().filter_map(start).chain(bound).chain(tenants).collect()
+    let embedders = stage.start_embedders(scenario, stop);
+    schedule.callers.iter().filter_map(start).chain(bound).chain(tenants).chain(embedders).collect()
 }
 
 impl RunEnvironment {
@@ -268,6 +269,24 @@ impl RunEnvironment {
             crowd: None,
             tenant: None,
         }
+    }
+
+    /// Starts the clients of the embeddings model. Every second one has the strict tenant's key.
+    fn start_embedders(&self, scenario: &Scenario, stop: &StopToken) -> Vec<runtime::Task<()>> {
+        let mut tasks = Vec::new();
+        for edge in scenario.topology.edge_spots() {
+            let Some(host) = self.hosts.get(&edge.region) else { continue };
+            for (number, key) in
+                (0..scenario.load.embedders).zip([setup::STRICT, setup::FREE].into_iter().cycle())
+            {
+                let random = self.field.ground().random(&format!("embedder {number} of {}", edge.name));
+                let (edge, recorder) = (edge.name.clone(), self.recorder.clone());
+                let client =
+                    crate::actors::EmbeddingsClient { host: host.clone(), edge, key, random, recorder };
+                tasks.push(host.spawn("embedder", client.run(stop.clone())));
+            }
+        }
+        tasks
     }
 
     /// Starts a caller in each region whose key is restricted at times.

@@ -164,6 +164,10 @@ impl ModelServer {
         // Repeats of one request have one prompt, and name themselves in a header.
         let named = request.headers().get("baggage").and_then(|value| reply::call_in(value.to_str().ok()?));
         let body = request.into_body().collect().await.map_err(|_gone| ConnectionResetError)?.to_bytes();
+        if path == "/v1/embeddings" {
+            let (status, answer) = super::embeddings::embed(host, &self.0.recorder, &body).await;
+            return Ok(plain(status, &answer));
+        }
         if path != "/v1/chat/completions" {
             return Ok(plain(StatusCode::OK, &json!({"status": "ok", "object": "list", "data": []})));
         }

@@ -116,6 +116,10 @@ impl RunEnvironment {
         stage.create_tenants(scenario, &first).await?;
         let text = catalog(topology, &**ground);
         operator.apply_when_led(&first, &text).await.map_err(PlayError::Apply)?;
+        if scenario.load.embedders > 0 {
+            let model = crate::actors::embeddings_model(topology, &**ground);
+            operator.apply_when_led(&first, &model).await.map_err(PlayError::Apply)?;
+        }
         if scenario.load.rivals > 0 {
             let shared = operator.apply_when_led(&first, &stage.rivals.first()).await;
             shared.map_err(PlayError::Apply)?;

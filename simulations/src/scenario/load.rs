@@ -12,6 +12,8 @@ use super::{CountRange, DurationRange, Probability};
 pub struct LoadSpec {
     /// Callers per region with edges.
     pub callers: CountRange,
+    /// Clients per edge of an embeddings model that declares batching.
+    pub embedders: u64,
     /// Between a caller's calls.
     pub pause: DurationRange,
     /// The share of calls streamed.
@@ -73,6 +75,7 @@ impl Default for LoadSpec {
     fn default() -> Self {
         Self {
             callers: CountRange::exactly(2),
+            embedders: 0,
             pause: DurationRange::ms(200, 800),
             streamed: Probability(500_000),
             strict: Probability(500_000),
