@@ -32,6 +32,7 @@ mod refusals;
 mod registration;
 mod registry;
 mod rejected_history;
+mod replica_tags;
 mod rules;
 mod scores;
 mod server;
