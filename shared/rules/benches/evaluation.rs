@@ -2,7 +2,6 @@
 //! percentile is printed first, and the benchmark fails if it exceeds 20 µs. Criterion then reports the mean.
 
 #![expect(
-    missing_docs,
     clippy::unwrap_used,
     clippy::print_stdout,
     clippy::disallowed_methods,
