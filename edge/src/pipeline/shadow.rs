@@ -111,8 +111,9 @@ impl ShadowCopy {
         settings: &ShadowTraffic,
     ) -> Result<(Self, ShadowSlot), DropReason> {
         let (original, snapshot) = (&open.arrival, open.caller.snapshot());
-        let body =
-            call.body_to_copy().filter(|_body| !original.has_stored_state).ok_or(DropReason::Ineligible)?;
+        // A rule that confines a call to some replicas must not be undone by its copy.
+        let may_leave = !original.has_stored_state && call.replica_tags().is_empty();
+        let body = call.body_to_copy().filter(|_body| may_leave).ok_or(DropReason::Ineligible)?;
         let candidate = snapshot.offers().model(settings.model.as_str()).ok_or(DropReason::Ineligible)?;
         if competes(open, call, &candidate.model) {
             return Err(DropReason::SharedUpstream);

@@ -148,9 +148,9 @@ impl<'a> Checker<'a> {
             return Ok(Operand::Namespace(namespace));
         }
         let qualified = all_names().into_iter().find(|full| full.split('.').nth(1) == Some(name));
-        let hint = qualified.or_else(|| settings::nearest(name, &NAMESPACES)).map_or_else(
+        let hint = qualified.map_or_else(
             || format!("put a string in quotes, or start with one of {}", NAMESPACES.join(", ")),
-            |near| format!("did you mean {near}?"),
+            |full| format!("did you mean {full}?"),
         );
         Err(ConditionError::new(offset, format!("no variable `{name}`; {hint}")))
     }
