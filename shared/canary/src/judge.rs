@@ -46,7 +46,7 @@ impl Findings {
     /// The likelihood ratio at which a check aborts the rollout. Failures get the largest part of the error probability.
     #[must_use]
     pub const fn limit(check: RolloutCheck) -> f64 {
-        if matches!(check, RolloutCheck::Failures) { 300.0 } else { 3_000.0 }
+        if matches!(check, RolloutCheck::Failures) { 400.0 } else { 3_000.0 }
     }
 
     /// The likelihood ratio of a check, at most 10¹².
@@ -87,10 +87,11 @@ fn log_ratio(counts: &PeriodCounts, check: RolloutCheck, share: f64, factor: f64
     if baseline.capped_attempts == 0 || canary.capped_attempts == 0 {
         return 0.0;
     }
-    // Events that depend on the user fall by the share of users, and others by the share of attempts. The larger of the
-    // two favours the canary.
-    let attempts = canary.capped_attempts as f64 + baseline.capped_attempts as f64;
-    let expected = share.max(canary.capped_attempts as f64 / attempts);
+    // Failures fall by the share of attempts. Other events may depend on the user alone, and then fall by the share of
+    // users; the larger of the two favours the canary.
+    let of_attempts =
+        canary.capped_attempts as f64 / (canary.capped_attempts as f64 + baseline.capped_attempts as f64);
+    let expected = if check == RolloutCheck::Failures { of_attempts } else { of_attempts.max(share) };
     let events = canary.capped_events as f64 + baseline.capped_events as f64;
     canary.capped_events as f64 * factor.ln() - events * ((factor - 1.0) * expected).ln_1p()
 }

@@ -17,6 +17,8 @@ use crate::threshold::Threshold;
 const MAX_USERS: usize = 65_536;
 /// Maximum attempts of one user that count towards a step's minimum.
 pub(crate) const MAX_CREDITED_PER_USER: u8 = 50;
+/// Maximum attempts of one user in the test of failures, so that a large user who never fails cannot shift the rates.
+const MAX_TESTED_PER_USER: u8 = 100;
 /// Differences below these are never held against a canary: in the time to the first byte, and per output token.
 const FIRST_BYTE_SLACK: Duration = Duration::from_millis(50);
 const TOKEN_SLACK: Duration = Duration::from_millis(2);
@@ -71,7 +73,7 @@ pub struct Answer {
 /// The part of one user's allowance that is used.
 #[derive(Clone, Copy, Debug, Default)]
 struct UserWeight {
-    credited: u8,
+    attempts: u8,
     events: [u8; CHECKS],
 }
 
@@ -224,17 +226,16 @@ impl ArmMonitor {
             Arm::Canary => &mut self.counts.canary,
         };
         let weight = self.users.entry(user).or_default();
-        counts.users += u64::from(weight.credited == 0);
-        if weight.credited < MAX_CREDITED_PER_USER {
-            weight.credited += 1;
-            counts.credited += 1;
-        }
+        weight.attempts = weight.attempts.saturating_add(1);
+        counts.users += u64::from(weight.attempts == 1);
+        counts.credited += u64::from(weight.attempts <= MAX_CREDITED_PER_USER);
+        let is_tested = weight.attempts <= MAX_TESTED_PER_USER;
         let checks = RolloutCheck::ALL.into_iter().zip(&mut counts.checks).zip(&mut weight.events);
         for (((check, counts), used), is_bad) in checks.zip(results) {
             let Some(is_bad) = *is_bad else { continue };
             counts.attempts += 1;
             counts.events += u64::from(is_bad);
-            if *used < event_cap(check) {
+            if *used < event_cap(check) && (is_tested || check != RolloutCheck::Failures) {
                 *used += u8::from(is_bad);
                 counts.capped_attempts += 1;
                 counts.capped_events += u64::from(is_bad);

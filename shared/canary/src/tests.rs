@@ -140,6 +140,18 @@ fn one_users_events_do_not_abort_a_canary_however_many_edges_see_them() {
 }
 
 #[test]
+fn a_large_user_of_the_baseline_who_never_fails_does_not_abort_the_canary() {
+    let complete = Outcome::Complete(FIRST_BYTE, good());
+    let mut monitor =
+        monitored(5_000, 5_000, |_, user| if user / 10 % 20 == 0 { Outcome::Failed } else { complete });
+    let large = Assignment { arm: Arm::Baseline, user: 0, is_random: true };
+    for _ in 0..50_000 {
+        let _bad = monitor.record(large, &stream(complete), &CheckSettings::default());
+    }
+    assert!(findings(&monitor).evidence(RolloutCheck::Failures) < 1.0);
+}
+
+#[test]
 fn a_region_that_fails_in_both_arms_is_not_held_against_the_canary() {
     let complete = Outcome::Complete(FIRST_BYTE, good());
     let failing =
