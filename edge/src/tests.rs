@@ -33,6 +33,7 @@ mod registration;
 mod registry;
 mod rejected_history;
 mod replica_tags;
+mod rollouts;
 mod rules;
 mod scores;
 mod server;
