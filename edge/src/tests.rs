@@ -18,6 +18,7 @@ mod fitting;
 pub(crate) mod fixtures;
 mod framing;
 mod golden;
+mod inference;
 mod instances;
 mod learning;
 mod lifecycle;

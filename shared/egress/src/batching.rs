@@ -19,7 +19,6 @@ use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 use wire::call::{CallHead, CallPurpose, CallTail, ServeAt};
 use wire::catalog::policy::inference::BatchTerms;
-use wire::catalog::policy::overrides::ShortenedTimeouts;
 
 use crate::forward::progress::{PendingTail, cancelled_tail};
 use crate::{CallError, CallProgress, CallResult, Egress, Payload};
@@ -162,15 +161,11 @@ fn without_client_headers(call: &CallHead) -> CallHead {
 fn may_join(call: &CallHead, body: &Payload) -> bool {
     // A provider's failure may have been billed, so it is not repeated here; the edge's retry must then be alone.
     let is_paid_retry = call.serve_at == ServeAt::Provider && call.attempt > 1;
-    // Of a call's own timeouts, only the deadline can be enforced within a batch.
-    let has_own_timeouts =
-        ShortenedTimeouts { total: false, ..call.shortened.0 } != ShortenedTimeouts::default();
     body.size() <= MAX_CALL_BYTES
         && !body.is_one_shot()
         && !call.stream
         && call.purpose.0 == CallPurpose::Request
         && !is_paid_retry
-        && !has_own_timeouts
 }
 
 impl WaitingCall<'_> {

@@ -1,6 +1,7 @@
 //! Tests against scripted upstreams, on an in-memory network with a paused clock. This file has the shared helpers.
 
 mod auth;
+mod batching;
 mod cancelling;
 mod content;
 mod dialects;

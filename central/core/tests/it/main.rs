@@ -8,6 +8,7 @@ mod edits;
 mod error_patterns;
 mod files;
 mod golden;
+mod inference;
 mod inputs;
 mod registry;
 mod replicas;

@@ -214,7 +214,6 @@ fn are_compatible(first: &CallHead, other: &CallHead) -> bool {
         tenant: first.tenant.clone(),
         key: first.key.clone(),
         timeouts: first.timeouts,
-        shortened: first.shortened,
         traceparent: first.traceparent.clone(),
         tokens: first.tokens,
         weight: first.weight,
