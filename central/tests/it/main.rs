@@ -1,5 +1,7 @@
 //! Tests one central node over loopback, through its edge and admin interfaces.
 
+// Proving that a whole node's future is `Send` goes deeper than the default.
+#![recursion_limit = "256"]
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 mod acme;

@@ -1,5 +1,8 @@
 //! The package's integration tests, in one executable so that they are linked once.
 
+// Proving that a whole node's future is `Send` goes deeper than the default.
+#![recursion_limit = "256"]
+
 mod agreement;
 mod changes;
 mod consensus;
