@@ -107,3 +107,21 @@ async fn requests_that_must_not_be_copied_reach_no_shadow() {
         assert!(shadow.asked().is_empty());
     }
 }
+
+#[tokio::test]
+async fn a_call_that_a_rule_confines_to_tagged_replicas_is_not_copied() {
+    let (world, shadow, _central) = start("here", 1_000_000, Behaviour::Complete).await;
+    let mut all = world.edge.snapshots.load().catalog().clone();
+    let ruled =
+        catalog("routes: [{name: r, targets: [tiny], rules: [{name: private, replica_tags: {pool: a}}]}]");
+    let mut route = ruled.routes["r"].clone();
+    route.targets[0].model = "m".parse().unwrap();
+    all.routes.insert(route.name.clone(), route);
+    let replica = &mut all.models.get_mut("m").unwrap().replicas[0];
+    Arc::make_mut(&mut replica.policy.0).tags.insert("pool".to_owned(), "a".to_owned());
+    world.install(2, all).await;
+    let body = CHAT.replace(r#""m""#, r#""r""#);
+    until(async || (world.caller().chat(body.clone()).await.status == 200).then_some(())).await;
+    shows(&world, r#"portolan_shadow_samples_total{shadow="new",result="ineligible"}"#).await;
+    assert!(shadow.asked().is_empty());
+}
