@@ -169,3 +169,17 @@ async fn the_hold_covers_the_dearer_canary_and_the_receipt_names_the_arm() {
     assert_eq!((receipt.charges[0].amount.0, receipt.charges[0].overrun.0), (receipt.cost.0, 0));
     assert_eq!(receipt.routing.0.rollout.map(|of| of.arm), Some(Arm::Canary));
 }
+
+#[tokio::test]
+async fn a_budget_that_covers_only_the_baseline_is_served_by_it() {
+    // A hundred output tokens cost 100,000 nano-dollars at the baseline, and 1,000,000 at the canary.
+    let budget =
+        Budget { limit: Amount(900_000), window: Window::Total, ..fixtures::budget("all", Unit::NanoUsd) };
+    let setup =
+        Setup::start(|_, catalog| drop(catalog.budgets.insert(budget.name.clone(), budget.clone()))).await;
+    let _central = setup.world.fund(&budget);
+    let served =
+        until(async || Some(setup.call("old", r#","max_tokens":100"#).await).filter(|call| call.0 != 503))
+            .await;
+    assert_eq!((served, setup.report()), ((200, [1, 0]), None));
+}

@@ -47,10 +47,10 @@ fn applicable(offer: &ResolvedRoute) -> impl Iterator<Item = (&Arc<ModelCandidat
         .filter(move |model| !model.model.policy.rollouts.is_empty() && offer.target_of(model).is_some())
         .flat_map(|model| model.model.policy.rollouts.iter().map(move |rollout| (model, rollout)));
     all.filter(move |(baseline, rollout)| {
-        rollout
-            .scope
-            .as_ref()
-            .is_none_or(|scope| scope == offer.name() || offer.target_of(baseline) == Some(scope))
+        // A tenant's substitute is in no target.
+        let is_in_scope =
+            |target| rollout.scope.as_ref().is_none_or(|scope| scope == offer.name() || scope == target);
+        offer.target_of(baseline).is_some_and(is_in_scope)
     })
 }
 
@@ -147,20 +147,22 @@ impl CallRoute {
         self.bounds.iter().any(|(model, _bound)| *model == index)
     }
 
+    /// The baseline of `model`, if that is an unproven canary of this call and the baseline is left.
+    pub(super) fn baseline_behind(&self, model: usize) -> Option<usize> {
+        let mut unproven = self.rollouts.iter().filter(|call| !call.rollout.is_promoted);
+        let call = unproven.find(|call| call.assignment.arm == Arm::Canary && call.canary == model)?;
+        self.has_model(call.baseline).then_some(call.baseline)
+    }
+
     /// If an unproven canary has `failed`, makes its baseline the next model and returns true. That retry is outside the
     /// retry policy and budget, and follows even a 400: without the rollout, it would have been the first attempt.
     pub(crate) fn fall_back_to_baseline(&mut self, failed: &ModelCandidate, code: Code) -> bool {
-        let is_failed = |call: &&RolloutCall| {
-            call.assignment.arm == Arm::Canary && call.canary == failed.index && !call.rollout.is_promoted
-        };
-        let Some(baseline) = self.rollouts.iter().find(is_failed).map(|call| call.baseline) else {
-            return false;
-        };
+        let Some(baseline) = self.baseline_behind(failed.index) else { return false };
         if base::mutant!(CanaryWithoutFailover) {
             self.bounds.retain(|(model, _bound)| *model != baseline);
+            return false;
         }
-        let falls_back = self.has_model(baseline)
-            && !matches!(code, Code::CallerGone | Code::DeadlineExceeded)
+        let falls_back = !matches!(code, Code::CallerGone | Code::DeadlineExceeded)
             && !self.failed_canaries.contains(&failed.index);
         if falls_back {
             self.failed_canaries.push(failed.index);

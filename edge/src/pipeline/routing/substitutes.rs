@@ -96,7 +96,7 @@ impl CallRoute {
     }
 
     /// Lowers the hold under a budget that cannot pay it, by removing the most expensive models: substitutes that are
-    /// not needed yet, or models that have a cheaper substitute for this case. Returns whether it did.
+    /// not needed yet, an unproven canary, or models that have a cheaper substitute for this case. Returns whether it did.
     pub(crate) fn economize(&mut self, budget: BudgetId) -> bool {
         let Some(payer) = self.payers.iter().find(|payer| payer.id() == budget) else { return false };
         let amounts = self.bounds.iter().map(|(model, bound)| {
@@ -105,7 +105,10 @@ impl CallRoute {
         let most = amounts.clone().filter_map(|(_model, amount)| amount).max();
         let (dearest, cheaper): (Vec<_>, Vec<_>) = amounts.partition(|(_model, amount)| *amount == most);
         let dearest: Vec<_> = dearest.into_iter().map(|(model, _amount)| model).collect();
-        let is_unused = dearest.iter().all(|model| !self.gate.admits(*model, None));
+        let has_cheaper_baseline =
+            |model| self.baseline_behind(model).is_some_and(|baseline| !dearest.contains(&baseline));
+        let is_unused =
+            dearest.iter().all(|model| !self.gate.admits(*model, None) || has_cheaper_baseline(*model));
         let replaces = |(model, _amount): &(usize, _)| {
             self.gate.is_conditional(*model) && self.gate.admits(*model, Some(SubstituteWhen::OutOfBudget))
         };
