@@ -129,7 +129,7 @@ def run(*command: str) -> str:
 
 
 def record() -> float:
-    """Writes talk.wav at 22.05 kHz, and talk.mp3 with a tag and a variable bit rate at 44.1 kHz. Returns the duration."""
+    """Writes talk.wav (22.05 kHz) and talk.mp3 (44.1 kHz, variable bit rate, tagged). Returns the duration."""
     run("espeak-ng", "-m", "-v", "en-us", "-s", "120", "-w", "talk.wav", SPEECH)
     run("lame", "--quiet", "-V", "2", "--resample", "44.1", "--add-id3v2", "--tt", "Numbers", "talk.wav", "talk.mp3")
     with wave.open("talk.wav") as audio:

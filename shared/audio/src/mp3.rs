@@ -147,7 +147,10 @@ impl Mp3Decoder {
     pub fn pop(&mut self) -> Option<Vec<f32>> {
         let (header, frame) = self.splitter.pop()?;
         let mut decoded = vec![0.0_f32; MAX_SAMPLES_PER_FRAME];
-        if self.decoder.decode(frame, &mut decoded).1.is_err() {
+        // The decoder indexes beyond its buffer for mixed blocks at 8 kHz.
+        if header.rate == 8_000 && frames::has_mixed_blocks(header, frame) {
+            *self.decoder = Decoder::new();
+        } else if self.decoder.decode(frame, &mut decoded).1.is_err() {
             decoded.fill(0.0);
         }
         let Mp3Info { channels, samples: remaining, leading, .. } = &mut self.remaining;

@@ -10,18 +10,19 @@ mod shares;
 
 use std::time::Duration;
 
-use base::{Code, Mono, Since, Tokens};
+use base::{Code, Mono, Name, Since, Tokens};
 use bytes::Bytes;
 use dialect::batch::BatchItem;
 use dialect::kserve::rest::JSON_LENGTH_HEADER;
 use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
+use http::HeaderMap;
 use tokio::sync::oneshot;
 use wire::call::{CallHead, CallPurpose, CallTail, ServeAt};
 use wire::catalog::policy::inference::BatchTerms;
 
 use crate::forward::progress::{PendingTail, cancelled_tail};
-use crate::{CallError, CallProgress, CallResult, Egress, Payload};
+use crate::{CallError, CallProgress, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse};
 pub(crate) use lanes::BatchLanes;
 use lanes::{Joined, LaneSlot};
 
@@ -45,11 +46,21 @@ struct BatchMember {
 #[derive(Debug)]
 pub(crate) enum BatchReply {
     /// The call's own part of the batch's result.
-    Done(Box<CallResult>),
+    Done(Result<Box<BatchPart>, Box<CallError>>),
     /// No other call has joined, so the call sends itself.
     Alone(LaneSlot),
     /// The batch failed at no cost, so the call is sent again alone. `reached`: a server had accepted the batch.
     Resend { reached: bool },
+}
+
+/// A call's part of the response to its batch.
+#[derive(Debug)]
+pub(crate) struct BatchPart {
+    status: u16,
+    headers: HeaderMap,
+    body: Bytes,
+    provider_key: Option<Name>,
+    tail: CallTail,
 }
 
 /// A call that waits for its batch. Dropping it takes the call out of a batch that has not been sent.
@@ -61,11 +72,24 @@ struct WaitingCall<'a> {
     progress: Option<&'a mut CallProgress>,
 }
 
+impl BatchPart {
+    fn into_response(self) -> UpstreamResponse {
+        let Self { status, headers, body, provider_key, tail } = self;
+        UpstreamResponse {
+            status,
+            headers,
+            body: UpstreamBody::complete(body, tail),
+            provider_key,
+            notes: Vec::new(),
+        }
+    }
+}
+
 impl BatchReply {
     /// The tail of a call whose client has left.
     pub(crate) fn into_tail(self) -> CallTail {
         match self {
-            Self::Done(result) => (*result).map_or_else(|failed| failed.tail, |reply| reply.body.tail()),
+            Self::Done(result) => result.map_or_else(|failed| failed.tail, |part| part.tail),
             Self::Alone(_) | Self::Resend { .. } => cancelled_tail(false, Vec::new()),
         }
     }
@@ -111,7 +135,7 @@ impl Egress {
             let remaining = deadline.since(host.now()).as_millis();
             call.timeouts.total_ms = u32::try_from(remaining).unwrap_or(u32::MAX).max(1);
             let _slot = match reply {
-                BatchReply::Done(result) => return *result,
+                BatchReply::Done(result) => return result.map(|part| part.into_response()),
                 BatchReply::Alone(slot) => Some(slot),
                 // The calls of a batch need more slots alone than they did together.
                 BatchReply::Resend { reached: true } => {

@@ -21,7 +21,7 @@ pub(super) struct FrameHeader {
     /// Samples per channel.
     pub(super) samples: usize,
     /// The frame's length with its header.
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl FrameHeader {
@@ -116,6 +116,16 @@ fn frame(bytes: &[u8], preceding_rate: Option<u32>) -> Option<FrameHeader> {
     let header = FrameHeader::at(bytes)?;
     let following_rate = FrameHeader::at(bytes.get(header.bytes..)?).map(|next| next.rate);
     [preceding_rate, following_rate].contains(&Some(header.rate)).then_some(header)
+}
+
+/// Whether the side information of an MPEG-2 or 2.5 frame mixes long and short blocks in a channel.
+pub(super) fn has_mixed_blocks(header: FrameHeader, frame: &[u8]) -> bool {
+    let bit = |at: usize| frame.get(at / 8).is_some_and(|byte| byte & (0x80 >> (at % 8)) != 0);
+    let channels = usize::from(header.channels);
+    // The header, a checksum unless bit 15 is set, `main_data_begin`, and one private bit per channel.
+    let first_channel = 32 + if bit(15) { 0 } else { 16 } + 8 + channels;
+    // Of a channel's 63 bits, these are `window_switching_flag` and `mixed_block_flag`.
+    (0..channels).map(|channel| first_channel + 63 * channel).any(|start| bit(start + 38) && bit(start + 41))
 }
 
 fn tag_len(bytes: &[u8]) -> Option<u64> {

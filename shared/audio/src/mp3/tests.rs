@@ -31,10 +31,14 @@ fn a_tagged_file_of_variable_bit_rate_gives_the_samples_that_were_encoded() {
     assert_eq!((info.rate, info.channels, info.samples), (44_100, 2, 52_920));
     let samples = decode(VBR, 7);
     assert_eq!(samples, decode(VBR, usize::MAX));
-    for (at, [left, right]) in samples.as_chunks().0.iter().enumerate().take(50_000).skip(2_000) {
-        let wanted = 0.5 * (TAU * 440.0 * at as f64 / 44_100.0).sin();
-        assert!((f64::from(*left) - wanted).abs() < 0.02 && right.abs() < 0.02, "{at}: {left} {right}");
-    }
+    let error = |(at, [left, right]): (usize, &[f32; 2])| {
+        (f64::from(*left) - 0.5 * (TAU * 440.0 * at as f64 / 44_100.0).sin()).abs() + f64::from(right.abs())
+    };
+    let mean = samples.as_chunks().0.iter().enumerate().map(error).sum::<f64>() / 52_920.0;
+    assert!(
+        (mean - 0.017_04).abs() < 0.000_1,
+        "the error of `lame --decode`; a shift by one sample gives 0.025: {mean}"
+    );
 }
 
 #[test]
@@ -72,4 +76,26 @@ fn a_file_with_any_changed_byte_is_refused_or_decodes_to_its_counted_length() {
         }
     }
     assert!(decoded > 100, "{decoded}");
+}
+
+#[test]
+fn frames_of_random_content_decode_in_every_format() {
+    let mut state = 1_u64;
+    let mut random = || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        state.to_be_bytes()[0]
+    };
+    for kind in [0xfa, 0xfb, 0xf2, 0xf3, 0xe2, 0xe3] {
+        for rate in 0..3 {
+            let mut file = Vec::new();
+            for _frame in 0..100 {
+                let header = [0xff, kind, ((1 + random() % 14) << 4) | (rate << 2), random()];
+                let len = FrameHeader::parse(header).unwrap().bytes;
+                // Side information with few set bits is valid more often.
+                file.extend(header);
+                file.extend((4..len).map(|at| random() & if at < 38 { random() } else { 0xff }));
+            }
+            assert!(decode(&file, 999).iter().any(|sample| sample.abs() > 0.0));
+        }
+    }
 }

@@ -18,8 +18,8 @@ use wire::ledger::Outcome;
 
 use super::lanes::LaneSlot;
 use super::shares::{Claim, split_usage};
-use super::{BatchMember, BatchReply};
-use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse};
+use super::{BatchMember, BatchPart, BatchReply};
+use crate::{CallError, Egress, Payload, UpstreamResponse};
 
 /// Runs a batch until it has a result or none of its calls waits for one.
 pub(super) async fn send(egress: Egress, mut members: Vec<BatchMember>, slot: LaneSlot) {
@@ -110,7 +110,7 @@ fn split_response(
         return split_failure(members, &failed);
     };
     let reply = |((member, part), usage): ((&BatchMember, RestBody), Option<Usage>)| {
-        done(own_response(egress, member, &response, part, CallTail { usage, ..tail.clone() }))
+        BatchReply::Done(own_response(egress, member, &response, part, CallTail { usage, ..tail.clone() }))
     };
     members.iter().zip(parts).zip(shares).map(reply).collect()
 }
@@ -122,7 +122,7 @@ fn own_response(
     response: &UpstreamResponse,
     part: RestBody,
     tail: CallTail,
-) -> CallResult {
+) -> Result<Box<BatchPart>, Box<CallError>> {
     let mut headers = response.headers.clone();
     if !member.call.dialect.is_grpc() {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(part.media_type()));
@@ -138,13 +138,7 @@ fn own_response(
         return Err(failed);
     }
     let (status, provider_key) = (response.status, response.provider_key.clone());
-    Ok(UpstreamResponse {
-        status,
-        headers,
-        body: UpstreamBody::complete(held.finish(), tail),
-        provider_key,
-        notes: Vec::new(),
-    })
+    Ok(Box::new(BatchPart { status, headers, body: held.finish(), provider_key, tail }))
 }
 
 fn split_failure(members: &[BatchMember], failed: &CallError) -> Vec<BatchReply> {
@@ -160,7 +154,7 @@ fn split_failure(members: &[BatchMember], failed: &CallError) -> Vec<BatchReply>
     let own_failure = |usage: Option<Usage>| {
         let message = "the model's provider failed to answer a batch that included the request".to_owned();
         let (status, request_id) = (failure.upstream_status, Since(None));
-        done(Err(Box::new(CallError {
+        BatchReply::Done(Err(Box::new(CallError {
             failure: CallFailure { code, message, body: None, ..failure.clone() },
             tail: CallTail { outcome: Outcome::Failed, code: Some(code), usage, ..tail.clone() },
             notes: vec![AttemptNote { hop, status, message: String::new(), usage: Since(usage), request_id }],
@@ -171,8 +165,4 @@ fn split_failure(members: &[BatchMember], failed: &CallError) -> Vec<BatchReply>
 
 fn resend(members: &[BatchMember], reached: bool) -> Vec<BatchReply> {
     members.iter().map(|_member| BatchReply::Resend { reached }).collect()
-}
-
-fn done(result: CallResult) -> BatchReply {
-    BatchReply::Done(Box::new(result))
 }

@@ -5,7 +5,7 @@ import sys
 import time
 
 # Triton's Python backend ignores PYTHONPATH, so the virtual environments are added here.
-sys.path[:0] = os.environ["TRITON_SITE_PACKAGES"].split(":")
+sys.path.extend(os.environ["TRITON_SITE_PACKAGES"].split(":"))
 
 import triton_python_backend_utils as pb
 

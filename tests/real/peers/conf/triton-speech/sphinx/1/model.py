@@ -5,7 +5,7 @@ import re
 import sys
 
 # Triton's Python backend ignores PYTHONPATH, so the virtual environments are added here.
-sys.path[:0] = os.environ["TRITON_SITE_PACKAGES"].split(":")
+sys.path.extend(os.environ["TRITON_SITE_PACKAGES"].split(":"))
 
 import numpy as np
 import triton_python_backend_utils as pb
