@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use base::{Code, NanoUsd};
-use runtime::Host;
+use base::{Code, NanoUsd, Unit};
+use runtime::{AbortOnDrop, Host};
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::policy::overrides::Override;
 use wire::catalog::{Catalog, TenantSteering};
@@ -56,7 +56,7 @@ async fn a_forbidden_or_malformed_override_is_refused_before_the_model_is_called
 async fn a_clients_short_timeout_is_billed_and_ejects_no_server() {
     let server = MockServer::start(&Host::real(), Behaviour::Complete).await;
     let world = start(&server.url, "").await;
-    // The first call opens the connection that the second one reuses.
+    let _central = attach(&world);
     assert_eq!(world.caller().chat(CHAT).await.status, 200);
     server.does(Behaviour::Silent);
     for name in [FIRST_BYTE, TOTAL].repeat(4) {
@@ -87,6 +87,7 @@ async fn a_connection_that_the_client_does_not_wait_for_is_free_and_ejects_no_se
     // The listener never answers the TLS handshake.
     let listener = Host::real().listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
     let world = start(&format!("https://{}", listener.local_addr().unwrap()), "").await;
+    let _central = attach(&world);
     for name in [CONNECT, TOTAL].repeat(4) {
         assert_eq!(
             ask(&world, CHAT, (name, "10")).await.error(),
@@ -121,6 +122,9 @@ async fn a_strategy_reorders_a_group_for_one_request() {
 #[tokio::test]
 async fn a_pin_passes_over_the_local_replica_and_a_timeout_holds_in_the_other_region() {
     let setup = TwoEdgeSetup::start("price: {input: 1, output: 1}, output_cap: 64").await;
+    for world in [&setup.here, &setup.there] {
+        world.host.formats().raise(2);
+    }
     let local = MockServer::start(&Host::real(), Behaviour::Complete).await;
     let mut catalog = allowing(setup.here.edge.snapshots.load().catalog().clone());
     let replica = super::fixtures::model("local", &local.url).replicas.remove(0);
@@ -128,7 +132,7 @@ async fn a_pin_passes_over_the_local_replica_and_a_timeout_holds_in_the_other_re
     catalog.models.remove("tiny");
     setup.here.install(2, catalog).await;
     let pinned = with(with(setup.post("/v1/chat/completions", CHAT), REGION, "there"), FIRST_BYTE, "20");
-    let (response, _unanswered) = tokio::join!(setup.ask(pinned), setup.asked());
+    let response = setup.ask(pinned).await;
     assert_eq!(response.error(), (504, "deadline_exceeded".into()));
     assert!(local.asked().is_empty());
     let receipt = setup.receipt(1).await;
@@ -178,6 +182,11 @@ async fn start(url: &str, fields: &str) -> TestEdge {
         catalog.models.remove("tiny");
     })
     .await
+}
+
+/// Gives the edge a session with central, without which its receipts cannot be read.
+fn attach(world: &TestEdge) -> AbortOnDrop<()> {
+    world.fund(&super::fixtures::budget("unused", Unit::Tokens))
 }
 
 async fn ask(world: &TestEdge, body: &'static str, (name, value): (&'static str, &str)) -> TestResponse {
