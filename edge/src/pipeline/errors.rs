@@ -267,6 +267,11 @@ RouteError::Forbidden => Self::new(
 
 /// Describes what is missing and the fix: the client can bound a call's size, but only the operator can price a model.
 fn unbounded(model: &ModelName, lacks: MissingBounds) -> String {
+    if model.is_pattern() && lacks.price {
+        return format!(
+            "the name only matches {model}, which has no `price`. Ask your operator to add the model under its own name, with its price."
+        );
+    }
     let chosen = |given: [Option<String>; 3]| given.into_iter().flatten().collect::<Vec<_>>().join(" and ");
     let price = || lacks.price.then(|| "`price`".to_owned());
     let output = |text: &str| lacks.output.then(|| text.to_owned());

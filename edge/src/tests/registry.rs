@@ -155,7 +155,9 @@ async fn another_region_puts_the_matched_part_in_the_path_and_an_unpriced_wildca
         setup.exchange(setup.post(PATH, chat("m/a:b")), JSON, super::server::COMPLETION).await;
     assert_eq!((response.status.as_u16(), request.uri().path()), (200, "/m/v-a%3Ab/chat"));
     assert_eq!(setup.receipt(1).await.cost, NanoUsd(37));
-    assert_eq!(setup.ask(setup.post(PATH, chat("free/x"))).await.error(), (400, "unbounded_cost".into()));
+    let refused = setup.ask(setup.post(PATH, chat("free/x"))).await;
+    assert_eq!(refused.error(), (400, "unbounded_cost".into()));
+    assert!(refused.text().contains("under its own name"), "{}", refused.text());
 }
 
 #[tokio::test]
