@@ -66,13 +66,22 @@ impl Verifier {
         let request = VerificationRequest { model: name, epoch: catalog.epoch, max_cost };
         let report = self.ask(&self.edges(nodes, model, wanted.edge.as_ref())?, &request).await?;
         let run = VerificationRun::new(model.name.clone(), ModelFingerprint::of(model, &catalog), &report);
-        self.record(&run).await?;
+        // A mistyped name must not suspend a wildcard model, and an arbitrary one must not make it live.
+        if model
+            .policy
+            .verification
+            .sample_model
+            .as_deref()
+            .is_none_or(|sample| sample == request.model.as_str())
+        {
+            self.record(&run).await?;
+        }
         let now = self.consensus.read(|state| state.catalog().models.get(&model.name).map(Model::not_live));
         let not_live = now.flatten().map(|why| why.describe().to_owned());
         Ok(response(run, report, max_cost, not_live))
     }
 
-    /// The edges to ask: connected ones first, and among them those in a region that has a replica.
+    /// The edges to ask: those in a region that has a replica first, and among equals those that are connected.
     fn edges(
         &self,
         mut nodes: Vec<NodeAddr>,
@@ -81,10 +90,8 @@ impl Verifier {
     ) -> Result<Vec<NodeAddr>, VerifyError> {
         nodes.retain(|node| node.role == Role::Edge && only.is_none_or(|only| node.name == *only));
         nodes.sort_by_cached_key(|edge| {
-            (
-                self.links.live(&edge.name).is_none(),
-                model.replicas.iter().all(|replica| replica.region != edge.region),
-            )
+            let is_far = model.replicas.iter().all(|replica| replica.region != edge.region);
+            (is_far, self.links.live(&edge.name).is_none())
         });
         nodes.truncate(MAX_EDGES);
         match only {

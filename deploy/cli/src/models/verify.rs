@@ -62,7 +62,7 @@ fn print(report: &VerifyResponse) {
         .as_ref()
         .map_or_else(|| "It is live".to_owned(), |why| format!("It {why}, and takes no traffic"));
     out::line(format_args!(
-        "\n{}: {}. {} calls from {} cost {} of at most {}. {traffic}.",
+        "\n{}: {}. Calls: {}, from {}. Cost: {} of at most {}. {traffic}.",
         report.model,
         status_name(report.status),
         report.calls,

@@ -62,7 +62,7 @@ pub(super) fn check(caller: &ModelCaller<'_>) -> Checked {
     Ok(match caller.billed.len() {
         0 => Verdict::skipped("no call succeeded"),
         count => Verdict::pass(format!(
-            "{count} receipts, {total} in all, equal usage times price and lie within their holds"
+            "each receipt equals usage times price and lies within its hold ({count} checked, {total})"
         )),
     })
 }

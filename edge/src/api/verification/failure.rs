@@ -113,7 +113,7 @@ pub(super) fn authentication(caller: &ModelCaller<'_>) -> Checked {
     }
     match caller.billed.len() {
         0 => Ok(Verdict::skipped("no call succeeded")),
-        calls => Ok(Verdict::pass(format!("{calls} calls were accepted"))),
+        _calls => Ok(Verdict::pass("no call was rejected")),
     }
 }
 

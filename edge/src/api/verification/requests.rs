@@ -54,7 +54,12 @@ pub(super) fn merged(fields: Value, more: Value) -> Value {
 pub(super) fn invalid(caller: &ModelCaller<'_>) -> Vec<Value> {
     match caller.operation {
         Operation::Chat => {
-            vec![json!({"top_p": "high"}), json!({"temperature": -5}), json!({"messages": []})]
+            vec![
+                json!({"response_format": {"type": "none"}}),
+                json!({"top_p": "high"}),
+                json!({"temperature": -5}),
+                json!({"messages": []}),
+            ]
         }
         Operation::Completions => vec![json!({"top_p": "high"}), json!({"temperature": -5})],
         Operation::Embeddings => vec![json!({"encoding_format": "none"}), json!({"input": [""]})],

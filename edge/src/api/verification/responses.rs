@@ -108,9 +108,9 @@ pub(super) fn check(caller: &ModelCaller<'_>, answer: &Answer) -> Checked {
         "check the model's `dialect`, `operations` and `schema`, and the server's log",
     );
     let found = found.map_err(|why| {
-        Verdict::fail(format!("the response of {} {why}", answer.upstream), fix).of(request)
+        Verdict::fail(format!("the response of upstream {} {why}", answer.upstream), fix).of(request)
     })?;
-    Ok(Verdict::pass(format!("{} returned {found}", answer.upstream)).of(request))
+    Ok(Verdict::pass(format!("upstream {} returned {found}", answer.upstream)).of(request))
 }
 
 /// Checks the embeddings of two different texts.
@@ -139,6 +139,6 @@ fn tensors(caller: &ModelCaller<'_>, answer: &Answer) -> Result<String, String> 
     fits.map_err(|error| format!("does not match `schema.outputs`: {error}"))?;
     match message.tensors.len() {
         0 => Err("has no tensor".to_owned()),
-        count => Ok(format!("{count} output tensors")),
+        count => Ok(format!("valid output tensors ({count})")),
     }
 }

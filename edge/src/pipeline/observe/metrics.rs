@@ -203,7 +203,8 @@ impl CallMetrics {
         let first_byte = open.times.first_byte.map(|at| at.since(started));
         model.record_end(receipt.outcome, closed.ended.since(started), first_byte, open.times.longest_gap);
         model.record_settlement(receipt.usage, receipt.cost);
-        if let Some((attempt, bound)) = &open.attempt {
+        // Verification's artificial prompts would distort the comparison.
+        if let Some((attempt, bound)) = open.attempt.as_ref().filter(|_| open.arrival.tap.is_none()) {
             self.compare_input_estimate(&attempt.candidate.model.name, &model, bound, receipt, closed.ended);
         }
     }
