@@ -11,6 +11,7 @@ cd "$PEERS/../../.."
 executable=${PORTOLAN:-$PWD/${CARGO_TARGET_DIR:-target}/debug/portolan}
 page=docs/rollouts.md
 "$PEERS/llm.sh" install
+install_llama
 
 data=$(mktemp -d)
 gateway='' load=''
