@@ -46,9 +46,9 @@ check() { # a description, then a command
     echo "PASS $1"
 }
 await() {
-    for _ in $(seq 200); do
+    for _ in $(seq 100); do
         if "$@" >/dev/null 2>&1; then return 0; fi
-        sleep 0.2
+        sleep 0.5
     done
     return 1
 }

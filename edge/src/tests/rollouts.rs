@@ -115,6 +115,16 @@ async fn a_rejection_is_the_canarys_failure_only_if_the_baseline_accepts_the_req
 }
 
 #[tokio::test]
+async fn a_canary_whose_context_is_smaller_than_configured_leaves_the_call_to_the_baseline() {
+    let setup = Setup::start(|_, _| {}).await;
+    setup
+        .new
+        .does(Behaviour::Fail(400, r#"{"error":{"message":"too long","code":"context_length_exceeded"}}"#));
+    assert_eq!(setup.call("old", "").await, (200, [1, 1]));
+    assert_eq!(setup.canary_counts(RolloutCheck::Failures).events, 1);
+}
+
+#[tokio::test]
 async fn an_edge_stops_a_canary_that_its_breaker_has_ejected_and_no_call_fails() {
     let setup = Setup::start(|_, _| {}).await;
     setup.new.does(Behaviour::Fail(500, "{}"));

@@ -62,9 +62,12 @@ pub(crate) fn room(model: &Model) -> Tokens {
 impl CallRoute {
     /// Removes a model that found the call too long, and all whose context is known to be no larger.
     pub(crate) fn exclude_too_small(&mut self, refusing: &ModelCandidate) {
+        // An unproven canary's configured context may be wrong, so it says nothing about the baseline.
+        let baseline = self.baseline_behind(refusing.index);
         let is_too_small = |other: &&Arc<ModelCandidate>| {
             other.index == refusing.index
-                || refusing.model.context.is_some_and(|tried| room(&other.model) <= tried)
+                || (Some(other.index) != baseline
+                    && refusing.model.context.is_some_and(|tried| room(&other.model) <= tried))
         };
         let too_small: Vec<_> = self.offer.candidates().filter(is_too_small).cloned().collect();
         for other in too_small {
