@@ -4,7 +4,7 @@
 mod examples;
 mod position;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::Name;
@@ -24,7 +24,12 @@ const MAX_MESSAGE_BYTES: usize = 500;
 
 /// Reads `rules`, `examples` and `time_zone` of a route. `source` is the text of its file.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>, source: &str) -> Option<RouteRules> {
-    let reader = RuleReader { source, names: RefCell::default(), cost: Cell::new(0) };
+    let reader = RuleReader {
+        source,
+        may_have_bare_tag: OnceCell::new(),
+        names: RefCell::default(),
+        cost: Cell::new(0),
+    };
     let (time_zone, rules) = (fields.optional("time_zone", budgets::zone), reader.list(fields, 1));
     let rules = time_zone.zip(rules).map(|(time_zone, rules)| RouteRules {
         rules,
@@ -38,6 +43,8 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, source: &str) -> Option<Rou
 /// The totals of one route, across all levels of nesting.
 struct RuleReader<'a> {
     source: &'a str,
+    /// Spares a search for the line of each condition.
+    may_have_bare_tag: OnceCell<bool>,
     names: RefCell<BTreeSet<Name>>,
     cost: Cell<u32>,
 }
@@ -72,7 +79,11 @@ impl RuleReader<'_> {
         let Some(when) = rule.field("when") else { return true };
         // The reader of the field reports a value that is not text.
         let Ok(expression) = condition(when.value) else { return true };
+        let may_be_tagged = *self.may_have_bare_tag.get_or_init(|| position::may_have_bare_tag(self.source));
         let error = match Condition::compile(&expression) {
+            _any if may_be_tagged && position::follows_bare_tag(self.source, when.value.at) => {
+                when.error("YAML drops the `!` before this condition; put the whole condition in quotes")
+            }
             Ok(compiled) => {
                 let before = self.cost.replace(self.cost.get().saturating_add(compiled.cost()));
                 if before > MAX_ROUTE_COST || self.cost.get() <= MAX_ROUTE_COST {

@@ -86,6 +86,7 @@ fn mistakes_in_rules_and_examples_are_refused_with_a_hint() {
         ("{name: none}", "", "reserved"),
         ("{name: x, when: , deny: Never}", "", "has no value"),
         ("{name: x, when: ''}", "", "is empty"),
+        ("{name: x, when: ! request.stream}", "", "YAML drops the `!`"),
         ("{name: x, deny: true}", "", "message for the client"),
         ("{name: x, deny: Never, targets: [b]}", "", "no other action"),
         ("{name: x, parameters: {model: b}}", "", "give the rule `targets`"),

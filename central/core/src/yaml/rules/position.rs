@@ -33,3 +33,15 @@ pub(super) fn within(source: &str, start: SourcePosition, value: &str, offset: u
     }
     end
 }
+
+/// Whether `source` may have a `!` that stands alone. YAML reads it as a tag without effect, and drops it.
+pub(super) fn may_have_bare_tag(source: &str) -> bool {
+    source.split(" !").skip(1).any(|rest| rest.starts_with(char::is_whitespace))
+}
+
+/// Whether such a `!` precedes the value at `start` on its line.
+pub(super) fn follows_bare_tag(source: &str, start: SourcePosition) -> bool {
+    let line = source.lines().nth((start.line as usize).saturating_sub(1)).unwrap_or_default();
+    let before: String = line.chars().take((start.column as usize).saturating_sub(1)).collect();
+    before.trim_end().ends_with(" !")
+}
