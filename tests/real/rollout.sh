@@ -77,6 +77,7 @@ is_served_by() {
 }
 start_load() {
     for ((user = 0; ; user++)); do
+        [ ! -e "$data/stop" ] || break
         ask "user-$user" || echo "no response"
         sleep 0.05
     done >>"$data/statuses" &
@@ -137,6 +138,8 @@ check "a canary whose server is killed is aborted" exits_with 6 portolan rollout
 check "as unavailable" shows lost '.phase == "aborted" and (.note | test("unreachable"))'
 documented "rollout list"
 
-end "$load"
+touch "$data/stop"
+wait "$load"
+load=''
 all_succeeded() { [ -s "$data/statuses" ] && ! grep -v '^200 ' "$data/statuses" >&2; }
 check "all $(wc -l <"$data/statuses") client requests succeeded" all_succeeded

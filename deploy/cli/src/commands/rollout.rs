@@ -151,8 +151,9 @@ fn summary(rollout: &RolloutStatus) -> Vec<String> {
 
 /// The checks that have seen a call.
 fn checks(rollout: &RolloutStatus) -> Table {
-    let rate = |events: u64, calls: u64| {
-        format!("{events} of {calls} ({:.1} %)", events as f64 * 100.0 / calls.max(1) as f64)
+    let rate = |events: u64, calls: u64| match calls {
+        0 => "-".to_owned(),
+        _ => format!("{events} of {calls} ({:.1} %)", events as f64 * 100.0 / calls as f64),
     };
     let mut table = Table::new(&["CHECK", "BASELINE", "CANARY", "EVIDENCE", "ABORTS AT"]);
     for row in rollout.checks.iter().filter(|row| row.baseline_calls > 0 || row.canary_calls > 0) {
