@@ -94,7 +94,7 @@ class Page:
         if self.gateway not in self.processes:
             self.run(self.gateway, self.serve)
         wait_for("the gateway", lambda: fetch(f"{self.gateway}/readyz") is not None)
-        wait_for("both replicas in service", lambda: "portolan_instances_ejected 0" in fetch(f"{self.gateway}/metrics"))
+        wait_for("both replicas in service", lambda: "portolan_upstreams_out 0" in fetch(f"{self.gateway}/metrics"))
 
     def kill_busy_replica(self) -> None:
         busy = [

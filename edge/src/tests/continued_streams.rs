@@ -51,8 +51,6 @@ fn finishes(words: [&str; 2]) -> Behaviour {
 
 #[tokio::test]
 async fn a_cut_stream_goes_on_in_each_api_and_each_token_is_billed_once() {
-    let (world, server, _central) =
-        start(2, "continuation: {prefill: llama.cpp}", &[Behaviour::Silent]).await;
     let gemini = r#"{"contents":[{"parts":[{"text":"hi"}]}],"generationConfig":{"maxOutputTokens":9}}"#;
     let calls = [
         ("/v1/chat/completions?debug=true", CHAT, r#""prompt_tokens":5,"completion_tokens":4"#),
@@ -68,23 +66,27 @@ async fn a_cut_stream_goes_on_in_each_api_and_each_token_is_billed_once() {
         ),
         ("/v1beta/models/m:streamGenerateContent", gemini, r#""candidatesTokenCount":4"#),
     ];
-    for (at, (path, body, expected)) in calls.into_iter().enumerate() {
-        server.does_in_turn(&[cut(&["One", " two"].map(word)), finishes(["One two three", " four"])]);
+    for (path, body, expected) in calls {
+        let acts = [cut(&["One", " two"].map(word)), finishes(["One two three", " four"])];
+        let (world, server, _central) = start(2, "continuation: {prefill: llama.cpp}", &acts).await;
         let caller = world.caller();
         let text = caller.over(Transport::Plain1, caller.post(path, body)).await.text();
         assert!(text.contains(expected) && text.contains("\" three\"") && !text.contains("\"c2\""), "{text}");
         assert_eq!(text.matches("\"portolan_continuation\":1").count(), 1, "{text}");
-        assert_eq!(text.contains("\"continuations\":1"), at == 0, "{text}");
-        let receipt = world.receipts(at + 1).await.remove(at);
+        assert_eq!(text.contains("\"continuations\":1"), path.contains("debug"), "{text}");
+        let receipt = world.receipts(1).await.remove(0);
         let billed = (receipt.usage.input.0, receipt.usage.output.0, receipt.cost, receipt.charges[0].amount);
         assert_eq!((billed, receipt.outcome), ((5, 4, NanoUsd(45), Amount(45)), Outcome::Complete), "{path}");
+        let [first, resent] = &server.asked()[..] else { panic!("{:?}", server.asked()) };
+        assert_eq!(resent["messages"][1], json!({"role": "assistant", "content": "One two"}));
+        let cap = |request: &Value| {
+            request["max_tokens"].as_u64().or_else(|| request["max_completion_tokens"].as_u64()).unwrap()
+        };
+        assert_eq!((cap(resent) + 2, &resent["continue_final_message"]), (cap(first), &json!(true)));
+        let record = world.records(1).await.remove(0);
+        assert_eq!((&record["continuations"], &record["not_continued"]), (&json!(1), &Value::Null));
+        assert_ne!(record["hops"][0]["upstream"], record["hops"][1]["upstream"]);
     }
-    let resent = server.asked().remove(1);
-    assert_eq!(resent["messages"][1], json!({"role": "assistant", "content": "One two"}));
-    assert_eq!((&resent["max_tokens"], &resent["continue_final_message"]), (&json!(7), &json!(true)));
-    let record = world.records(1).await.remove(0);
-    assert_eq!((&record["continuations"], &record["not_continued"]), (&json!(1), &Value::Null));
-    assert_ne!(record["hops"][0]["upstream"], record["hops"][1]["upstream"]);
 }
 
 #[tokio::test]

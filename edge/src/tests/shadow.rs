@@ -75,7 +75,7 @@ async fn a_copy_is_paid_by_its_budget_and_compared_and_nothing_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_failed_copy_is_not_retried() {
+async fn a_failed_copy_is_not_retried_and_its_receipt_is_spooled_before_the_level_is_known() {
     let (world, shadow, _central) = start("here", 1_000_000, Behaviour::Fail(500, "{}")).await;
     assert_eq!(world.caller().chat(CHAT).await.status, 200);
     let copy = world.receipts(2).await.into_iter().find(|one| one.kind == ReceiptKind::Shadow).unwrap();

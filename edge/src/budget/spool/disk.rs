@@ -77,7 +77,9 @@ impl SpoolLog {
     }
 }
 
-/// Fields above `level` are left out, so that an older release can still open the spool.
+/// Fields above `level` are left out, so that an older release can still open the spool. A receipt of a newer kind proves
+/// that the mesh has that level, which a restarted edge may not know yet.
 fn encode(entries: &[SpoolEntry], level: u16) -> Result<Vec<(u8, Bytes)>, StorageError> {
-    entries.iter().map(|entry| Ok((ENTRY_KIND, codec::encode_at(entry, level)?.into()))).collect()
+    let payload = |entry| codec::encode_at(entry, level).or_else(|_too_new| codec::encode(entry));
+    entries.iter().map(|entry| Ok((ENTRY_KIND, payload(entry)?.into()))).collect()
 }

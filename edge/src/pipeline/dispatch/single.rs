@@ -32,6 +32,8 @@ impl Dispatcher {
                 OutboundError::Unsupported(_) => Code::InvalidRequest,
             })?;
         (outbound.head.purpose.0, outbound.translation) = (CallPurpose::Shadow, None);
+        // A batch would share its attempts with clients' calls.
+        outbound.head.batch.0 = None;
         self.attempt(&mut planned, (outbound, bound), call, route, state).await.map_err(|mut failed| {
             quotes::remove(&mut failed.notes, call.json());
             state.on_attempt_failed(&failed);
