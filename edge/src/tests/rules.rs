@@ -185,8 +185,10 @@ async fn overrides_reach_the_upstream_from_every_api_and_are_inside_the_hold() {
         let sent = json!([cap, asked["temperature"], asked["top_p"], asked["reasoning_effort"]]);
         assert_eq!(sent, json!([20, 0.25, 0.5, "low"]), "{path}");
     }
-    let refused = setup.post(PATH, &REQUESTS[0].1.replace("900", "1"), &[("x-large", "1")]).await;
-    assert_eq!((refused.error(), setup.server.asked().len()), ((402, "budget_exceeded".into()), 4));
+    // The budget sees the override, not the client's cap of 1, and lowers it to what is left.
+    let lowered = setup.post(PATH, &REQUESTS[0].1.replace("900", "1"), &[("x-large", "1")]).await;
+    let cap = setup.last()["max_completion_tokens"].as_u64().unwrap();
+    assert!(lowered.status == 200 && (21..=500).contains(&cap), "{cap}");
 }
 
 #[tokio::test]

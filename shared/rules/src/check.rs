@@ -116,7 +116,9 @@ impl<'a> Checker<'a> {
                 format!("{0} cannot be used as a whole; name one entry, as in {0}[\"name\"]", map_name(map))
             }
         };
-        Err(ConditionError::new(self.offset(expression), message))
+        // The parser places a selection at its dot.
+        let dot = usize::from(matches!(expression.expr, Expr::Select(_)));
+        Err(ConditionError::new(self.offset(expression) + dot, message))
     }
 
     fn operand(&mut self, expression: &'a IdedExpr) -> Checked<Operand> {

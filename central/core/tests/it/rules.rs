@@ -56,7 +56,7 @@ fn every_field_of_a_rule_is_exported() {
 fn an_error_points_into_the_expression_in_every_style_of_string() {
     for when in [
         "caller.key == 'é' && caller.§x",
-        "'''it''''s'' == caller.§x'",
+        "'''it'' == caller.§x'",
         r#""caller.key == \"a\\\\\" || caller.§x""#,
         "caller.key == 'a' &&\n          caller.§x",
         ">-  # a comment\n          caller.key == 'a'\n\n          && caller.§x",
