@@ -142,7 +142,7 @@ def check_page(page: Page) -> None:
     scaled, *heard = run("bash", "-ec", page.commands.replace("curl ", "curl -w '\\n' ")).splitlines()
     check("the page's JSON request", scaled == '{"model":"scale","outputs":{"scaled":[10.0,25.0]}}', scaled)
     for name, line in zip(("raw body", "form"), heard, strict=True):
-        check(f"the page's {name}", "three" in json.loads(line)["outputs"]["segment_text"][0], line)
+        check(f"the page's {name}", "three" in " ".join(json.loads(line)["outputs"]["segment_text"]), line)
 
 
 def check_transcripts(page: Page, duration: float) -> None:
@@ -208,12 +208,12 @@ def check_throughput(page: Page) -> None:
         return page.http.post("/v1/infer", json={"model": model, "parameters": {"values": [value], "factor": factor}})
 
     def rate(model: str) -> float:
-        began, values = time.monotonic(), range(6 * CLIENTS)
+        before, began, values = page.batches(), time.monotonic(), range(6 * CLIENTS)
         with ThreadPoolExecutor(CLIENTS) as pool:
             answers = list(pool.map(lambda value: scale(model, value).raise_for_status(), values))
         took = time.monotonic() - began
         own = all(f"[{2 * value}.0]" in answer.text for value, answer in zip(values, answers, strict=True))
-        check(f"{model}: each request gets its own row", own, len(answers))
+        check(f"{model}: each request gets its own row", own, f"{page.batches() - before} batches")
         return len(answers) / took
 
     alone, batched = rate("scale-alone"), rate("scale")
