@@ -1,7 +1,8 @@
 """Runs the commands, the configuration and the client of the continuation page, on free ports.
 
-Each stream's replica is killed with SIGKILL. The expected text and token counts come from llama.cpp itself, for the same
-request without an interruption.
+Each stream's replica is killed with SIGKILL. The expected token counts come from llama.cpp itself: its usage for the
+same request without an interruption, and its tokenization of the received text, which repeated or missing text would
+change. The two answers may differ after the seam, because a prefill is rounded differently from single tokens.
 """
 
 import json
@@ -24,8 +25,9 @@ import openai
 from google import genai
 
 PROMPT = "Tell me a long story about a lighthouse."
+OPENING = "Once upon a time, in an old lighthouse, there"
 MAX_TOKENS = 40
-DELTAS_BEFORE_KILL = 5
+CHARACTERS_BEFORE_KILL = 20
 NANO_USD_PER_TOKEN = (1_000, 4_000)
 MARK = "portolan_continuation"
 
@@ -110,6 +112,14 @@ class Page:
         for process in self.processes.values():
             process.wait()
 
+    def count_tokens(self, text: str) -> int:
+        survivor = next(url for url in self.commands if url in self.processes)
+        return len(json.loads(fetch(f"{survivor}/tokenize", {"content": text}))["tokens"])
+
+    def continuations(self) -> int:
+        series = r'portolan_continuations_total\{model="chat",result="continued"\} (\d+)'
+        return sum(map(int, re.findall(series, fetch(f"{self.gateway}/metrics"))))
+
     def receipts(self) -> list[dict[str, Any]]:
         command = [os.environ["PORTOLAN"], "receipts", "--since", "1h", "--json", "--mesh", "data"]
         listed = subprocess.run(command, cwd=self.directory, capture_output=True, check=True).stdout
@@ -120,7 +130,7 @@ class Page:
         path, body = (
             ("chat/completions", {"messages": [{"role": "user", "content": PROMPT}]})
             if is_chat
-            else ("completions", {"prompt": PROMPT})
+            else ("completions", {"prompt": OPENING})
         )
         answer = json.loads(
             fetch(f"{next(iter(self.commands))}/v1/{path}", {**body, "max_tokens": MAX_TOKENS, "temperature": 0})
@@ -166,7 +176,7 @@ def openai_completions(page: Page, answer: Answer) -> Iterator[str]:
     client = openai.OpenAI(base_url=f"{page.gateway}/v1", api_key=page.key, max_retries=0)
     for chunk in client.completions.create(
         model="chat",
-        prompt=PROMPT,
+        prompt=OPENING,
         max_tokens=MAX_TOKENS,
         temperature=0,
         stream=True,
@@ -236,19 +246,17 @@ SHOWS_NO_MARK: list[Client] = [openai_responses, gemini]
 
 def check(page: Page, client: Client, number: int, expected: tuple[str, tuple[int, int]]) -> bool:
     page.start()
-    answer, deltas = Answer(), []
-    for delta in filter(None, client(page, answer)):
-        deltas.append(delta)
-        if len(deltas) == DELTAS_BEFORE_KILL:
+    answer, received, before = Answer(), "", page.continuations()
+    for delta in client(page, answer):
+        if len(received) < CHARACTERS_BEFORE_KILL <= len(received + delta):
             page.kill_busy_replica()
+        received += delta
     wait_for("the receipt", lambda: len(page.receipts()) >= number)
     receipt, (text, tokens) = page.receipts()[-1], expected
-    continued = re.findall(
-        r'portolan_continuations_total\{model="chat",result="continued"\} (\d+)', fetch(f"{page.gateway}/metrics")
-    )
     comparisons: dict[str, tuple[object, object]] = {
-        "continuations": (continued, [str(number)]),
-        "text": ("".join(deltas), text),
+        "continuations": (page.continuations() - before, 1),
+        "start": (received[:CHARACTERS_BEFORE_KILL], text[:CHARACTERS_BEFORE_KILL]),
+        f"tokens of {received!r}": (page.count_tokens(received), tokens[1]),
         "receipt": ((receipt["input"], receipt["output"]), tokens),
         "cost": (receipt["cost"], sum(count * price for count, price in zip(tokens, NANO_USD_PER_TOKEN, strict=True))),
         "receipts": (len(page.receipts()), number),
