@@ -2,7 +2,7 @@
 
 use regex_automata::meta::Regex;
 
-use crate::operators::{BinaryOperator, UnaryOperator};
+use crate::operators::{Arithmetic, Comparison, UnaryOperator};
 use crate::value::{EvalError, Value};
 use crate::variable::{MapVariable, Variable};
 
@@ -67,7 +67,8 @@ pub(crate) enum Node {
     Or(Box<[Self; 2]>),
     Conditional(Box<[Self; 3]>),
     Unary(UnaryOperator, Box<Self>),
-    Binary(BinaryOperator, Box<[Self; 2]>),
+    Compare(Comparison, Box<[Self; 2]>),
+    Arithmetic(Arithmetic, Box<[Self; 2]>),
     Matches(Box<Self>, Box<Regex>),
     /// A list and a predicate.
     Quantified(Quantifier, Box<[Self; 2]>),

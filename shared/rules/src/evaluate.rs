@@ -10,7 +10,7 @@ use wire::calendar::BudgetTimeZone;
 
 use crate::condition::{Condition, Field, Node, Quantifier};
 use crate::json;
-use crate::operators::{BinaryOperator, for_each_element};
+use crate::operators::{Comparison, for_each_element};
 use crate::value::{EvalError, Value};
 use crate::variable::{MapVariable, Variable, WEEKDAYS};
 
@@ -44,7 +44,7 @@ pub trait Facts {
 /// The state that the conditions of one call share.
 pub(crate) struct Evaluator<'a> {
     facts: &'a dyn Facts,
-    /// The members of the body that any condition reads, sorted.
+    /// The members of the body that any condition reads, sorted by length and then by name.
     member_names: &'a [String],
     /// The text of those members, found in one pass.
     members: OnceCell<Vec<Option<&'a str>>>,
@@ -75,52 +75,86 @@ impl<'a> Evaluator<'a> {
         self.test(&condition.root, Scope { zone, element: None })
     }
 
+    /// Evaluates a node whose result is a bool, without building a value for it.
     fn test<'s>(&'s self, node: &'s Node, scope: Scope<'s>) -> Result<bool, EvalError> {
-        self.value(node, scope)?.as_bool()
-    }
-
-    fn value<'s>(&'s self, node: &'s Node, scope: Scope<'s>) -> Result<Value<'s>, EvalError> {
-        let value = match node {
-            Node::Field(field, _) | Node::Has(field) if self.is_key_only && !field.is_of_key() => {
-                return Err(EvalError::Limit);
-            }
-            Node::Constant(value) => value.borrowed(),
-            Node::List(elements) => Value::List(elements),
-            Node::Field(field, index) => self.field(field, scope)?.ok_or(EvalError::Missing(*index))?,
-            Node::Has(Field::Body(name)) => Value::Bool(self.member(name).is_some()),
-            Node::Has(field) => Value::Bool(self.field(field, scope)?.is_some()),
-            Node::Element => scope.element.ok_or(EvalError::Invalid)?.borrowed(),
-            Node::Index(operands, index) => {
-                let [container, key] = &**operands;
-                let found = element_at(&self.value(container, scope)?, &self.value(key, scope)?)?;
-                found.ok_or(EvalError::Missing(*index))?
-            }
+        self.charge(0, 1, scope)?;
+        match node {
+            Node::And(operands) => self.logical(false, operands, scope),
+            Node::Or(operands) => self.logical(true, operands, scope),
+            Node::Compare(comparison, operands) => self.compare(*comparison, operands, scope),
+            Node::Has(field) if self.is_unknown(field) => Err(EvalError::Limit),
+            Node::Has(Field::Body(name)) => Ok(self.member(name).is_some()),
+            Node::Has(field) => Ok(self.field(field, scope)?.is_some()),
             Node::HasMember(object, name) => match self.value(object, scope)? {
-                Value::JsonObject(object) => Value::Bool(json::member(object, name)?.is_some()),
-                _no_object => return Err(EvalError::Type),
+                Value::JsonObject(object) => Ok(json::member(object, name)?.is_some()),
+                _no_object => Err(EvalError::Type),
             },
-            Node::And(operands) => Value::Bool(self.logical(false, operands, scope)?),
-            Node::Or(operands) => Value::Bool(self.logical(true, operands, scope)?),
-            Node::Conditional(operands) => {
-                let [test, then, otherwise] = &**operands;
-                return self.value(if self.test(test, scope)? { then } else { otherwise }, scope);
-            }
-            Node::Unary(operator, operand) => operator.apply(&self.value(operand, scope)?)?,
-            Node::Binary(operator, operands) => self.binary(*operator, operands, scope)?,
             Node::Matches(text, pattern) => {
                 let text = self.value(text, scope)?;
                 self.charge(text.bytes(), PATTERN_WORK, scope)?;
-                Value::Bool(pattern.is_match(text.as_text()?))
+                Ok(pattern.is_match(text.as_text()?))
             }
-            Node::Quantified(quantifier, operands) => {
-                Value::Bool(self.quantify(*quantifier, operands, scope)?)
-            }
+            Node::Quantified(quantifier, operands) => self.quantify(*quantifier, operands, scope),
+            Node::Constant(_)
+            | Node::List(_)
+            | Node::Field(..)
+            | Node::Element
+            | Node::Index(..)
+            | Node::Conditional(_)
+            | Node::Unary(..)
+            | Node::Arithmetic(..) => self.value(node, scope)?.as_bool(),
+        }
+    }
+
+    #[inline]
+    fn value<'s>(&'s self, node: &'s Node, scope: Scope<'s>) -> Result<Value<'s>, EvalError> {
+        let value = match node {
+            Node::Constant(value) => value.borrowed(),
+            Node::List(elements) => Value::List(elements),
+            Node::Field(field, _index) if self.is_unknown(field) => return Err(EvalError::Limit),
+            Node::Field(field, index) => self.field(field, scope)?.ok_or(EvalError::Missing(*index))?,
+            _other => self.computed(node, scope)?,
         };
         // Each value is read at most once more, by the operator that takes it.
         self.charge(value.bytes(), 1, scope)?;
         Ok(value)
     }
 
+    /// Evaluates the rarer nodes. Keeping them out of [`Self::value`] keeps that small enough to inline.
+    #[inline(never)]
+    fn computed<'s>(&'s self, node: &'s Node, scope: Scope<'s>) -> Result<Value<'s>, EvalError> {
+        match node {
+            Node::Element => Ok(scope.element.ok_or(EvalError::Invalid)?.borrowed()),
+            Node::Index(operands, index) => {
+                let [container, key] = &**operands;
+                let found = element_at(&self.value(container, scope)?, &self.value(key, scope)?)?;
+                found.ok_or(EvalError::Missing(*index))
+            }
+            Node::Conditional(operands) => {
+                let [test, then, otherwise] = &**operands;
+                self.value(if self.test(test, scope)? { then } else { otherwise }, scope)
+            }
+            Node::Unary(operator, operand) => operator.apply(&self.value(operand, scope)?),
+            Node::Arithmetic(operator, operands) => {
+                let [left, right] = &**operands;
+                operator.apply(&self.value(left, scope)?, &self.value(right, scope)?)
+            }
+            Node::Constant(_) | Node::List(_) | Node::Field(..) => self.value(node, scope),
+            Node::And(_)
+            | Node::Or(_)
+            | Node::Compare(..)
+            | Node::Has(_)
+            | Node::HasMember(..)
+            | Node::Matches(..)
+            | Node::Quantified(..) => self.test(node, scope).map(Value::Bool),
+        }
+    }
+
+    const fn is_unknown(&self, field: &Field) -> bool {
+        self.is_key_only && !field.is_of_key()
+    }
+
+    #[inline]
     fn charge(&self, bytes: usize, factor: usize, scope: Scope<'_>) -> Result<(), EvalError> {
         if scope.element.is_none() && bytes <= FREE_BYTES {
             return Ok(());
@@ -130,17 +164,21 @@ impl<'a> Evaluator<'a> {
         if work > MAX_WORK { Err(EvalError::Limit) } else { Ok(()) }
     }
 
-    fn binary<'s>(
+    fn compare<'s>(
         &'s self,
-        operator: BinaryOperator,
+        comparison: Comparison,
         [left, right]: &'s [Node; 2],
         scope: Scope<'s>,
-    ) -> Result<Value<'s>, EvalError> {
-        let (left, right) = (self.value(left, scope)?, self.value(right, scope)?);
+    ) -> Result<bool, EvalError> {
+        let left = self.value(left, scope)?;
+        if let (Node::Constant(right), None) = (right, scope.element) {
+            return comparison.apply(&left, right);
+        }
+        let right = self.value(right, scope)?;
         if let (Value::List(elements), Some(_element)) = (&right, scope.element) {
             self.charge(elements.len(), STEP_WORK, scope)?;
         }
-        operator.apply(&left, &right)
+        comparison.apply(&left, &right)
     }
 
     /// `||` if `decisive` is true, `&&` otherwise.
@@ -180,8 +218,7 @@ impl<'a> Evaluator<'a> {
         Ok(match field {
             Field::Variable(Variable::Hour) => local().map(|minutes| Value::count(minutes / 60 % 24)),
             Field::Variable(Variable::Minute) => local().map(|minutes| Value::count(minutes % 60)),
-            Field::Variable(Variable::TimeOfDay) => local()
-                .map(|minutes| Value::Text(format!("{:02}:{:02}", minutes / 60 % 24, minutes % 60).into())),
+            Field::Variable(Variable::TimeOfDay) => local().map(time_of_day),
             // Day 0 was a Thursday.
             Field::Variable(Variable::Weekday) => local()
                 .and_then(|minutes| WEEKDAYS.get(usize::try_from((minutes / 1_440 + 3) % 7).ok()?))
@@ -199,19 +236,32 @@ impl<'a> Evaluator<'a> {
     }
 
     fn member(&self, name: &str) -> Option<&'a str> {
-        let position = |name: &str| self.member_names.binary_search_by(|known| known.as_str().cmp(name)).ok();
+        let position = |name: &[u8]| {
+            self.member_names
+                .binary_search_by(|known| (known.len(), known.as_bytes()).cmp(&(name.len(), name)))
+                .ok()
+        };
         let members = self.members.get_or_init(|| {
             let mut members = vec![None; self.member_names.len()];
             // A body that is not an object has no members.
-            let _is_object = json::for_each_member(self.facts.body(), |name, text| {
+            let _is_object = json::for_each_body_member(self.facts.body(), |name, text| {
                 if let Some(member) = position(name).and_then(|at| members.get_mut(at)) {
                     *member = Some(text);
                 }
             });
             members
         });
-        *members.get(position(name)?)?
+        *members.get(position(name.as_bytes())?)?
     }
+}
+
+/// `HH:MM` of a time in minutes since 1970. `format!` would cost as much as several conditions.
+fn time_of_day(minutes: u64) -> Value<'static> {
+    let digit = |value: u64| char::from(b'0' + u8::try_from(value % 10).unwrap_or_default());
+    let (hour, minute) = (minutes / 60 % 24, minutes % 60);
+    Value::Text(
+        String::from_iter([digit(hour / 10), digit(hour), ':', digit(minute / 10), digit(minute)]).into(),
+    )
 }
 
 /// Combines the operands of `&&` or `||`. The work limit outranks other errors, because a rule that denies treats it

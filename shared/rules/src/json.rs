@@ -13,7 +13,7 @@ pub(crate) fn value(text: &str) -> Result<Value<'_>, EvalError> {
     Ok(match text.as_bytes().first() {
         Some(b'{') => Value::JsonObject(text),
         Some(b'[') => Value::JsonArray(text),
-        Some(b'"') => Value::Text(serde_json::from_str::<JsonString<'_>>(text).or(Err(EvalError::Type))?.0),
+        Some(b'"') => Value::Text(string(text)?),
         Some(b'n') => Value::Null,
         Some(b't') => Value::Bool(true),
         Some(b'f') => Value::Bool(false),
@@ -21,12 +21,28 @@ pub(crate) fn value(text: &str) -> Result<Value<'_>, EvalError> {
     })
 }
 
+fn string(quoted: &str) -> Result<Cow<'_, str>, EvalError> {
+    if let Some(plain) = quoted.get(1..quoted.len() - 1).filter(|content| !content.contains('\\')) {
+        return Ok(plain.into());
+    }
+    let bytes = serde_json::from_str::<JsonString<'_>>(quoted).or(Err(EvalError::Type))?.0;
+    Ok(String::from_utf8_lossy(&bytes).into_owned().into())
+}
+
 /// Passes the name and the text of each member of an object to `visit`.
 pub(crate) fn for_each_member<'a>(
-    object: &'a [u8],
-    visit: impl FnMut(&str, &'a str),
+    object: &'a str,
+    visit: impl FnMut(&[u8], &'a str),
 ) -> Result<(), EvalError> {
-    serde_json::Deserializer::from_slice(object).deserialize_map(Members(visit)).or(Err(EvalError::Type))
+    serde_json::Deserializer::from_str(object).deserialize_map(Members(visit)).or(Err(EvalError::Type))
+}
+
+/// Like [`for_each_member`], for bytes that are not known to be UTF-8.
+pub(crate) fn for_each_body_member<'a>(
+    body: &'a [u8],
+    visit: impl FnMut(&[u8], &'a str),
+) -> Result<(), EvalError> {
+    serde_json::Deserializer::from_slice(body).deserialize_map(Members(visit)).or(Err(EvalError::Type))
 }
 
 /// Passes the text of each element of an array to `visit`.
@@ -37,8 +53,8 @@ pub(crate) fn for_each_element<'a>(array: &'a str, visit: impl FnMut(&'a str)) -
 /// The text of a member. Of repeated members the last counts, as in the parsers of model servers.
 pub(crate) fn member<'a>(object: &'a str, name: &str) -> Result<Option<&'a str>, EvalError> {
     let mut found = None;
-    for_each_member(object.as_bytes(), |key, text| {
-        if key == name {
+    for_each_member(object, |key, text| {
+        if key == name.as_bytes() {
             found = Some(text);
         }
     })?;
@@ -46,11 +62,11 @@ pub(crate) fn member<'a>(object: &'a str, name: &str) -> Result<Option<&'a str>,
 }
 
 /// A string, read as bytes so that an unpaired surrogate does not hide the text around it.
-struct JsonString<'a>(Cow<'a, str>);
+struct JsonString<'a>(Cow<'a, [u8]>);
 
 impl<'de> Deserialize<'de> for JsonString<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_bytes(Self(Cow::Borrowed("")))
+        deserializer.deserialize_bytes(Self(Cow::Borrowed(&[])))
     }
 }
 
@@ -62,17 +78,17 @@ impl<'de> Visitor<'de> for JsonString<'de> {
     }
 
     fn visit_borrowed_bytes<E>(self, bytes: &'de [u8]) -> Result<Self, E> {
-        Ok(Self(String::from_utf8_lossy(bytes)))
+        Ok(Self(bytes.into()))
     }
 
     fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Self, E> {
-        Ok(Self(String::from_utf8_lossy(bytes).into_owned().into()))
+        Ok(Self(bytes.to_vec().into()))
     }
 }
 
 struct Members<F>(F);
 
-impl<'de, F: FnMut(&str, &'de str)> Visitor<'de> for Members<F> {
+impl<'de, F: FnMut(&[u8], &'de str)> Visitor<'de> for Members<F> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -16,8 +16,9 @@ pub(crate) enum UnaryOperator {
     ToDouble,
 }
 
+/// A binary operator or string function whose result is a bool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BinaryOperator {
+pub(crate) enum Comparison {
     Equal,
     NotEqual,
     Less,
@@ -28,7 +29,6 @@ pub(crate) enum BinaryOperator {
     Contains,
     StartsWith,
     EndsWith,
-    Arithmetic(Arithmetic),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,16 +74,16 @@ fn size(value: &Value<'_>) -> Result<usize, EvalError> {
         Value::Text(text) => count = text.chars().count(),
         Value::List(elements) => count = elements.len(),
         Value::JsonArray(text) => json::for_each_element(text, |_element| count += 1)?,
-        Value::JsonObject(text) => json::for_each_member(text.as_bytes(), |_name, _value| count += 1)?,
+        Value::JsonObject(text) => json::for_each_member(text, |_name, _value| count += 1)?,
         Value::Null | Value::Bool(_) | Value::Int(_) | Value::Double(_) => return Err(EvalError::Type),
     }
     Ok(count)
 }
 
-impl BinaryOperator {
-    pub(crate) fn apply(self, left: &Value<'_>, right: &Value<'_>) -> Result<Value<'static>, EvalError> {
+impl Comparison {
+    pub(crate) fn apply(self, left: &Value<'_>, right: &Value<'_>) -> Result<bool, EvalError> {
         let is_ordered = |test: fn(Ordering) -> bool| Ok(left.order(right)?.is_some_and(test));
-        let result = match self {
+        match self {
             Self::Equal => equal(left, right),
             Self::NotEqual => equal(left, right).map(|is_equal| !is_equal),
             Self::Less => is_ordered(Ordering::is_lt),
@@ -94,9 +94,7 @@ impl BinaryOperator {
             Self::Contains => Ok(left.as_text()?.contains(right.as_text()?)),
             Self::StartsWith => Ok(left.as_text()?.starts_with(right.as_text()?)),
             Self::EndsWith => Ok(left.as_text()?.ends_with(right.as_text()?)),
-            Self::Arithmetic(operator) => return operator.apply(left, right),
-        };
-        result.map(Value::Bool)
+        }
     }
 }
 
@@ -125,6 +123,9 @@ fn equal(left: &Value<'_>, right: &Value<'_>) -> Result<bool, EvalError> {
 fn is_in(wanted: &Value<'_>, container: &Value<'_>) -> Result<bool, EvalError> {
     if let Value::JsonObject(object) = container {
         return wanted.as_text().map_or(Ok(false), |name| Ok(json::member(object, name)?.is_some()));
+    }
+    if let (Value::Text(wanted), Value::List(elements)) = (wanted, container) {
+        return Ok(elements.iter().any(|element| matches!(element, Value::Text(text) if text == wanted)));
     }
     let mut found = Ok(false);
     for_each_element(container, |element| {
@@ -158,7 +159,7 @@ pub(crate) fn for_each_element(
 }
 
 impl Arithmetic {
-    fn apply(self, left: &Value<'_>, right: &Value<'_>) -> Result<Value<'static>, EvalError> {
+    pub(crate) fn apply(self, left: &Value<'_>, right: &Value<'_>) -> Result<Value<'static>, EvalError> {
         match (left, right) {
             (Value::Int(left), Value::Int(right)) => {
                 let result = match self {

@@ -41,7 +41,6 @@ pub type Verdict = Result<bool, EvalError>;
 pub struct RuleSet {
     rules: Vec<CompiledRule>,
     zone: BudgetTimeZone,
-    /// Sorted.
     body_members: Vec<String>,
 }
 
@@ -114,7 +113,7 @@ impl RuleSet {
         }
         let conditions = rules.iter().filter_map(CompiledRule::compiled);
         let mut body_members: Vec<_> = conditions.flat_map(|one| &one.body_members).cloned().collect();
-        body_members.sort_unstable();
+        body_members.sort_unstable_by(|one, other| (one.len(), one).cmp(&(other.len(), other)));
         body_members.dedup();
         Self { rules, zone: source.time_zone.clone(), body_members }
     }

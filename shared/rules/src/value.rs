@@ -65,6 +65,7 @@ impl Value<'_> {
     }
 
     /// A copy that does not allocate.
+    #[inline]
     pub(crate) fn borrowed(&self) -> Value<'_> {
         match self {
             Self::Text(text) => Value::Text(Cow::Borrowed(text)),

@@ -5,7 +5,7 @@ use regex_automata::meta::Regex;
 
 use super::{Checked, Checker, Operand, Typed, map_name};
 use crate::condition::{ConditionError, Field, Node};
-use crate::operators::{Arithmetic, BinaryOperator, UnaryOperator};
+use crate::operators::{Arithmetic, Comparison, UnaryOperator};
 use crate::value::Value;
 use crate::variable::{MapVariable, Type, suggestion};
 
@@ -30,6 +30,12 @@ const PATTERN_COST: u32 = 50;
 
 /// The size of a compiled pattern.
 const MAX_PATTERN_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Copy)]
+enum BinaryOperator {
+    Compare(Comparison),
+    Arithmetic(Arithmetic),
+}
 
 impl<'a> Checker<'a> {
     pub(super) fn call(&mut self, call: &'a CallExpr, offset: usize) -> Checked<Typed> {
@@ -60,7 +66,13 @@ impl<'a> Checker<'a> {
                 let operator = binary_operator(name, is_method).ok_or_else(|| unknown(name, offset))?;
                 let (left, right) = (self.value(left)?, self.value(right)?);
                 let value_type = binary_type(operator, &left, &right, offset)?;
-                (Node::Binary(operator, Box::new([left.node, right.node])), value_type)
+                let operands = Box::new([left.node, right.node]);
+                match operator {
+                    BinaryOperator::Compare(comparison) => (Node::Compare(comparison, operands), value_type),
+                    BinaryOperator::Arithmetic(operator) => {
+                        (Node::Arithmetic(operator, operands), value_type)
+                    }
+                }
             }
             _other => return Err(unknown(name, offset)),
         };
@@ -149,7 +161,7 @@ impl<'a> Checker<'a> {
             other => return Err(container.error(format!("expected a list, found {}", other.describe()))),
         }
         check_literals(&wanted, &container)?;
-        Ok(Node::Binary(BinaryOperator::In, Box::new([wanted.node, container.node])))
+        Ok(Node::Compare(Comparison::In, Box::new([wanted.node, container.node])))
     }
 
     fn matches(&mut self, text: &'a IdedExpr, pattern: &'a IdedExpr) -> Checked<Node> {
@@ -201,20 +213,20 @@ fn unary_operator(name: &str, is_method: bool) -> Option<UnaryOperator> {
 
 fn binary_operator(name: &str, is_method: bool) -> Option<BinaryOperator> {
     Some(match (name, is_method) {
-        (operators::EQUALS, _) => BinaryOperator::Equal,
-        (operators::NOT_EQUALS, _) => BinaryOperator::NotEqual,
-        (operators::LESS, _) => BinaryOperator::Less,
-        (operators::LESS_EQUALS, _) => BinaryOperator::LessOrEqual,
-        (operators::GREATER, _) => BinaryOperator::Greater,
-        (operators::GREATER_EQUALS, _) => BinaryOperator::GreaterOrEqual,
+        (operators::EQUALS, _) => BinaryOperator::Compare(Comparison::Equal),
+        (operators::NOT_EQUALS, _) => BinaryOperator::Compare(Comparison::NotEqual),
+        (operators::LESS, _) => BinaryOperator::Compare(Comparison::Less),
+        (operators::LESS_EQUALS, _) => BinaryOperator::Compare(Comparison::LessOrEqual),
+        (operators::GREATER, _) => BinaryOperator::Compare(Comparison::Greater),
+        (operators::GREATER_EQUALS, _) => BinaryOperator::Compare(Comparison::GreaterOrEqual),
         (operators::ADD, _) => BinaryOperator::Arithmetic(Arithmetic::Add),
         (operators::SUBSTRACT, _) => BinaryOperator::Arithmetic(Arithmetic::Subtract),
         (operators::MULTIPLY, _) => BinaryOperator::Arithmetic(Arithmetic::Multiply),
         (operators::DIVIDE, _) => BinaryOperator::Arithmetic(Arithmetic::Divide),
         (operators::MODULO, _) => BinaryOperator::Arithmetic(Arithmetic::Remainder),
-        ("contains", true) => BinaryOperator::Contains,
-        ("startsWith", true) => BinaryOperator::StartsWith,
-        ("endsWith", true) => BinaryOperator::EndsWith,
+        ("contains", true) => BinaryOperator::Compare(Comparison::Contains),
+        ("startsWith", true) => BinaryOperator::Compare(Comparison::StartsWith),
+        ("endsWith", true) => BinaryOperator::Compare(Comparison::EndsWith),
         _unknown => return None,
     })
 }
@@ -256,7 +268,7 @@ fn binary_type(operator: BinaryOperator, left: &Typed, right: &Typed, offset: us
             (Arithmetic::Add, [Type::Text | Type::Json, Type::Text | Type::Json]) => Ok(Type::Text),
             _other => refuse("calculate with", "; convert one with int() or double(), or write 2.0 for 2"),
         },
-        BinaryOperator::Contains | BinaryOperator::StartsWith | BinaryOperator::EndsWith => {
+        BinaryOperator::Compare(Comparison::Contains | Comparison::StartsWith | Comparison::EndsWith) => {
             let wrong =
                 [left, right].into_iter().find(|one| !matches!(one.value_type, Type::Text | Type::Json));
             wrong.map_or(Ok(Type::Bool), |wrong| {
@@ -274,7 +286,9 @@ fn binary_type(operator: BinaryOperator, left: &Typed, right: &Typed, offset: us
             };
             refuse("compare", hint)
         }
-        BinaryOperator::Equal | BinaryOperator::NotEqual => check_literals(left, right).map(|()| Type::Bool),
+        BinaryOperator::Compare(Comparison::Equal | Comparison::NotEqual) => {
+            check_literals(left, right).map(|()| Type::Bool)
+        }
         _order if types.iter().any(|one| matches!(one, Type::Null | Type::List(_))) => refuse("order", ""),
         _order => check_literals(left, right).map(|()| Type::Bool),
     }
