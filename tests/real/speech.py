@@ -133,7 +133,7 @@ def record() -> float:
     run("espeak-ng", "-m", "-v", "en-us", "-s", "120", "-w", "talk.wav", SPEECH)
     run("lame", "--quiet", "-V", "2", "--resample", "44.1", "--add-id3v2", "--tt", "Numbers", "talk.wav", "talk.mp3")
     with wave.open("talk.wav") as audio:
-        return audio.getnframes() / audio.getframerate()
+        return float(audio.getnframes() / audio.getframerate())
 
 
 def check_page(page: Page) -> None:

@@ -83,8 +83,8 @@ async fn mp3_is_transcribed_from_samples_and_billed_by_its_duration() {
     let sent = inputs(&sent);
     let samples = sent["PCM"].as_array().unwrap();
     assert_eq!((samples.len(), &sent["LEN"]), (19_200, &json!([19_200])));
-    let loudest = samples[1_000..18_000].iter().filter_map(Value::as_i64).max().unwrap();
-    assert!((8_000..8_500).contains(&loudest), "half of full scale in one of two channels: {loudest}");
+    let mean = samples.iter().filter_map(Value::as_i64).map(i64::abs).sum::<i64>() / 19_200;
+    assert!((5_150..5_280).contains(&mean), "a sine at a quarter of full scale has 5,215: {mean}");
     let receipt = stage.receipt(1).await;
     assert_eq!((receipt.cost.0, receipt.estimated), (12, false));
 
