@@ -21,10 +21,16 @@ const CAP: NanoUsd = NanoUsd(50_000_000);
 /// An edge that calls every provider itself.
 async fn start(catalog: Catalog) -> TestEdge {
     let world = TestEdge::start("http://127.0.0.1:1", |_config, initial| initial.clone_from(&catalog)).await;
-    let upstreams =
-        |provider| egress::provider_upstreams(&catalog, provider, |_key| Some("secret".to_owned()));
-    world.edge.dispatcher.install_providers(catalog.providers.values().flat_map(upstreams).collect());
+    connect_providers(&world, &catalog).await;
     world
+}
+
+/// Stands in for central's credentials, after the edge has set up its pools for `catalog`.
+async fn connect_providers(world: &TestEdge, catalog: &Catalog) {
+    world.edge.dispatcher.pool_sync().wait().await;
+    let upstreams =
+        |provider| egress::provider_upstreams(catalog, provider, |_key| Some("secret".to_owned()));
+    world.edge.dispatcher.install_providers(catalog.providers.values().flat_map(upstreams).collect());
 }
 
 /// The definition of a chat model at `server`.
@@ -135,8 +141,10 @@ async fn each_fault_fails_its_own_check_and_no_other() {
 #[tokio::test]
 async fn audio_and_tensor_models_get_requests_of_their_kind() {
     let server = FaultyServer::start().await;
-    let replicas =
-        format!("price: {{call: 0.001}}, replicas: [{{name: a, region: here, url: '{}'}}]", server.url);
+    let replicas = format!(
+        "price: {{input: 0, call: 0.001}}, replicas: [{{name: a, region: here, url: '{}'}}]",
+        server.url
+    );
     let schema = "{inputs: [{name: x, datatype: FP32, shape: [-1, 3]}], outputs: [{name: y, datatype: FP32, shape: [-1]}]}";
     let world = start(stage::catalog(&format!(
         "models:
@@ -223,7 +231,8 @@ routes: [{{name: all, targets: [hosted, second, third]}}]",
     assert_eq!(call("all").await, [1, 0, 0]);
     let policy = Arc::make_mut(&mut catalog.providers.get_mut("p").unwrap().policy.0);
     policy.status_feed.as_mut().unwrap().outage = Some("major_outage".to_owned());
-    world.install(2, catalog).await;
+    world.install(2, catalog.clone()).await;
+    connect_providers(&world, &catalog).await;
     assert_eq!(call("all").await, [1, 1, 0]);
     assert_eq!(call("hosted").await, [2, 1, 0]);
     servers[1].has(Fault::Overloaded);

@@ -141,7 +141,7 @@ fn chat(fault: Fault, request: &Value) -> Result<String, (u16, String)> {
     let words = |message: &Value| message["content"].as_str().unwrap_or_default().split_whitespace().count();
     let input = match (fault, messages.iter().map(words).sum::<usize>() + 3) {
         (Fault::TruncatesPrompts, input) => input.min(CONTEXT / 2),
-        (Fault::InflatesUsage, input) => input + if request["stream"] == true { 5_000 } else { 0 },
+        (Fault::InflatesUsage, input) if request["stream"] == true => input + 5_000,
         (Fault::SmallContext, input) if input > CONTEXT / 2 => return error(400, "context_length_exceeded"),
         (Fault::UnknownContextError, input) if input > CONTEXT => return error(500, "oops"),
         (fault, input) if input > CONTEXT && fault != Fault::LargeContext => {
