@@ -45,7 +45,7 @@ struct Registrant<'a> {
 
 /// The body of a heartbeat or a deregistration.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object with `name`")]
 struct ReplicaReference {
     name: Name,
     model: Option<ModelName>,

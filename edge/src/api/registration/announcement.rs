@@ -20,7 +20,7 @@ const MAX_RESOURCES: usize = 16;
 
 /// The body of a registration.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object with `name` and `url`")]
 pub(super) struct Announcement {
     name: Name,
     url: String,

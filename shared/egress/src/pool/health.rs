@@ -227,11 +227,12 @@ impl EgressState {
             timeouts: AttemptTimeouts::new(&call, now),
             is_retry: false,
         };
-        attempt
-            .run(permit, &mut progress)
-            .await
-            .map(drop)
-            .map_err(|error| format!("{} {}", error.message, error.upstream_message).trim_end().to_owned())
+        attempt.run(permit, &mut progress).await.map(drop).map_err(|error| {
+            match error.message.contains(&*error.upstream_message) {
+                true => error.message.to_string(),
+                false => format!("{}: {}", error.message, error.upstream_message),
+            }
+        })
     }
 
     async fn scrape(self: Arc<Self>, member: Arc<UpstreamInstance>) -> Option<()> {
