@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 from pathlib import Path
 
-import httpx
+import httpx2
 import openai
 
 SPEECH = '<speak>one two three four five <break time="1500ms"/> six seven eight nine</speak>'
@@ -70,7 +70,7 @@ class Page:
         configuration, self.serve, self.program, self.commands = re.findall(r"```\w+\n(.*?)```", text, re.DOTALL)
         Path("portolan.yaml").write_text(configuration)
         key = re.findall(r"secret: ([\w-]+)", configuration)[0]
-        self.http = httpx.Client(base_url=self.url("8080"), headers={"authorization": f"Bearer {key}"}, timeout=120)
+        self.http = httpx2.Client(base_url=self.url("8080"), headers={"authorization": f"Bearer {key}"}, timeout=120)
         self.sdk = openai.OpenAI(base_url=self.url("8080") + "/v1", api_key=key, max_retries=0)
         self.processes: list[subprocess.Popen[bytes]] = []
 
@@ -87,9 +87,9 @@ class Page:
         deadline = time.monotonic() + 120
         while process.poll() is None and time.monotonic() < deadline:
             try:
-                if httpx.get(ready).is_success:
+                if httpx2.get(ready).is_success:
                     return
-            except httpx.TransportError:
+            except httpx2.TransportError:
                 pass
             time.sleep(0.2)
         raise RuntimeError(f"{command} did not become ready:\n{Path('log').read_text()[-3000:]}")
@@ -204,7 +204,7 @@ def check_embeddings(page: Page) -> None:
 
 
 def check_throughput(page: Page) -> None:
-    def scale(model: str, value: int, factor: int = 2) -> httpx.Response:
+    def scale(model: str, value: int, factor: int = 2) -> httpx2.Response:
         return page.http.post("/v1/infer", json={"model": model, "parameters": {"values": [value], "factor": factor}})
 
     def rate(model: str) -> float:
