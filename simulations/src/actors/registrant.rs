@@ -47,7 +47,9 @@ impl Registrant {
         (server, address): (&ServerSpec, String),
         recorder: &HistoryRecorder,
     ) -> Result<Self, ExchangeError> {
-        let request = json!({"model": server.serves.first(), "name": server.name, "regions": [server.region], "networks": [address]});
+        // Simulated machines are found by name, and real processes by address.
+        let kind = if address.parse::<std::net::IpAddr>().is_ok() { "networks" } else { "domains" };
+        let request = json!({"model": server.serves.first(), "name": server.name, "regions": [server.region], (kind): [address]});
         let created: CreatedReplicaToken = operator.ask(node, Method::POST, TOKENS_PATH, &request).await?;
         let edges = topology.edge_spots().into_iter().filter(|edge| edge.region == server.region);
         Ok(Self {
