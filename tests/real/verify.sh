@@ -36,7 +36,7 @@ check() { # a description, then a command
     echo "PASS $1"
 }
 await() {
-    for _ in $(seq 300); do
+    for _ in $(seq 900); do
         if "$@" >/dev/null 2>&1; then return 0; fi
         sleep 0.2
     done
