@@ -111,6 +111,8 @@ async fn made_up_names_under_a_wildcard_affect_no_other_call_and_no_table() {
         catalog.keys.get_mut("k3").unwrap().models = Some(vec!["own/small-*".parse().unwrap()]);
     })
     .await;
+    world.host.formats().raise(2);
+    let _central = world.fund(&fixtures::budget("all", Unit::NanoUsd));
     let (caller, other) = (world.caller(), world.caller().with_key("sk-other"));
     for (number, client) in [&caller, &other].repeat(6).into_iter().enumerate() {
         servers[0].does(if number < 10 { OOPS } else { Behaviour::Fail(404, "{}") });
@@ -138,9 +140,12 @@ async fn made_up_names_under_a_wildcard_affect_no_other_call_and_no_table() {
 #[tokio::test]
 async fn another_region_puts_the_matched_part_in_the_path_and_an_unpriced_wildcard_is_refused() {
     let setup = TwoEdgeSetup::start(
-        "price: {input: 0.001, output: 0.01}, output_cap: 9, request: {chat_path: '/m/{{model}}/chat'}",
+        "price: {input: 0.001, output: 0.01}, output_cap: 9, serving: {probe: false}, request: {chat_path: '/m/{{model}}/chat'}",
     )
     .await;
+    for world in [&setup.here, &setup.there] {
+        world.host.formats().raise(2);
+    }
     let mut catalog = setup.here.edge.snapshots.load().catalog().clone();
     let priced = catalog.models.get("m").unwrap().clone();
     for (name, price) in [("m/*", priced.price.clone()), ("free/*", None)] {
@@ -212,7 +217,10 @@ async fn a_substitute_serves_only_under_its_conditions_and_only_its_tenant() {
         servers[0].does_in_turn(&[Behaviour::Complete, second]);
         assert_eq!([outcome(&world).await, outcome(&world).await], wanted, "{when} {fields}");
         let before = servers[1].asked().len();
-        assert_ne!(world.caller().with_key("sk-other").chat(chat("a")).await.status, 200);
+        assert_eq!(
+            header(&world.caller().with_key("sk-other").chat(chat("a")).await, "x-portolan-model"),
+            None
+        );
         assert_eq!(servers[1].asked().len(), before);
     }
 }

@@ -17,9 +17,9 @@ pub(super) fn read(
     _context: &mut ReadContext<'_>,
 ) -> Option<CatalogObject> {
     let (name, emphasis) = (fields.required("name", word), score_weights(fields));
-    let members = models::named_items(fields, "models", ModelRating::default(), rating)?;
+    let members = models::named_items(fields, "models", ModelRating::default(), rating);
     let ratings: BTreeMap<_, _> =
-        members.iter().filter(|(_, rating)| *rating != ModelRating::default()).cloned().collect();
+        members.iter().flatten().filter(|(_, rating)| *rating != ModelRating::default()).cloned().collect();
     let selection = super::strategies::of_group(fields, emphasis != Some(None));
     let is_weighted = selection.is_some_and(|selection| selection.strategy == Some(Strategy::Weighted));
     let is_unused = |rating: &ModelRating| !is_weighted || rating.quality != ModelRating::default().quality;
@@ -29,13 +29,14 @@ pub(super) fn read(
             "is required with `quality` and `weight`: without it models are tried in their order, or by `weight` with `strategy: weighted`",
         );
     }
-    let learning = super::learning::read(fields, emphasis != Some(None), members.len())?.into();
+    let learning =
+        super::learning::read(fields, emphasis != Some(None), members.as_ref().map_or(0, Vec::len))?.into();
     let weights =
         ratings.iter().filter(|_| is_weighted).map(|(model, rating)| (model.clone(), rating.weight));
     let policy = GroupPolicy { selection: selection?, weights: weights.collect() };
     Some(CatalogObject::Group(ModelGroup {
         name: name?,
-        models: members.into_iter().map(|(model, _)| model).collect(),
+        models: members?.into_iter().map(|(model, _)| model).collect(),
         scoring: emphasis?.map(|score_weights| Arc::new(GroupScoring { score_weights, ratings, learning })),
         policy: Arc::new(policy).into(),
     }))

@@ -83,7 +83,7 @@ groups:
   - {name: g, models: ["a b"]} #! may not contain ' '
 routes:
   - name: r
-    strategy: random #! expected ordered or weighted
+    strategy: random #! expected one of ordered, weighted
     targets:
       - {weight: 1} #! model: is required
       - [x] #! must be a string
