@@ -8,7 +8,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::Name;
+use base::{Mono, Name};
 use egress::UpstreamTls;
 use runtime::Host;
 use serde_json::{Value, json};
@@ -28,6 +28,8 @@ const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(500), Duration:
 /// Longer than an edge takes for the probe and the commit.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(90);
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for which an unknown token is retried, because a new one may not have reached the edge yet.
+const TOKEN_GRACE: Duration = Duration::from_secs(3);
 /// The shortest timeout of a health check or a heartbeat.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -56,6 +58,8 @@ struct Registrar<T> {
     is_registering: bool,
     heartbeat_interval: Duration,
     retry_delay: Duration,
+    /// The first time since the last success at which the edges did not know the token.
+    token_unknown_since: Option<Mono>,
     /// The last state and detail that were reported.
     reported: (&'static str, String),
 }
@@ -133,6 +137,7 @@ impl<T: Transport> Registrar<T> {
             is_registering: false,
             heartbeat_interval: MIN_TIMEOUT,
             retry_delay: RETRY_DELAY.0,
+            token_unknown_since: None,
             reported: ("", String::new()),
         }
     }
@@ -185,7 +190,7 @@ impl<T: Transport> Registrar<T> {
         self.is_registering = false;
         match response {
             Ok(accepted) => Ok(self.adopt(&accepted)),
-            Err(error) if error.is_permanent() => Err(error),
+            Err(error) if self.gives_up(&error) => Err(error),
             Err(error) => {
                 self.report("not registered", error.message);
                 let delay = self.retry_delay;
@@ -208,7 +213,7 @@ impl<T: Transport> Registrar<T> {
                 self.report("removed", "registering again".to_owned());
                 Ok(Duration::ZERO)
             }
-            Err(error) if error.is_permanent() => Err(error),
+            Err(error) if self.gives_up(&error) => Err(error),
             // The ID is kept after a conflict too, so that two servers with one name do not keep replacing each other.
             Err(error) => {
                 self.report("heartbeat failed", error.message);
@@ -217,11 +222,20 @@ impl<T: Transport> Registrar<T> {
         }
     }
 
+    fn gives_up(&mut self, error: &EdgeError) -> bool {
+        if error.code != "invalid_api_key" {
+            return error.is_permanent();
+        }
+        let now = self.host.now();
+        now.since(*self.token_unknown_since.get_or_insert(now)) >= TOKEN_GRACE
+    }
+
     /// Takes the ID and the heartbeat interval from an edge's response, and returns the interval.
     fn adopt(&mut self, accepted: &Value) -> Duration {
         let text = |field: &str| accepted.get(field).and_then(Value::as_str).unwrap_or_default();
         let interval = accepted.get("heartbeat_ms").and_then(Value::as_u64).unwrap_or_default();
         self.heartbeat_interval = Duration::from_millis(interval.clamp(250, 600_000));
+        self.token_unknown_since = None;
         (self.id, self.retry_delay) = (Some(text("id").to_owned()), RETRY_DELAY.0);
         self.report(
             "registered",

@@ -92,7 +92,7 @@ async fn a_failed_probe_is_retried_ever_later_and_nothing_is_deregistered() {
 #[tokio::test(start_paused = true)]
 async fn a_revoked_token_ends_the_command() {
     let (requests, error) = play(0..0, ("invalid_api_key", 2..9)).await;
-    assert_eq!(requests, "0 register, 1 heartbeat, 2 heartbeat");
+    assert_eq!(requests, "0 register, 1 heartbeat, 2 heartbeat, 3 heartbeat, 4 heartbeat, 5 heartbeat");
     assert!(error.is_some_and(|error| error.has_reason(ExitReason::Refused)));
 }
 
@@ -100,5 +100,12 @@ async fn a_revoked_token_ends_the_command() {
 async fn a_replaced_server_does_not_take_its_name_back() {
     let (requests, error) = play(0..0, ("registration_conflict", 1..9)).await;
     assert_eq!(requests.matches(" register").count(), 1, "{requests}");
+    assert!(error.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_token_gets_time_to_reach_the_edge() {
+    let (requests, error) = play(0..0, ("invalid_api_key", 0..1)).await;
+    assert!(requests.starts_with("0 register, 0 register, 1 register, 2 heartbeat"), "{requests}");
     assert!(error.is_none());
 }
