@@ -156,10 +156,14 @@ async fn audio_and_tensor_models_get_requests_of_their_kind() {
     let (audio, tensor) = (run(&world, "audio", CAP).await, run(&world, "tensor", CAP).await);
     assert_eq!(
         with(&audio, CheckStatus::Pass),
-        "price caps authentication response errors billing",
+        "price caps authentication response rate_limits errors billing",
         "{audio:#?}"
     );
-    assert_eq!(with(&tensor, CheckStatus::Pass), "price caps authentication response billing", "{tensor:#?}");
+    assert_eq!(
+        with(&tensor, CheckStatus::Pass),
+        "price caps authentication response rate_limits billing",
+        "{tensor:#?}"
+    );
     assert_eq!([audio.cost, tensor.cost], [NanoUsd(1_000_000); 2]);
     assert_eq!(problems(&run(&world, "opaque", CAP).await), ["", "response"]);
     server.has(Fault::WrongTensor);
