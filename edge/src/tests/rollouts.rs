@@ -6,7 +6,7 @@ use std::time::Duration;
 use base::{Amount, Unit};
 use runtime::Host;
 use wire::catalog::rollout::{CanaryRollout, CheckSettings, RolloutCheck};
-use wire::catalog::{Budget, Catalog, Window};
+use wire::catalog::{Budget, Catalog, TenantSteering, Window};
 use wire::rollout::{Arm, CanaryFault, CheckCounts, RolloutReport};
 
 use super::fixtures;
@@ -154,9 +154,9 @@ async fn a_stream_that_breaks_off_counts_as_cut() {
 async fn a_call_that_residency_keeps_from_the_canary_is_not_held_against_it() {
     let setup = Setup::start(|_, catalog| {
         catalog.models.get_mut("new").unwrap().replicas[0].region = "abroad".parse().unwrap();
-        let resident = stage::catalog("tenants: [{name: resident, residency: [here]}]");
+        let residency = ["here".parse().unwrap()].into_iter().collect();
         catalog.tenants.get_mut("acme").unwrap().steering =
-            Arc::clone(&resident.tenants.get("resident").unwrap().steering);
+            Arc::new(TenantSteering { residency, ..TenantSteering::default() });
     })
     .await;
     assert_eq!(setup.call("old", "").await, (200, [1, 0]));
