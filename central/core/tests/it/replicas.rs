@@ -7,7 +7,7 @@ use wire::codec::required_level;
 use crate::files::{applied, faults};
 
 const TEXT: &str = "providers:
-  - {name: p, base_url: 'http://p', keys: [{name: k, credential: sk-1, requests_per_s: 2, streams: 3, tokens_per_day: 4}]}
+  - {name: vendor, base_url: 'http://p', keys: [{name: team-a, credential: sk-1, requests_per_s: 2, streams: 3, tokens_per_day: 4}]}
 models:
   - {name: plain, replicas: [{name: a, region: eu, url: 'http://a', weight: 1, standby: false}]}
   - name: m
@@ -20,7 +20,7 @@ models:
 fn the_settings_are_read_and_exported_and_need_level_2() {
     let catalog = applied(&Catalog::default(), TEXT);
     assert_eq!(applied(&catalog, &yaml::export(&catalog).to_string()), catalog);
-    let (model, key) = (&catalog.models["m"], catalog.providers["p"].keys[0].extra_limits);
+    let (model, key) = (&catalog.models["m"], catalog.providers["vendor"].keys[0].extra_limits);
     assert_eq!((key.requests_per_s, key.streams, key.tokens_per_day), (Some(2), Some(3), Some(4)));
     let (replica, queue) = (&model.replicas[0].policy, model.policy.queue);
     assert_eq!(
