@@ -70,7 +70,8 @@ pub struct CallHead {
     pub purpose: Since<2, CallPurpose>,
     /// Tags that the replica must have. A provider has none. The serving side checks them again.
     pub replica_tags: Since<2, crate::catalog::policy::replica::ReplicaTags>,
-    /// For a wildcard `model`: the part of the requested name that `*` stands for. The serving side checks it again.
+    /// For a wildcard `model`, the part of the requested name that `*` stands for; for a model with LoRA adapters, the
+    /// adapter's name. The serving side checks it again.
     pub wildcard_match: Since<2, Option<String>>,
     /// Maximum attempts of the serving side after its first; `None` is its default.
     pub retries: Since<2, Option<u8>>,

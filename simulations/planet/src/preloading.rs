@@ -88,7 +88,7 @@ fn play(lab: &StudyRunner, pattern: Pattern, looks_ahead: bool, seed: u64) -> [f
         }
         if looks_ahead {
             rates(&mut problem).zip(&forecasts).for_each(|(rate, forecast)| {
-                *rate = forecast.peak(at, HORIZON + DemandForecast::STEP).max(*rate)
+                *rate = forecast.peak(at, HORIZON + DemandForecast::STEP).max(*rate);
             });
         }
         let mut search = PlacementSearch::new(&problem);

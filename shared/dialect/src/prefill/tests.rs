@@ -179,7 +179,8 @@ fn only_unfinished_plain_text_can_be_continued() {
 
 fn applied(shape: StreamShape, style: PrefillStyle, request: &Value) -> Result<Value, Obstacle> {
     let prefill = Prefill { shape, style, text: " so \"far\"".to_owned(), tokens: Tokens(3) };
-    Ok(serde_json::from_slice(&prefill.apply(request.to_string().as_bytes(), Tokens(0))?).unwrap())
+    let body = prefill.apply(request.to_string().as_bytes(), Tokens(0));
+    body.map(|body| serde_json::from_slice(&body).unwrap())
 }
 
 #[test]

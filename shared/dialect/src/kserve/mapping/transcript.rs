@@ -115,11 +115,11 @@ impl TranscriptRequest {
         for binding in &mapping.outputs {
             outputs.insert(binding.field.clone(), bound_json(binding, response)?.parse().ok()?);
         }
-        let mut segments = match outputs.remove("segments") {
+        let mut segments = match outputs.shift_remove("segments") {
             Some(list) => serde_json::from_value(list).ok()?,
             None => timed_texts(&mut outputs, SEGMENT_FIELDS)?,
         };
-        let text = match outputs.remove("text") {
+        let text = match outputs.shift_remove("text") {
             Some(text) => join(strings(text)?.iter()),
             None => join(segments.iter().map(|segment| &segment.text)),
         };
@@ -138,7 +138,7 @@ impl TranscriptRequest {
             TranscriptFormat::Srt | TranscriptFormat::Vtt => self.subtitles(&segments),
             TranscriptFormat::VerboseJson => {
                 let detected =
-                    outputs.remove("language").map_or(Some(Vec::new()), strings)?.into_iter().next();
+                    outputs.shift_remove("language").map_or(Some(Vec::new()), strings)?.into_iter().next();
                 let mut verbose = json!({
                     "task": if self.operation == Operation::Translations { "translate" } else { "transcribe" },
                     "language": detected.or_else(|| self.language.clone()).unwrap_or_default(),
@@ -189,7 +189,8 @@ fn segment_json((id, segment): (usize, &TimedText)) -> Value {
 
 /// Combines three outputs of equal length. Outputs that are not mapped count as empty.
 fn timed_texts(outputs: &mut Map<String, Value>, fields: [&str; 3]) -> Option<Vec<TimedText>> {
-    let [texts, starts, ends] = fields.map(|field| outputs.remove(field).map(flatten).unwrap_or_default());
+    let [texts, starts, ends] =
+        fields.map(|field| outputs.shift_remove(field).map(flatten).unwrap_or_default());
     if texts.len() != starts.len() || texts.len() != ends.len() {
         return None;
     }
