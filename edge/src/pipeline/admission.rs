@@ -372,7 +372,15 @@ async fn hold_budgets(
             Ok(hold) => return Ok((hold, amounts, reached.notices, shortfall.lowered)),
             Err(refusal) if budget(&refusal).is_some_and(|id| route.exclude_budget(id)) => {}
             Err(BudgetError::Exceeded { budget, .. }) if route.economize(budget) => {}
+            Err(BudgetError::Exceeded { budget, limit, spent, .. })
+                if route.exclude_holds_above(
+                    budget,
+                    capacity(budget).payable.min(limit.saturating_sub(spent)),
+                    &edge.dispatcher.links(),
+                ) => {}
             Err(refusal) if shortfall.should_retry(refusal, call, route, capacity) => {}
+            Err(BudgetError::Exceeded { budget, .. })
+                if route.keep_smallest_holds(budget, &edge.dispatcher.links()) => {}
             Err(refusal) => {
                 let short = budget(&refusal).and_then(|id| budget_and_amount(id, route.payers(), &amounts));
                 return Err(AdmissionError::Budget(refusal, short));

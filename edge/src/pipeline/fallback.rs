@@ -137,6 +137,8 @@ impl StaleCacheSlot {
         let settings = rule.into_iter().flat_map(|rule| rule.parameters.iter().chain(&rule.replica_tags));
         let texts = settings.flat_map(|(name, value)| [name, value]);
         let models = texts.fold(models, |hash, text| crc32c::crc32c_append(hash, text.as_bytes()));
+        // A response without `min_quality` may be that of a substitute or canary that the rule excludes.
+        let models = crc32c::crc32c_append(models, rule.and_then(|rule| rule.min_quality).as_slice());
         Some(Arc::new(Self {
             edge: Arc::clone(edge),
             key: (arrival.key.ok()?, (fingerprint, models)),

@@ -56,6 +56,11 @@ impl Overrides {
         {
             let Some(setting) = Override::ALL.into_iter().find(|setting| header_name(*setting) == name)
             else {
+                if name.contains("timeout") {
+                    let known = header_name(Override::TotalTimeout);
+                    trace
+                        .step("override", || format!("{name} is unknown and ignored; did you mean {known}?"));
+                }
                 continue;
             };
             if !is_allowed(setting, caller) {

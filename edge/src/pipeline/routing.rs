@@ -5,6 +5,7 @@
 //! is consulted again after each failure.
 
 pub(crate) mod access;
+mod affordability;
 mod announce;
 mod call_route;
 pub(crate) mod capacity;

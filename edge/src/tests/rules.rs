@@ -265,6 +265,60 @@ async fn constraints_exclude_targets_and_the_last_resort() {
 }
 
 #[tokio::test]
+async fn constraints_hold_for_a_tenants_substitutes() {
+    let rules = "rules: [
+        {name: quality, when: 'has(request.headers.q)', min_quality: 20},
+        {name: cost, when: 'has(request.headers.c)', max_cost: 0.01}]";
+    for (substitute, refused, allowed) in [("spare", "q", "c"), ("good", "c", "q")] {
+        let tenants = format!(
+            "---\nmodels: [{{name: cheap, $R}}, {{name: {substitute}, $R}}]
+tenants: [{{name: acme, substitutes: [{{model: cheap, with: [{substitute}], when: [always]}}]}}]"
+        );
+        let tenants = tenants.replace("$R", "replicas: [{name: a, region: here, url: 'http://127.0.0.1:1'}]");
+        let setup = Setup::start(rules, |catalog| catalog.tenants = stage::catalog(&tenants).tenants).await;
+        let response = setup.post(PATH, REQUESTS[0].1, &[(refused, "1")]).await;
+        assert_eq!(response.error(), (403, "rule_denied".into()), "{substitute}");
+        assert!(setup.server.asked().is_empty());
+        assert_eq!(setup.served(&[(allowed, "1")]).await, substitute);
+    }
+}
+
+#[tokio::test]
+async fn a_budget_leaves_out_the_models_that_its_rest_cannot_pay() {
+    // 900 output tokens cost 900,000 nano-dollars at `cheap`, and 90,000,000 at `good`.
+    for (limit, model, is_lowered) in
+        [(400_000_000, "good", false), (40_000_000, "cheap", false), (800_000, "cheap", true)]
+    {
+        let budget =
+            Budget { limit: Amount(limit), window: Window::Total, ..fixtures::budget("all", Unit::NanoUsd) };
+        let setup = Setup::start("rules: [{name: best, targets: [good, cheap]}]", |catalog| {
+            drop(catalog.budgets.insert(budget.name.clone(), budget.clone()));
+        })
+        .await;
+        let _central = setup.world.fund(&budget);
+        let response = until(async || {
+            Some(setup.post(PATH, REQUESTS[0].1, &[]).await).filter(|response| response.status != 503)
+        })
+        .await;
+        assert_eq!(response.status, 200, "{limit}: {}", response.text());
+        let asked = setup.last();
+        assert_eq!((&asked["model"], asked["max_completion_tokens"] != 900), (&json!(model), is_lowered));
+    }
+}
+
+#[tokio::test]
+async fn the_debug_header_names_an_ignored_timeout_header_and_parameter() {
+    let setup = Setup::start("rules: [{name: fixed, parameters: {seed: 7}}]", |_| {}).await;
+    let (path, body) = REQUESTS[2];
+    let response = setup.post(path, body, &[("x-portolan-debug", "true"), ("x-portolan-timeout", "1")]).await;
+    let debug = response.headers["x-portolan-debug"].to_str().unwrap();
+    assert!(
+        debug.contains("x-portolan-timeout is unknown") && debug.contains("seed to 7 (left out"),
+        "{debug}"
+    );
+}
+
+#[tokio::test]
 async fn a_cached_response_is_not_served_under_other_parameters() {
     let rules = "stale_if_error_s: 60, rules: [{name: cold, when: 'has(request.headers.x)', parameters: {temperature: 0}}]";
     let setup = Setup::start(rules, |_| {}).await;

@@ -149,6 +149,11 @@ impl<'a> Checker<'a> {
         if let Some(namespace) = NAMESPACES.into_iter().find(|namespace| *namespace == name) {
             return Ok(Operand::Namespace(namespace));
         }
+        let before = self.positions.source.get(..offset).and_then(|before| before.strip_suffix('-'));
+        if before.is_some_and(|before| before.ends_with(char::is_alphanumeric)) {
+            let hint = r#"write a name that has a hyphen in brackets, as in request.headers["x-tier"]"#;
+            return Err(ConditionError::new(offset, format!("no variable `{name}`; {hint}")));
+        }
         let qualified = all_names().into_iter().find(|full| full.split('.').nth(1) == Some(name));
         let hint = qualified.map_or_else(
             || format!("put a string in quotes, or start with one of {}", NAMESPACES.join(", ")),

@@ -4,12 +4,13 @@
 //! the request is counted, and stops at [`MAX_WORK`].
 
 use std::cell::{Cell, OnceCell};
+use std::sync::LazyLock;
 
 use base::WallMs;
 use wire::calendar::BudgetTimeZone;
 
 use crate::condition::{Condition, Field, Node, Quantifier};
-use crate::json;
+use crate::json::{self, MemberCache};
 use crate::operators::{Comparison, for_each_element};
 use crate::value::{EvalError, Value};
 use crate::variable::{MapVariable, Variable, WEEKDAYS};
@@ -48,6 +49,9 @@ pub(crate) struct Evaluator<'a> {
     member_names: &'a [String],
     /// The text of those members, found in one pass.
     members: OnceCell<Vec<Option<&'a str>>>,
+    nested_members: MemberCache,
+    /// The address of the zone that was used last, and the arrival time there in minutes since 1970.
+    local_time: Cell<Option<(usize, u64)>>,
     work: Cell<usize>,
     /// Whether the facts are those of a key, and of no particular call.
     is_key_only: bool,
@@ -62,13 +66,29 @@ struct Scope<'s> {
 
 impl<'a> Evaluator<'a> {
     pub(crate) const fn new(facts: &'a dyn Facts, member_names: &'a [String]) -> Self {
-        Self { facts, member_names, members: OnceCell::new(), work: Cell::new(0), is_key_only: false }
+        Self {
+            facts,
+            member_names,
+            members: OnceCell::new(),
+            nested_members: MemberCache::new(),
+            local_time: Cell::new(None),
+            work: Cell::new(0),
+            is_key_only: false,
+        }
     }
 
     /// An evaluator that knows only what all calls of a key share. A result that depends on anything else is
     /// [`EvalError::Limit`], which outranks other errors.
     pub(crate) const fn for_key(facts: &'a dyn Facts) -> Self {
-        Self { facts, member_names: &[], members: OnceCell::new(), work: Cell::new(0), is_key_only: true }
+        Self {
+            facts,
+            member_names: &[],
+            members: OnceCell::new(),
+            nested_members: MemberCache::new(),
+            local_time: Cell::new(None),
+            work: Cell::new(0),
+            is_key_only: true,
+        }
     }
 
     pub(crate) fn holds(&self, condition: &Condition, zone: &BudgetTimeZone) -> Result<bool, EvalError> {
@@ -86,7 +106,7 @@ impl<'a> Evaluator<'a> {
             Node::Has(Field::Body(name)) => Ok(self.member(name).is_some()),
             Node::Has(field) => Ok(self.field(field, scope)?.is_some()),
             Node::HasMember(object, name) => match self.value(object, scope)? {
-                Value::JsonObject(object) => Ok(json::member(object, name)?.is_some()),
+                Value::JsonObject(object) => Ok(self.nested_members.get(object, name)?.is_some()),
                 _no_object => Err(EvalError::Type),
             },
             Node::Matches(text, pattern) => {
@@ -127,7 +147,11 @@ impl<'a> Evaluator<'a> {
             Node::Element => Ok(scope.element.ok_or(EvalError::Invalid)?.borrowed()),
             Node::Index(operands, index) => {
                 let [container, key] = &**operands;
-                let found = element_at(&self.value(container, scope)?, &self.value(key, scope)?)?;
+                let found = element_at(
+                    &self.value(container, scope)?,
+                    &self.value(key, scope)?,
+                    &self.nested_members,
+                )?;
                 found.ok_or(EvalError::Missing(*index))
             }
             Node::Conditional(operands) => {
@@ -214,11 +238,11 @@ impl<'a> Evaluator<'a> {
     }
 
     fn field<'s>(&'s self, field: &Field, scope: Scope<'_>) -> Result<Option<Value<'s>>, EvalError> {
-        let local = || Some(scope.zone.local(self.facts.time()?.as_millis()) / 60_000);
+        let local = || self.local_minutes(scope.zone);
         Ok(match field {
             Field::Variable(Variable::Hour) => local().map(|minutes| Value::count(minutes / 60 % 24)),
             Field::Variable(Variable::Minute) => local().map(|minutes| Value::count(minutes % 60)),
-            Field::Variable(Variable::TimeOfDay) => local().map(time_of_day),
+            Field::Variable(Variable::TimeOfDay) => local().and_then(time_of_day),
             // Day 0 was a Thursday.
             Field::Variable(Variable::Weekday) => local()
                 .and_then(|minutes| WEEKDAYS.get(usize::try_from((minutes / 1_440 + 3) % 7).ok()?))
@@ -233,6 +257,14 @@ impl<'a> Evaluator<'a> {
                 text.map(json::value).transpose()?
             }
         })
+    }
+
+    fn local_minutes(&self, zone: &BudgetTimeZone) -> Option<u64> {
+        let address = std::ptr::from_ref(zone).addr();
+        if self.local_time.get().is_none_or(|(known, _minutes)| known != address) {
+            self.local_time.set(Some((address, zone.local(self.facts.time()?.as_millis()) / 60_000)));
+        }
+        self.local_time.get().map(|(_address, minutes)| minutes)
     }
 
     fn member(&self, name: &str) -> Option<&'a str> {
@@ -255,13 +287,11 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// `HH:MM` of a time in minutes since 1970. `format!` would cost as much as several conditions.
-fn time_of_day(minutes: u64) -> Value<'static> {
-    let digit = |value: u64| char::from(b'0' + u8::try_from(value % 10).unwrap_or_default());
-    let (hour, minute) = (minutes / 60 % 24, minutes % 60);
-    Value::Text(
-        String::from_iter([digit(hour / 10), digit(hour), ':', digit(minute / 10), digit(minute)]).into(),
-    )
+/// `HH:MM` of a time in minutes since 1970, from a table, so that no call allocates it.
+fn time_of_day(minutes: u64) -> Option<Value<'static>> {
+    static TIMES: LazyLock<Vec<String>> =
+        LazyLock::new(|| (0..1_440).map(|minute| format!("{:02}:{:02}", minute / 60, minute % 60)).collect());
+    TIMES.get(usize::try_from(minutes % 1_440).ok()?).map(|time| time.as_str().into())
 }
 
 /// Combines the operands of `&&` or `||`. The work limit outranks other errors, because a rule that denies treats it
@@ -279,9 +309,13 @@ fn combine(
 }
 
 /// `container[key]`; `None` if there is no such member or element.
-fn element_at<'s>(container: &Value<'s>, key: &Value<'_>) -> Result<Option<Value<'s>>, EvalError> {
+fn element_at<'s>(
+    container: &Value<'s>,
+    key: &Value<'_>,
+    members: &MemberCache,
+) -> Result<Option<Value<'s>>, EvalError> {
     let text = match (container, key) {
-        (Value::JsonObject(object), Value::Text(name)) => json::member(object, name)?,
+        (Value::JsonObject(object), Value::Text(name)) => members.get(object, name)?,
         (Value::JsonArray(array), Value::Int(index)) => {
             let (mut position, mut found) = (0, None);
             json::for_each_element(array, |text| {

@@ -1,7 +1,9 @@
 //! Reads members and elements of JSON text without building a tree, so that memory does not grow with the body.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::fmt;
+use std::ops::Range;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -61,6 +63,44 @@ pub(crate) fn member<'a>(object: &'a str, name: &str) -> Result<Option<&'a str>,
     Ok(found)
 }
 
+/// The most lookups that a [`MemberCache`] keeps, and the longest name among them, in bytes.
+const MAX_CACHED: usize = 16;
+const MAX_CACHED_NAME: usize = 64;
+
+/// The first lookups in the objects of one body. Many rules test the same member, and its object is then parsed once.
+pub(crate) struct MemberCache(RefCell<Vec<MemberLookup>>);
+
+struct MemberLookup {
+    /// The object's address, which identifies it within the body.
+    object: usize,
+    name: String,
+    /// The member's place in the object.
+    found: Option<Range<usize>>,
+}
+
+impl MemberCache {
+    pub(crate) const fn new() -> Self {
+        Self(RefCell::new(Vec::new()))
+    }
+
+    /// Like [`member`]. Every `object` must be a part of the same body.
+    pub(crate) fn get<'a>(&self, object: &'a str, name: &str) -> Result<Option<&'a str>, EvalError> {
+        let (mut lookups, address) = (self.0.borrow_mut(), object.as_ptr().addr());
+        if let Some(known) = lookups.iter().find(|known| known.object == address && known.name == name) {
+            return Ok(known.found.clone().and_then(|place| object.get(place)));
+        }
+        let text = member(object, name)?;
+        if lookups.len() < MAX_CACHED && name.len() <= MAX_CACHED_NAME {
+            let found = text.map(|text| {
+                let start = text.as_ptr().addr().saturating_sub(address);
+                start..start + text.len()
+            });
+            lookups.push(MemberLookup { object: address, name: name.to_owned(), found });
+        }
+        Ok(text)
+    }
+}
+
 /// A string, read as bytes so that an unpaired surrogate does not hide the text around it.
 struct JsonString<'a>(Cow<'a, [u8]>);
 
@@ -117,5 +157,21 @@ impl<'de, F: FnMut(&'de str)> Visitor<'de> for Elements<F> {
             self.0(element.get());
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cached_member_is_that_of_its_own_object_and_name() {
+        let (body, cache) = (r#"{"a": {"x": 1, "y": "é"}, "b": {"x": 2}}"#, MemberCache::new());
+        for _pass in 0..2 {
+            let [first, second] = ["a", "b"].map(|name| cache.get(body, name).unwrap().unwrap());
+            let found = [(first, "x"), (first, "y"), (second, "x"), (second, "y")]
+                .map(|(object, name)| cache.get(object, name).unwrap());
+            assert_eq!(found, [Some("1"), Some("\"é\""), Some("2"), None]);
+        }
     }
 }

@@ -106,6 +106,12 @@ fn removal_faults(next: &crate::catalog::IndexedCatalog, ids: &BTreeSet<ObjectId
             listed.push(format!("and {more} more"));
         }
         faults.push(fault(id.to_string(), format!("is used by {}", listed.join(", "))));
+        let mut broken = super::rules::broken_by(id, next);
+        if let more @ 1.. = broken.len().saturating_sub(MAX_LISTED_DEPENDENTS) {
+            broken.truncate(MAX_LISTED_DEPENDENTS);
+            broken.push(format!("breaks {more} more rules"));
+        }
+        faults.extend(broken.into_iter().map(|rule| fault(id.to_string(), format!("deleting it {rule}"))));
         reported.extend(users);
     }
     // A reference to a route's alias shows only as a problem of the referring object.

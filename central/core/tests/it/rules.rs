@@ -1,5 +1,6 @@
 //! Routing rules in files: errors with their places, examples, warnings and export.
 
+use central_core::plan::{PlanContext, edit};
 use central_core::yaml;
 use wire::catalog::Catalog;
 
@@ -45,7 +46,7 @@ fn every_field_of_a_rule_is_exported() {
     let rules = "    time_zone: Europe/Berlin
     rules:
       - {name: x, when: true, time_zone: UTC, targets: [b, c], strategy: weighted, min_quality: 0, max_cost: 0.000001}
-      - {name: y, parameters: {temperature: 0.25, reasoning_effort: low}, replica_tags: {gpu: true, rack: 7}}
+      - {name: y, parameters: {temperature: 0.25, reasoning_effort: low, presence_penalty: -0.5, stop: [END]}, replica_tags: {gpu: true, rack: 7}}
     examples: [{expect: x}]";
     let catalog = applied(&Catalog::default(), &route(rules));
     let again = applied(&Catalog::default(), &yaml::export(&catalog).to_string());
@@ -93,6 +94,10 @@ fn mistakes_in_rules_and_examples_are_refused_with_a_hint() {
         ("{name: x, parameters: {stream: true}}", "", "cannot override"),
         ("{name: x, parameters: {service_tier: priority}}", "", "cannot override"),
         ("{name: x, parameters: {temperature: 3}}", "", "from 0 to 2"),
+        ("{name: x, parameters: {presence_penalty: -3}}", "", "from -2 to 2"),
+        ("{name: x, parameters: {stop: END}}", "", "a list of 1 to 4 strings"),
+        ("{name: x, parameters: {n: 2}}", "", "cannot override"),
+        ("{name: x, when: request.headers.x-app == 'a'}", "", "hyphen in brackets"),
         ("{name: x, time_zone: Mars/Base}", "", "not a time zone"),
         ("{name: x, targets: [r]}", "", "rule x names \"r\", which is no model or group"),
         ("{name: x, targets: [{model: b, weight: 0}]}", "", "at least 1"),
@@ -124,6 +129,9 @@ fn removing_or_disabling_a_model_names_the_rules_that_it_breaks() {
     let without = text.replace("{name: b,", "{name: other,");
     assert_eq!(warnings(&current, &without, true), ["breaks rule inner of route r"]);
     assert_eq!(resolved(&current, &without, true).faults.len(), 1);
+    let deleted = edit::find(&current, "model", &["b".to_owned()]).unwrap();
+    let refusal = settings::list_faults(&edit::remove(&current, &deleted, &PlanContext::default()).faults);
+    assert!(refusal.contains("model b: deleting it breaks rule inner of route r"), "{refusal}");
     let found = faults(&current, &MODELS.replace("{name: b,", "{name: b, status: disabled,"));
     assert!(found.concat().contains("rule inner names \"b\", whose status is disabled"), "{found:?}");
     assert_eq!(faults(&current, &MODELS.replace("{name: b,", "{name: b, status: deprecated,")), [""; 0]);

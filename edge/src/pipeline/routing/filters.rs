@@ -158,6 +158,8 @@ pub(super) fn eligible<'a>(
 
     super::access::retain_usable(&mut left, offer, context)?;
 
+    super::rules::retain_rated(&mut left, call)?;
+
     let (operation, first) = (call.operation(), first_embedding_model(context));
     let space = first.as_ref().map(|first| first.model.embedding_space());
     let is_offered = left.require(|candidate, ()| {

@@ -94,7 +94,11 @@ pub(crate) fn apply(
             body::hold_copy(edge, caller, parameters::overridden(json, request, &chosen.rule.parameters)?)
         })?;
         arrival.route_trace.step("rule", || {
-            let set = chosen.rule.parameters.iter().map(|(name, value)| format!("{name} to {value}"));
+            let set = chosen.rule.parameters.iter().map(|(name, value)| {
+                let note =
+                    if parameters::is_in_api(name, request) { "" } else { " (left out: not in this API)" };
+                format!("{name} to {value}{note}")
+            });
             format!("{} sets {}", chosen.rule.name, set.collect::<Vec<_>>().join(", "))
         });
     }
@@ -112,6 +116,21 @@ pub(crate) fn check(call: &ParsedCall) -> Result<(), RouteError> {
     let quality = rule.min_quality.filter(|_least| offer.candidates().next().is_none());
     let refusal = rule.deny.clone().map(RuleRefusal::Denied).or_else(|| quality.map(RuleRefusal::Quality));
     refusal.map_or(Ok(()), |refusal| Err(RouteError::Rule(rule.name.clone(), refusal)))
+}
+
+/// Applies `min_quality` to the models that joined the route after its rule was chosen: substitutes and canaries.
+///
+/// # Errors
+/// [`RouteError::Rule`] if none is left.
+pub(super) fn retain_rated(left: &mut Candidates<'_>, call: &ParsedCall) -> Result<(), RouteError> {
+    let Some((rule, targets)) = call.applied_rule().zip(call.rule_offer()) else { return Ok(()) };
+    let Some(least) = rule.min_quality else { return Ok(()) };
+    let is_any = left.require(|candidate, ()| {
+        let is_rated = candidate.model.policy.registry.quality >= Some(least)
+            || targets.candidates().any(|target| target.index == candidate.index);
+        (!is_rated).then_some(ExclusionReason::RuleQuality { least })
+    });
+    if is_any { Ok(()) } else { Err(RouteError::Rule(rule.name.clone(), RuleRefusal::Quality(least))) }
 }
 
 /// Removes the models at which the call could cost more than its rule allows.

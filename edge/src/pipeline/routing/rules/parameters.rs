@@ -16,7 +16,24 @@ const MIN_THINKING_BUDGET: u64 = 1_024;
 /// Members by which compatible servers take reasoning settings instead of `reasoning_effort`.
 const OTHER_REASONING_FIELDS: [&str; 3] = ["reasoning", "thinking", "enable_thinking"];
 
-/// A copy of `body` with the `parameters`, whose values are JSON. Names that this release does not know are ignored.
+/// Whether requests of this API and operation have the parameter `name`. An upstream would reject any other.
+pub(super) fn is_in_api(name: &str, (api, operation): (ClientApi, Operation)) -> bool {
+    let parameter = Parameter::ALL.into_iter().find(|parameter| parameter.name() == name);
+    parameter.is_some_and(|parameter| match parameter {
+        Parameter::MaxTokens | Parameter::Temperature | Parameter::TopP => true,
+        Parameter::ReasoningEffort => operation == Operation::Chat,
+        Parameter::TopK | Parameter::Stop => api != ClientApi::Responses,
+        Parameter::Seed | Parameter::FrequencyPenalty | Parameter::PresencePenalty => {
+            matches!(api, ClientApi::Openai | ClientApi::Gemini)
+        }
+        Parameter::MinP | Parameter::RepetitionPenalty => api == ClientApi::Openai,
+        Parameter::Verbosity => {
+            operation == Operation::Chat && matches!(api, ClientApi::Openai | ClientApi::Responses)
+        }
+    })
+}
+
+/// A copy of `body` with the `parameters`, whose values are JSON. Those that the API lacks are ignored.
 ///
 /// # Errors
 /// [`ConversionError`] if an object to edit repeats a member, since an upstream might read the other one.
@@ -27,8 +44,7 @@ pub(super) fn overridden(
 ) -> Result<Bytes, ConversionError> {
     let known =
         Parameter::ALL.into_iter().filter_map(|one| Some((one, parameters.get(one.name())?.as_str())));
-    let known =
-        known.filter(|(one, _value)| *one != Parameter::ReasoningEffort || operation == Operation::Chat);
+    let known = known.filter(|(one, _value)| is_in_api(one.name(), (api, operation)));
     let mut body = object(body, "")?;
     match api {
         ClientApi::Openai => known.for_each(|(parameter, value)| chat(&mut body, parameter, value)),
@@ -79,7 +95,7 @@ fn chat(body: &mut Members<'_>, parameter: Parameter, value: &str) {
             return body.set("max_completion_tokens", value);
         }
         Parameter::ReasoningEffort => OTHER_REASONING_FIELDS.iter().for_each(|other| body.remove(other)),
-        Parameter::MaxTokens | Parameter::Temperature | Parameter::TopP => {}
+        _one_spelling => {}
     }
     body.set(parameter.name(), value);
 }
@@ -87,18 +103,22 @@ fn chat(body: &mut Members<'_>, parameter: Parameter, value: &str) {
 fn responses(body: &mut Members<'_>, parameter: Parameter, value: &str) -> Result<(), ConversionError> {
     match parameter {
         Parameter::MaxTokens => body.set("max_output_tokens", value),
-        Parameter::Temperature | Parameter::TopP => body.set(parameter.name(), value),
         Parameter::ReasoningEffort => edit_object(body, &["reasoning"], |reasoning| {
             reasoning.set("effort", value);
             Ok(())
         })?,
+        Parameter::Verbosity => edit_object(body, &["text"], |text| {
+            text.set("verbosity", value);
+            Ok(())
+        })?,
+        _same_name => body.set(parameter.name(), value),
     }
     Ok(())
 }
 
 fn anthropic(body: &mut Members<'_>, parameter: Parameter, value: &str) -> Result<(), ConversionError> {
     match parameter {
-        Parameter::Temperature | Parameter::TopP => body.set(parameter.name(), value),
+        Parameter::Stop => body.set("stop_sequences", value),
         Parameter::MaxTokens => {
             body.set(parameter.name(), value);
             fit_thinking_budget(body, value.parse().unwrap_or(u64::MAX));
@@ -110,11 +130,12 @@ fn anthropic(body: &mut Members<'_>, parameter: Parameter, value: &str) -> Resul
                 if is_off {
                     config.remove("effort")
                 } else {
-                    config.set("effort", value)
+                    config.set("effort", if value == "\"minimal\"" { "\"low\"" } else { value })
                 }
                 Ok(())
             })?;
         }
+        _same_name => body.set(parameter.name(), value),
     }
     Ok(())
 }
@@ -137,8 +158,11 @@ fn fit_thinking_budget(body: &mut Members<'_>, cap: u64) {
 fn gemini(config: &mut Members<'_>, parameter: Parameter, value: &str) -> Result<(), ConversionError> {
     let (name, other) = match parameter {
         Parameter::MaxTokens => ("maxOutputTokens", Some("max_output_tokens")),
-        Parameter::Temperature => ("temperature", None),
         Parameter::TopP => ("topP", Some("top_p")),
+        Parameter::TopK => ("topK", Some("top_k")),
+        Parameter::FrequencyPenalty => ("frequencyPenalty", Some("frequency_penalty")),
+        Parameter::PresencePenalty => ("presencePenalty", Some("presence_penalty")),
+        Parameter::Stop => ("stopSequences", Some("stop_sequences")),
         Parameter::ReasoningEffort => {
             return edit_object(config, &["thinkingConfig", "thinking_config"], |thinking| {
                 for name in ["thinkingLevel", "thinking_level", "thinkingBudget", "thinking_budget"] {
@@ -146,11 +170,13 @@ fn gemini(config: &mut Members<'_>, parameter: Parameter, value: &str) -> Result
                 }
                 match value {
                     "\"none\"" => thinking.set("thinkingBudget", "0"),
+                    "\"xhigh\"" | "\"max\"" => thinking.set("thinkingLevel", "\"HIGH\""),
                     level => thinking.set("thinkingLevel", level.to_ascii_uppercase()),
                 }
                 Ok(())
             });
         }
+        _same_name => (parameter.name(), None),
     };
     other.into_iter().for_each(|other| config.remove(other));
     config.set(name, value);
@@ -194,6 +220,35 @@ mod tests {
         ] {
             assert_eq!(edited(api, body, &all).unwrap(), expected);
         }
+    }
+
+    #[test]
+    fn each_api_gets_only_the_parameters_and_efforts_that_it_has() {
+        let all = [
+            ("top_k", "5"),
+            ("min_p", "0.1"),
+            ("seed", "7"),
+            ("presence_penalty", "-1"),
+            ("stop", r#"["END"]"#),
+            ("verbosity", "\"low\""),
+        ];
+        for (api, expected) in [
+            (
+                ClientApi::Openai,
+                r#"{"top_k":5,"min_p":0.1,"seed":7,"presence_penalty":-1,"stop":["END"],"verbosity":"low"}"#,
+            ),
+            (ClientApi::Responses, r#"{"text":{"verbosity":"low"}}"#),
+            (ClientApi::Anthropic, r#"{"top_k":5,"stop_sequences":["END"]}"#),
+            (
+                ClientApi::Gemini,
+                r#"{"generationConfig":{"topK":5,"seed":7,"presencePenalty":-1,"stopSequences":["END"]}}"#,
+            ),
+        ] {
+            assert_eq!(edited(api, "{}", &all).unwrap(), expected);
+        }
+        let effort = |api, level| edited(api, "{}", &[("reasoning_effort", level)]).unwrap();
+        assert!(effort(ClientApi::Anthropic, "\"minimal\"").contains(r#""effort":"low""#));
+        assert!(effort(ClientApi::Gemini, "\"max\"").contains(r#""thinkingLevel":"HIGH""#));
     }
 
     #[test]
