@@ -60,6 +60,8 @@ pub struct ScenarioFacts {
     pub output_cap: u64,
     /// Models that cost so many times that.
     pub dear: BTreeMap<String, u64>,
+    /// The own targets of each route, without those of its rules.
+    pub routes: BTreeMap<String, Vec<String>>,
     /// Crowds by their tenants.
     pub crowds: BTreeMap<String, Crowd>,
     /// Limits of models at one edge.

@@ -34,6 +34,7 @@ mod metered;
 mod operated;
 mod outcomes;
 mod overrun;
+mod permitted;
 mod places;
 mod priced;
 mod receipts;
@@ -46,6 +47,7 @@ mod stale;
 mod standing;
 mod steered;
 mod terms;
+mod timed;
 mod upstream;
 mod verified;
 mod waited;
@@ -116,6 +118,8 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("idempotent", idempotent::judge),
     ("ended", ended::judge),
     ("resident", resident::judge),
+    ("permitted", permitted::judge),
+    ("timed", timed::judge),
     ("batched", batched::judge),
     ("registered", registered::judge),
     ("canary", canary::judge),

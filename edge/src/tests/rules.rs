@@ -6,6 +6,7 @@ use base::{Amount, Unit};
 use central_core::yaml::{self, SourceFile};
 use runtime::Host;
 use serde_json::{Value, json};
+use wire::catalog::rollout::{CanaryRollout, CheckSettings};
 use wire::catalog::{Budget, Catalog, Change, Window};
 
 use super::caller::{TestResponse, Transport};
@@ -281,6 +282,28 @@ tenants: [{{name: acme, substitutes: [{{model: cheap, with: [{substitute}], when
         assert!(setup.server.asked().is_empty());
         assert_eq!(setup.served(&[(allowed, "1")]).await, substitute);
     }
+}
+
+#[tokio::test]
+async fn min_quality_keeps_a_request_from_an_unrated_canary() {
+    let rules = "rules: [{name: quality, when: 'has(request.headers.q)', min_quality: 20}]";
+    let setup = Setup::start(rules, |catalog| {
+        let rollout = CanaryRollout {
+            name: "next".parse().unwrap(),
+            seed: 7,
+            canary: "spare".parse().unwrap(),
+            scope: None,
+            tenants: vec!["acme".parse().unwrap()],
+            share: 0,
+            period: 0,
+            is_promoted: false,
+            checks: CheckSettings::default(),
+        };
+        let policy = std::sync::Arc::make_mut(&mut catalog.models.get_mut("cheap").unwrap().policy.0);
+        policy.rollouts = vec![rollout.into()];
+    })
+    .await;
+    assert_eq!([setup.served(&[]).await, setup.served(&[("q", "1")]).await], ["spare", "cheap"]);
 }
 
 #[tokio::test]

@@ -122,6 +122,7 @@ impl CallerActor {
         let most = self.repeated.as_ref().map_or(most, |repeated| repeated.most);
         let idempotency_key = self.repeated.as_ref().map(|repeated| repeated.key);
         let hang_up = self.hang_up(call.stream);
+        let timeout = self.timeout();
         let [strict, free] = self.setup.keys;
         let key = if self.plan.strict { strict } else { free };
         let crowd = self.setup.crowd.as_ref();
@@ -139,6 +140,7 @@ impl CallerActor {
             most: tenant.is_none().then_some(most),
             tools,
             hang_up,
+            timeout,
             idempotency_key,
         };
         request.run(&call, &edges).await
@@ -240,6 +242,17 @@ impl CallerActor {
             history.calls.push(call.clone());
             call
         })
+    }
+
+    /// The header and the length of a timeout of the caller's own. Scenarios without them draw nothing here.
+    fn timeout(&mut self) -> Option<(&'static str, Duration)> {
+        let length = self.setup.load.timeouts?.draw(&mut self.random);
+        match self.random.below(6) {
+            0 => Some(("x-portolan-first-byte-timeout-ms", length)),
+            1 => Some(("x-portolan-idle-timeout-ms", length)),
+            2 => Some(("x-portolan-total-timeout-ms", length)),
+            _none => None,
+        }
     }
 
     fn hang_up(&mut self, stream: bool) -> DisconnectPoint {

@@ -13,6 +13,8 @@ pub struct CallDetails {
     pub body_bytes: u64,
     /// Whether its caller hung up after reading the finish reason.
     pub left_at_finish: bool,
+    /// Whether it set a timeout of its own.
+    pub has_timeout: bool,
     /// Whether it offered tools.
     pub tools: bool,
     /// What the edge told of its budgets.

@@ -222,6 +222,7 @@ impl RunEnvironment {
             output_cap: scenario.topology.model.output_cap,
             verified: scenario.topology.verify.clone(),
             dear: scenario.topology.dear.clone(),
+            routes: scenario.topology.routes.clone(),
             crowds: crowds.collect(),
             limits: scenario.topology.limits.clone(),
             rooms: scenario.topology.server.iter().filter_map(room).collect(),

@@ -24,6 +24,11 @@ use crate::scenario::{
 };
 use crate::schedule::{CallerPlan, Schedule, ScheduledLink, successor};
 
+/// Lets both tenants set timeouts. It is apart from the first configuration, which must apply at level 1.
+const APPS_WITH_TIMEOUTS: &str = "apps:
+- {tenant: strict, name: web, overrides: [first_byte_timeout, idle_timeout, total_timeout]}
+- {tenant: free, name: web, overrides: [first_byte_timeout, idle_timeout, total_timeout]}
+";
 /// The key of the tenant that a strict budget pays for.
 pub(super) const STRICT: &str = "sk-of-the-strict-tenant-0123456789abcdef0123456789abcdef";
 /// The key of the tenant that no budget binds.
@@ -116,6 +121,9 @@ impl RunEnvironment {
         stage.create_tenants(scenario, &first).await?;
         let text = catalog(topology, &**ground);
         operator.apply_when_led(&first, &text).await.map_err(PlayError::Apply)?;
+        if scenario.load.timeouts.is_some() {
+            operator.apply_when_led(&first, APPS_WITH_TIMEOUTS).await.map_err(PlayError::Apply)?;
+        }
         if scenario.load.embedders > 0 {
             let model = crate::actors::embeddings_model(topology, &**ground);
             operator.apply_when_led(&first, &model).await.map_err(PlayError::Apply)?;
@@ -374,14 +382,17 @@ fn catalog(topology: &Topology, ground: &dyn Backend) -> String {
         }
         text += "}\n";
     }
-    if !topology.routes.is_empty() {
-        text += "routes:\n";
-    }
-    for (route, targets) in &topology.routes {
-        let targets = targets.join(", ");
-        let _infallible = writeln!(text, "- {{name: {route}, strategy: ordered, targets: [{targets}]}}");
-    }
-    text
+    text + &routes(topology)
+}
+
+/// The list `routes`; empty if the topology has none.
+fn routes(topology: &Topology) -> String {
+    let entry = |(route, targets): (&String, &Vec<String>)| {
+        let rules = topology.rules.get(route).map_or_else(String::new, |rules| format!(", rules: {rules}"));
+        format!("- {{name: {route}, strategy: ordered, targets: [{}]{rules}}}\n", targets.join(", "))
+    };
+    let entries: Vec<_> = topology.routes.iter().map(entry).collect();
+    if entries.is_empty() { String::new() } else { format!("routes:\n{}", entries.concat()) }
 }
 
 /// A tenant's field `substitutes`, after a comma; empty if the topology has none.

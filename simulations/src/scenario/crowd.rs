@@ -30,6 +30,9 @@ pub struct Crowd {
     /// The regions that its calls are bound to.
     #[serde(default)]
     pub residency: Option<Vec<String>>,
+    /// The `models` of its key.
+    #[serde(default)]
+    pub key_models: Option<Vec<String>>,
     /// Callers per region with edges.
     #[serde(default = "single")]
     pub callers: CountRange,
@@ -101,10 +104,11 @@ impl Crowd {
         let secret = self.secret();
         let bound =
             self.residency.as_ref().map(|regions| format!(", residency: {regions:?}")).unwrap_or_default();
+        let models = self.key_models.as_ref().map(|names| format!(", models: {names:?}")).unwrap_or_default();
         format!(
             "tenants: [{{name: {tenant}, weight: {weight}, limits: {limits}{bound}}}]\n\
              apps: [{{tenant: {tenant}, name: web, limits: {app}}}]\n\
-             keys: [{{name: {tenant}-key, tenant: {tenant}, app: web, secret: {secret}, limits: {key}}}]\n"
+             keys: [{{name: {tenant}-key, tenant: {tenant}, app: web, secret: {secret}, limits: {key}{models}}}]\n"
         )
     }
 
@@ -116,6 +120,7 @@ impl Crowd {
             hang_up: self.hang_up,
             burst_every: self.burst_every,
             tools: self.tools || load.tools,
+            timeouts: None,
             retries: 0,
             idempotent: Probability(0),
             ..load.clone()

@@ -28,6 +28,8 @@ pub struct LoadSpec {
     pub max_tokens: CountRange,
     /// Callers who hang up.
     pub hang_up: DisconnectRates,
+    /// Every second call sets a first-byte, idle or total timeout of this length; absent: none does.
+    pub timeouts: Option<DurationRange>,
     /// How often a caller asks again when it got no answer or one that is worth it.
     pub retries: u64,
     /// The share of calls that have an idempotency key and are sent several times, at any edge.
@@ -83,6 +85,7 @@ impl Default for LoadSpec {
             tools: false,
             max_tokens: CountRange { least: 4, most: 32 },
             hang_up: DisconnectRates::default(),
+            timeouts: None,
             retries: 0,
             idempotent: Probability(0),
             write_every: Some(DurationRange::ms(1_000, 3_000)),

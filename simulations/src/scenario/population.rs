@@ -106,7 +106,7 @@ impl Population {
     /// The behaviour of its callers, where other callers follow `load`. They never retry, so that no refusal is hidden.
     #[must_use]
     pub fn load(&self, load: &LoadSpec) -> LoadSpec {
-        LoadSpec { pause: self.pause, retries: 0, idempotent: Probability(0), ..load.clone() }
+        LoadSpec { pause: self.pause, timeouts: None, retries: 0, idempotent: Probability(0), ..load.clone() }
     }
 
     pub(super) fn check(&self, topology: &Topology) -> Result<(), String> {

@@ -22,6 +22,9 @@ pub struct Topology {
     /// Names that callers may ask for, each with the models that serve it, the first that can.
     #[serde(default)]
     pub routes: BTreeMap<String, Vec<String>>,
+    /// The `rules` of the configuration, by route.
+    #[serde(default)]
+    pub rules: BTreeMap<String, serde_json::Value>,
     /// Regions of a cloud, for tables of measured round trips, such as `eu = "aws:eu-central-1"`.
     #[serde(default)]
     pub cloud: BTreeMap<String, String>,
@@ -302,6 +305,9 @@ impl Topology {
                     models.join(", ")
                 ));
             }
+        }
+        if let Some(route) = self.rules.keys().find(|route| !self.routes.contains_key(*route)) {
+            return Err(format!("topology.rules.{route}: name a route of topology.routes"));
         }
         if let Some(model) = self.dear.keys().find(|model| !models.contains(model)) {
             return Err(format!("topology.dear.{model}: name models that are served: {}", models.join(", ")));

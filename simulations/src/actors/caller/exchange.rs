@@ -37,6 +37,8 @@ pub(super) struct CallerRequest {
     /// Whether a tool is offered.
     pub(super) tools: bool,
     pub(super) hang_up: DisconnectPoint,
+    /// The header and the length of a timeout that the request sets.
+    pub(super) timeout: Option<(&'static str, Duration)>,
     pub(super) idempotency_key: Option<u64>,
 }
 
@@ -108,7 +110,7 @@ impl CallerRequest {
             .header("x-portolan-scenario", SCENARIO)
             .header("x-portolan-user", &call.caller);
         let request = if call.batch { request.header("x-portolan-priority", "batch") } else { request };
-        let request = self.keyed(request).body(Full::new(self.body(call)));
+        let request = self.keyed(self.timed(request)).body(Full::new(self.body(call)));
         let (Ok(request), Ok((mut sender, connection))) =
             (request, http1::handshake(TokioIo::new(stream)).await)
         else {
@@ -135,6 +137,12 @@ impl CallerRequest {
         };
         drop(connection);
         outcome
+    }
+
+    fn timed(&self, request: http::request::Builder) -> http::request::Builder {
+        let Some((header, length)) = self.timeout else { return request };
+        self.note_extra(|extra| extra.has_timeout = true);
+        request.header(header, length.as_millis().max(1).to_string())
     }
 
     /// The prompt is the same in every repeat, so that the call's number goes in a header that reaches the model server.
