@@ -217,6 +217,7 @@ fn steps(
             step.warnings.extend(warnings::for_object(object, next, regions, &mut cache));
             step.warnings.extend(mistakes::warnings(object));
             step.warnings.extend(shadow::warnings(object, next));
+            step.warnings.extend(shadow::stopped_by(&object.id(), current, next));
             step.warnings.extend(rule_warnings.of(object, next));
             step.warnings.extend(liveness::warnings(object, next));
             step
@@ -224,6 +225,7 @@ fn steps(
         Change::Remove(id) => {
             let mut step = removal(id, referrers.get(&references::target(id)));
             step.warnings.extend(rules::broken_by(id, next));
+            step.warnings.extend(shadow::stopped_by(id, current, next));
             step
         }
     };

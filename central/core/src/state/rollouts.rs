@@ -104,7 +104,7 @@ impl ReplicatedState {
             return Ok(None);
         }
         if !record.phase.is_live() {
-            return Err(format!("rollout {name} is {}: {}", record.phase.as_str(), record.note));
+            return Err(format!("rollout {name} is {} ({})", record.phase.as_str(), record.note));
         }
         if change.base.is_some_and(|base| base != (record.period, record.phase)) {
             return Err(format!("rollout {name} has changed meanwhile; check its status and try again"));

@@ -4,7 +4,7 @@ use central_core::yaml;
 use wire::catalog::policy::prefill::PrefillStyle;
 use wire::catalog::{BudgetScope, Catalog};
 
-use crate::files::{applied, faults};
+use crate::files::{applied, faults, resolved};
 
 const UPSTREAMS: &str = "providers: [{name: p, base_url: 'http://p'}, {name: q, base_url: 'http://q'}]\n";
 
@@ -47,4 +47,38 @@ fn settings_that_cannot_work_are_refused_with_the_fix() {
         let problems = faults(&Catalog::default(), &text).join("\n");
         assert!(problems.contains(expected), "{fields}: {problems}");
     }
+}
+
+#[test]
+fn a_shadow_may_not_share_a_server_however_its_url_is_written() {
+    for (url, is_shared) in [("http://one:80/", true), ("http://ONE:80/v1", true), ("http://one:81", false)] {
+        let text = format!(
+            "models:
+- {{name: a, replicas: [{{name: r, region: eu, url: 'http://one:80'}}], shadow: {{model: b, share: 1}}}}
+- {{name: b, replicas: [{{name: r, region: eu, url: '{url}'}}]}}"
+        );
+        let problems = faults(&Catalog::default(), &text).join("\n");
+        assert_eq!(problems.contains("shares a provider or a server"), is_shared, "{url}: {problems}");
+    }
+}
+
+#[test]
+fn a_plan_warns_when_it_ends_the_last_consent_or_budget_of_a_shadow() {
+    let unpaid = UPSTREAMS.to_owned()
+        + "tenants: [{name: t, allow_shadow: true}]
+models: [{name: a, provider: p, shadow: {model: b, share: 1}}, {name: b, provider: q}]\n";
+    let paid = format!(
+        "{unpaid}budgets: [{{name: copies, model: b, shadow: true, unit: requests, window: day, limit: 5}}]"
+    );
+    let current = applied(&Catalog::default(), &paid);
+    let warnings = |text: &str| -> Vec<_> {
+        let all = resolved(&current, text, true).plan.steps.into_iter().flat_map(|step| step.warnings);
+        all.filter(|warning| warning.contains("shadow traffic")).collect()
+    };
+    assert_eq!(warnings(&unpaid), ["stops the shadow traffic to b, because nothing pays for it any more"]);
+    assert_eq!(
+        warnings(&paid.replace(", allow_shadow: true", "")),
+        ["stops all shadow traffic, because no tenant consents any more"]
+    );
+    assert_eq!(warnings(&paid.replace("limit: 5", "limit: 6")), [""; 0]);
 }

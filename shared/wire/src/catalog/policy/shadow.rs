@@ -29,9 +29,16 @@ impl Model {
     /// Whether calls to the two models compete for a provider's keys or for a server.
     #[must_use]
     pub fn shares_upstream(&self, other: &Self) -> bool {
-        let has_url = |url: &str| other.replicas.iter().any(|replica| replica.url == url);
+        let has_url = |url: &str| {
+            other.replicas.iter().any(|replica| server_of(&replica.url).eq_ignore_ascii_case(server_of(url)))
+        };
         self.name == other.name
             || (self.provider.is_some() && self.provider == other.provider)
             || self.replicas.iter().any(|replica| has_url(&replica.url))
     }
+}
+
+/// A replica's URL without the endings that lead to the same server.
+fn server_of(url: &str) -> &str {
+    url.trim_end_matches('/').trim_end_matches("/v1")
 }
