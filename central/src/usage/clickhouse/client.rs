@@ -22,6 +22,8 @@ const MAX_MESSAGE_CHARS: usize = 300;
 const TABLES: &str = include_str!("receipts.sql");
 /// Adds the columns that a table of the first release lacks.
 const UPGRADE: &str = include_str!("upgrade.sql");
+/// The start of the server's message about a statement that it cannot parse.
+const SYNTAX_ERROR: &str = "Code: 62";
 
 /// A request to the server failed. The message never contains the password.
 #[derive(Debug, thiserror::Error)]
@@ -91,12 +93,42 @@ impl ClickHouseClient {
 
     /// The view is replaced last, so its newest column shows a finished upgrade.
     async fn upgrade(&self) -> Result<(), ClickHouseError> {
+        if self.has_column("_once", "arm").await? {
+            return Ok(());
+        }
+        match self.execute(UPGRADE).await {
+            Err(ClickHouseError::Refused { message, .. }) if message.starts_with(SYNTAX_ERROR) => {
+                self.upgrade_by_column().await
+            }
+            result => result,
+        }
+    }
+
+    /// The upgrade for ClickHouse 18, which has neither `ADD COLUMN IF NOT EXISTS` nor `CREATE OR REPLACE VIEW`.
+    async fn upgrade_by_column(&self) -> Result<(), ClickHouseError> {
+        let columns = UPGRADE.lines().filter_map(|line| {
+            line.trim()
+                .strip_prefix("ADD COLUMN IF NOT EXISTS ")?
+                .trim_end_matches([',', ';'])
+                .split_once(' ')
+        });
+        for (name, kind) in columns.collect::<Vec<_>>() {
+            if !self.has_column("", name).await? {
+                self.execute(&format!("ALTER TABLE {} ADD COLUMN {name} {kind}", self.table(""))).await?;
+            }
+        }
+        self.execute(&format!("DROP TABLE IF EXISTS {}", self.table("_once"))).await?;
+        self.execute(TABLES).await
+    }
+
+    /// Whether the table, whose name has this `end`, has the column.
+    async fn has_column(&self, end: &str, column: &str) -> Result<bool, ClickHouseError> {
         let ClickHouseConfig { database, table, .. } = &self.options;
-        let upgraded = format!(
-            "SELECT count() FROM system.columns WHERE database = '{database}' AND table = '{table}_once' \
-             AND name = 'arm' FORMAT TabSeparated"
+        let query = format!(
+            "SELECT count() FROM system.columns WHERE database = '{database}' AND table = '{table}{end}' \
+             AND name = '{column}' FORMAT TabSeparated"
         );
-        if self.query_number(upgraded).await? > 0 { Ok(()) } else { self.execute(UPGRADE).await }
+        Ok(self.query_number(query).await? > 0)
     }
 
     async fn execute(&self, script: &str) -> Result<(), ClickHouseError> {

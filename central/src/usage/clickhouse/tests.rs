@@ -45,6 +45,10 @@ struct Table {
     inserts: usize,
     faults: VecDeque<Fault>,
     headers: HeaderMap,
+    /// Whether the server lacks the syntax that ClickHouse 18 lacks.
+    is_version_18: bool,
+    /// The accepted statements, except for inserts and queries.
+    statements: Vec<String>,
 }
 
 /// A mock server that supports the queries of the exporter.
@@ -96,6 +100,10 @@ impl Server {
             assert_eq!(query, "INSERT INTO `default`.`receipts` FORMAT JSONEachRow");
             return self.insert(rows).await;
         }
+        if self.table.lock().is_version_18 && (text.contains("COLUMN IF") || text.contains("OR REPLACE")) {
+            return Ok(said(StatusCode::BAD_REQUEST, "Code: 62, e.displayText() = Syntax error".to_owned()));
+        }
+        self.table.lock().statements.extend((!text.starts_with("SELECT")).then(|| text.clone()));
         let answer = if text.starts_with("SELECT uniqExact(place)") { self.count(&text) } else { 0 };
         Ok(said(StatusCode::OK, format!("{answer}\n")))
     }
@@ -360,4 +368,20 @@ fn a_batch_ends_with_the_era_of_its_first_receipt() {
         assert_eq!(keep_one_era(&mut sent, |entry| Era(if entry.0 < 5 { 0 } else { 9 })), Era(era));
         assert_eq!(sent, kept);
     }
+}
+
+#[tokio::test]
+async fn a_released_table_at_clickhouse_18_gets_each_new_column_and_a_new_view() {
+    let one = SingleNode::new().await;
+    let (server, at, _accepting) = Server::start(&one.host).await;
+    server.table.lock().is_version_18 = true;
+    super::client::ClickHouseClient::new(&one.host, options(&one, at).await, None).prepare().await.unwrap();
+    let statements = server.table.lock().statements.clone();
+    let added =
+        statements.iter().filter_map(|one| one.strip_prefix("ALTER TABLE `default`.`receipts` ADD COLUMN "));
+    let added: Vec<_> = added.collect();
+    assert_eq!((added.len(), added[0], added[7]), (8, "requested_model String", "arm String"));
+    let [.., dropped, _table, view] = statements.as_slice() else { panic!("{statements:?}") };
+    assert_eq!(dropped, "DROP TABLE IF EXISTS `default`.`receipts_once`");
+    assert!(view.contains("CREATE VIEW IF NOT EXISTS `default`.`receipts_once`"), "{view}");
 }
