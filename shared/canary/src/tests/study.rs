@@ -1,6 +1,7 @@
-//! Simulated rollouts with the real assignment, monitors and judge. `docs/rollouts.md` describes the workload and quotes
+//! Simulated rollouts with the real assignment, monitors and judge. `docs/rollouts.md` describes the workloads and quotes
 //! the figures that `cargo test -p canary -- --ignored --nocapture` prints.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use base::NanoUsd;
@@ -11,14 +12,40 @@ use super::{acme, rollout};
 use crate::assignment::mix;
 use crate::{Answer, ArmMonitor, Assignment, Findings, Gate, Observation, Outcome, Subject};
 
-const USERS: usize = 2_000;
 const REGIONS: usize = 2;
 const EDGES_PER_REGION: usize = 2;
 /// The shares of the steps, in hundredths of a percent.
 const STEPS: [u16; 3] = [1_000, 2_500, 5_000];
 const CALLS_PER_STEP: u32 = 10_000;
 const CALLS_PER_LOOK: u32 = 100;
-const FAILURE_RATE: f64 = 0.01;
+/// The seeds with which the judge's constants were chosen, and others. Tune nothing on the latter.
+const TUNING_SEEDS: Range<u64> = 0..1_000;
+const HELD_OUT_SEEDS: Range<u64> = 7_000_000..7_001_000;
+
+/// The users of a simulated rollout.
+struct Workload {
+    name: &'static str,
+    users: usize,
+    /// The inverse distribution function of the calls' users: from a point in `0..1` to a rank below `users`.
+    rank: fn(f64) -> f64,
+    /// The baseline's mean rate of failures outside incidents.
+    failure_rate: f64,
+}
+
+/// The workload with which the judge's constants were chosen. The largest user sends 9 % of the calls.
+const ZIPF: Workload =
+    Workload { name: "Zipf", users: 2_000, rank: |point| 2_001_f64.powf(point) - 1.0, failure_rate: 0.01 };
+
+/// A power law with exponent 1.5: the largest user sends 32 % of the calls, and the ten largest 75 %.
+const HEAVY_USERS: Workload = Workload {
+    name: "heavy users",
+    users: 200,
+    rank: |point| (1.0 - point * (1.0 - 201_f64.sqrt().recip())).powi(-2) - 1.0,
+    failure_rate: 0.03,
+};
+
+const RARE_FAILURES: Workload =
+    Workload { name: "rare failures", users: 10_000, rank: |point| point * 10_000.0, failure_rate: 0.002 };
 
 struct Random(u64);
 
@@ -97,10 +124,10 @@ struct Run {
 }
 
 /// Runs all steps, whether or not their gates open. The canary fails `factor` times as often as the baseline.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rank below `USERS`")]
-fn simulate(seed: u64, factor: f64) -> Run {
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a small positive rank")]
+fn simulate(workload: &Workload, seed: u64, factor: f64) -> Run {
     let (mut random, tenant) = (Random(mix(seed)), acme());
-    let users: Vec<_> = (0..USERS).map(|_| User::draw(&mut random)).collect();
+    let users: Vec<_> = (0..workload.users).map(|_| User::draw(&mut random)).collect();
     let mut monitors: Vec<_> = (0..REGIONS * EDGES_PER_REGION).map(|_| ArmMonitor::default()).collect();
     let (mut rollout, mut canary_calls, mut run) = (rollout(random.next(), 0), 0, Run::default());
     for share in STEPS {
@@ -108,14 +135,14 @@ fn simulate(seed: u64, factor: f64) -> Run {
         run.is_promotable = false;
         monitors.iter_mut().for_each(ArmMonitor::begin_period);
         for call in 1..=CALLS_PER_STEP {
-            // Zipf's law: the largest user sends 9 % of the calls, and the ten largest 32 %.
-            let rank = ((USERS + 1) as f64).powf(random.uniform()) as usize - 1;
+            let rank = ((workload.rank)(random.uniform()) as usize).min(workload.users - 1);
             let (user, subject) = (&users[rank], Subject::EndUser(rank as u64));
             let assignment = Assignment::of(&rollout, &tenant, subject);
             let is_canary = assignment.arm == Arm::Canary;
             let is_incident = user.region == 1 && (6_000..6_500).contains(&call);
-            let rate =
-                FAILURE_RATE * if is_canary { factor } else { 1.0 } * if is_incident { 5.0 } else { 1.0 };
+            let rate = workload.failure_rate
+                * if is_canary { factor } else { 1.0 }
+                * if is_incident { 5.0 } else { 1.0 };
             let monitor = &mut monitors[user.region * EDGES_PER_REGION + usize::from(random.chance(0.5))];
             let _bad =
                 monitor.record(assignment, &user.call(assignment.arm, rate, &mut random), &rollout.checks);
@@ -140,14 +167,15 @@ fn simulate(seed: u64, factor: f64) -> Run {
 
 /// The canary's calls until each abort, sorted.
 #[expect(clippy::print_stdout, reason = "the figures of the documentation")]
-fn study(runs: u64, factor: f64) -> Vec<u32> {
-    let runs: Vec<_> = (0..runs).map(|seed| simulate(seed, factor)).collect();
+fn study(workload: &Workload, seeds: Range<u64>, factor: f64) -> Vec<u32> {
+    let (name, first) = (workload.name, seeds.start);
+    let runs: Vec<_> = seeds.map(|seed| simulate(workload, seed, factor)).collect();
     let mut calls: Vec<_> = runs.iter().filter_map(|run| Some(run.abort?.0)).collect();
     calls.sort_unstable();
     let by_failures =
         runs.iter().filter(|run| matches!(run.abort, Some((_, Some(RolloutCheck::Failures))))).count();
     println!(
-        "{factor} times the failures: {} of {} aborted ({by_failures} by the check of failures), median {:?} and 90th percentile {:?} calls; {} promotable",
+        "{name}, seeds from {first}, {factor} times the failures: {} of {} aborted ({by_failures} by the check of failures), median {:?} and 90th percentile {:?} calls; {} promotable",
         calls.len(),
         runs.len(),
         calls.get(runs.len() / 2),
@@ -161,14 +189,26 @@ fn study(runs: u64, factor: f64) -> Vec<u32> {
 #[test]
 #[ignore = "simulates 4,000 rollouts"]
 fn of_a_thousand_rollouts_few_healthy_ones_are_aborted_and_bad_ones_early() {
-    assert!(study(1_000, 1.0).len() <= 10);
-    assert!(study(1_000, 5.0)[500] <= 300);
-    assert!(study(1_000, 50.0)[500] <= 30);
-    assert!(study(1_000, 2.0).len() > 500);
+    assert!(study(&ZIPF, TUNING_SEEDS, 1.0).len() <= 10);
+    assert!(study(&ZIPF, TUNING_SEEDS, 5.0)[500] <= 300);
+    assert!(study(&ZIPF, TUNING_SEEDS, 50.0)[500] <= 30);
+    assert!(study(&ZIPF, TUNING_SEEDS, 2.0).len() > 500);
+}
+
+/// The thresholds bound the false aborts of three steps by 3 × (1/400 + 7/3,000), or 14.5 of 1,000.
+#[test]
+#[ignore = "simulates 9,000 rollouts"]
+fn on_held_out_seeds_and_workloads_false_aborts_stay_within_their_bound() {
+    let results = [ZIPF, HEAVY_USERS, RARE_FAILURES].map(|workload| {
+        (workload.name, [1.0, 5.0, 50.0].map(|factor| study(&workload, HELD_OUT_SEEDS, factor).len()))
+    });
+    for (name, [healthy, worse, broken]) in results {
+        assert!(healthy <= 14 && worse > 500 && broken >= 990, "{name}: {healthy}, {worse}, {broken}");
+    }
 }
 
 #[test]
 fn a_few_healthy_rollouts_pass_and_a_few_bad_ones_are_aborted() {
-    assert_eq!(study(5, 1.0), [0; 0]);
-    assert_eq!(study(10, 5.0).len(), 10);
+    assert_eq!(study(&ZIPF, 0..5, 1.0), [0; 0]);
+    assert_eq!(study(&ZIPF, 0..10, 5.0).len(), 10);
 }
