@@ -193,6 +193,7 @@ impl AdmissionGuard<'_> {
         if let Some(offer) = extended.or_else(|| call.offer(caller).cloned()) {
             let with_canaries =
                 routing::rollouts::with_canaries(&offer, caller.snapshot().offers()).map(Box::new);
+            with_canaries.iter().for_each(|offer| call.add_issuers(offer));
             call.count_tokens(&edge.token_counter, host, with_canaries.as_deref().unwrap_or(&offer)).await;
             arrival.stale_slot = details.fingerprint.and_then(|fingerprint| {
                 StaleCacheSlot::of(edge, arrival, fingerprint, &offer, call.applied_rule())

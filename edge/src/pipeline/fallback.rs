@@ -22,7 +22,8 @@ use crate::pipeline::arrival::Arrival;
 use crate::pipeline::cache::CachedResponse;
 use crate::pipeline::convert::{self, ParsedCall};
 use crate::pipeline::dispatch::StartedResponse;
-use crate::pipeline::routing::{self, CallRoute, RoutingContext};
+use crate::pipeline::routing::trace::RouteTrace;
+use crate::pipeline::routing::{self, CallRoute, RoutingContext, rollouts};
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::CallState;
 use crate::rejection::Rejection;
@@ -97,11 +98,21 @@ async fn try_fallback_model(
 ) -> Option<StartedResponse> {
     let (offer, open) = (failed.fallback_model()?, state.view()?);
     open.arrival.stale_slot.iter().for_each(|slot| slot.mark_degraded());
-    call.count_tokens(&edge.token_counter, &edge.host, offer).await;
+    let with_canaries = rollouts::with_canaries(offer, open.caller.snapshot().offers()).map(Box::new);
+    call.count_tokens(&edge.token_counter, &edge.host, with_canaries.as_deref().unwrap_or(offer)).await;
     let trace = &open.arrival.route_trace.for_fallback();
     let context = RoutingContext { trace, ..RoutingContext::new(edge, &open.arrival, &open.caller, call) };
-    let mut route = routing::route_over(offer, &context).ok()?;
-    let notices = state.switch_route(call, &mut route).await?;
+    let mut route = rollouts::route_fallback(offer, failed, &context).ok()?;
+    let mut notices = state.switch_route(call, &mut route).await;
+    if notices.is_none() && route.has_canary() {
+        // The budgets may cover the baseline alone.
+        let (open, trace) = (state.view()?, &RouteTrace::default());
+        let context =
+            RoutingContext { trace, ..RoutingContext::new(edge, &open.arrival, &open.caller, call) };
+        route = routing::route_over(offer, &context).ok()?;
+        notices = state.switch_route(call, &mut route).await;
+    }
+    let notices = notices?;
     let mut started = edge.dispatcher.dispatch(call, &mut route, state).await.ok()?;
     edge.dispatcher.regions().metrics.record_fallback(FALLBACK_MODEL);
     started.headers.insert(headers::FALLBACK, HeaderValue::from_static(FALLBACK_MODEL));

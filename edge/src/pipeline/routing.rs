@@ -158,7 +158,7 @@ pub(crate) fn route(context: &RoutingContext<'_>) -> Result<CallRoute, RouteErro
     let offer = &*substitutes::add(&offer, context);
 
     // The rollout's arm.
-    let (with_canaries, rollouts) = rollouts::assign(offer, context);
+    let (with_canaries, rollouts) = rollouts::assign(offer, None, context);
 
     Ok(CallRoute { rollouts, ..substitutes::route_over(with_canaries.as_ref().unwrap_or(offer), context)? })
 }

@@ -5,28 +5,40 @@ use std::time::Duration;
 
 use base::{Amount, Unit};
 use runtime::Host;
+use wire::catalog::policy::CallerPolicy;
+use wire::catalog::policy::overrides::Override;
 use wire::catalog::rollout::{CanaryRollout, CheckSettings, RolloutCheck};
 use wire::catalog::{Budget, Catalog, TenantSteering, Window};
 use wire::rollout::{Arm, CanaryFault, CheckCounts, RolloutReport};
 
+use super::caller::Transport;
 use super::fixtures;
 use super::server::{Behaviour, MockServer};
-use super::stage::{self, until};
+use super::stage::{self, until, with};
 use super::world::TestEdge;
 
 const REJECTED: Behaviour = Behaviour::Fail(400, r#"{"error":{"message":"unknown parameter"}}"#);
 
-/// An edge with the models `old` and `new`, and the route `front` to `old`.
+const FRONT: &str = "routes: [{name: front, targets: [{model: old}]}]";
+
+/// An edge with the models `old`, `new` and `down`, which always fails.
 struct Setup {
     world: TestEdge,
     old: MockServer,
     new: MockServer,
+    _down: MockServer,
 }
 
 impl Setup {
-    /// Starts a rollout that gives `new` to the tenant `acme`, as changed by `adjust`.
+    /// Starts with the route `front` to `old`.
     async fn start(adjust: impl FnOnce(&mut CanaryRollout, &mut Catalog)) -> Self {
+        Self::start_with(FRONT, adjust).await
+    }
+
+    /// Applies `yaml`, and starts a rollout that gives `new` to the tenant `acme`, as changed by `adjust`.
+    async fn start_with(yaml: &str, adjust: impl FnOnce(&mut CanaryRollout, &mut Catalog)) -> Self {
         let host = Host::real();
+        let down = MockServer::start(&host, Behaviour::Fail(500, "{}")).await;
         let old = MockServer::start(&host, Behaviour::Complete).await;
         let new = MockServer::start(&host, Behaviour::Complete).await;
         let model = |name: &str, price: u32, url: &str| {
@@ -36,9 +48,8 @@ impl Setup {
             )
         };
         let (baseline, canary) = (model("old", 1, &old.url), model("new", 10, &new.url));
-        let mut catalog = stage::catalog(&format!(
-            "models: [{baseline}, {canary}]\nroutes: [{{name: front, targets: [{{model: old}}]}}]"
-        ));
+        let failing = model("down", 1, &down.url).replace("context:", "retries: 0, context:");
+        let mut catalog = stage::catalog(&format!("---\nmodels: [{baseline}, {canary}, {failing}]\n{yaml}"));
         let mut rollout = CanaryRollout {
             name: "next".parse().unwrap(),
             seed: 7,
@@ -53,7 +64,7 @@ impl Setup {
         adjust(&mut rollout, &mut catalog);
         Arc::make_mut(&mut catalog.models.get_mut("old").unwrap().policy.0).rollouts =
             vec![Arc::new(rollout)];
-        Self { world: TestEdge::start(&old.url, |_, given| *given = catalog).await, old, new }
+        Self { world: TestEdge::start(&old.url, |_, given| *given = catalog).await, old, new, _down: down }
     }
 
     /// The status of a call, and the number of requests that it caused at `old` and at `new`.
@@ -192,4 +203,121 @@ async fn a_budget_that_covers_only_the_baseline_is_served_by_it() {
         until(async || Some(setup.call("old", r#","max_tokens":100"#).await).filter(|call| call.0 != 503))
             .await;
     assert_eq!((served, setup.report()), ((200, [1, 0]), None));
+}
+
+#[tokio::test]
+async fn a_clients_own_timeouts_neither_abort_a_rollout_nor_eject_its_canary() {
+    let setup = Setup::start(|_, catalog| {
+        let overrides = Some(Override::ALL.into_iter().collect());
+        catalog.keys.get_mut("k1").unwrap().policy.0 =
+            Some(Arc::new(CallerPolicy { overrides, ..CallerPolicy::default() }));
+    })
+    .await;
+    let caller = setup.world.caller();
+    let ask = async |user: usize, header: &'static str, value: &str| {
+        let body = format!(
+            r#"{{"model":"old","messages":[{{"role":"user","content":"hi"}}],"stream":true,"user":"u{user}"}}"#
+        );
+        let request = with(caller.post("/v1/chat/completions", body), header, value);
+        caller.over(Transport::Plain1, request).await.text()
+    };
+    // Twenty lost calls in a row would stop the canary, and three would eject it.
+    for (header, behaviour) in [
+        ("x-portolan-first-byte-timeout-ms", Behaviour::Silent),
+        ("x-portolan-total-timeout-ms", Behaviour::Silent),
+        ("x-portolan-idle-timeout-ms", Behaviour::Hang(&["a"])),
+    ] {
+        setup.new.does(behaviour);
+        for user in 0..7 {
+            let response = ask(user, header, "5").await;
+            assert!(response.contains("deadline_exceeded"), "{header}: {response}");
+        }
+    }
+    setup.new.does(Behaviour::Words(&["whole"]));
+    assert!(ask(0, "x-portolan-total-timeout-ms", "30000").await.contains("whole"));
+    assert!(ask(0, "x-portolan-region", "here").await.contains("whole"));
+    setup.world.records(23).await;
+    assert_eq!((setup.report(), setup.world.edge.dispatcher.ejected_instances()), (None, 0));
+
+    assert_eq!(setup.call("old", r#","stream":true"#).await.0, 200);
+    setup.world.records(24).await;
+    let failures = setup.canary_counts(RolloutCheck::Failures);
+    assert_eq!((failures.attempts, failures.events, setup.old.asked().len()), (1, 0, 0));
+}
+
+fn substituted(when: &str) -> String {
+    format!("tenants: [{{name: acme, substitutes: [{{model: down, with: [old], when: [{when}]}}]}}]")
+}
+
+#[tokio::test]
+async fn a_rollout_covers_a_last_resort_and_a_substitute() {
+    let last_resort = "routes: [{name: front, targets: [down], last_resort: old}]".to_owned();
+    for (yaml, name) in
+        [(last_resort, "front"), (substituted("failing"), "down"), (substituted("always"), "down")]
+    {
+        let setup = Setup::start_with(&yaml, |_, _| {}).await;
+        assert_eq!(setup.call(name, "").await, (200, [0, 1]), "{yaml}");
+        setup.new.does(REJECTED);
+        assert_eq!(setup.call(name, "").await, (200, [1, 1]), "{yaml}");
+        assert!(setup.world.records(2).await.iter().all(|record| record["arm"] == "canary"), "{yaml}");
+        let failures = setup.canary_counts(RolloutCheck::Failures);
+        assert_eq!((failures.attempts, failures.events), (2, 1), "{yaml}");
+    }
+}
+
+#[tokio::test]
+async fn the_canary_of_a_substitute_has_its_conditions_and_its_permissions() {
+    for (when, allowed, expected) in [
+        ("limited", &["down", "old", "new"][..], (502, [0, 0])),
+        ("always", &["down"][..], (403, [0, 0])),
+        ("failing", &["down", "old"][..], (200, [0, 1])),
+    ] {
+        let setup = Setup::start_with(&substituted(when), |_, catalog| {
+            catalog.keys.get_mut("k1").unwrap().models =
+                Some(allowed.iter().map(|name| name.parse().unwrap()).collect());
+        })
+        .await;
+        assert_eq!(setup.call("down", "").await, expected, "{when}");
+    }
+}
+
+#[tokio::test]
+async fn a_last_resort_does_not_try_a_canary_that_has_failed_as_a_target() {
+    let setup =
+        Setup::start_with("routes: [{name: front, targets: [new], last_resort: old}]", |_, _| {}).await;
+    setup.new.does(Behaviour::Fail(500, "{}"));
+    assert_eq!(setup.call("front", "").await.0, 200);
+    assert_eq!((setup.world.records(1).await[0]["arm"].as_str(), setup.report()), (None, None));
+}
+
+#[tokio::test]
+async fn a_last_resort_serves_if_the_budget_cannot_cover_its_canary() {
+    let budget =
+        Budget { limit: Amount(900_000), window: Window::Total, ..fixtures::budget("all", Unit::NanoUsd) };
+    let setup =
+        Setup::start_with("routes: [{name: front, targets: [down], last_resort: old}]", |_, catalog| {
+            catalog.budgets.insert(budget.name.clone(), budget.clone());
+        })
+        .await;
+    let _central = setup.world.fund(&budget);
+    let served =
+        until(async || Some(setup.call("front", r#","max_tokens":100"#).await).filter(|call| call.0 != 503))
+            .await;
+    assert_eq!((served, setup.report()), ((200, [1, 0]), None));
+}
+
+#[tokio::test]
+async fn a_canary_must_have_the_quality_that_a_rule_requires() {
+    let yaml =
+        "routes: [{name: front, targets: [old], rules: [{name: good, when: 'true', min_quality: 80}]}]";
+    for (quality, expected) in [(79, [1, 0]), (80, [0, 1])] {
+        let setup = Setup::start_with(yaml, |_, catalog| {
+            for (name, quality) in [("old", 90), ("new", quality)] {
+                Arc::make_mut(&mut catalog.models.get_mut(name).unwrap().policy.0).registry.quality =
+                    Some(quality);
+            }
+        })
+        .await;
+        assert_eq!(setup.call("front", "").await, (200, expected));
+    }
 }

@@ -241,11 +241,24 @@ impl ResolvedRoute {
     /// A copy in which `model` is tried just before `baseline`; `None` if `baseline` is not in the route.
     #[must_use]
     pub fn with_model_before(&self, model: &Arc<ModelCandidate>, baseline: &ModelName) -> Option<Self> {
-        let mut listed = self.targets.iter().flat_map(|target| &target.candidates);
-        let baseline = listed.find(|candidate| candidate.model.name == *baseline)?.index;
+        let baseline = self.listed().find(|candidate| candidate.model.name == *baseline)?.index;
         let mut copy = self.clone();
         copy.inserted.push((Arc::clone(model), baseline));
         Some(copy)
+    }
+
+    /// The model whose permissions apply to `model`: its baseline, if it is in the route only as an inserted one.
+    #[must_use]
+    pub fn original_of<'a>(&'a self, model: &'a ModelCandidate) -> &'a ModelCandidate {
+        let listed = |index: usize| self.listed().find(|candidate| candidate.index == index);
+        let inserted = self.inserted.iter().find(|(inserted, _baseline)| inserted.index == model.index);
+        let baseline = inserted.and_then(|(_, baseline)| listed(model.index).or_else(|| listed(*baseline)));
+        baseline.map_or(model, Arc::as_ref)
+    }
+
+    /// The models of the targets and the substitutes, without the inserted ones.
+    fn listed(&self) -> impl Iterator<Item = &Arc<ModelCandidate>> {
+        self.targets.iter().flat_map(|target| &target.candidates).chain(self.substitutes.models())
     }
 
     /// A copy with only the models that `keeps` accepts. A target without a model is removed.
@@ -261,6 +274,12 @@ impl ResolvedRoute {
     #[must_use]
     pub fn without_last_resort(self) -> Self {
         Self { last_resort: None, ..self }
+    }
+
+    /// The route with another fallback.
+    #[must_use]
+    pub fn with_last_resort(self, fallback: Self) -> Self {
+        Self { last_resort: Some(Arc::new(fallback)), ..self }
     }
 
     /// The canonical name. An alias resolves to its route's name.
@@ -346,14 +365,24 @@ impl ResolvedRoute {
         let mut order =
             TargetOrder { remaining: self.targets.iter().collect(), strategy: self.strategy, random };
         let listed = std::iter::from_fn(move || order.next()).flat_map(|target| &target.candidates);
-        let with_inserted = listed.flat_map(move |candidate| {
-            let before = self.inserted.iter().filter(move |(_model, baseline)| *baseline == candidate.index);
-            before.map(|(model, _baseline)| model).chain([candidate])
-        });
         // An inserted model remains a candidate when ranking has removed its baseline.
-        with_inserted
-            .chain(self.inserted.iter().map(|(model, _baseline)| model))
-            .chain(self.substitutes.models())
+        let of_targets = self
+            .inserted
+            .iter()
+            .filter(move |(_model, baseline)| !self.substitutes.is_conditional(*baseline));
+        listed
+            .flat_map(move |candidate| self.after_inserted(candidate))
+            .chain(of_targets.map(|(model, _baseline)| model))
+            .chain(self.substitutes.models().flat_map(move |candidate| self.after_inserted(candidate)))
+    }
+
+    /// The models that are inserted before `candidate`, and then that one.
+    fn after_inserted<'a>(
+        &'a self,
+        candidate: &'a Arc<ModelCandidate>,
+    ) -> impl Iterator<Item = &'a Arc<ModelCandidate>> {
+        let before = self.inserted.iter().filter(move |(_model, baseline)| *baseline == candidate.index);
+        before.map(|(model, _baseline)| model).chain([candidate])
     }
 }
 

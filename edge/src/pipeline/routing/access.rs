@@ -1,5 +1,5 @@
 //! Leaves out the models that a call may not use: those outside its scenario, substitutes outside its key's models,
-//! and models that are not live.
+//! and models that are not live. A canary is allowed wherever its baseline is.
 
 use base::{Code, ModelName};
 use edge_core::plan::{ModelCandidate, ResolvedRoute};
@@ -19,7 +19,8 @@ pub(super) fn retain_usable(
 ) -> Result<(), RouteError> {
     retain_in_scenario(left, offer, context)?;
     let is_any = left.require(|candidate, ()| {
-        let is_beyond_key = offer.is_substitute(candidate) && !rules::is_reachable(context.caller, candidate);
+        let original = offer.original_of(candidate);
+        let is_beyond_key = offer.is_substitute(original) && !rules::is_reachable(context.caller, original);
         is_beyond_key.then_some(ExclusionReason::SubstituteBeyondKey)
     });
     if !is_any && offer.candidates().next().is_some() {
@@ -70,8 +71,9 @@ fn retain_in_scenario(
             || route.is_some_and(|route| route.candidates().any(|other| other.index == candidate.index))
     };
     left.require(|candidate, ()| {
-        let is_allowed = (is_requested_name && !offer.is_substitute(candidate))
-            || allowed.iter().any(|name| leads_to(name, candidate));
+        let original = offer.original_of(candidate);
+        let is_allowed = (is_requested_name && !offer.is_substitute(original))
+            || allowed.iter().any(|name| leads_to(name, original));
         (!is_allowed).then_some(ExclusionReason::Scenario)
     });
     // A refusal is no reason to use a substitute.

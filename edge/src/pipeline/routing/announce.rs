@@ -27,7 +27,8 @@ impl CallRoute {
         snapshot: &ConfigSnapshot,
         headers: &mut HeaderMap,
     ) {
-        let (name, is_substitute) = (self.offer.name(), self.offer.is_substitute(served));
+        let (name, is_substitute) =
+            (self.offer.name(), self.offer.is_substitute(self.offer.original_of(served)));
         if is_substitute || name.is_pattern() {
             set(headers, headers::MODEL, served.served_name().as_str());
         }

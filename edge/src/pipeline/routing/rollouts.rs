@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use base::Code;
+use base::{Code, ModelName};
 use canary::{Assignment, Subject};
 use dialect::openai;
 use edge_core::plan::{ModelCandidate, ResolvedRoute, RouteTable};
@@ -11,7 +11,7 @@ use wire::catalog::Operation;
 use wire::catalog::rollout::CanaryRollout;
 use wire::rollout::Arm;
 
-use super::{CallRoute, RoutingContext};
+use super::{CallRoute, RouteError, RoutingContext};
 use crate::snapshot::rollouts::RolloutTracker;
 
 /// A call's place in one rollout.
@@ -44,27 +44,48 @@ impl RolloutCall {
 fn applicable(offer: &ResolvedRoute) -> impl Iterator<Item = (&Arc<ModelCandidate>, &Arc<CanaryRollout>)> {
     let all = offer
         .candidates()
-        .filter(move |model| !model.model.policy.rollouts.is_empty() && offer.target_of(model).is_some())
         .flat_map(|model| model.model.policy.rollouts.iter().map(move |rollout| (model, rollout)));
-    all.filter(move |(baseline, rollout)| {
-        // A tenant's substitute is in no target.
-        let is_in_scope =
-            |target| rollout.scope.as_ref().is_none_or(|scope| scope == offer.name() || scope == target);
-        offer.target_of(baseline).is_some_and(is_in_scope)
+    all.filter(move |(baseline, rollout)| match offer.target_of(baseline) {
+        Some(target) => rollout.scope.as_ref().is_none_or(|scope| scope == offer.name() || scope == target),
+        // A conditional substitute. If the route has the canary, that has failed or has conditions of its own.
+        None => rollout.scope.is_none() && !has_model(offer, &rollout.canary),
     })
 }
 
-/// A copy of `offer` with every canary that some user may get; `None` if there is none.
+fn has_model(offer: &ResolvedRoute, name: &ModelName) -> bool {
+    offer.candidates().any(|candidate| candidate.model.name == *name)
+}
+
+/// A copy of `offer` and its fallback with every canary that some user may get; `None` if there is none.
 pub(crate) fn with_canaries(offer: &ResolvedRoute, models: &RouteTable) -> Option<ResolvedRoute> {
-    applicable(offer).fold(None, |extended: Option<ResolvedRoute>, (baseline, rollout)| {
+    let extended = applicable(offer).fold(None, |extended: Option<ResolvedRoute>, (baseline, rollout)| {
         let (route, canary) = (extended.as_ref().unwrap_or(offer), models.model(rollout.canary.as_str()));
         canary.and_then(|canary| route.with_model_before(canary, &baseline.model.name)).or(extended)
-    })
+    });
+    match offer.last_resort().and_then(|fallback| with_canaries(fallback, models)) {
+        Some(fallback) => Some(extended.unwrap_or_else(|| offer.clone()).with_last_resort(fallback)),
+        None => extended,
+    }
 }
 
-/// Returns the offer with the call's canaries, if it gets any, and its place in each rollout.
+/// Routes a call over `offer`, the fallback of the route that has `failed`, with the canaries of the call's user.
+///
+/// # Errors
+/// [`RouteError`] if the call has no target.
+pub(crate) fn route_fallback(
+    offer: &Arc<ResolvedRoute>,
+    failed: &CallRoute,
+    context: &RoutingContext<'_>,
+) -> Result<CallRoute, RouteError> {
+    let (with_canaries, rollouts) = assign(offer, Some(&*failed.offer), context);
+    Ok(CallRoute { rollouts, ..super::route_over(with_canaries.as_ref().unwrap_or(offer), context)? })
+}
+
+/// Returns the offer with the call's canaries, if it gets any, and its place in each rollout. A rollout is left out if
+/// one of its models is in the `failed` route, because the call would bias the comparison.
 pub(super) fn assign(
     offer: &ResolvedRoute,
+    failed: Option<&ResolvedRoute>,
     context: &RoutingContext<'_>,
 ) -> (Option<Arc<ResolvedRoute>>, Vec<RolloutCall>) {
     let (snapshot, trace) = (context.caller.snapshot(), context.trace);
@@ -76,6 +97,20 @@ pub(super) fn assign(
         else {
             continue;
         };
+        if failed.is_some_and(|route| [baseline, canary].iter().any(|one| has_model(route, &one.model.name)))
+        {
+            continue;
+        }
+        if context
+            .call
+            .applied_rule()
+            .is_some_and(|rule| canary.model.policy.registry.quality < rule.min_quality)
+        {
+            trace.step("rollout", || {
+                format!("The canary of {} is not rated at the rule's `min_quality`.", rollout.name)
+            });
+            continue;
+        }
         if tracker.is_stopped() {
             trace.step("rollout", || format!("This edge has aborted rollout {}.", rollout.name));
             continue;
@@ -142,6 +177,10 @@ impl CallRoute {
         self.rollouts.iter().find(|call| call.involves(model.index))
     }
 
+    pub(crate) fn has_canary(&self) -> bool {
+        self.rollouts.iter().any(|call| call.assignment.arm == Arm::Canary)
+    }
+
     /// Whether the filters, limits and budgets have left the model of this index.
     pub(crate) fn has_model(&self, index: usize) -> bool {
         self.bounds.iter().any(|(model, _bound)| *model == index)
@@ -167,6 +206,8 @@ impl CallRoute {
         if falls_back {
             self.failed_canaries.push(failed.index);
             self.demoted.push(failed.index);
+            // The canary's failure may differ from the condition under which a substitute was reached.
+            self.gate.release(baseline);
         }
         falls_back
     }

@@ -108,12 +108,9 @@ impl OpenCall {
         Some(RolloutArm { rollout: call.rollout.name.clone(), arm: call.assignment.arm })
     }
 
-    /// Counts the settled call for its rollout. A continued stream counts once, as its first segment. A continued stream is counted once, when it is first cut.
+    /// Counts the settled call for its rollout. A continued stream counts once, when it is first cut.
     pub(super) fn report_to_rollout(&self, receipt: &Receipt) {
-        let Some(probe) = self
-            .rollout
-            .as_deref()
-            .filter(|probe| probe.is_reached && self.segments.is_none() && self.segments.is_none())
+        let Some(probe) = self.rollout.as_deref().filter(|probe| probe.is_reached && self.segments.is_none())
         else {
             return;
         };

@@ -40,6 +40,14 @@ impl RouteSubstitutes {
         self.conditional.iter().map(|(model, _when)| model)
     }
 
+    pub(super) fn is_conditional(&self, model: usize) -> bool {
+        self.conditions_of(model).is_some()
+    }
+
+    fn conditions_of(&self, model: usize) -> Option<Conditions> {
+        self.conditional.iter().find(|(one, _when)| one.index == model).map(|(_one, when)| *when)
+    }
+
     pub(super) fn models_mut(&mut self) -> impl Iterator<Item = &mut Arc<ModelCandidate>> {
         self.conditional.iter_mut().map(|(model, _when)| model)
     }
@@ -63,7 +71,13 @@ impl SubstituteGate {
     #[must_use]
     pub fn admits(&self, model: usize, assumed: Option<SubstituteWhen>) -> bool {
         let met = assumed.map_or(self.met, |condition| self.met.with(condition));
-        self.waiting.iter().all(|(index, when)| *index != model || when.intersects(met))
+        !self.is_conditional(model)
+            || self.waiting.iter().any(|(index, when)| *index == model && when.intersects(met))
+    }
+
+    /// Admits the model of this index, whatever its conditions.
+    pub fn release(&mut self, model: usize) {
+        self.waiting.retain(|(index, _when)| *index != model);
     }
 
     /// Records why the call cannot use one of its models.
@@ -92,16 +106,22 @@ impl ResolvedRoute {
     pub fn without_conditional_substitutes(&self) -> Option<Self> {
         let mut copy = (!self.substitutes.conditional.is_empty()).then(|| self.clone())?;
         copy.substitutes.conditional.clear();
+        copy.inserted.retain(|(_model, baseline)| !self.substitutes.is_conditional(*baseline));
         Some(copy)
     }
 
-    /// The gate of a call for which no condition is met yet.
+    /// The gate of a call for which no condition is met yet. An inserted model has the conditions of its baseline.
     #[must_use]
     pub fn substitute_gate(&self) -> SubstituteGate {
-        let is_inserted = |index: usize| self.inserted.iter().any(|(model, _baseline)| model.index == index);
-        let waiting = self.substitutes.conditional.iter().map(|(model, when)| (model.index, *when));
+        let inserted = self
+            .inserted
+            .iter()
+            .map(|(model, baseline)| (model.index, self.substitutes.conditions_of(*baseline)));
+        let is_before_target = |index: usize| inserted.clone().any(|one| one == (index, None));
+        let own = self.substitutes.conditional.iter().map(|(model, when)| (model.index, *when));
+        let waiting = own.chain(inserted.clone().filter_map(|(index, when)| Some((index, when?))));
         SubstituteGate {
-            waiting: waiting.filter(|(index, _)| !is_inserted(*index)).collect(),
+            waiting: waiting.filter(|(index, _)| !is_before_target(*index)).collect(),
             met: Conditions::default(),
         }
     }

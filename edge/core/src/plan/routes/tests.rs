@@ -123,3 +123,28 @@ fn substitutes_replace_a_model_in_place_or_wait_behind_the_route() {
     gate.meet(SubstituteWhen::Limited);
     assert!(gate.admits(b.index, None));
 }
+
+#[test]
+fn a_model_inserted_before_a_substitute_waits_with_it() {
+    let (catalog, table) = compile();
+    let rules = &catalog.tenants.get("t").unwrap().policy.substitutes;
+    let [b, canary] = ["b", "p/exact"].map(|name| table.model(name).unwrap());
+    let tiers = table.substituted("tiers", table.find("tiers").unwrap(), rules).unwrap();
+    let tiers = tiers.with_model_before(canary, &b.model.name).unwrap();
+    assert_eq!(names(&tiers), "d c d p/exact b");
+    assert_eq!([tiers.original_of(canary).index, tiers.original_of(b).index], [b.index; 2]);
+    assert_eq!(names(&tiers.without_conditional_substitutes().unwrap()), "d c d");
+    let mut gate = tiers.substitute_gate();
+    assert!(!gate.admits(canary.index, gate.default_cause()));
+    gate.meet(SubstituteWhen::Limited);
+    assert!(gate.admits(canary.index, None));
+}
+
+#[test]
+fn a_model_is_inserted_before_one_that_a_wildcard_resolves_to() {
+    let (_catalog, table) = compile();
+    let [a, b] = ["a", "b"].map(|name| table.model(name).unwrap());
+    let route = table.filled("p/dear", table.find("p/dear").unwrap()).unwrap();
+    assert!(route.target_of(a).is_some());
+    assert!(names(&route.with_model_before(b, &a.model.name).unwrap()).starts_with("b a"));
+}
