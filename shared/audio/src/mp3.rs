@@ -22,7 +22,7 @@ const JUNK_BYTES: u64 = 3 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mp3Error {
     /// It has no samples.
-    #[error("has no MP3 audio")]
+    #[error("has neither a RIFF WAVE header nor MP3 audio")]
     NoAudio,
     /// Too much of it is neither frames nor tags.
     #[error("is damaged MP3: the data near byte {0} is neither audio nor a tag")]

@@ -59,7 +59,7 @@ struct PcmFormat {
 }
 
 /// Checks a file of `len` bytes from its first [`MAX_HEADER_BYTES`]. Returns `None` if it can be sent unchanged, which
-/// includes any non-WAV file when no format is `wanted`.
+/// includes any non-WAV file when no format is `wanted`. An unfinished header is always replaced.
 ///
 /// # Errors
 /// [`BadAudioError`] if the file is damaged or cannot be converted to the wanted format.
@@ -70,7 +70,13 @@ pub fn plan_conversion(
 ) -> Result<Option<WavConversion>, BadAudioError> {
     let bad = |problem: String| BadAudioError { problem, wanted };
     let found = if is_wav(head) { read(head, len).map_err(bad)? } else { None };
-    let Some(spec) = wanted else { return Ok(None) };
+    let unfinished = found.as_ref().filter(|(_format, data)| is_unfinished(head, data));
+    let own = unfinished.map(|(format, _data)| WavSpec {
+        sample: if format.companding.is_some() { SampleFormat::S16 } else { format.sample },
+        rate: None,
+        channels: None,
+    });
+    let Some(spec) = wanted.or(own) else { return Ok(None) };
     let (from, data) =
         found.ok_or_else(|| bad("is not uncompressed WAV, which the model takes".to_owned()))?;
     let to = from.converted(spec).map_err(bad)?;
@@ -81,7 +87,7 @@ pub fn plan_conversion(
     if conversion.data_len() >= UNKNOWN_SIZE.into() {
         return Err(bad("would exceed 2 GiB in the model's format, and must be split".to_owned()));
     }
-    Ok((from != to).then_some(conversion))
+    Ok((from != to || own.is_some()).then_some(conversion))
 }
 
 /// Returns how many of the file's bytes may be audio: all of them, minus the header of a valid WAV file.
@@ -224,11 +230,19 @@ fn is_wav(head: &[u8]) -> bool {
     head.starts_with(b"RIFF") && head.get(8..12) == Some(b"WAVE")
 }
 
+/// Whether the header claims no samples although `data` follows it. Programs that cannot seek back to write the sizes
+/// leave it so, and many decoders would read no audio.
+fn is_unfinished(head: &[u8], data: &Range<u64>) -> bool {
+    let header = usize::try_from(data.start).ok().and_then(|start| head.get(..start));
+    header.is_some_and(|header| header.ends_with(&[0; 4]))
+}
+
 /// Returns the format and byte range of uncompressed samples.
 fn read(head: &[u8], len: u64) -> Result<Option<(PcmFormat, Range<u64>)>, String> {
     let end_of =
         |start: usize, size: u32| if size >= UNKNOWN_SIZE { len } else { start as u64 + u64::from(size) };
-    let end = chunk(head, 0).map_or(0, |(_riff, size)| end_of(8, size));
+    let riff_size = chunk(head, 0).map_or(0, |(_riff, size)| size);
+    let end = end_of(8, riff_size);
     // Some writers count a last byte of padding that they do not write.
     if end > len.saturating_add(1) {
         return Err(format!("has {len} bytes, and its RIFF header claims {end}"));
@@ -237,7 +251,12 @@ fn read(head: &[u8], len: u64) -> Result<Option<(PcmFormat, Range<u64>)>, String
     while let Some((name, size)) = chunk(head, at) {
         let start = at + 8;
         if name == b"data" {
-            let data = start as u64..end_of(start, size);
+            let has_no_sizes = size == 0 && (riff_size >= UNKNOWN_SIZE || end <= start as u64);
+            let (data_end, end) = if has_no_sizes { (len, len) } else { (end_of(start, size), end) };
+            let data = start as u64..data_end;
+            if start as u64 == len && data.is_empty() {
+                return Err("has no samples".to_owned());
+            }
             if data.is_empty() || data.end > end.min(len) {
                 return Err(format!(
                     "has room for {} bytes of samples, and its `data` chunk claims {size}",

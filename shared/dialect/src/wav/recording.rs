@@ -7,7 +7,7 @@ use audio::mp3::{Mp3Decoder, Mp3Error, Mp3Info};
 use wire::catalog::policy::inference::InferencePolicy;
 use wire::catalog::schema::{SampleFormat, WavSpec};
 
-use super::{BadAudioError, PcmFormat, UNKNOWN_SIZE, check_trailer, is_wav, read, samples};
+use super::{BadAudioError, PcmFormat, UNKNOWN_SIZE, check_trailer, is_unfinished, is_wav, read, samples};
 
 /// The sample rates in Hz that are resampled. The work and the memory per sample grow with the ratio of the rates.
 const RESAMPLED_RATES: std::ops::RangeInclusive<u32> = 4_000..=384_000;
@@ -32,6 +32,8 @@ struct AudioSource {
     data: Range<u64>,
     /// Samples per channel.
     frames: u64,
+    /// Whether the file is WAV that a server can read as it is.
+    is_finished_wav: bool,
 }
 
 /// The conversion of a recording to one format. Its result has a known length.
@@ -76,7 +78,8 @@ impl Recording {
                 return Err("has no complete sample".to_owned());
             }
             let data = data.start..data.start + frames * u64::from(format.frame_bytes());
-            Ok(AudioSource { format, mp3: None, data, frames })
+            let is_finished_wav = !is_unfinished(head, &data);
+            Ok(AudioSource { format, mp3: None, data, frames, is_finished_wav })
         };
         Self(measure())
     }
@@ -94,6 +97,7 @@ impl Recording {
             mp3: Some(info),
             data: 0..len,
             frames: info.samples,
+            is_finished_wav: false,
         }))
     }
 
@@ -137,7 +141,7 @@ impl Transcoding {
     /// Whether the file is WAV of the wanted format already.
     #[must_use]
     pub fn is_unchanged(&self) -> bool {
-        self.source.mp3.is_none() && self.source.format == self.to
+        self.source.is_finished_wav && self.source.format == self.to
     }
 
     /// Whether the audio is decoded or resampled, which is too slow for an async thread.
@@ -311,6 +315,28 @@ mod tests {
     }
 
     #[test]
+    fn a_header_whose_sizes_were_never_written_is_replaced() {
+        let whole = wav(SampleFormat::S16, 16_000, 1, &[1, 0, 2, 0]);
+        let with_sizes =
+            |riff: u32| [&whole[..4], &riff.to_le_bytes(), &whole[8..40], &[0; 4], &whole[44..]].concat();
+        for file in [0, 36, u32::MAX].map(with_sizes) {
+            let plan = recording(&file).plan(MONO_16K, None).unwrap();
+            assert!(!plan.is_unchanged());
+            assert_eq!((plan.header(), convert(&file, MONO_16K)), (whole[..44].to_vec(), vec![1, 2]));
+            for wanted in [None, Some(MONO_16K)] {
+                let conversion = crate::wav::plan_conversion(&file, 48, wanted).unwrap().unwrap();
+                assert_eq!([conversion.header(), conversion.convert(&file[44..])].concat(), whole);
+            }
+        }
+        let problem = |file: &[u8]| recording(file).plan(MONO_16K, None).unwrap_err().problem;
+        assert_eq!(
+            problem(&with_sizes(40)),
+            "has room for 4 bytes of samples, and its `data` chunk claims 0"
+        );
+        assert_eq!(problem(&with_sizes(36)[..44]), "has no samples");
+    }
+
+    #[test]
     fn telephone_audio_is_expanded() {
         let mut file = wav(SampleFormat::U8, 8_000, 1, &[0x00, 0xff]);
         let stereo = WavSpec { rate: None, channels: Some(2), ..MONO_16K };
@@ -329,6 +355,9 @@ mod tests {
         assert_eq!(problem(&slow, None), "has 1 samples a second, and the model takes 16000");
         assert_eq!(problem(b"OggS\0\x02", None), "is neither uncompressed WAV nor MP3");
         let mp3 = Recording::from_mp3(Err(Mp3Error::NoAudio), 9);
-        assert_eq!(mp3.plan(MONO_16K, None).unwrap_err().problem, "has no MP3 audio");
+        assert_eq!(
+            mp3.plan(MONO_16K, None).unwrap_err().problem,
+            "has neither a RIFF WAVE header nor MP3 audio"
+        );
     }
 }
