@@ -189,15 +189,18 @@ pub fn split(
 fn split_embeddings(items: &[&BatchItem], body: &[u8], shares: &[Option<Usage>]) -> Option<Vec<RestBody>> {
     let members: BTreeMap<String, &RawValue> = serde_json::from_slice(body).ok()?;
     let rows: Vec<RawObject<'_>> = serde_json::from_str(members.get("data")?.get()).ok()?;
-    let is_in_order = |(at, row): (usize, &RawObject<'_>)| {
-        row.original("index").is_none_or(|index| index.get().parse() == Ok(at))
-    };
+    let (count, mut by_index) = (rows.len(), BTreeMap::new());
+    for (at, row) in rows.into_iter().enumerate() {
+        let index = row.original("index").map_or(Some(at), |index| index.get().parse().ok());
+        by_index.insert(index.filter(|index| *index < count)?, row);
+    }
     let inputs: usize = items.iter().map(|item| item.inputs()).sum();
-    if rows.len() != inputs || !rows.iter().enumerate().all(is_in_order) {
+    if count != inputs || by_index.len() != inputs {
         return None;
     }
     let shared = |name: &&str| Some(format!("\"{name}\":{},", members.get(*name)?.get()));
-    let (shared, mut rows) = (SHARED_MEMBERS.iter().filter_map(shared).collect::<String>(), rows.into_iter());
+    let shared: String = SHARED_MEMBERS.iter().filter_map(shared).collect();
+    let mut rows = by_index.into_values();
     let part = |(item, share): (&&BatchItem, &Option<Usage>)| {
         let mut own: Vec<_> = rows.by_ref().take(item.inputs()).collect();
         for (index, row) in own.iter_mut().enumerate() {
@@ -265,6 +268,9 @@ mod tests {
             parts[1].pieces,
             [r#"{"model":"m","data":[{"index":0,"embedding":[2]},{"embedding":"AA==","index":1}]}"#]
         );
+        let unordered = respond(r#"{"index":2},{"index":0,"embedding":[0.10]},{"index":1}"#).unwrap();
+        assert_eq!(unordered[0].pieces, [own]);
+        assert!(respond(r#"{"index":1},{"index":2},{"index":3}"#).is_none());
         assert!(respond(r#"{"index":0},{"index":1}"#).is_none());
         assert!(respond(r#"{"index":0},{"index":0},{"index":2}"#).is_none());
     }
@@ -291,6 +297,21 @@ mod tests {
         let mut stateful = words("a", &["x"], 1);
         stateful["parameters"] = json!({"sequence_id": 7});
         assert!(item(&stateful).is_none());
+    }
+
+    #[test]
+    fn the_parameters_of_a_batchs_response_reach_no_request() {
+        let (a, b) = (words("a", &["x"], 1), words("b", &["secret"], 1));
+        let (a, b) = (tensors(Dialect::Kserve, &a).unwrap(), tensors(Dialect::Kserve, &b).unwrap());
+        let parameters = json!({"content_type": "np", "longest": "secret"});
+        let output =
+            json!({"name": "y", "datatype": "INT8", "shape": [2], "data": [1, 6], "parameters": parameters});
+        let body = json!({"parameters": parameters, "outputs": [output]}).to_string();
+        let parts = split(&[&a, &b], (&body.into(), None), &[None; 2]).unwrap();
+        let own: Value = serde_json::from_slice(&parts[0].pieces.concat()).unwrap();
+        for parameters in [&own["parameters"], &own["outputs"][0]["parameters"]] {
+            assert_eq!(parameters, &json!({"content_type": "np"}));
+        }
     }
 
     #[test]

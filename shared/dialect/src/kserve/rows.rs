@@ -4,6 +4,10 @@ use bytes::Bytes;
 
 use super::{InferMessage, InferTensor, elements};
 
+/// The parameter of a response that each request gets: the codec, for MLServer's clients. Any other could describe
+/// another request's input.
+const SHARED_PARAMETER: &str = "content_type";
+
 impl InferMessage {
     /// The first dimension that all tensors share; `None` if the request cannot be joined with others.
     #[must_use]
@@ -46,6 +50,11 @@ impl InferMessage {
     #[must_use]
     pub fn split_rows(mut self, requests: &[&Self]) -> Option<Vec<Self>> {
         let mut remaining = std::mem::take(&mut self.tensors);
+        for parameters in
+            remaining.iter_mut().map(|tensor| &mut tensor.parameters).chain([&mut self.parameters])
+        {
+            parameters.retain(|name, _value| name == SHARED_PARAMETER);
+        }
         let mut responses = Vec::new();
         for request in requests {
             let rows = request.rows()?;
