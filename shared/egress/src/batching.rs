@@ -1,9 +1,10 @@
 //! Micro-batching: joins compatible embeddings or tensor calls into one upstream request.
 //!
 //! A call waits only while every server of its model has such a request in progress. Its batch is sent when one of those
-//! ends, when the batch is full, or when its first call has waited for the model's limit. A batch runs in a task of its
-//! own, so no caller's disconnect or deadline affects the others.
+//! ends, when the batch is full, or when its first call has waited for the model's limit, which a backlog at the
+//! servers extends. A batch runs in a task of its own, so no caller's disconnect or deadline affects the others.
 
+mod backlog;
 mod lanes;
 mod send;
 mod shares;
@@ -110,8 +111,10 @@ impl Egress {
             if !may_join(&call, &body) {
                 return self.serve(call, body, progress).await;
             }
-            if let Some(_slot) = self.shared.batches.take_idle_slot(self, &call.model, servers) {
-                return self.serve(call, body, progress).await;
+            if let Some(slot) = self.shared.batches.take_idle_slot(self, &call.model, servers) {
+                let result = self.serve(call, body, progress).await;
+                slot.finish(result.is_ok());
+                return result;
             }
             let Some((item, bytes)) = self.read_item(&call, &body).await else {
                 return self.serve(call, body, progress).await;
@@ -134,7 +137,7 @@ impl Egress {
             let reply = waiting.wait(deadline).await?;
             let remaining = deadline.since(host.now()).as_millis();
             call.timeouts.total_ms = u32::try_from(remaining).unwrap_or(u32::MAX).max(1);
-            let _slot = match reply {
+            let slot = match reply {
                 BatchReply::Done(result) => return result.map(|part| part.into_response()),
                 BatchReply::Alone(slot) => Some(slot),
                 // The calls of a batch need more slots alone than they did together.
@@ -144,7 +147,11 @@ impl Egress {
                 }
                 BatchReply::Resend { reached: false } => None,
             };
-            self.serve(call, bytes.into(), progress).await
+            let result = self.serve(call, bytes.into(), progress).await;
+            if let Some(slot) = slot {
+                slot.finish(result.is_ok());
+            }
+            result
         })
     }
 
@@ -195,13 +202,13 @@ fn may_join(call: &CallHead, body: &Payload) -> bool {
 impl WaitingCall<'_> {
     async fn wait(mut self, deadline: Mono) -> Result<BatchReply, Box<CallError>> {
         let (egress, host) = (self.egress, &self.egress.shared.host);
-        let (due, mut replied) = (self.joined.due, None);
-        if let Some(reply) = &mut self.reply {
-            replied = host.timeout(due.min(deadline).since(host.now()), &mut *reply).await.ok();
-            if replied.is_none() && due < deadline {
-                egress.shared.batches.send_now(egress, &self.joined);
-                replied = host.timeout(deadline.since(host.now()), reply).await.ok();
+        let mut replied = None;
+        while let Some(reply) = &mut self.reply {
+            replied = host.timeout(self.joined.due.min(deadline).since(host.now()), reply).await.ok();
+            if replied.is_some() || self.joined.due >= deadline {
+                break;
             }
+            self.joined.due = egress.shared.batches.send_due(egress, &self.joined).unwrap_or(deadline);
         }
         self.reply = None;
         if let Some(progress) = self.progress.take() {

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use base::{ModelName, Mono};
 use runtime::Lock;
-use wire::call::CallHead;
+use wire::call::{CallHead, ServeAt};
 use wire::catalog::policy::inference::Batching;
 
+use super::backlog::Backlog;
 use super::{BatchMember, BatchReply, send};
 use crate::Egress;
 
@@ -37,12 +38,16 @@ struct Lane {
     servers: usize,
     /// Oldest first; none is empty.
     open: Vec<OpenBatch>,
+    backlog: Backlog,
 }
 
 /// A batch that calls may still join.
 #[derive(Debug)]
 struct OpenBatch {
     due: Mono,
+    /// Whether `due` may still be postponed, which happens at most once. A provider's durations vary too much to show a
+    /// queue.
+    may_postpone: bool,
     /// The calls, each with the id of its [`Joined`].
     members: Vec<(u64, BatchMember)>,
 }
@@ -52,7 +57,7 @@ struct OpenBatch {
 pub(super) struct Joined {
     model: ModelName,
     id: u64,
-    /// The latest time at which the batch is sent.
+    /// The time at which the call asks for its batch to be sent.
     pub(super) due: Mono,
 }
 
@@ -61,7 +66,13 @@ pub(super) struct Joined {
 pub(crate) struct LaneSlot {
     egress: Egress,
     model: ModelName,
+    started: Mono,
+    /// The other requests per server that were in progress at `started`.
+    ahead: u32,
 }
+
+/// A batch that counts as in progress, and the requests per server that are ahead of it.
+type ClosedBatch = (OpenBatch, u32);
 
 impl BatchLanes {
     /// Returns a slot if fewer than `servers` requests are in progress, so that a call need not wait.
@@ -76,7 +87,7 @@ impl BatchLanes {
         lane.servers = servers;
         (lane.in_progress < servers).then(|| {
             lane.in_progress += 1;
-            LaneSlot { egress: egress.clone(), model: model.clone() }
+            LaneSlot::new(egress, model, 0)
         })
     }
 
@@ -101,7 +112,8 @@ impl BatchLanes {
         let has_room = |at: &usize| lane.open.get(*at).is_some_and(|batch| batch.has_room(&member, limits));
         let at = found.filter(has_room).unwrap_or_else(|| {
             ready.extend(found.map(|full| lane.close(full)));
-            lane.open.push(OpenBatch { due, members: Vec::new() });
+            let may_postpone = member.call.serve_at == ServeAt::Replicas;
+            lane.open.push(OpenBatch { due, may_postpone, members: Vec::new() });
             lane.open.len() - 1
         });
         // The requests in progress may have ended while the call's body was read.
@@ -121,18 +133,25 @@ impl BatchLanes {
         Some(Joined { model, id, due })
     }
 
-    /// Sends a call's batch, unless it has been sent.
-    pub(super) fn send_now(&self, egress: &Egress, joined: &Joined) {
-        let batch = self.0.lock().lanes.get_mut(&joined.model).and_then(|lane| {
-            let at = lane
-                .open
-                .iter()
-                .position(|batch| batch.members.iter().any(|(id, _member)| *id == joined.id))?;
-            Some(lane.close(at))
-        });
-        if let Some(batch) = batch {
-            start(egress, &joined.model, batch);
+    /// Sends the batch of a call that has waited until `joined.due`, unless it has been sent. If it would only join a
+    /// queue at the servers, it stays open instead, and its new due time is returned.
+    pub(super) fn send_due(&self, egress: &Egress, joined: &Joined) -> Option<Mono> {
+        let mut table = self.0.lock();
+        let lane = table.lanes.get_mut(&joined.model)?;
+        let slack = lane.backlog.slack(lane.per_server());
+        let has_call = |batch: &OpenBatch| batch.members.iter().any(|(id, _member)| *id == joined.id);
+        let at = lane.open.iter().position(has_call)?;
+        let batch = lane.open.get_mut(at)?;
+        if let Some(slack) = slack.filter(|_slack| batch.may_postpone) {
+            (batch.due, batch.may_postpone) = (batch.due + slack, false);
         }
+        if batch.due > joined.due {
+            return Some(batch.due);
+        }
+        let batch = lane.close(at);
+        drop(table);
+        start(egress, &joined.model, batch);
+        None
     }
 
     /// Takes a call out of its batch. Returns `false` if that has been sent.
@@ -150,9 +169,15 @@ impl BatchLanes {
 
 impl Lane {
     /// Removes an open batch and counts it as in progress. The caller must [`start`] it.
-    fn close(&mut self, at: usize) -> OpenBatch {
+    fn close(&mut self, at: usize) -> ClosedBatch {
+        let ahead = self.per_server();
         self.in_progress += 1;
-        self.open.remove(at)
+        (self.open.remove(at), ahead)
+    }
+
+    /// The requests in progress per server, rounded down.
+    fn per_server(&self) -> u32 {
+        u32::try_from(self.in_progress / self.servers.max(1)).unwrap_or(u32::MAX)
     }
 }
 
@@ -178,6 +203,23 @@ impl OpenBatch {
     }
 }
 
+impl LaneSlot {
+    fn new(egress: &Egress, model: &ModelName, ahead: u32) -> Self {
+        Self { egress: egress.clone(), model: model.clone(), started: egress.shared.host.now(), ahead }
+    }
+
+    /// Ends the request. The duration of a failed one says nothing about the servers' cost per request.
+    pub(super) fn finish(self, succeeded: bool) {
+        let took = self.egress.shared.host.now().since(self.started);
+        let mut table = self.egress.shared.batches.0.lock();
+        if let Some(lane) = table.lanes.get_mut(&self.model).filter(|_lane| succeeded) {
+            lane.backlog.record(self.ahead, took);
+        }
+        // Dropping the slot locks the table again.
+        drop(table);
+    }
+}
+
 impl Drop for LaneSlot {
     fn drop(&mut self) {
         let mut table = self.egress.shared.batches.0.lock();
@@ -195,8 +237,8 @@ impl Drop for LaneSlot {
 }
 
 /// Sends a batch that has been closed. The table must not be locked, because a dropped slot locks it.
-fn start(egress: &Egress, model: &ModelName, batch: OpenBatch) {
-    let slot = LaneSlot { egress: egress.clone(), model: model.clone() };
+fn start(egress: &Egress, model: &ModelName, (batch, ahead): ClosedBatch) {
+    let slot = LaneSlot::new(egress, model, ahead);
     let mut members: Vec<_> = batch.members.into_iter().map(|(_id, member)| member).collect();
     if members.len() > 1 {
         drop(egress.shared.host.spawn("egress-batch", send::send(egress.clone(), members, slot)));

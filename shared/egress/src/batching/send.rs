@@ -37,7 +37,7 @@ pub(super) async fn send(egress: Egress, mut members: Vec<BatchMember>, slot: La
                 result = egress.serve(call, Payload::concat(body.pieces), None) => result,
                 () = all_gone => return,
             };
-            drop(slot);
+            slot.finish(result.is_ok());
             match result {
                 Ok(response) => split_response(&egress, &members, response),
                 Err(failed) => split_failure(&members, &failed),

@@ -194,3 +194,33 @@ async fn batching_multiplies_the_throughput_of_a_server_with_a_fixed_cost_per_ca
     assert_eq!(took[0], 80 * COST);
     assert!(took[1] <= 11 * COST, "{took:?}");
 }
+
+/// Runs 16 clients of 10 calls each, which start further apart than a call waits for others. Returns the time that all
+/// took, and the longest call.
+async fn staggered_clients(setup: &Setup) -> (Duration, Duration) {
+    let (host, began) = (&setup.host, setup.host.now());
+    let client = async |text: u64| {
+        host.sleep(Duration::from_millis(60 * text)).await;
+        let mut longest = Duration::ZERO;
+        for _call in 0..10 {
+            let (call, sent) = (CallHead { queue_timeout_ms: 20_000, ..batched() }, host.now());
+            assert_eq!(result(setup.embed(call, text, None).await).await.0, text);
+            longest = longest.max(host.now().since(sent));
+        }
+        longest
+    };
+    let longest = join_all((0..16).map(client)).await.into_iter().max().unwrap();
+    (host.now().since(began), longest)
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_grow_at_a_server_that_queues_but_never_wait_longer_at_one_that_does_not() {
+    let cost = Duration::from_millis(200);
+    let serial = Setup::start(cost, |server| server.limits = at_once(Some(1))).await;
+    let (took, _longest) = staggered_clients(&serial).await;
+    assert!(took <= 160 * cost / 3, "{took:?}: {:?}", serial.requests());
+
+    let parallel = Setup::start(cost, |server| server.limits = at_once(Some(16))).await;
+    let (_took, longest) = staggered_clients(&parallel).await;
+    assert!(longest <= cost + Duration::from_millis(52), "{longest:?}");
+}

@@ -9,7 +9,7 @@ sys.path.extend(os.environ["TRITON_SITE_PACKAGES"].split(":"))
 
 import triton_python_backend_utils as pb
 
-SECONDS_PER_CALL = 0.1
+SECONDS_PER_CALL = 0.04
 
 
 class TritonPythonModel:
