@@ -224,6 +224,14 @@ def check_throughput(page: Page) -> None:
     check("one bad request fails alone", is_isolated, bad.text)
 
 
+def check_verification() -> None:
+    for model in ("sphinx", "scale", "vectors"):
+        command = [os.environ["PORTOLAN"], "models", "verify", model, "--mesh", "data"]
+        done = subprocess.run(command, check=False, stdout=subprocess.PIPE, text=True)
+        passed = done.returncode == 0
+        check(f"{model}: verification", passed, done.stdout.splitlines()[-1] if passed else done.stdout)
+
+
 def main() -> None:
     text, repository = Path(sys.argv[1]).read_text(), Path(sys.argv[2]).resolve()
     with tempfile.TemporaryDirectory() as directory:
@@ -237,6 +245,7 @@ def main() -> None:
             check_large_input(page)
             check_embeddings(page)
             check_throughput(page)
+            check_verification()
         finally:
             page.stop()
     sys.exit(1 if failures else 0)

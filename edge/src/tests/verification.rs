@@ -118,6 +118,12 @@ async fn each_fault_fails_its_own_check_and_no_other() {
         (Fault::None, "tokenizer: absent", ["tokenizer", ""]),
         (Fault::None, "operations: [embeddings]", ["", ""]),
         (Fault::SameVectors, "operations: [embeddings]", ["response", ""]),
+        (Fault::None, "operations: [completions]", ["", ""]),
+        (Fault::IgnoresCap, "operations: [completions]", ["output_cap", ""]),
+        (Fault::NoStreamUsage, "operations: [completions]", ["billing", ""]),
+        (Fault::None, "operations: [rerank, moderations, speech]", ["", ""]),
+        (Fault::EmptyAnswer, "operations: [rerank, moderations, speech]", ["response response response", ""]),
+        (Fault::NoUsage, "operations: [rerank]", ["billing", ""]),
     ];
     let mut models = Vec::new();
     for (nth, (fault, fields, _expected)) in cases.iter().enumerate() {
@@ -150,7 +156,9 @@ async fn audio_and_tensor_models_get_requests_of_their_kind() {
         "models:
 - {{name: audio, operations: [transcriptions], {replicas}}}
 - {{name: tensor, dialect: kserve, schema: {schema}, {replicas}}}
-- {{name: opaque, dialect: kserve, {replicas}}}"
+- {{name: opaque, dialect: kserve, {replicas}}}
+- {{name: divide, dialect: kserve, {replicas}, tensors: {{inputs: {{x: {{parameter: x}}, z: {{parameter: z, default: 2}}}}}},
+   schema: {{inputs: [{{name: x, datatype: INT8, shape: [-1, 3]}}, {{name: z, datatype: INT8, shape: [1]}}]}}}}"
     )))
     .await;
     let (audio, tensor) = (run(&world, "audio", CAP).await, run(&world, "tensor", CAP).await);
@@ -166,8 +174,54 @@ async fn audio_and_tensor_models_get_requests_of_their_kind() {
     );
     assert_eq!([audio.cost, tensor.cost], [NanoUsd(1_000_000); 2]);
     assert_eq!(problems(&run(&world, "opaque", CAP).await), ["", "response"]);
+    let divide = run(&world, "divide", CAP).await;
+    assert_eq!(problems(&divide), ["", ""], "{divide:#?}");
     server.has(Fault::WrongTensor);
     assert_eq!(problems(&run(&world, "tensor", CAP).await), ["response", ""]);
+}
+
+#[tokio::test]
+async fn a_model_that_maps_bytes_to_tensors_gets_a_tone_or_the_samples_data() {
+    let server = FaultyServer::start().await;
+    let tensors = "inputs: [{name: x, datatype: BYTES, shape: [1]}, {name: k, datatype: INT8, shape: [1]}], \
+                   outputs: [{name: y, datatype: BYTES, shape: [1]}]";
+    let common = format!(
+        "dialect: triton, tensors: {{inputs: {{x: bytes, k: {{parameter: k}}}}, outputs: {{text: y}}}}, \
+         replicas: [{{name: a, region: here, url: '{}'}}]",
+        server.url
+    );
+    let world = start(stage::catalog(&format!(
+        "models:
+- {{name: audio, operations: [transcriptions, infer], price: {{input: 100}}, audio: {{tokens_per_s: 1}}, {common},
+   schema: {{wav: {{sample: s16, rate: 16000, channels: 1}}, {tensors}}}, verify: {{sample_request: {{k: 1, language: en}}}}}}
+- {{name: image, price: {{input: 0}}, {common}, schema: {{{tensors}}}, verify: {{sample_request: {{k: 1, data: UE5H}}}}}}"
+    )))
+    .await;
+    let (audio, image) = (run(&world, "audio", CAP).await, run(&world, "image", CAP).await);
+    assert_eq!(problems(&audio), ["", ""], "{audio:#?}");
+    assert_eq!(audio.cost, NanoUsd(200_000));
+    let passed = "price caps authentication response rate_limits errors billing";
+    assert_eq!(with(&image, CheckStatus::Pass), passed, "{image:#?}");
+}
+
+#[tokio::test]
+async fn an_image_model_passes_within_the_price_of_one_image() {
+    let server = FaultyServer::start().await;
+    let world = start(stage::catalog(&format!(
+        "models: [{{name: m, operations: [images], price: {{input: 0, image: 0.04}}, limits: {{requests_per_min: 60}},
+                   replicas: [{{name: a, region: here, url: '{}'}}]}}]",
+        server.url
+    )))
+    .await;
+    let one = run(&world, "m", CAP).await;
+    assert_eq!(problems(&one), ["", ""], "{one:#?}");
+    assert_eq!(one.cost, NanoUsd(40_000_000));
+    let two = run(&world, "m", NanoUsd(80_000_000)).await;
+    let passed = "price caps authentication response rate_limits errors billing";
+    assert_eq!((with(&two, CheckStatus::Pass).as_str(), two.cost), (passed, one.cost), "{two:#?}");
+    assert_eq!(problems(&run(&world, "m", NanoUsd(1)).await), ["", "response"]);
+    server.has(Fault::EmptyAnswer);
+    assert_eq!(problems(&run(&world, "m", CAP).await), ["response", ""]);
 }
 
 #[tokio::test]

@@ -72,7 +72,8 @@ fn check_call(call: &BilledCall, price: &PriceVersion, operation: Operation) -> 
     let (usage, kind) = (&receipt.usage, if call.is_streamed { "streamed call" } else { "call" });
     let counts_text = operation.is_capped() || operation == Operation::Embeddings;
     let lacks_output = call.has_text && usage.output == Tokens(0) && !price.is_free_by_output();
-    if counts_text && !price.is_free_by_token() && (receipt.estimated || lacks_output) {
+    let must_report = counts_text || operation == Operation::Rerank;
+    if must_report && !price.is_free_by_token() && (receipt.estimated || lacks_output) {
         return Err(Verdict::fail(
             format!("the upstream reported no complete usage for a {kind}, so its bill is not exact"),
             "make the server report usage, also in streams (`stream_options.include_usage`), or price the model by call",

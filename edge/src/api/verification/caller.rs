@@ -162,6 +162,9 @@ impl<'a> ModelCaller<'a> {
         let target = match self.operation {
             Operation::Chat => CallTarget::default(),
             Operation::Embeddings => CallTarget { verb: CallKind::Embed, ..CallTarget::default() },
+            Operation::Infer if requests::is_mapped(self) => {
+                CallTarget { verb: CallKind::MappedInfer, ..CallTarget::default() }
+            }
             Operation::Infer => CallTarget {
                 verb: CallKind::Other(Operation::Infer),
                 model: self.name.to_string(),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use base::{Blame, Code, RequestId};
+use wire::catalog::Operation;
 
 use super::caller::ModelCaller;
 use super::requests;
@@ -69,6 +70,15 @@ impl CallProblem {
             }
         };
         self.verdict(fix)
+    }
+
+    /// Skips a check whose call does not fit the spending cap after one image. The cap need not cover a second one,
+    /// because the check expects its call to be refused.
+    pub(super) fn skip_for_image(&self, operation: Operation) -> Result<(), Verdict> {
+        if self.is_over_allowance && operation == Operation::Images {
+            return Err(Verdict::skipped(&self.description));
+        }
+        Ok(())
     }
 
     /// The verdict on a call to a model that has just responded: a failure with `fix`, unless the error is transient.
@@ -145,11 +155,10 @@ pub(super) async fn errors(caller: &mut ModelCaller<'_>) -> Checked {
                 return Ok(Verdict::pass(detail).of(problem.request));
             }
             Err(problem) => {
+                problem.skip_for_image(caller.operation)?;
                 let verdict = problem.verdict(FIX);
-                return Err(Verdict {
-                    detail: format!("an invalid request got {}", verdict.detail),
-                    ..verdict
-                });
+                let prefix = if problem.is_over_allowance { "" } else { "an invalid request got " };
+                return Err(Verdict { detail: format!("{prefix}{}", verdict.detail), ..verdict });
             }
         }
     }

@@ -82,7 +82,10 @@ async fn refuses(caller: &mut ModelCaller<'_>, limiter: Limiter) -> Result<Strin
         Err(problem) if matches!(problem.code, Code::RateLimited | Code::ConcurrencyLimited) => {
             Ok(format!("a call beyond the model's limits got {}", problem.code.as_str()))
         }
-        Err(problem) => Err(problem.verdict(FIX)),
+        Err(problem) => {
+            problem.skip_for_image(caller.operation)?;
+            Err(problem.verdict(FIX))
+        }
         Ok(answer) => {
             Err(Verdict::fail("a call beyond the model's limits was served", FIX).of(answer.receipt.request))
         }

@@ -1,7 +1,12 @@
-//! Generates the requests of each operation, in OpenAI's API or as KServe V2 tensors. Every request is small and fixed.
+//! Generates the requests of each operation, in OpenAI's API, as KServe V2 tensors or as bytes for a tensor mapping. Every
+//! request is small and fixed.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use dialect::kserve::mapping::is_content;
 use serde_json::{Map, Value, json};
+use wire::catalog::policy::inference::{InputBinding, InputSource};
 use wire::catalog::schema::{Datatype, TensorSpec};
 use wire::catalog::{Model, Operation};
 
@@ -12,6 +17,7 @@ pub(super) const PROMPT: &str = "Reply with one word: ready.";
 const OUTPUT_CAP: u64 = 32;
 /// Generated input tensors have at most this many elements together.
 const MAX_ELEMENTS: u64 = 1 << 20;
+const NOT_AUDIO: &str = "This is not audio.";
 const FORM_MEDIA_TYPE: &str = "multipart/form-data; boundary=portolan-verification";
 const FORM_DELIMITER: &str = "--portolan-verification";
 
@@ -19,6 +25,7 @@ const FORM_DELIMITER: &str = "--portolan-verification";
 pub(super) fn obstacle(caller: &ModelCaller<'_>) -> Option<&'static str> {
     match caller.operation {
         Operation::Realtime | Operation::ImageEdits => Some("requests of this operation are not generated"),
+        Operation::Infer if is_mapped(caller) => None,
         Operation::Infer
             if tensors(caller.model).is_none() && !sample(caller.model).contains_key("inputs") =>
         {
@@ -28,6 +35,27 @@ pub(super) fn obstacle(caller: &ModelCaller<'_>) -> Option<&'static str> {
         }
         _generated => None,
     }
+}
+
+/// Whether the caller uses the generic endpoint, as the clients of a model with a tensor mapping do. Tensors are sent
+/// instead if the sample has them, or if the model takes bytes of an unknown format.
+pub(super) fn is_mapped(caller: &ModelCaller<'_>) -> bool {
+    let model = caller.model;
+    if caller.operation != Operation::Infer || model.policy.inference.tensors.is_none() {
+        return false;
+    }
+    let sample = sample(model);
+    model.schema.wav.is_some()
+        || sample.contains_key("data")
+        || !(takes_bytes(model) || sample.contains_key("inputs"))
+}
+
+fn bindings(model: &Model) -> impl Iterator<Item = &InputBinding> {
+    model.policy.inference.tensors.iter().flat_map(|mapping| &mapping.inputs)
+}
+
+fn takes_bytes(model: &Model) -> bool {
+    bindings(model).any(|binding| is_content(&binding.source))
 }
 
 /// `tokens`, or the model's output cap if that is smaller.
@@ -67,7 +95,8 @@ pub(super) fn invalid(caller: &ModelCaller<'_>) -> Vec<Value> {
         Operation::Rerank => vec![json!({"documents": []}), json!({"query": 1})],
         Operation::Images => vec![json!({"size": "1x0"})],
         Operation::Speech => vec![json!({"response_format": "none"}), json!({"input": ""})],
-        Operation::Transcriptions | Operation::Translations => vec![json!({"file": "This is not audio."})],
+        Operation::Transcriptions | Operation::Translations => vec![json!({"file": NOT_AUDIO})],
+        Operation::Infer if is_mapped(caller) => vec![json!({"data": STANDARD.encode(NOT_AUDIO)})],
         Operation::Infer => {
             vec![
                 json!({"inputs": [{"name": "no-such-tensor", "datatype": "INT32", "shape": [1], "data": [0]}]}),
@@ -80,8 +109,11 @@ pub(super) fn invalid(caller: &ModelCaller<'_>) -> Vec<Value> {
 /// The media type and the body of a request: the usual fields, then the operator's sample, then `fields`.
 pub(super) fn encode(caller: &ModelCaller<'_>, fields: &Value) -> (&'static str, Bytes) {
     let (model, operation) = (caller.model, caller.operation);
-    let mut body = merged(merged(usual(model, operation), Value::Object(sample(model))), fields.clone());
-    if operation != Operation::Infer {
+    let is_mapped = is_mapped(caller);
+    let given =
+        if is_mapped { mapped(model) } else { merged(usual(model, operation), Value::Object(sample(model))) };
+    let mut body = merged(given, fields.clone());
+    if is_mapped || operation != Operation::Infer {
         body = merged(body, json!({"model": caller.name}));
     }
     if operation.takes_audio() {
@@ -108,6 +140,24 @@ fn usual(model: &Model, operation: Operation) -> Value {
             json!({})
         }
     }
+}
+
+/// A request to the generic endpoint. The sample's `data` replaces the tone, and its other fields replace the defaults
+/// and zeros of the mapping's parameters. A field that the mapping lacks may be meant for transcriptions.
+fn mapped(model: &Model) -> Value {
+    let (sample, zeros) = (sample(model), tensors(model).unwrap_or_default());
+    let parameter = |binding: &InputBinding| {
+        let InputSource::Parameter { name, default } = &binding.source else { return None };
+        let is_own =
+            |tensor: &&Value| tensor.get("name").and_then(Value::as_str) == Some(binding.tensor.as_str());
+        let generated = zeros.iter().find(is_own).filter(|_tensor| default.is_none());
+        let value = sample.get(name).or_else(|| generated?.get("data"))?;
+        Some((name.clone(), value.clone()))
+    };
+    let parameters: Map<String, Value> = bindings(model).filter_map(parameter).collect();
+    let tone = || takes_bytes(model).then(|| Value::from(STANDARD.encode(tone(model))));
+    let data = sample.get("data").cloned().or_else(tone).map(|data| json!({"data": data}));
+    merged(json!({"parameters": parameters}), data.unwrap_or_default())
 }
 
 fn sample(model: &Model) -> Map<String, Value> {

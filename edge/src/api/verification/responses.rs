@@ -6,6 +6,7 @@ use serde_json::Value;
 use wire::catalog::Operation;
 
 use super::caller::{Answer, ModelCaller};
+use super::requests;
 use super::verdict::{Checked, Verdict};
 use crate::api::kserve;
 use crate::pipeline::respond::is_event_stream;
@@ -93,13 +94,25 @@ pub(super) fn check(caller: &ModelCaller<'_>, answer: &Answer) -> Checked {
             )
         }
         Operation::Images | Operation::ImageEdits => {
-            expect(!list("data").is_empty(), "an image", "has no image in `data`")
+            let has = |image: &Value, field: &str| {
+                image.get(field).and_then(Value::as_str).is_some_and(|text| !text.is_empty())
+            };
+            let has_image =
+                list("data").first().is_some_and(|image| has(image, "b64_json") || has(image, "url"));
+            expect(has_image, "an image", "has no image in `data`")
         }
         Operation::Transcriptions | Operation::Translations => {
             expect(document.get("text").is_some_and(Value::is_string), "a transcript", "has no `text`")
         }
         Operation::Speech | Operation::Realtime => {
-            expect(!answer.body.is_empty() && !document.is_object(), "audio", "is not audio")
+            // Silence is valid UTF-8, but an error in JSON or a proxy's page has no zero bytes.
+            let is_text = str::from_utf8(&answer.body).is_ok_and(|text| !text.contains('\0'));
+            let has_events = is_event_stream(&answer.headers) && document.is_object();
+            expect(has_events || !is_text, "audio", "is not audio")
+        }
+        Operation::Infer if requests::is_mapped(caller) => {
+            let outputs = document.get("outputs").and_then(Value::as_object);
+            expect(outputs.is_some_and(|outputs| !outputs.is_empty()), "the mapped outputs", "has no output")
         }
         Operation::Infer => tensors(caller, answer),
     };

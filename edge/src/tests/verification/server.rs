@@ -29,6 +29,7 @@ pub(super) enum Fault {
     EmptyAnswer,
     CutsStreams,
     NoStreamUsage,
+    NoUsage,
     IgnoresCap,
     IgnoresTools,
     BadToolArguments,
@@ -90,12 +91,14 @@ impl FaultyServer {
         };
         let (status, text) =
             respond(fault, head.uri.path(), &body).map_or_else(|error| error, |text| (200, text));
+        let media_type = match text.bytes().next() {
+            Some(b'd') => "text/event-stream",
+            Some(b'{') => "application/json",
+            _other => "audio/mpeg",
+        };
         let response = Response::builder()
             .status(status)
-            .header(
-                "content-type",
-                if text.starts_with("data:") { "text/event-stream" } else { "application/json" },
-            )
+            .header("content-type", media_type)
             .header("x-ratelimit-limit-requests", if fault == Fault::LowQuota { "100" } else { "100000" })
             .header("x-ratelimit-remaining-requests", "99")
             .header("x-ratelimit-reset-requests", "1s");
@@ -116,7 +119,32 @@ fn respond(fault: Fault, path: &str, body: &[u8]) -> Result<String, (u16, String
         (Fault::Overloaded | Fault::FailsOnce, _) => error(503, "busy"),
         (Fault::InvalidGets(status), _) if is_invalid => error(status, "oops"),
         _ if is_invalid => error(400, "invalid_value"),
+        (_, "completions") if request["prompt"].is_string() => completion(fault, &request),
         (_, "completions") => chat(fault, &request),
+        (Fault::EmptyAnswer, "speech") => Ok("<html>Sign in</html>".to_owned()),
+        (Fault::EmptyAnswer, _) => {
+            Ok(json!({"results": [{}], "data": [{}], "usage": {"total_tokens": 9}}).to_string())
+        }
+        (_, "rerank") if request["query"].is_string() => {
+            let mut ranking = json!({"results": [{"index": 0, "relevance_score": 0.5}]});
+            if fault != Fault::NoUsage {
+                ranking["usage"] = json!({"total_tokens": 9});
+            }
+            Ok(ranking.to_string())
+        }
+        (_, "moderations") => Ok(json!({"results": [{"flagged": false}]}).to_string()),
+        (_, "generations") if request["size"].is_null() => {
+            Ok(json!({"data": [{"b64_json": "cG5n"}]}).to_string())
+        }
+        (_, "speech") if request["response_format"].is_null() => Ok("ID3\0\0".to_owned()),
+        (_, "infer")
+            if ["WAVEfmt ", "PNG"]
+                .iter()
+                .any(|magic| memchr::memmem::find(body, magic.as_bytes()).is_some()) =>
+        {
+            Ok(json!({"outputs": [{"name": "y", "datatype": "BYTES", "shape": [1], "data": ["cat"]}]})
+                .to_string())
+        }
         (_, "embeddings") => {
             let inputs = request["input"].as_array().map_or(1, Vec::len);
             let vector = |at: usize| json!({"index": at, "embedding": [1, if fault == Fault::SameVectors { 0 } else { at }]});
@@ -128,12 +156,29 @@ fn respond(fault: Fault, path: &str, body: &[u8]) -> Result<String, (u16, String
         (_, "transcriptions") if memchr::memmem::find(body, b"WAVEfmt ").is_some() => {
             Ok(json!({"text": ""}).to_string())
         }
+        (_, "infer") if request["inputs"][1]["data"] == json!([0]) => error(400, "division_by_zero"),
         (_, "infer") if request["inputs"][0]["data"] == json!([0, 0, 0]) => {
             let datatype = if fault == Fault::WrongTensor { "INT32" } else { "FP32" };
             Ok(json!({"model_name": "m", "outputs": [{"name": "y", "datatype": datatype, "shape": [1], "data": [1]}]}).to_string())
         }
         _ => error(400, "invalid_value"),
     }
+}
+
+/// The chat response to the prompt, with each choice's `text` instead of its message.
+fn completion(fault: Fault, request: &Value) -> Result<String, (u16, String)> {
+    let messages = json!([{"role": "user", "content": request["prompt"]}]);
+    let response = chat(fault, &json!({"messages": messages, "stream": request["stream"]}))?;
+    let convert = |line: &str| {
+        let (prefix, json) = line.strip_prefix("data: ").map_or(("", line), |json| ("data: ", json));
+        let Ok(mut document) = json.parse::<Value>() else { return line.to_owned() };
+        if let Some(choice) = document.pointer_mut("/choices/0") {
+            let text = choice["message"]["content"].as_str().or_else(|| choice["delta"]["content"].as_str());
+            *choice = json!({"index": 0, "text": text.unwrap_or_default(), "finish_reason": choice["finish_reason"]});
+        }
+        format!("{prefix}{document}")
+    };
+    Ok(response.split('\n').map(convert).collect::<Vec<_>>().join("\n"))
 }
 
 fn chat(fault: Fault, request: &Value) -> Result<String, (u16, String)> {
