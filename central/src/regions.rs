@@ -27,6 +27,7 @@ use wire::frame::FrameKind;
 use wire::regions::{PlanUpdate, TableUpdate, TrafficTable};
 
 use crate::consensus::Consensus;
+use crate::seal::SealKeys;
 use crate::sessions::EdgeSessions;
 use observations::MeshObservations;
 
@@ -46,6 +47,8 @@ pub(crate) struct RegionScheduler {
     agreed: watch::Sender<Arc<RegionsState>>,
     /// Held while a change of registered replicas is proposed, because a log entry can hold only one.
     registration_turn: tokio::sync::Mutex<()>,
+    /// Seals the credentials of registering servers.
+    keys: Option<Arc<SealKeys>>,
 }
 
 impl RegionScheduler {
@@ -54,6 +57,7 @@ impl RegionScheduler {
         consensus: &Consensus,
         sessions: &EdgeSessions,
         metrics: PlanMetrics,
+        keys: Option<Arc<SealKeys>>,
     ) -> Arc<Self> {
         let observations = Lock::new(MeshObservations::new(host.now()));
         Arc::new(Self {
@@ -64,6 +68,7 @@ impl RegionScheduler {
             observations,
             agreed: watch::Sender::default(),
             registration_turn: tokio::sync::Mutex::default(),
+            keys,
         })
     }
 

@@ -3,13 +3,15 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use base::level::FIRST_LEVEL;
 use base::{Epoch, Stamp, WallMs};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use wire::catalog::{Catalog, CatalogObject, Change, Provider};
+use wire::catalog::{Catalog, CatalogObject, Change, Model, Provider};
 
 use crate::CredentialId;
 
-/// Number of epochs retained for rollback. Each stores only its changes, so they are small.
+/// Number of epochs retained for rollback. Each stores only its changes, so they are small. From level 2 on, automatic
+/// epochs do not count, and are retained only while they are among the newest of this many.
 pub const MAX_RETAINED_EPOCHS: usize = 64;
 
 /// Memory limit of the retained epochs from level 2 on. The newest epoch is retained whatever its size.
@@ -37,7 +39,7 @@ pub struct EpochRecord {
     pub back: Vec<Change>,
 }
 
-/// The retained epochs, oldest first, without gaps.
+/// The retained epochs, oldest first. Only automatic epochs are missing between them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochHistory {
     records: VecDeque<RetainedEpoch>,
@@ -50,6 +52,22 @@ struct RetainedEpoch {
     bytes: usize,
     /// The previous versions of the providers that the epoch changed or removed.
     providers: Arc<[Provider]>,
+    /// Whether only registered or placed replicas changed. Neither a rollback nor an export reads those from an old epoch.
+    is_automatic: bool,
+}
+
+impl EpochRecord {
+    fn is_automatic(&self) -> bool {
+        let configured = |change: &Change| {
+            let Change::Put(CatalogObject::Model(model)) = change else { return None };
+            let replicas = model.replicas.iter().filter(|one| !one.is_placed() && !one.is_registered());
+            Some(Model { replicas: replicas.cloned().collect(), ..model.clone() })
+        };
+        let is_same = |(new, old)| configured(new).is_some_and(|new| Some(new) == configured(old));
+        !self.forward.is_empty()
+            && self.forward.len() == self.back.len()
+            && self.forward.iter().zip(&self.back).all(is_same)
+    }
 }
 
 impl From<EpochRecord> for RetainedEpoch {
@@ -60,7 +78,8 @@ impl From<EpochRecord> for RetainedEpoch {
             Change::Put(CatalogObject::Provider(provider)) => Some(provider.clone()),
             Change::Put(_) | Change::Remove(_) => None,
         });
-        Self { providers: providers.collect(), bytes, record: Arc::new(record) }
+        let (providers, is_automatic) = (providers.collect(), record.is_automatic());
+        Self { providers, is_automatic, bytes, record: Arc::new(record) }
     }
 }
 
@@ -88,9 +107,16 @@ impl EpochHistory {
         if have == self.newest() {
             return Some(Vec::new());
         }
-        let next = Epoch(have.0.checked_add(1)?);
-        let start = self.records().position(|record| record.epoch == next)?;
-        Some(self.records().skip(start).map(|record| Arc::clone(&record.forward)).collect())
+        let later = self.records().filter(|record| record.epoch > have);
+        let changes: Vec<_> = later.map(|record| Arc::clone(&record.forward)).collect();
+        (self.newest().0.checked_sub(have.0) == Some(changes.len() as u64)).then_some(changes)
+    }
+
+    /// Whether nothing but registered and placed replicas has changed since epoch `base`.
+    #[must_use]
+    pub fn is_unedited_since(&self, base: Epoch) -> bool {
+        let mut later = self.records.iter().filter(|retained| retained.record.epoch > base);
+        (self.oldest()..=self.newest()).contains(&base) && later.all(|retained| retained.is_automatic)
     }
 
     /// The current epoch.
@@ -132,18 +158,28 @@ impl EpochHistory {
         of.replica.is_some() && self.records.iter().any(|retained| retained.record.back.iter().any(uses))
     }
 
-    pub(crate) fn push(&mut self, record: EpochRecord) {
+    /// Adds the newest epoch. Nodes of the first release count every epoch, and all members must reach the same state.
+    pub(crate) fn push(&mut self, record: EpochRecord, level: u16) {
         self.records.push_back(record.into());
-        while self.records.len() > MAX_RETAINED_EPOCHS {
-            self.records.pop_front();
-        }
+        let is_counted = |retained: &RetainedEpoch| level == FIRST_LEVEL || !retained.is_automatic;
+        let (mut newer, mut counted) =
+            (self.records.len(), self.records.iter().filter(|one| is_counted(one)).count());
+        self.records.retain(|retained| {
+            let is_kept =
+                newer <= MAX_RETAINED_EPOCHS || (is_counted(retained) && counted <= MAX_RETAINED_EPOCHS);
+            newer = newer.saturating_sub(1);
+            counted = counted.saturating_sub(is_counted(retained).into());
+            is_kept
+        });
     }
 
-    /// Drops the oldest epochs until the rest fit [`MAX_RETAINED_BYTES`].
+    /// Drops the oldest epochs, automatic ones first, until the rest fit [`MAX_RETAINED_BYTES`].
     pub(crate) fn trim_to_size(&mut self) {
         let mut bytes = self.records.iter().fold(0_usize, |sum, retained| sum.saturating_add(retained.bytes));
         while bytes > MAX_RETAINED_BYTES && self.records.len() > 1 {
-            bytes = bytes.saturating_sub(self.records.pop_front().map_or(0, |retained| retained.bytes));
+            let mut older = self.records.iter().take(self.records.len().saturating_sub(1));
+            let at = older.position(|retained| retained.is_automatic).unwrap_or(0);
+            bytes = bytes.saturating_sub(self.records.remove(at).map_or(0, |retained| retained.bytes));
         }
     }
 }
@@ -156,15 +192,18 @@ mod tests {
     fn large_epochs_are_dropped_oldest_first_and_the_newest_stays() {
         let mut history = EpochHistory::default();
         let mut push = |epoch, bytes| {
-            history.push(EpochRecord {
-                epoch: Epoch(epoch),
-                stamp: Stamp::default(),
-                at: WallMs::default(),
-                by: String::new(),
-                note: String::new(),
-                forward: Arc::default(),
-                back: Vec::new(),
-            });
+            history.push(
+                EpochRecord {
+                    epoch: Epoch(epoch),
+                    stamp: Stamp::default(),
+                    at: WallMs::default(),
+                    by: String::new(),
+                    note: String::new(),
+                    forward: Arc::default(),
+                    back: Vec::new(),
+                },
+                2,
+            );
             history.records.back_mut().unwrap().bytes = bytes;
             history.trim_to_size();
             history.records().map(|record| record.epoch.0).collect::<Vec<_>>()

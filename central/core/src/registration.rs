@@ -8,6 +8,8 @@ use wire::catalog::policy::registration::{RegistrationPolicy, RegistrationToken}
 use wire::catalog::{Catalog, Model, Replica};
 use wire::registration::{RegistrationId, RegistrationRefusal};
 
+use crate::{CredentialId, SealedSecret};
+
 /// Maximum tokens of one model.
 pub const MAX_TOKENS: usize = 32;
 
@@ -25,7 +27,13 @@ pub enum RegistrationCommand {
         by: String,
     },
     /// Adds a replica that passed its probe, or replaces its earlier registration.
-    Add { model: ModelName, token: KeyHash, replica: Replica },
+    Add {
+        model: ModelName,
+        token: KeyHash,
+        replica: Replica,
+        /// Set if the replica is `authenticated`; sealed for [`CredentialId::of_replica`].
+        credential: Option<SealedSecret>,
+    },
     /// Removes registrations of one region. Later ones under the same names stay.
     Remove {
         region: RegionName,
@@ -36,6 +44,12 @@ pub enum RegistrationCommand {
 }
 
 impl RegistrationCommand {
+    /// The credential to store with the change.
+    pub(crate) fn credential(&self) -> Option<(CredentialId, SealedSecret)> {
+        let Self::Add { model, replica, credential, .. } = self else { return None };
+        Some((CredentialId::of_replica(model, replica), credential.clone()?))
+    }
+
     /// Changes `catalog`. Returns the author and the note of the epoch.
     pub(crate) fn apply(
         &self,
@@ -52,7 +66,7 @@ impl RegistrationCommand {
                 let name = revoke(catalog, model, token).map(String::from).unwrap_or_default();
                 (by.clone(), format!("revoke registration token {name} of {model}"))
             }
-            Self::Add { model, token, replica } => {
+            Self::Add { model, token, replica, .. } => {
                 add(
                     catalog.models.get_mut(model).ok_or_else(RegistrationRefusal::unknown_token)?,
                     token,
@@ -114,6 +128,17 @@ fn revoke(catalog: &mut Catalog, model: &ModelName, token: &KeyHash) -> Option<N
         .replicas
         .retain(|replica| replica.policy.registration.as_ref().is_none_or(|record| record.token != name));
     Some(name)
+}
+
+/// Removes every token, and with them every registered replica.
+pub(crate) fn revoke_all(catalog: &mut Catalog) {
+    let tokens = catalog.models.values().flat_map(|model| {
+        let tokens = model.policy.registration.iter().flat_map(|terms| &terms.tokens);
+        tokens.map(move |token| (model.name.clone(), token.hash))
+    });
+    for (model, token) in tokens.collect::<Vec<_>>() {
+        revoke(catalog, &model, &token);
+    }
 }
 
 fn add(model: &mut Model, token: &KeyHash, replica: &Replica, at: WallMs) -> Result<(), RegistrationRefusal> {

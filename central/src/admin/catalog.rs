@@ -171,7 +171,7 @@ impl AdminState {
             if plan.is_empty() {
                 return Ok(ChangeStep::Unchanged(plan.to_string()));
             }
-            if let Some(base) = request.base.filter(|base| *base != current.epoch) {
+            if let Some(base) = request.base.filter(|base| self.is_outdated(*base, current.epoch)) {
                 let message = format!("planned on epoch {base}, but the current epoch is {}", current.epoch);
                 return Err(AdminError::conflict(message));
             }

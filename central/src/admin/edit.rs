@@ -143,7 +143,7 @@ impl AdminState {
         if plan.is_empty() {
             return Ok(ChangeStep::Unchanged(plan.to_string()));
         }
-        if let Some(base) = request.base.filter(|base| *base != plan.base) {
+        if let Some(base) = request.base.filter(|base| self.is_outdated(*base, plan.base)) {
             let message = format!("planned on epoch {base}, but the current epoch is {}", plan.base);
             return Err(AdminError::conflict(message));
         }

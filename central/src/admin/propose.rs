@@ -101,6 +101,11 @@ impl AdminState {
         Ok(is_in_force.then_some(api::ChangeResponse { epoch, changed: true, text }))
     }
 
+    /// Whether a plan made on epoch `base` may differ at epoch `current`. Servers that come and go change no plan.
+    pub(super) fn is_outdated(&self, base: Epoch, current: Epoch) -> bool {
+        base != current && !self.consensus.read(|state| state.history().is_unedited_since(base))
+    }
+
     /// The configuration of an epoch; `None` if it is no longer retained.
     pub(super) async fn content(&self, epoch: Epoch) -> Result<Option<Catalog>, AdminError> {
         let (history, catalog) =

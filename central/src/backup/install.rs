@@ -37,6 +37,8 @@ pub struct RestoreTarget {
     pub id: NodeId,
     /// The node's name, region and address.
     pub node: NodeAddr,
+    /// Whether the backup's join and registration tokens stay valid, although some may have been revoked since.
+    pub keeps_tokens: bool,
 }
 
 /// The result of a restore.
@@ -95,7 +97,7 @@ pub async fn restore(
 
     let VerifiedBackup { mut state, applied, summary, .. } = backup;
     let note = format!("restore a backup of epoch {} from {}", summary.manifest.epoch, summary.manifest.node);
-    state.restore(revision, host.wall(), (target.id, target.node.clone()), note);
+    state.restore(revision, host.wall(), (target.id, target.node.clone()), note, target.keeps_tokens);
     let aside = data.join(format!("replaced-{}", host.wall().as_millis()));
     let exchange = async {
         runtime::write_atomic(disk, &data.join(MARKER_FILE), Bytes::new()).await?;

@@ -44,7 +44,7 @@ impl NodeTasks {
         } = node;
         let links = PeerLinks::new(endpoint.clone());
         let sessions = EdgeSessions::new(&host, &consensus, stop.clone());
-        let regions = RegionScheduler::new(&host, &consensus, &sessions, metrics.plan());
+        let regions = RegionScheduler::new(&host, &consensus, &sessions, metrics.plan(), node.keys.clone());
         let overview = StatusCollector {
             host: host.clone(),
             consensus: consensus.clone(),

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use base::{Code, Epoch, Mono, Name, Only, RegionName};
 use central_core::registration::RegistrationCommand;
-use central_core::{Command, CommandRejection, CommandReply, NodeRegistry};
+use central_core::{Command, CommandRejection, CommandReply, CredentialId, NodeRegistry, SealedSecret};
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity};
 use upstream::registration::{ExpiryTracker, HeartbeatEvidence};
 use wire::catalog::Catalog;
 use wire::frame::FrameKind;
-use wire::registration::{RegistrationId, RegistrationRefusal, RegistrationRequest};
+use wire::registration::{RegistrationId, RegistrationRefusal, RegistrationRequest, ServerCredential};
 
 use super::RegionScheduler;
 use super::observations::MeshObservations;
@@ -44,32 +44,48 @@ impl RegionScheduler {
         mut receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
         let (action, command) = match receiver.expect(FrameKind::RPC_REQUEST).await? {
-            RegistrationRequest::Add { model, token, mut replica } => {
-                replica.region = edge.region.clone();
+            RegistrationRequest::Add { model, token, mut replica, credential } => {
+                (replica.region, replica.authenticated) = (edge.region.clone(), credential.is_some().into());
+                let of = CredentialId::of_replica(&model, &replica);
+                let sealed = credential.map(|secret| self.seal_credential(&of, &secret)).transpose();
                 (
                     format!("register replica {} of {model}", replica.name),
-                    RegistrationCommand::Add { model, token, replica },
+                    sealed.map(|credential| RegistrationCommand::Add { model, token, replica, credential }),
                 )
             }
             RegistrationRequest::Remove(one) => (
                 format!("deregister replica {} of {}", one.replica, one.model),
-                RegistrationCommand::Remove {
+                Ok(RegistrationCommand::Remove {
                     region: edge.region.clone(),
                     replicas: vec![one],
                     is_expired: false,
-                },
+                }),
             ),
         };
         let late =
             || RegistrationRefusal::new(Code::MeshUnreachable, "The request was not committed in time.");
-        let committing = self.host.timeout(COMMIT_TIMEOUT, Box::pin(self.commit_registration(command)));
-        let committed = committing.await.unwrap_or_else(|_elapsed| Err(late()));
+        let committing = Box::pin(async { self.commit_registration(command?).await });
+        let committed =
+            self.host.timeout(COMMIT_TIMEOUT, committing).await.unwrap_or_else(|_elapsed| Err(late()));
         match &committed {
             Ok(_epoch) => tracing::info!(target: "audit", by = %edge.node, action, "done"),
             Err(why) => tracing::warn!(target: "audit", by = %edge.node, action, %why, "refused"),
         }
         sender.send(FrameKind::RPC_REPLY, &committed).await?;
         sender.finish()
+    }
+
+    fn seal_credential(
+        &self,
+        of: &CredentialId,
+        secret: &ServerCredential,
+    ) -> Result<SealedSecret, RegistrationRefusal> {
+        let keys = self.keys.as_ref().ok_or_else(|| {
+            let message = "Central has no sealing keys (`seal_keys`), so it cannot store a `credential`. Ask your operator to add them.";
+            RegistrationRefusal::new(Code::InvalidRequest, message)
+        })?;
+        keys.seal(&self.host, of, &secret.0)
+            .map_err(|error| RegistrationRefusal::new(Code::Internal, error.to_string()))
     }
 
     /// Proposes one command at a time, and again if another change of configuration shared its log entry.

@@ -20,6 +20,7 @@ use edges::{EdgeClient, EdgeError};
 use health::HealthCheck;
 
 const TOKEN_VARIABLE: &str = "PORTOLAN_REPLICA_TOKEN";
+const CREDENTIAL_VARIABLE: &str = "PORTOLAN_REPLICA_CREDENTIAL";
 const MAX_FILE_BYTES: u64 = 64 * 1024;
 /// Interval of health checks while the server is not registered.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -91,7 +92,7 @@ fn token(arguments: &RegisterArgs) -> Result<String, CliError> {
                     .hint(format!("pass --token-file, or set {TOKEN_VARIABLE}"))
             })?,
     };
-    let token = text.trim();
+    let token = secret_text(&text);
     if !(1..=256).contains(&token.len()) || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(CliError::new(ExitReason::Invalid, "the token is empty or malformed")
             .hint("give only the line that `portolan replica-tokens create` printed"));
@@ -114,7 +115,23 @@ fn announcement(arguments: &RegisterArgs) -> Result<Value, CliError> {
         "weight": arguments.weight,
         "standby": arguments.standby,
         "concurrency": arguments.concurrency,
+        "credential": credential(arguments)?,
     }))
+}
+
+fn credential(arguments: &RegisterArgs) -> Result<Option<String>, CliError> {
+    let text = match &arguments.credential_file {
+        Some(file) => Some(files::read_limited(file, MAX_FILE_BYTES)?),
+        None => environment::variable(CREDENTIAL_VARIABLE)
+            .map(|text| text.to_string_lossy().into_owned())
+            .filter(|text| !text.is_empty()),
+    };
+    Ok(text.map(|text| secret_text(&text).to_owned()))
+}
+
+/// A secret without the byte order mark and the line end that editors add.
+fn secret_text(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim()
 }
 
 fn schema(file: &std::path::Path) -> Result<Value, CliError> {

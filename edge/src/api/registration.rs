@@ -9,16 +9,17 @@ mod commit;
 use std::time::Duration;
 
 use base::{Code, ModelName, Name};
-use egress::Origin;
+use egress::{Credential, Origin, Upstream};
 use http::header::CONTENT_LENGTH;
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use upstream::registration::{allowed_addresses, check_host};
 use wire::catalog::policy::registration::{RegistrationToken, ReplicaRegistration};
 use wire::catalog::schema::TensorSpec;
-use wire::catalog::{Model, Replica};
-use wire::registration::{RegistrationId, RegistrationRefusal, RegistrationRequest};
+use wire::catalog::{Auth, Model, Replica};
+use wire::registration::{RegistrationId, RegistrationRefusal, RegistrationRequest, ServerCredential};
 
 use super::{EndpointRequest, info};
 use crate::ingress::{BodyLimits, ContentCoding, PathError, RequestBody};
@@ -31,6 +32,7 @@ use announcement::Announcement;
 const MAX_BODY_BYTES: usize = 64 * 1024;
 /// Time for all of a server's probes together.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A server is asked for this many heartbeats per timeout, so that it survives the loss of two in a row.
 const HEARTBEATS_PER_TIMEOUT: u64 = 4;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -102,10 +104,10 @@ impl Registrant<'_> {
     async fn register(self, announcement: Announcement) -> HandlerResult {
         let Self { edge, model, token } = self;
         self.check_model(announcement.model.as_ref())?;
-        let id = edge.host.random_u64();
+        let (id, credential) = (edge.host.random_u64(), announcement.credential()?);
         let (replica, inputs) = announcement.into_replica(model, &edge.region, (token, id))?;
         model.check_registration(token, &replica)?;
-        self.check_url(&replica.url)?;
+        let origin = self.check_url(&replica.url)?;
         let registrations = &edge.dispatcher.regions().registrations;
         let _permit = registrations.begin_probe(&model.name).ok_or_else(|| {
             Rejection::new(
@@ -114,8 +116,10 @@ impl Registrant<'_> {
             )
             .retry_after(RETRY_AFTER)
         })?;
+        self.check_addresses(&origin).await?;
         let started = edge.host.now();
-        let probed = edge.host.timeout(PROBE_TIMEOUT, Box::pin(self.probe(&replica, &inputs))).await;
+        let probing = Box::pin(self.probe(&replica, credential.as_ref(), &inputs));
+        let probed = edge.host.timeout(PROBE_TIMEOUT, probing).await;
         probed
             .unwrap_or_else(|_late| Err(format!("no response within {} s", PROBE_TIMEOUT.as_secs())))
             .map_err(|why| {
@@ -129,12 +133,18 @@ impl Registrant<'_> {
         let snapshot = edge.snapshots.load();
         let mut current =
             snapshot.catalog().models.get(&model.name).into_iter().flat_map(|model| &model.replicas);
-        let known = current.find_map(|known| id_if_same(known, &replica));
+        // The configuration does not show whether a credential is new, so one is always committed.
+        let known = current.find_map(|known| id_if_same(known, &replica)).filter(|_| credential.is_none());
         let name = replica.name.clone();
         if known.is_none() {
             commit::send(
                 edge,
-                &RegistrationRequest::Add { model: model.name.clone(), token: token.hash, replica },
+                &RegistrationRequest::Add {
+                    model: model.name.clone(),
+                    token: token.hash,
+                    replica,
+                    credential,
+                },
             )
             .await?;
         }
@@ -219,7 +229,7 @@ impl Registrant<'_> {
     }
 
     /// Runs before any connection is made. Errors do not repeat the URL, which may hold a password.
-    fn check_url(self, url: &str) -> Result<(), Rejection> {
+    fn check_url(self, url: &str) -> Result<Origin, Rejection> {
         let invalid = |why: &dyn std::fmt::Display| {
             Rejection::new(Code::InvalidRequest, format!("`url` {why}.")).with_param("url")
         };
@@ -233,19 +243,37 @@ impl Registrant<'_> {
                 self.model.dialect.as_str()
             )));
         }
-        upstream::registration::check_host(origin.host(), &self.token.networks, &self.token.domains).map_err(
-            |why| {
-                Rejection::new(Code::Forbidden, format!("The host {} {why}.", origin.host()))
-                    .with_param("url")
-            },
-        )
+        check_host(origin.host(), &self.token.networks, &self.token.domains).map_err(|why| {
+            Rejection::new(Code::Forbidden, format!("The host {} {why}.", origin.host())).with_param("url")
+        })?;
+        Ok(origin)
+    }
+
+    /// Tells the server why its name cannot be used. Every connection repeats the check, so a name that does not resolve
+    /// now is left to the probe.
+    async fn check_addresses(self, origin: &Origin) -> Result<(), Rejection> {
+        let host = &self.edge.host;
+        let lookup = host.timeout(LOOKUP_TIMEOUT, host.lookup(origin.host(), origin.port()));
+        let Ok(Ok(resolved)) = lookup.await else { return Ok(()) };
+        allowed_addresses(resolved, &self.token.networks).map(drop).map_err(|why| {
+            let message = format!("The address of the host {} {why}.", origin.host());
+            Rejection::new(Code::Forbidden, message).with_param("url")
+        })
     }
 
     /// Sends one request for each operation that has a probe. If none has, the server must accept a connection.
-    async fn probe(self, replica: &Replica, inputs: &[TensorSpec]) -> Result<(), String> {
+    async fn probe(
+        self,
+        replica: &Replica,
+        secret: Option<&ServerCredential>,
+        inputs: &[TensorSpec],
+    ) -> Result<(), String> {
         let (model, egress) = (self.model, self.edge.dispatcher.egress());
         let upstream = |probe| {
-            egress::replica_upstream(model, replica, probe).map_err(|error| format!("its URL {error}"))
+            let credential = secret.map(|secret| Credential::new(Auth::Dialect, &secret.0));
+            egress::replica_upstream(model, replica, probe)
+                .map(|upstream| Upstream { credential, ..upstream })
+                .map_err(|error| format!("its URL {error}"))
         };
         let mut is_probed = false;
         for operation in model.operations.iter().filter(|_| model.serving.probe) {

@@ -95,7 +95,7 @@ fn goal(
         authorization.insert(HeaderValue::try_from(format!("Bearer {secret}")).ok()?).set_sensitive(true);
     }
     Some(Goal {
-        origin: replica.url.parse().ok()?,
+        origin: Origin::of_replica(model, replica).ok()?,
         authorization,
         adapters: adapters.cloned().unwrap_or_default(),
     })

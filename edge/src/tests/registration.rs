@@ -19,7 +19,7 @@ async fn start() -> (MockServer, TestEdge) {
             hash: fixtures::hash(name),
             regions: Vec::new(),
             networks: vec![network.to_owned()],
-            domains: Vec::new(),
+            domains: vec!["localhost".to_owned()],
             by: String::new(),
             issued: base::WallMs::default(),
         };
@@ -54,6 +54,14 @@ async fn a_bad_announcement_is_refused_with_its_reason_before_the_server_is_call
     for (token, field, value, code, told) in [
         ("wrong", "version", json!("1"), "invalid_api_key", "unknown or revoked"),
         ("elsewhere", "version", json!("1"), "forbidden", "loopback"),
+        (
+            "elsewhere",
+            "url",
+            json!(server.url.replace("127.0.0.1", "localhost")),
+            "forbidden",
+            "The address of",
+        ),
+        ("loopback", "credential", json!("two words"), "invalid_request", "without spaces"),
         ("loopback", "model", json!("other"), "forbidden", "for model tiny"),
         ("loopback", "region", json!("there"), "invalid_request", "this edge is in here"),
         ("loopback", "url", json!(format!("{}/v1", server.url)), "invalid_request", "ends with /v1"),
@@ -82,6 +90,30 @@ async fn a_server_that_fails_its_probe_is_told_why() {
     assert_eq!(response.error(), (422, "probe_failed".to_owned()));
     assert!(response.text().contains("still loading"), "{}", response.text());
     assert_eq!(server.asked()[0]["messages"][0]["content"], "Hi");
+}
+
+#[tokio::test]
+async fn the_probe_carries_the_announced_credential_to_an_allowed_address_of_a_name() {
+    let (_known, world) = start().await;
+    let server = MockServer::start(&world.host, Behaviour::Complete).await;
+    let url = server.url.replace("127.0.0.1", "localhost");
+    let body = json!({"name": "new", "url": url, "credential": "sk-of-the-server"});
+    // Only the commit fails, because there is no central.
+    assert_eq!(post(&world, "loopback", "register", &body).await.error().1, "mesh_unreachable");
+    assert_eq!(server.headers()[0]["authorization"], "Bearer sk-of-the-server");
+}
+
+#[tokio::test]
+async fn no_connection_goes_to_an_address_outside_the_token_of_a_registered_name() {
+    let (server, world) = start().await;
+    let mut model = world.edge.snapshots.load().catalog().models["tiny"].clone();
+    model.replicas[0].url = server.url.replace("127.0.0.1", "localhost");
+    for (token, connects) in [("loopback", true), ("elsewhere", false)] {
+        let record = Arc::make_mut(&mut model.replicas[0].policy.0).registration.as_mut();
+        record.unwrap().token = token.parse().unwrap();
+        let upstream = egress::replica_upstream(&model, &model.replicas[0], None).unwrap();
+        assert_eq!(world.edge.dispatcher.egress().verify(upstream).await.is_ok(), connects, "{token}");
+    }
 }
 
 #[tokio::test]

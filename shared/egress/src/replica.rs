@@ -7,7 +7,7 @@ use upstream::UpstreamLimits;
 use wire::call::ServeAt;
 use wire::catalog::{Model, Replica};
 
-use crate::{HealthProbe, ParseOriginError, Upstream};
+use crate::{HealthProbe, Origin, ParseOriginError, Upstream};
 
 /// Returns the upstream of `replica`, without a credential.
 ///
@@ -28,7 +28,7 @@ pub fn replica_upstream(
         schema: Arc::clone(&model.schema),
         tokens_per_s: model.audio.and_then(|audio| audio.tokens_per_s),
         upstream_model: model.upstream_name().to_owned(),
-        origin: replica.url.parse()?,
+        origin: Origin::of_replica(model, replica)?,
         region: Some(replica.region.clone()),
         serving: Arc::clone(&model.serving),
         profile: model.own_profile(),

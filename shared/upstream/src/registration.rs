@@ -4,5 +4,5 @@
 mod address;
 mod heartbeats;
 
-pub use address::{AddressError, AddressRange, check_host, parse_domain};
+pub use address::{AddressError, AddressRange, allowed_addresses, check_host, parse_domain};
 pub use heartbeats::{ExpiryTracker, HeartbeatEvidence, HeartbeatTracker, MAX_UNCONFIRMED};

@@ -16,9 +16,21 @@ pub enum RegistrationRequest {
         /// The hash of the token that the server presented. Central checks it again.
         token: KeyHash,
         replica: Replica,
+        /// The key that the server requires, with which it passed its probe.
+        credential: Option<ServerCredential>,
     },
     /// Removes a server that is stopping.
     Remove(RegistrationId),
+}
+
+/// The API key of a registering server. `Debug` hides it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerCredential(pub String);
+
+impl std::fmt::Debug for ServerCredential {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ServerCredential(..)")
+    }
 }
 
 /// Identifies one registration of a replica.

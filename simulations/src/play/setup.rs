@@ -358,6 +358,9 @@ fn catalog(topology: &Topology, ground: &dyn Backend) -> String {
             topology.model.context,
             topology.model.output_cap,
         );
+        if model.ends_with('*') {
+            text += ", flat_price: true";
+        }
         if let Some(provider) = providers.first() {
             let _infallible = write!(text, ", provider: {}", provider.name);
         }

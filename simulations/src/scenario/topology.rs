@@ -148,7 +148,7 @@ pub struct ServerSpec {
     /// Regions whose edges call this provider directly.
     #[serde(default)]
     pub direct: Vec<String>,
-    /// The models it serves.
+    /// The models it serves. A name that ends with `*` is a wildcard model with the usual price.
     pub serves: Vec<String>,
     /// Keys of a provider's account; absent: it has one credential.
     #[serde(default)]

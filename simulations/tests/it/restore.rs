@@ -120,7 +120,7 @@ async fn restore_from(host: Host, backup: Bytes) {
     write_atomic(host.disk().as_ref(), path, backup).await.unwrap();
     let backup = verify(&host, path, &mut |_done, _size| {}).await.unwrap();
     let node = backup.member(&"central-eu".parse().unwrap()).unwrap().clone();
-    let target = RestoreTarget { data: "/data".into(), id: NodeId(1), node };
+    let target = RestoreTarget { data: "/data".into(), id: NodeId(1), node, keeps_tokens: false };
     let report = Box::pin(restore(&host, backup, &target, &mut |_done, _size| {})).await.unwrap();
     assert_eq!(report.awaited_edges, EDGES.map(|name| name.parse::<base::Name>().unwrap()));
 }

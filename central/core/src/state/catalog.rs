@@ -240,7 +240,7 @@ impl ReplicatedState {
     ) -> CommandReply {
         let CandidateCatalog { catalog: next, budget_ids } = next;
         let (from, epoch) = (self.catalog.epoch, next.epoch);
-        self.history.push(EpochRecord {
+        let record = EpochRecord {
             epoch,
             stamp: now.stamp,
             at: now.at,
@@ -248,7 +248,8 @@ impl ReplicatedState {
             note: author.note,
             forward: Arc::new(forward.clone()),
             back: next.changes_to(&self.catalog),
-        });
+        };
+        self.history.push(record, self.level());
         self.revoked = self.remembered(&next);
         self.budgets = budget_ids;
         self.uploads.clear();

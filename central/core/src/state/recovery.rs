@@ -21,9 +21,17 @@ const ERA_SHIFT: u32 = 20;
 
 impl ReplicatedState {
     /// Turns the state of a backup into that of a new era, which begins at `revision` with `member` as its only member.
-    pub fn restore(&mut self, revision: Revision, at: WallMs, member: (NodeId, NodeAddr), note: String) {
+    /// Join and registration tokens are revoked unless `keeps_tokens` is set.
+    pub fn restore(
+        &mut self,
+        revision: Revision,
+        at: WallMs,
+        member: (NodeId, NodeAddr),
+        note: String,
+        keeps_tokens: bool,
+    ) {
         self.level = self.level.max(RECOVERY_LEVEL);
-        let stamp = self.begin_era(revision, at, self.era, ("restore", note));
+        let stamp = self.begin_era(revision, at, self.era, ("restore", note), keeps_tokens);
         self.ledger.set_restored(stamp.era);
         // Former members must not rejoin under their IDs.
         self.registry.joined.extend(self.registry.members.keys().chain([&member.0]));
@@ -90,7 +98,7 @@ impl ReplicatedState {
         match step {
             RecoveryStep::RaiseEra(above) => {
                 let note = format!("central's data was older than the state of {edge}");
-                let stamp = self.begin_era(now.stamp.revision, now.at, *above, ("recovery", note));
+                let stamp = self.begin_era(now.stamp.revision, now.at, *above, ("recovery", note), false);
                 effects.push(StateEffect::EraRaised(stamp));
             }
             RecoveryStep::Revoke(hashes) => return self.revoke_secrets(now, edge, hashes, effects),
@@ -106,9 +114,18 @@ impl ReplicatedState {
         CommandReply::Done
     }
 
-    /// Begins an era above `above` with an epoch that changes no object, and returns its stamp. The era is the Unix time
-    /// in seconds where that is higher, so that two restores of one backup get different eras.
-    fn begin_era(&mut self, revision: Revision, at: WallMs, above: Era, (by, note): (&str, String)) -> Stamp {
+    /// Begins an era above `above` with a new epoch, and returns its stamp. The era is the Unix time in seconds where
+    /// that is higher, so that two restores of one backup get different eras.
+    ///
+    /// The lost entries may have revoked any token, so all are revoked unless `keeps_tokens` is set.
+    fn begin_era(
+        &mut self,
+        revision: Revision,
+        at: WallMs,
+        above: Era,
+        (by, note): (&str, String),
+        keeps_tokens: bool,
+    ) -> Stamp {
         let seconds = u32::try_from(at.as_millis() / 1_000).unwrap_or_default();
         self.era = Era(self.era.max(above).0.saturating_add(1).max(seconds));
         let stamp = Stamp { era: self.era, revision };
@@ -117,9 +134,15 @@ impl ReplicatedState {
         self.budgets.next = self.budgets.next.max(u64::from(self.era.0) << ERA_SHIFT);
 
         let epoch = Epoch(self.epoch().0.saturating_add(1));
-        self.catalog = self.catalog.successor(Catalog { epoch, ..Catalog::clone(&self.catalog) });
-        let (by, forward, back) = (by.to_owned(), Arc::default(), Vec::new());
-        self.history.push(EpochRecord { epoch, stamp, at, by, note, forward, back });
+        let mut next = Catalog { epoch, ..Catalog::clone(&self.catalog) };
+        if !keeps_tokens {
+            self.identities.tokens.clear();
+            crate::registration::revoke_all(&mut next);
+        }
+        let (forward, back) = (Arc::new(self.catalog.changes_to(&next)), next.changes_to(&self.catalog));
+        self.catalog = self.catalog.successor(next);
+        self.history
+            .push(EpochRecord { epoch, stamp, at, by: by.to_owned(), note, forward, back }, self.level());
         self.uploads.clear();
         (self.catalog_stamp, self.nodes_stamp) = (stamp, stamp);
         Arc::make_mut(&mut self.regions).stamp = stamp;

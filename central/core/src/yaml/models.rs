@@ -111,6 +111,7 @@ pub(super) fn model(
     let inherited = provider.iter().flatten().find_map(|name| read_context.dialect_of(name));
     let dialect = fields.or("dialect", dialect, inherited.unwrap_or_default());
     let operations = fields.list("operations", operation);
+    let (operations, profile) = super::traits::capabilities::read(fields, operations);
     let default = if dialect.is_some_and(|dialect| dialect.supports(Operation::Infer)) {
         Operation::Infer
     } else {
@@ -134,7 +135,6 @@ pub(super) fn model(
         (overrides::read(fields), fields.mapping("mapping", |of| mapping::read(of, mapped)));
     let schema = fields.mapping("schema", schemas::read);
     let serving = fields.mapping("serving", serving::read);
-    let profile = profile::read(fields);
     let (policy, verification) = (model_policy(fields), super::verification::read(fields, name.as_ref()));
     let policy =
         policy.zip(verification).map(|(policy, verification)| ModelPolicy { verification, ..policy });
@@ -240,7 +240,9 @@ fn replica(
     let (secret, authenticated) =
         (credential(fields, secrets, Some(&Auth::Dialect)), fields.optional("authenticated", flag));
     let (name, url, secret) = (name?, url?, secret?);
-    let was = current.iter().any(|replica| replica.name == name && *replica.authenticated);
+    let was = current
+        .iter()
+        .any(|replica| replica.name == name && *replica.authenticated && !replica.is_registered());
     let authenticated = authenticated?.unwrap_or_else(|| was || secret.is_some());
     if secret.is_some() && !authenticated {
         fields.invalid("credential", "is not used with `authenticated: false`; leave one of them out");

@@ -1,5 +1,7 @@
 //! Parsing and export of `traits`.
 
+pub(super) mod capabilities;
+
 use serde_json::Value;
 use settings::{FieldReader, flag, number, text};
 use wire::catalog::traits::{ModelTraits, TraitKind, family_names, service_names};

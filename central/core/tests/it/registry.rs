@@ -110,3 +110,29 @@ keys: [{name: k, tenant: t, secret: sk-0123456789abcdefghij, models: [p/x]}]";
         assert!(matches!(next.problems(), [one] if one.field == field), "{:?}", next.problems());
     }
 }
+
+#[test]
+fn capabilities_set_traits_and_operations_and_are_exported_as_those() {
+    let file = |fields: &str| {
+        format!("models: [{{name: m, {fields}, replicas: [{{name: a, region: eu, url: 'http://a'}}]}}]")
+    };
+    for (short, long) in [
+        ("[vision, tools, stream]", "traits: {vision: true, tools: true, streaming: true}"),
+        ("[Function-Calling, streaming]", "traits: {vision: false, tools: true, streaming: true}"),
+        ("{vision: false}", "traits: {vision: false}"),
+        ("{embeddings: true}", "operations: [embeddings]"),
+    ] {
+        let catalog = applied(&Catalog::default(), &file(&format!("capabilities: {short}")));
+        assert_eq!(catalog, applied(&Catalog::default(), &file(long)), "{short}");
+        assert_eq!(applied(&catalog, &yaml::export(&catalog).to_string()), catalog);
+    }
+    for (fields, told) in [
+        ("capabilities: [visoin]", "is not a capability; expected vision"),
+        ("capabilities: vision", "must be a list"),
+        ("capabilities: [tools], traits: {vision: true}", "contradicts `traits.vision`"),
+        ("capabilities: [rerank], operations: [chat]", "has rerank, but `operations` does not"),
+    ] {
+        let faults = faults(&Catalog::default(), &file(fields)).concat();
+        assert!(faults.contains(told), "{fields}: {faults}");
+    }
+}

@@ -69,6 +69,9 @@ pub(crate) struct RegisterArgs {
     /// Base URL at which the edges reach the server, without /v1
     #[arg(long)]
     pub(crate) url: String,
+    /// File with the API key that the server requires [default: the key in `PORTOLAN_REPLICA_CREDENTIAL`, or none]
+    #[arg(long, value_name = "FILE", alias = "api-key-file")]
+    pub(crate) credential_file: Option<PathBuf>,
     /// Refuse to register unless the token is for this model
     #[arg(long)]
     pub(crate) model: Option<ModelName>,

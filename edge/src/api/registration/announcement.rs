@@ -9,7 +9,8 @@ use serde::Deserialize;
 use wire::catalog::policy::ReplicaPolicy;
 use wire::catalog::policy::registration::{RegistrationToken, ReplicaRegistration};
 use wire::catalog::schema::{Datatype, TensorSpec};
-use wire::catalog::{Model, Operation, Replica};
+use wire::catalog::{Model, Operation, Replica, Transport};
+use wire::registration::ServerCredential;
 
 use crate::rejection::Rejection;
 
@@ -17,6 +18,7 @@ const MAX_URL_BYTES: usize = 512;
 /// Maximum length of the version and of each resource's value.
 const MAX_TEXT_BYTES: usize = 128;
 const MAX_RESOURCES: usize = 16;
+const MAX_CREDENTIAL_BYTES: usize = 4_096;
 
 /// The body of a registration.
 #[derive(Deserialize)]
@@ -41,6 +43,9 @@ pub(super) struct Announcement {
     #[serde(default)]
     standby: bool,
     concurrency: Option<NonZeroU32>,
+    /// The API key that the server requires. Any value is read, because a type error would repeat it.
+    #[serde(alias = "api_key")]
+    credential: Option<serde_json::Value>,
 }
 
 /// The interface that a server claims. Parts that it leaves out are not compared.
@@ -74,6 +79,27 @@ fn is_short_text(text: &str) -> bool {
 }
 
 impl Announcement {
+    /// The server's API key, if it has one.
+    pub(super) fn credential(&self) -> Result<Option<ServerCredential>, Rejection> {
+        let Some(given) = &self.credential else { return Ok(None) };
+        if matches!(Transport::from_url(&self.url), Some((Transport::Tcp | Transport::Zmq, _))) {
+            return Err(invalid("credential", "cannot be sent over tcp:// or zmq://; leave it out"));
+        }
+        let fits = |secret: &&str| {
+            (1..=MAX_CREDENTIAL_BYTES).contains(&secret.len())
+                && secret.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        let secret = given.as_str().filter(fits).ok_or_else(|| {
+            invalid(
+                "credential",
+                format_args!(
+                    "must be a string of 1 to {MAX_CREDENTIAL_BYTES} ASCII characters without spaces"
+                ),
+            )
+        })?;
+        Ok(Some(ServerCredential(secret.to_owned())))
+    }
+
     /// Returns the replica, and the input tensors of its probe: the model's, or else the announced ones.
     pub(super) fn into_replica(
         self,
@@ -112,7 +138,7 @@ impl Announcement {
             requests_per_s: None,
             requests_per_min: None,
             tokens_per_min: None,
-            authenticated: false.into(),
+            authenticated: self.credential.is_some().into(),
             policy: Arc::new(policy).into(),
         };
         let announced =

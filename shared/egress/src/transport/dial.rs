@@ -1,11 +1,16 @@
 //! Opens a byte stream to an origin: TCP, a proxy's tunnel if one applies, and TLS.
 
 use std::io;
+use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use runtime::{ByteStream, Host};
 
 use crate::transport::proxy::{Proxy, ProxyError};
 use crate::{Origin, UpstreamTls};
+
+/// The delay between connection attempts to the addresses of one name (RFC 8305, section 5).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// No connection was established, so the server received nothing.
 #[derive(Debug, thiserror::Error)]
@@ -30,11 +35,38 @@ pub(crate) async fn connect(
     tls: Option<&UpstreamTls>,
     origin: &Origin,
 ) -> Result<(ByteStream, bool), DialError> {
-    let stream = match Proxy::select(host.environment(), origin)? {
-        Some(proxy) => Box::pin(tunnel(host, tls, &proxy, origin)).await?,
-        None => host.connect(origin.host(), origin.port()).await.map_err(DialError::Connect)?,
+    let stream = match (Proxy::select(host.environment(), origin)?, origin.networks()) {
+        (Some(proxy), _) => Box::pin(tunnel(host, tls, &proxy, origin)).await?,
+        (None, Some(networks)) => {
+            Box::pin(connect_within(host, origin, networks)).await.map_err(DialError::Connect)?
+        }
+        (None, None) => host.connect(origin.host(), origin.port()).await.map_err(DialError::Connect)?,
     };
     secure(stream, tls, origin).await.map_err(DialError::Tls)
+}
+
+/// Connects to the addresses that were checked, not to the name, which could resolve to others the next time.
+async fn connect_within(host: &Host, origin: &Origin, networks: &[String]) -> io::Result<ByteStream> {
+    let resolved = host.lookup(origin.host(), origin.port()).await?;
+    let allowed = upstream::registration::allowed_addresses(resolved, networks)
+        .map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, format!("its address {why}")))?;
+    let mut attempts = FuturesUnordered::new();
+    for (earlier, address) in (0_u32..).zip(allowed) {
+        attempts.push(async move {
+            if earlier > 0 {
+                host.sleep(ATTEMPT_DELAY.saturating_mul(earlier)).await;
+            }
+            host.connect(&address.ip().to_string(), address.port()).await
+        });
+    }
+    let mut failure = io::Error::from(io::ErrorKind::NotFound);
+    while let Some(attempt) = attempts.next().await {
+        match attempt {
+            Ok(stream) => return Ok(stream),
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
 }
 
 async fn tunnel(

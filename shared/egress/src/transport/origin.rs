@@ -1,11 +1,12 @@
 //! Parsing and use of an upstream's base URL.
 
 use std::str::FromStr;
+use std::sync::Arc;
 
 use http::HeaderValue;
 use http::uri::{Authority, Scheme, Uri};
-use wire::catalog::Transport;
 use wire::catalog::network::ProxyChoice;
+use wire::catalog::{Model, Replica, Transport};
 
 /// The base URL of an upstream's API: scheme, host, port and an optional path prefix. A parsed URL is reached
 /// without a proxy.
@@ -19,6 +20,8 @@ pub struct Origin {
     host_header: HeaderValue,
     prefix: String,
     proxy: ProxyChoice,
+    /// For a registered server, the networks of its token, which bound the addresses that its name may have.
+    networks: Option<Arc<[String]>>,
 }
 
 /// A string is not a valid upstream URL.
@@ -49,7 +52,17 @@ impl FromStr for Origin {
         let host_header = HeaderValue::from_str(authority.as_str())
             .map_err(|_bad| ParseOriginError { why: "its host is not a valid header value" })?;
         let prefix = path.map_or("", |path| path.path()).trim_end_matches('/').to_owned();
-        Ok(Self { transport, tls, host, port, authority, host_header, prefix, proxy: ProxyChoice::Direct })
+        Ok(Self {
+            transport,
+            tls,
+            host,
+            port,
+            authority,
+            host_header,
+            prefix,
+            proxy: ProxyChoice::Direct,
+            networks: None,
+        })
     }
 }
 
@@ -84,6 +97,25 @@ impl Origin {
         Self { proxy, ..self }
     }
 
+    /// The URL of a replica of `model`. A registered one is reached only at the addresses that its token allows.
+    ///
+    /// # Errors
+    /// [`ParseOriginError`] if the URL is invalid.
+    pub fn of_replica(model: &Model, replica: &Replica) -> Result<Self, ParseOriginError> {
+        let networks = replica.policy.registration.as_ref().map(|record| {
+            let tokens = model.policy.registration.iter().flat_map(|terms| &terms.tokens);
+            tokens
+                .filter(|token| token.name == record.token)
+                .flat_map(|token| token.networks.clone())
+                .collect()
+        });
+        Ok(Self { networks, ..replica.url.parse()? })
+    }
+
+    pub(crate) fn networks(&self) -> Option<&[String]> {
+        self.networks.as_deref()
+    }
+
     pub(crate) const fn proxy(&self) -> &ProxyChoice {
         &self.proxy
     }
@@ -110,8 +142,9 @@ impl Origin {
             self.authority.host(),
             port.unwrap_or(self.port)
         )
-        .parse()
+        .parse::<Self>()
         .ok()
+        .map(|root| Self { networks: self.networks.clone(), ..root })
     }
 
     /// Builds the request target for `path`. If `absolute`, it includes scheme and host, as HTTP/2 requires.

@@ -2,7 +2,7 @@
 //! socket.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 /// Unspecified, link-local, multicast and reserved ranges, and the metadata services of clouds outside them.
@@ -134,9 +134,29 @@ pub fn parse_domain(text: &str) -> Result<String, String> {
 /// # Errors
 /// The first rule that the host violates.
 pub fn check_host(host: &str, networks: &[String], domains: &[String]) -> Result<(), AddressError> {
-    let Ok(address) = host.parse::<IpAddr>().map(|address| address.to_canonical()) else {
-        return check_name(host, domains);
-    };
+    let Ok(address) = host.parse() else { return check_name(host, domains) };
+    check_address(address, networks)?;
+    if networks.is_empty() && !domains.is_empty() { Err(AddressError::OutsideNetworks) } else { Ok(()) }
+}
+
+/// The addresses among those of a name that a token with these `networks` allows.
+///
+/// # Errors
+/// The rule that the first address violates, if none is allowed.
+pub fn allowed_addresses(
+    mut resolved: Vec<SocketAddr>,
+    networks: &[String],
+) -> Result<Vec<SocketAddr>, AddressError> {
+    let first = resolved.first().map_or(Ok(()), |first| check_address(first.ip(), networks));
+    resolved.retain(|address| check_address(address.ip(), networks).is_ok());
+    match first {
+        Err(why) if resolved.is_empty() => Err(why),
+        _some_allowed => Ok(resolved),
+    }
+}
+
+fn check_address(address: IpAddr, networks: &[String]) -> Result<(), AddressError> {
+    let address = address.to_canonical();
     let ranges = networks.iter().filter_map(|range| range.parse::<AddressRange>().ok());
     let mut matching = ranges.filter(|range| range.contains(address));
     if address.is_loopback() {
@@ -145,11 +165,11 @@ pub fn check_host(host: &str, networks: &[String], domains: &[String]) -> Result
     if FORBIDDEN_RANGES.iter().any(|range| range.contains(address)) {
         return Err(AddressError::Forbidden);
     }
-    let is_allowed = (networks.is_empty() && domains.is_empty()) || matching.next().is_some();
+    let is_allowed = networks.is_empty() || matching.next().is_some();
     is_allowed.then_some(()).ok_or(AddressError::OutsideNetworks)
 }
 
-/// A name can resolve to any address later, so only names in domains that the operator trusts are allowed.
+/// The addresses of an allowed name are checked at each connection, by [`allowed_addresses`].
 fn check_name(host: &str, domains: &[String]) -> Result<(), AddressError> {
     let name = parse_domain(host).map_err(|_malformed| AddressError::OutsideDomains)?;
     if name.split('.').next().is_some_and(|first| FORBIDDEN_LABELS.contains(&first)) {
@@ -208,6 +228,16 @@ mod tests {
         assert_eq!(check("A.gpu.example.", &[], &["gpu.example"]), Ok(()));
         assert_eq!(check("agpu.example", &[], &["gpu.example"]), Err(AddressError::OutsideDomains));
         assert_eq!(check("localhost", &["127.0.0.0/8"], &[]), Err(AddressError::OutsideDomains));
+    }
+
+    #[test]
+    fn a_name_is_reached_only_at_the_addresses_that_its_token_allows() {
+        let at = |host: &str| SocketAddr::new(host.parse().unwrap(), 80);
+        let resolved = || ["169.254.0.9", "::ffff:127.0.0.1", "10.2.0.1", "10.1.0.1"].map(at).to_vec();
+        let allowed = |network: &str| allowed_addresses(resolved(), &[network.to_owned()]);
+        assert_eq!(allowed_addresses(resolved(), &[]), Ok(vec![at("10.2.0.1"), at("10.1.0.1")]));
+        assert_eq!(allowed("10.1.0.0/16"), Ok(vec![at("10.1.0.1")]));
+        assert_eq!(allowed("169.254.0.0/16"), Err(AddressError::Forbidden));
     }
 
     #[test]

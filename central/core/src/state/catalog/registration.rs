@@ -29,15 +29,19 @@ impl ReplicatedState {
             Ok(author) => author,
             Err(refusal) => return refused(refusal),
         };
-        let next = self.candidate(next);
+        let (next, credential) = (self.candidate(next), command.credential());
         // Only a new replica can make the configuration invalid, and nothing may prevent a removal.
         if matches!(command, RegistrationCommand::Add { .. })
-            && let Some(fault) = self.validate(&next.catalog, &[]).first()
+            && let Some(fault) = self.validate(&next.catalog, credential.as_slice()).first()
         {
             return refused(RegistrationRefusal::new(
                 Code::InvalidRequest,
                 format!("The replica is invalid: {fault}."),
             ));
+        }
+        if let Some((of, sealed)) = credential {
+            self.credentials.insert(of, sealed);
+            effects.push(StateEffect::CredentialsChanged);
         }
         self.publish(now, next, ChangeAuthor { by, note }, effects)
     }

@@ -207,3 +207,13 @@ fn a_join_is_checked_without_using_the_token() {
     log.join(2, "a", 1).unwrap();
     assert_eq!((check(&log, 0, "a"), check(&log, 0, "b")), (Ok(()), Err(IdentityRejection::UsedToken(1))));
 }
+
+#[test]
+fn a_restore_revokes_join_tokens() {
+    let mut log = Log::issuing();
+    let (region, mesh) = ("eu".parse().unwrap(), "127.0.0.1:1".parse().unwrap());
+    let member = (NodeId(1), NodeAddr { name: name("c1"), role: Role::Central, region, mesh });
+    log.revision += 1;
+    log.state.restore(Revision(log.revision), WallMs::from_millis(9_000), member, String::new(), false);
+    assert_eq!(log.join(1, "e2", 2), Err(IdentityRejection::UnknownToken));
+}

@@ -165,7 +165,13 @@ fn restore(log: &mut Log) {
     log.revision += 1;
     let node =
         NodeAddr { name: name("c"), role: Role::Central, region: "eu".parse().unwrap(), mesh: hello().mesh };
-    log.state.restore(Revision(log.revision), WallMs::from_millis(9_000), (NodeId(1), node), String::new());
+    log.state.restore(
+        Revision(log.revision),
+        WallMs::from_millis(9_000),
+        (NodeId(1), node),
+        String::new(),
+        false,
+    );
 }
 
 fn name(text: &str) -> Name {

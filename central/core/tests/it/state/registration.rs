@@ -1,11 +1,12 @@
 //! Registration tokens and registered replicas: what may be added, and what survives changes of configuration.
 
-use base::{Code, Only};
+use base::{Code, NodeId, Only, Role};
 use central_core::registration::RegistrationCommand;
 use central_core::yaml;
 use wire::catalog::Replica;
 use wire::catalog::policy::ReplicaPolicy;
 use wire::catalog::policy::registration::{RegistrationToken, ReplicaRegistration};
+use wire::control::NodeAddr;
 use wire::registration::RegistrationId;
 
 use super::*;
@@ -80,7 +81,12 @@ fn add(token: u8, name: &str, region: &str, id: u64) -> RegistrationCommand {
         })
         .into(),
     };
-    RegistrationCommand::Add { model: "m".parse().unwrap(), token: KeyHash([token; 32]), replica }
+    RegistrationCommand::Add {
+        model: "m".parse().unwrap(),
+        token: KeyHash([token; 32]),
+        replica,
+        credential: None,
+    }
 }
 
 fn remove(region: &str, id: u64) -> RegistrationCommand {
@@ -160,4 +166,78 @@ fn a_log_entry_makes_at_most_one_epoch() {
         .map(|reply| matches!(reply, CommandReply::Refused(CommandRejection::Conflict { .. })))
         .collect();
     assert_eq!((conflicts, log.replica_urls()), (vec![false, true, true], vec!["http://h1"]));
+}
+
+#[test]
+fn servers_that_come_and_go_push_no_edit_out_of_the_history() {
+    let mut log = Log::with_tokens();
+    let before = log.state.epoch();
+    log.apply_file("models: [{name: m, context: 99, registration: {}}]");
+    let edited = log.state.epoch();
+    for id in 1..=100 {
+        assert_eq!(log.register(add(1, "a", "eu", id)), Ok(true));
+    }
+    let (history, newest) = (log.state.history(), log.state.epoch());
+    assert_eq!(history.records().count(), 4 + MAX_RETAINED_EPOCHS);
+    assert_eq!(
+        [before, edited, Epoch(newest.0 + 1)].map(|base| history.is_unedited_since(base)),
+        [false, true, false]
+    );
+    // An edge that is behind the dropped epochs needs a snapshot.
+    let deltas = |have| history.since(have).map(|changes| changes.len());
+    assert_eq!(
+        [before, edited, Epoch(newest.0 - 65), Epoch(newest.0 - 64)].map(deltas),
+        [None, None, None, Some(64)]
+    );
+
+    log.apply(Command::Rollback { base: newest, to: before, by: "ops".into() });
+    assert_eq!((log.replica_urls(), log.state.catalog().models["m"].context), (vec!["http://h100"], None));
+
+    for context in 1..=MAX_RETAINED_EPOCHS {
+        log.apply_file(&format!("models: [{{name: m, context: {context}, registration: {{}}}}]"));
+    }
+    assert_eq!(log.state.history().records().count(), MAX_RETAINED_EPOCHS);
+}
+
+#[test]
+fn a_restore_revokes_every_token_unless_it_is_told_to_keep_them() {
+    for (keeps_tokens, urls, added) in
+        [(false, vec![], Err(Code::InvalidKey)), (true, vec!["http://h1"], Ok(true))]
+    {
+        let mut log = Log::with_tokens();
+        log.register(add(1, "a", "eu", 1)).unwrap();
+        let before = log.state.epoch();
+        let (name, region) = ("c".parse().unwrap(), "eu".parse().unwrap());
+        let node = NodeAddr { name, role: Role::Central, region, mesh: ([127, 0, 0, 1], 4_000).into() };
+        log.revision += 1;
+        let (revision, at) = (Revision(log.revision), WallMs::from_millis(9_000));
+        log.state.restore(revision, at, (NodeId(1), node), String::new(), keeps_tokens);
+        log.apply(Command::Rollback { base: log.state.epoch(), to: before, by: "ops".into() });
+        assert_eq!(log.replica_urls(), urls);
+        assert_eq!(log.register(add(2, "b", "eu", 2)), added);
+    }
+}
+
+#[test]
+fn a_registered_replica_has_its_own_sealed_credential() {
+    let mut log = Log::with_tokens();
+    let authenticated = |sealed: Option<SealedSecret>| {
+        let mut command = add(1, "a", "eu", 1);
+        if let RegistrationCommand::Add { replica, credential, .. } = &mut command {
+            (replica.authenticated, *credential) = (true.into(), sealed);
+        }
+        command
+    };
+    let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1], vault: None.into() };
+    assert_eq!(log.register(authenticated(None)), Err(Code::InvalidRequest));
+    assert_eq!(log.register(authenticated(Some(sealed.clone()))), Ok(true));
+    let model = &log.state.catalog().models["m"];
+    let of = CredentialId::of_replica(&model.name, &model.replicas[0]);
+    assert_eq!(log.state.credentials().get(&of), Some(&sealed));
+
+    // A configured replica that takes the name does not inherit the need for a credential.
+    log.apply_file(
+        "models: [{name: m, registration: {}, replicas: [{name: a, region: eu, url: 'http://own'}]}]",
+    );
+    assert_eq!(log.replica_urls(), ["http://own"]);
 }

@@ -42,11 +42,12 @@ pub(crate) fn run(arguments: &RestoreArgs) -> CliResult {
 async fn restore(host: &Host, arguments: &RestoreArgs) -> Result<RestoreReport, CliError> {
     let file = &arguments.file;
     let backup = verified(host, file).await?;
-    let Destination { target, seal_keys, serve } = match (&arguments.config, &arguments.data) {
+    let Destination { mut target, seal_keys, serve } = match (&arguments.config, &arguments.data) {
         (Some(config), _data) => central_node(host, config, &backup).await?,
         (None, Some(data)) => serve_directory(host, data, &backup).await?,
         (None, None) => return Err(CliError::new(ExitReason::Usage, "give --config or --data")),
     };
+    target.keeps_tokens = arguments.keep_tokens;
     if !arguments.without_seal_keys {
         check_seal_keys(host, (file, &backup), seal_keys.as_deref()).await?;
     }
@@ -104,7 +105,7 @@ async fn central_node(host: &Host, file: &Path, backup: &VerifiedBackup) -> Resu
             NodeAddr { name: identity.node, role: Role::Central, region: identity.region, mesh }
         }
     };
-    let target = RestoreTarget { data: config.data, id: config.id, node };
+    let target = RestoreTarget { data: config.data, id: config.id, node, keeps_tokens: false };
     Ok(Destination { target, seal_keys: config.seal_keys, serve: None })
 }
 
@@ -129,7 +130,8 @@ async fn serve_directory(host: &Host, data: &Path, backup: &VerifiedBackup) -> R
     let mesh =
         backup.member(&name).map_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), |member| member.mesh);
     let node = NodeAddr { name, role: Role::Central, region, mesh };
-    let target = RestoreTarget { data: directory.data(Role::Central), id: NodeId(1), node };
+    let target =
+        RestoreTarget { data: directory.data(Role::Central), id: NodeId(1), node, keeps_tokens: false };
     Ok(Destination { target, seal_keys: Some(directory.seal_keys()), serve: Some(directory) })
 }
 
@@ -181,7 +183,12 @@ fn show(report: &RestoreReport, arguments: &RestoreArgs) {
         "  - Spending is recovered as far as edges remember it. The receipts that central accepted since are lost.",
         "  - Credit that an edge held then, and no longer remembers, counts as spent: see `portolan ledger check`.",
         "  - New keys, budgets, provider credentials and other changes are lost. Apply your files again.",
-        "  - Node certificates and join tokens that were revoked since are valid again. Revoke them again.",
+        "  - Node certificates that were revoked since are valid again. Revoke them again.",
+        if arguments.keep_tokens {
+            "  - Join and registration tokens that were revoked since are valid again. Revoke them again."
+        } else {
+            "  - All join and registration tokens are revoked, and registered replicas are removed. Create new tokens, or restore again with --keep-tokens."
+        },
     ] {
         out::line(line);
     }
