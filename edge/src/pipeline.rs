@@ -194,7 +194,8 @@ impl AdmissionGuard<'_> {
             let with_canaries =
                 routing::rollouts::with_canaries(&offer, caller.snapshot().offers()).map(Box::new);
             with_canaries.iter().for_each(|offer| call.add_issuers(offer));
-            call.count_tokens(&edge.token_counter, host, with_canaries.as_deref().unwrap_or(&offer)).await;
+            let counted = routing::last_resort::or_own(with_canaries.as_deref().unwrap_or(&offer), caller);
+            call.count_tokens(&edge.token_counter, host, counted).await;
             arrival.stale_slot = details.fingerprint.and_then(|fingerprint| {
                 StaleCacheSlot::of(edge, arrival, fingerprint, &offer, call.applied_rule())
             });
@@ -219,7 +220,9 @@ impl AdmissionGuard<'_> {
             details.budget_statuses = edge.budgets.statuses(route.payers(), &route.hold_amounts());
             denied.into_rejection(host.now(), host.wall(), arrival.target.form.api)
         })?;
-        if let Some(slot) = arrival.stale_slot.as_ref().filter(|_| route.is_downgraded()) {
+        if let Some(slot) =
+            arrival.stale_slot.as_ref().filter(|_| route.is_downgraded() || route.is_last_resort())
+        {
             slot.mark_degraded();
         }
         Ok(Continue(AdmittedCall { call, route, permit }))
@@ -305,7 +308,10 @@ async fn dispatch(
     mut state: CallState,
 ) -> DispatchResult {
     let dispatched = match edge.dispatcher.dispatch(&call, &mut route, &mut state).await {
-        Ok(started) => {
+        Ok(mut started) => {
+            if route.is_last_resort() {
+                fallback::mark_last_resort(&edge, &mut started);
+            }
             shadow::sample(&edge, &call, &mut state);
             state.set_continuer(StreamContinuer::of(call, route, &state));
             Ok(started)

@@ -64,10 +64,11 @@ async fn count(
     }
     rules::check(&call)?;
     let offer = caller.snapshot().offers().filled(call.model(), &offer).map_err(RouteError::from)?;
+    let offer = crate::pipeline::routing::last_resort::or_own(&offer, caller);
     if offer.candidates().all(|candidate| candidate.not_live.is_some()) {
-        return Err(crate::pipeline::routing::access::not_live(&offer).into());
+        return Err(crate::pipeline::routing::access::not_live(offer).into());
     }
-    call.count_tokens(&edge.token_counter, host, &offer).await;
+    call.count_tokens(&edge.token_counter, host, offer).await;
     let mut models =
         offer.candidates().filter(|candidate| candidate.not_live.is_none()).map(|candidate| &candidate.model);
     let model = models.find(|model| model.operations.contains(&Operation::Chat));

@@ -14,6 +14,7 @@ use wire::catalog::{Model, Operation};
 
 use crate::identity::{self, AuthError, Caller};
 use crate::ingress::ResponseBody;
+use crate::pipeline::routing::{access, last_resort, rules};
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
@@ -52,7 +53,7 @@ pub(crate) fn model(
     }))
 }
 
-/// The entry of a name, if it has a live model and the client's key and residency allow it.
+/// The entry of a name, if it has a live model and the client's key, scenarios and residency allow it.
 /// A route or group has the largest limits of its
 /// models, since a request goes to a model that it fits.
 fn listed<'a>(caller: &'a Caller, name: &'a str) -> Option<ListedModel<'a>> {
@@ -60,10 +61,11 @@ fn listed<'a>(caller: &'a Caller, name: &'a str) -> Option<ListedModel<'a>> {
     let offer = caller.snapshot().offers().filled(name, offer).ok()?;
     let (residency, is_anywhere) = (caller.residency(), caller.residency().regions().is_none());
     let models =
-        || offer.candidates().chain(crate::pipeline::routing::rules::reachable_targets(caller, name));
+        || last_resort::or_own(&offer, caller).candidates().chain(rules::reachable_targets(caller, name));
     let allowed = || {
         models()
             .filter(|candidate| candidate.not_live.is_none())
+            .filter(|candidate| access::is_in_any_scenario(caller, name, &offer, candidate))
             .filter(|candidate| is_anywhere || candidate.is_within(residency))
     };
     let offers = |operation| allowed().any(|candidate| candidate.model.operations.contains(&operation));

@@ -97,6 +97,9 @@ async fn try_fallback_model(
     state: &mut CallState,
 ) -> Option<StartedResponse> {
     let (offer, open) = (failed.fallback_model()?, state.view()?);
+    if routing::last_resort::is_replaced(offer, &open.caller) {
+        return None;
+    }
     open.arrival.stale_slot.iter().for_each(|slot| slot.mark_degraded());
     let with_canaries = rollouts::with_canaries(offer, open.caller.snapshot().offers()).map(Box::new);
     call.count_tokens(&edge.token_counter, &edge.host, with_canaries.as_deref().unwrap_or(offer)).await;
@@ -114,10 +117,15 @@ async fn try_fallback_model(
     }
     let notices = notices?;
     let mut started = edge.dispatcher.dispatch(call, &mut route, state).await.ok()?;
-    edge.dispatcher.regions().metrics.record_fallback(FALLBACK_MODEL);
-    started.headers.insert(headers::FALLBACK, HeaderValue::from_static(FALLBACK_MODEL));
+    mark_last_resort(edge, &mut started);
     started.headers.extend(notices.into_iter().map(|notice| (headers::BUDGET, notice)));
     Some(started)
+}
+
+/// Marks and counts a response of a route's last resort.
+pub(crate) fn mark_last_resort(edge: &Edge, started: &mut StartedResponse) {
+    edge.dispatcher.regions().metrics.record_fallback(FALLBACK_MODEL);
+    started.headers.insert(headers::FALLBACK, HeaderValue::from_static(FALLBACK_MODEL));
 }
 
 impl StaleCacheSlot {

@@ -13,6 +13,7 @@ mod caps;
 mod choices;
 pub(crate) mod detours;
 pub(crate) mod filters;
+pub(crate) mod last_resort;
 mod learning;
 mod outages;
 mod region_pin;
@@ -160,7 +161,10 @@ pub(crate) fn route(context: &RoutingContext<'_>) -> Result<CallRoute, RouteErro
     // The rollout's arm.
     let (with_canaries, rollouts) = rollouts::assign(offer, None, context);
 
-    Ok(CallRoute { rollouts, ..substitutes::route_over(with_canaries.as_ref().unwrap_or(offer), context)? })
+    match substitutes::route_over(with_canaries.as_ref().unwrap_or(offer), context) {
+        Ok(route) => Ok(CallRoute { rollouts, ..route }),
+        Err(error) => last_resort::route_after(error, offer, context),
+    }
 }
 
 /// Filters and orders the models of an `offer` that the client is already known to be allowed.
@@ -219,6 +223,7 @@ pub(crate) fn route_over(
         offer,
         stream: call.stream(),
         is_downgraded: false,
+        is_last_resort: false,
         learning,
         region: edge.region.clone(),
         at: arrival.at,

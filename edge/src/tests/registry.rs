@@ -85,6 +85,24 @@ groups: [{name: all, models: [off, new, old]}, {name: none, models: [off, new]}]
 }
 
 #[tokio::test]
+async fn a_route_without_a_live_model_uses_its_last_resort_unless_the_tenant_replaces_that() {
+    let yaml = "models: [{name: gone, status: disabled, $A}, {name: a, retries: 0, $A}, {name: b, $B}]
+routes: [{name: r, targets: [gone], last_resort: b}, {name: s, targets: [a], last_resort: b}]
+tenants: [{name: acme, substitutes: [{model: b, with: [a], when: [always]}]}]";
+    let (world, servers) = start(yaml, |_| {}).await;
+    let (replacing, other) = (world.caller(), world.caller().with_key("sk-other"));
+    let served = other.chat(chat("r")).await;
+    assert_eq!((served.status.as_u16(), header(&served, "x-portolan-fallback")), (200, Some("last-resort")));
+    assert_eq!(world.receipts(1).await[0].model.as_ref().unwrap().as_str(), "b");
+    assert_eq!(other.over(Transport::Plain1, other.get("/v1/models/r")).await.status, 200);
+
+    servers[0].does(OOPS);
+    assert_eq!(replacing.chat(chat("r")).await.error(), (404, "model_not_found".into()));
+    assert_eq!(replacing.chat(chat("s")).await.error(), (502, "upstream_error".into()));
+    assert_eq!(counts(&servers), [1, 1]);
+}
+
+#[tokio::test]
 async fn retries_bound_the_attempts_at_a_model_over_all_its_replicas() {
     for (retries, attempts) in [(0, 1), (1, 2)] {
         let yaml = format!(
@@ -284,4 +302,8 @@ tenants:
     servers[0].does(OOPS);
     assert_eq!([status("large", "a").await, status("large", "s").await], [502; 2]);
     assert_eq!(counts(&servers), [2, 2]);
+    for (name, status) in [("a", 200), ("r", 200), ("tiny", 404)] {
+        let listed = caller.over(Transport::Plain1, caller.get(&format!("/v1/models/{name}"))).await;
+        assert_eq!(listed.status, status, "{name}");
+    }
 }

@@ -58,8 +58,9 @@ fn unpriced_wildcard(model: &Model) -> Option<String> {
     })
 }
 
+/// The models and groups that can serve a route, including its last resort.
 fn targets(route: &Route) -> impl Iterator<Item = &ModelName> {
-    route.targets.iter().map(|target| &target.model)
+    route.targets.iter().map(|target| &target.model).chain(&route.last_resort)
 }
 
 fn replacements(tenant: &Tenant) -> impl Iterator<Item = (&ModelName, &Vec<ModelName>)> {

@@ -6,6 +6,7 @@ use edge_core::plan::{ModelCandidate, ResolvedRoute};
 
 use super::filters::{Candidates, ExclusionReason};
 use super::{RouteError, RoutingContext, rules};
+use crate::identity::Caller;
 use crate::ingress::headers::SCENARIO;
 
 /// Runs the filters.
@@ -51,6 +52,27 @@ pub(crate) fn not_live(offer: &ResolvedRoute) -> RouteError {
     RouteError::Refused(Code::ModelNotFound, format!("{cause} GET /v1/models lists the available names."))
 }
 
+/// Whether some scenario of the caller's tenant may use `candidate` through the name `requested`.
+pub(crate) fn is_in_any_scenario(
+    caller: &Caller,
+    requested: &str,
+    offer: &ResolvedRoute,
+    candidate: &ModelCandidate,
+) -> bool {
+    let scenarios = &caller.principal().tenant_policy.scenarios;
+    let mut allowed = scenarios.listed.values().flatten().chain(&scenarios.others);
+    scenarios.listed.is_empty()
+        || allowed
+            .any(|name| name.covers(requested) || name == offer.name() || leads_to(caller, name, candidate))
+}
+
+fn leads_to(caller: &Caller, name: &ModelName, candidate: &ModelCandidate) -> bool {
+    // All names of a wildcard model share its index.
+    let route = caller.snapshot().offer(name.as_str()).filter(|_route| candidate.matched.is_none());
+    name.covers(candidate.served_name().as_str())
+        || route.is_some_and(|route| route.candidates().any(|other| other.index == candidate.index))
+}
+
 fn retain_in_scenario(
     left: &mut Candidates<'_>,
     offer: &ResolvedRoute,
@@ -64,16 +86,10 @@ fn retain_in_scenario(
         arrival.attribution.scenario.as_ref().and_then(|name| scenarios.listed.get_key_value(name));
     let allowed = scenario.map_or(&scenarios.others, |(_name, models)| models);
     let is_requested_name = allowed.iter().any(|name| name.covers(call.model()) || name == offer.name());
-    let leads_to = |name: &ModelName, candidate: &ModelCandidate| {
-        // All names of a wildcard model share its index.
-        let route = caller.snapshot().offer(name.as_str()).filter(|_route| candidate.matched.is_none());
-        name.covers(candidate.served_name().as_str())
-            || route.is_some_and(|route| route.candidates().any(|other| other.index == candidate.index))
-    };
     left.require(|candidate, ()| {
         let original = offer.original_of(candidate);
         let is_allowed = (is_requested_name && !offer.is_substitute(original))
-            || allowed.iter().any(|name| leads_to(name, original));
+            || allowed.iter().any(|name| leads_to(caller, name, original));
         (!is_allowed).then_some(ExclusionReason::Scenario)
     });
     // A refusal is no reason to use a substitute.

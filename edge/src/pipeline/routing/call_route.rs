@@ -43,6 +43,7 @@ pub(crate) struct CallRoute {
     pub(super) offer: Arc<ResolvedRoute>,
     pub(super) stream: bool,
     pub(super) is_downgraded: bool,
+    pub(super) is_last_resort: bool,
     /// Set if one of the call's groups learns.
     pub(super) learning: Option<LearningContext>,
     pub(super) region: RegionName,

@@ -1,0 +1,55 @@
+//! Sends a call straight to its route's `last_resort` if none of the route's own models is live.
+
+use std::sync::Arc;
+
+use base::Code;
+use edge_core::plan::ResolvedRoute;
+use wire::catalog::policy::substitutes::SubstituteWhen;
+
+use super::{CallRoute, RouteError, RoutingContext};
+use crate::identity::Caller;
+
+/// Whether the caller's tenant always replaces this last resort, and so must never reach it.
+pub(crate) fn is_replaced(fallback: &ResolvedRoute, caller: &Caller) -> bool {
+    let substitutes = caller.principal().tenant_policy.substitutes.get(fallback.name());
+    substitutes.is_some_and(|substitutes| substitutes.when.contains(&SubstituteWhen::Always))
+}
+
+fn usable<'a>(offer: &'a ResolvedRoute, caller: &Caller) -> Option<&'a Arc<ResolvedRoute>> {
+    offer.last_resort().filter(|fallback| has_live_model(fallback) && !is_replaced(fallback, caller))
+}
+
+fn has_live_model(offer: &ResolvedRoute) -> bool {
+    offer.candidates().any(|candidate| candidate.not_live.is_none())
+}
+
+/// The route's last resort if only that is live, or else the route itself.
+pub(crate) fn or_own<'a>(offer: &'a ResolvedRoute, caller: &Caller) -> &'a ResolvedRoute {
+    usable(offer, caller).filter(|_fallback| !has_live_model(offer)).map_or(offer, AsRef::as_ref)
+}
+
+/// Routes a call for which `offer` gave `error` to the last resort, if the cause is that no model is live.
+///
+/// # Errors
+/// `error` if there is no last resort for this case, or else the last resort's own error.
+pub(super) fn route_after(
+    error: RouteError,
+    offer: &ResolvedRoute,
+    context: &RoutingContext<'_>,
+) -> Result<CallRoute, RouteError> {
+    let is_none_live = matches!(error, RouteError::Refused(Code::ModelNotFound, _));
+    let Some(fallback) = usable(offer, context.caller).filter(|_fallback| is_none_live) else {
+        return Err(error);
+    };
+    context.trace.step("last_resort", || format!("no target is live, so {} serves", fallback.name()));
+    let (with_canaries, rollouts) = super::rollouts::assign(fallback, None, context);
+    let route = super::route_over(with_canaries.as_ref().unwrap_or(fallback), context)?;
+    Ok(CallRoute { is_last_resort: true, rollouts, ..route })
+}
+
+impl CallRoute {
+    /// Whether the call skips its route's targets, because none is live.
+    pub(crate) const fn is_last_resort(&self) -> bool {
+        self.is_last_resort
+    }
+}
