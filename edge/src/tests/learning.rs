@@ -22,6 +22,9 @@ async fn ratings_sent_to_another_edge_move_calls_to_the_model_that_clients_prefe
         catalog.groups = learning.groups;
     })
     .await;
+    for edge in [&pair.here, &pair.there] {
+        edge.host.formats().raise(2);
+    }
     let (mut remote_calls, mut id) = (Vec::new(), String::new());
     for _ in 0..40 {
         let answer = pair.here.caller().chat(CHAT).await;
