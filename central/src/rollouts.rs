@@ -48,10 +48,10 @@ pub(crate) async fn run(host: Host, consensus: Consensus, aborts: Counter) {
                     tracing::warn!(rollout = %name, %epoch, why = note, "a rollout is aborted");
                 }
                 Ok(CommandReply::Changed(epoch)) => {
-                    tracing::info!(rollout = %name, %epoch, note, "a rollout advances")
+                    tracing::info!(rollout = %name, %epoch, note, "a rollout advances");
                 }
                 other => {
-                    tracing::debug!(rollout = %name, result = ?other, "a rollout's change did not commit")
+                    tracing::debug!(rollout = %name, result = ?other, "a rollout's change did not commit");
                 }
             }
         }

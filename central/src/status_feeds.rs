@@ -86,7 +86,7 @@ impl FeedPoller {
             match (&reading.error, &reading.feed.outage) {
                 (Some(error), _) => tracing::warn!(provider = %name, error, "cannot read a status feed"),
                 (None, Some(outage)) => {
-                    tracing::warn!(provider = %name, outage, "a status feed reports an outage")
+                    tracing::warn!(provider = %name, outage, "a status feed reports an outage");
                 }
                 (None, None) => tracing::info!(provider = %name, "a status feed reports no outage"),
             }

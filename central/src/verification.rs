@@ -7,7 +7,7 @@ use std::time::Duration;
 use base::{ModelName, Name, NanoUsd, Only, Role};
 use central_core::verification::{ModelFingerprint, VerificationRun};
 use central_core::{Command, CommandRejection, CommandReply};
-use mesh::{MeshError, PeerLinks};
+use mesh::PeerLinks;
 use runtime::Host;
 use telemetry::metrics::VerificationMetrics;
 use wire::catalog::policy::verification::DEFAULT_MAX_COST;
@@ -121,7 +121,7 @@ impl Verifier {
                     connection.open(StreamPurpose::Verification(Only(()))).await?;
                 sender.send(FrameKind::RPC_REQUEST, request).await?;
                 sender.finish()?;
-                Ok::<VerificationReply, MeshError>(receiver.expect(FrameKind::RPC_REPLY).await?)
+                receiver.expect::<VerificationReply>(FrameKind::RPC_REPLY).await
             };
             let lost = |why: &dyn std::fmt::Display| {
                 VerifyError::Interrupted(format!("{} sent no report: {why}", edge.name))
@@ -142,7 +142,7 @@ impl Verifier {
         match run.problems.first() {
             None => tracing::info!(%model, %cost, "a model passed verification"),
             Some(first) => {
-                tracing::warn!(%model, result, check = first.check.as_str(), "a model did not pass verification")
+                tracing::warn!(%model, result, check = first.check.as_str(), "a model did not pass verification");
             }
         }
         let unrecorded = |why: &dyn std::fmt::Display| {

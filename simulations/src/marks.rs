@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use base::Mono;
 use serde::{Deserialize, Serialize};
 
 use crate::evidence::Evidence;
@@ -115,15 +116,7 @@ pub fn hit(evidence: &Evidence) -> BTreeSet<Mark> {
 fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
     let history = &evidence.history;
     let any_call = |test: fn(&ObservedCall) -> bool| history.calls.iter().any(test);
-    let changes = || {
-        let leaders = history.observations.iter().filter_map(|seen| Some((seen.at, seen.leader.as_ref()?)));
-        let leaders: Vec<_> = leaders.collect();
-        let changed = leaders.windows(2).filter_map(|pair| match pair {
-            [(before, one), (after, other)] if one != other => Some((*before, *after)),
-            _ => None,
-        });
-        changed.collect::<Vec<_>>()
-    };
+    let changes = || leader_changes(evidence);
     match mark {
         Mark::LeaderChanged => !changes().is_empty(),
         Mark::LeaderChangedWhileWriting => changes().iter().any(|(before, after)| {
@@ -195,6 +188,17 @@ fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
             history.served.iter().any(|served| served.end == ServedEnd::Complete && served.told.is_none())
         }
     }
+}
+
+/// The times of the observations before and after each change of leader.
+fn leader_changes(evidence: &Evidence) -> Vec<(Mono, Mono)> {
+    let observations = evidence.history.observations.iter();
+    let leaders: Vec<_> = observations.filter_map(|seen| Some((seen.at, seen.leader.as_ref()?))).collect();
+    let changed = leaders.windows(2).filter_map(|pair| match pair {
+        [(before, one), (after, other)] if one != other => Some((*before, *after)),
+        _ => None,
+    });
+    changed.collect()
 }
 
 /// Whether a level that passes `test` refused a call.

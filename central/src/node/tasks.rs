@@ -110,8 +110,6 @@ impl NodeTasks {
         ];
         others.extend(node.acme_issuer.map(|issuer| host.spawn("acme", issuer.run()).abort_on_drop()));
         others.extend(regions.tasks(&node.config.data));
-        let judge = crate::rollouts::run(host.clone(), consensus.clone(), metrics.rollout_aborts());
-        others.push(host.spawn("rollouts", judge).abort_on_drop());
         others.extend(identity_tasks.into_iter().chain(start_upstream_tasks(&admin_state)));
         others.extend(usage.tasks(&consensus, &links));
         let egress = relay.egress().clone();
@@ -150,8 +148,10 @@ impl NodeTasks {
     }
 }
 
-/// Starts the leader's periodic work for upstreams: credentials from Vault, verification and status feeds.
-fn start_upstream_tasks(admin: &AdminState) -> [AbortOnDrop<()>; 3] {
+/// Starts the leader's periodic work for upstreams: credentials from Vault, verification, status feeds and rollouts.
+fn start_upstream_tasks(admin: &AdminState) -> [AbortOnDrop<()>; 4] {
+    let judge =
+        crate::rollouts::run(admin.host.clone(), admin.consensus.clone(), admin.metrics.rollout_aborts());
     let poller = FeedPoller {
         host: admin.host.clone(),
         consensus: admin.consensus.clone(),
@@ -162,6 +162,7 @@ fn start_upstream_tasks(admin: &AdminState) -> [AbortOnDrop<()>; 3] {
         start_vault_refresh(admin),
         admin.host.spawn("verification", admin.verifier().run_schedule()).abort_on_drop(),
         admin.host.spawn("status-feeds", poller.run()).abort_on_drop(),
+        admin.host.spawn("rollouts", judge).abort_on_drop(),
     ]
 }
 

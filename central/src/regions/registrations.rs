@@ -98,7 +98,7 @@ impl RegionScheduler {
         loop {
             match self.consensus.propose(command.clone()).await {
                 Ok(CommandReply::Refused(CommandRejection::Conflict { .. })) if attempts < MAX_ATTEMPTS => {
-                    attempts += 1
+                    attempts += 1;
                 }
                 outcome => return outcome,
             }

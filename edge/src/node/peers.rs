@@ -75,6 +75,38 @@ async fn detour(
     }
 }
 
+async fn peer_call(
+    edge: Arc<Edge>,
+    origin: MeshConnection,
+    streams: (FrameSender, FrameReceiver),
+    permit: Option<OwnedSemaphorePermit>,
+) {
+    let ended = match &permit {
+        Some(_permit) => serve_call(&edge, &origin, streams).await,
+        None => egress::reject_draining(streams.0).await,
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "a call of another node ended early");
+    }
+}
+
+async fn serve_refusal(
+    edge: Arc<Edge>,
+    origin: MeshConnection,
+    sender: FrameSender,
+    receiver: FrameReceiver,
+) {
+    if let Err(error) = refusals::serve_lookup(&edge, &origin, sender, receiver).await {
+        tracing::debug!(%error, "failed to serve a refusal lookup");
+    }
+}
+
+async fn serve_replay(edge: Arc<Edge>, origin: MeshConnection, sender: FrameSender, receiver: FrameReceiver) {
+    if let Err(error) = edge.idempotency.serve_replay(&origin, sender, receiver).await {
+        tracing::debug!(%error, "failed to serve a cached response");
+    }
+}
+
 async fn serve_store(edge: Arc<Edge>, origin: MeshConnection, sender: FrameSender, receiver: FrameReceiver) {
     if let Err(error) = store::remote::serve(&edge, origin.peer(), sender, receiver).await {
         tracing::debug!(%error, "failed to serve a stored response");
@@ -100,16 +132,8 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
         match opening {
             StreamPurpose::Call => {
                 let permit = server.calls.enter_unless_draining(&server.edge.draining).await;
-                let (edge, connection) = (Arc::clone(&server.edge), connection.clone());
-                drop(host.spawn("peer-call", async move {
-                    let ended = match &permit {
-                        Some(_permit) => serve_call(&edge, &connection, (sender, receiver)).await,
-                        None => egress::reject_draining(sender).await,
-                    };
-                    if let Err(error) = ended {
-                        tracing::debug!(%error, "a call of another node ended early");
-                    }
-                }));
+                let (edge, streams) = (Arc::clone(&server.edge), (sender, receiver));
+                drop(host.spawn("peer-call", peer_call(edge, connection.clone(), streams, permit)));
             }
             StreamPurpose::Detour(_) if connection.peer().role == Role::Edge => {
                 let permit = server.calls.enter_unless_draining(&server.edge.draining).await;
@@ -123,24 +147,16 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             }
             StreamPurpose::Ping(_) => drop(host.spawn("ping", MeshConnection::pong(sender))),
             StreamPurpose::Refusal => {
-                let (edge, connection) = (Arc::clone(&server.edge), connection.clone());
-                drop(host.spawn("refusal", async move {
-                    if let Err(error) = refusals::serve_lookup(&edge, &connection, sender, receiver).await {
-                        tracing::debug!(%error, "failed to serve a refusal lookup");
-                    }
-                }));
+                let serving = serve_refusal(Arc::clone(&server.edge), connection.clone(), sender, receiver);
+                drop(host.spawn("refusal", serving));
             }
             StreamPurpose::RouteQuery(_) => {
                 let serving = explain::serve(Arc::clone(&server.edge), connection.clone(), sender, receiver);
                 drop(host.spawn("explain", serving));
             }
             StreamPurpose::Replay => {
-                let (idempotency, connection) = (Arc::clone(&server.edge.idempotency), connection.clone());
-                drop(host.spawn("replay", async move {
-                    if let Err(error) = idempotency.serve_replay(&connection, sender, receiver).await {
-                        tracing::debug!(%error, "failed to serve a cached response");
-                    }
-                }));
+                let serving = serve_replay(Arc::clone(&server.edge), connection.clone(), sender, receiver);
+                drop(host.spawn("replay", serving));
             }
             StreamPurpose::Stored => {
                 let (objects, peer, permit) =

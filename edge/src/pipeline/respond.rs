@@ -331,6 +331,11 @@ impl ResponseRelay {
                 sender.send(translated).await;
             }
         }
+        self.end_stream(edge, sender, end_mark).await
+    }
+
+    /// Settles a stream whose upstream has ended, and sends the withheld `end_mark` and the closing events.
+    async fn end_stream(mut self, edge: &Edge, sender: &BodySender, end_mark: Bytes) -> BodyEnd {
         let mut tail = self.body.tail();
         let mut rest = Bytes::new();
         if tail.outcome == Outcome::Complete {

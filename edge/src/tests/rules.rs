@@ -182,7 +182,7 @@ async fn overrides_reach_the_upstream_from_every_api_and_are_inside_the_hold() {
     for (path, body) in REQUESTS {
         until(async || (setup.post(path, body, &[]).await.status == 200).then_some(())).await;
         let asked = setup.last();
-        let cap = asked.get("max_completion_tokens").unwrap_or(&asked["max_tokens"]);
+        let cap = asked.get("max_completion_tokens").unwrap_or_else(|| &asked["max_tokens"]);
         let sent = json!([cap, asked["temperature"], asked["top_p"], asked["reasoning_effort"]]);
         assert_eq!(sent, json!([20, 0.25, 0.5, "low"]), "{path}");
     }

@@ -16,7 +16,7 @@ pub(super) fn problems(model: &Model) -> Vec<(String, String)> {
     }
     match &policy.tensors {
         Some(mapping) if model.dialect.supports(Operation::Infer) => {
-            problems.extend(check_mapping(model, mapping))
+            problems.extend(check_mapping(model, mapping));
         }
         Some(_mapping) => add(
             "tensors",

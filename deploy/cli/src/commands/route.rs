@@ -63,7 +63,7 @@ fn text(Answer { tenant, app, key, explanation }: &Answer) -> String {
     };
     let mut summary = Table::new(&["Result", &result]);
     let mut add = |name: &str, value: Option<String>| {
-        value.into_iter().for_each(|value| summary.row(vec![name.to_owned(), value]))
+        value.into_iter().for_each(|value| summary.row(vec![name.to_owned(), value]));
     };
     add("Request", Some(format!("{path} with key {key} of {tenant}/{app}")));
     add("Edge", Some(format!("{node} in {region}, at epoch {epoch}")));

@@ -81,7 +81,7 @@ impl EdgeClient {
         for (index, origin) in in_turn.take(self.origins.len()) {
             match self.post_to(origin, action, body, timeout).await {
                 Err(error) if !error.is_final() => {
-                    failure = failure.filter(|first| !first.is_permanent()).or(Some(error))
+                    failure = failure.filter(|first| !first.is_permanent()).or(Some(error));
                 }
                 answer => {
                     self.preferred.set(index);

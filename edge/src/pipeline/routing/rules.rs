@@ -215,7 +215,7 @@ impl<'r> RuleChoice<'_, 'r> {
         let (resolved, offer) = chosen?;
         let (route, rule) = (offer.name().as_str(), resolved.rule.name.as_str());
         trace.record(|decision| {
-            (decision.route, decision.rule) = (Some(route.to_owned()), Some(rule.to_owned()))
+            (decision.route, decision.rule) = (Some(route.to_owned()), Some(rule.to_owned()));
         });
         if !self.arrival.is_dry_run {
             resolved.matches.get_or_init(|| self.edge.metrics.edge().rules.matches(route, rule)).inc();

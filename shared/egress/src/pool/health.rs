@@ -224,7 +224,7 @@ impl EgressState {
             shared: self,
             call,
             body: &body.into(),
-            timeouts: AttemptTimeouts::new(&call, now),
+            timeouts: AttemptTimeouts::new(call, now),
             is_retry: false,
         };
         attempt.run(permit, &mut progress).await.map(drop).map_err(|error| {

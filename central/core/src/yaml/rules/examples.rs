@@ -114,7 +114,7 @@ fn run(rules: &RuleSet, facts: &ExampleFacts, expected: Option<&Name>) -> Result
             Ok(true) => {}
             Ok(false) => message.push_str(&format!("; the condition of {} is false", compiled.rule.name)),
             Err(error) => {
-                message.push_str(&format!("; in {}, {}", compiled.rule.name, compiled.describe(error)))
+                message.push_str(&format!("; in {}, {}", compiled.rule.name, compiled.describe(error)));
             }
         }
     }

@@ -53,7 +53,8 @@ impl Log {
     }
 
     fn replica_urls(&self) -> Vec<&str> {
-        self.state.catalog().models["m"].replicas.iter().map(|replica| replica.url.as_str()).collect()
+        let model = self.state.catalog().models.get("m").unwrap();
+        model.replicas.iter().map(|replica| replica.url.as_str()).collect()
     }
 }
 

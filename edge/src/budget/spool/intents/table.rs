@@ -109,7 +109,7 @@ impl IntentTable {
     fn billed(&mut self, receipt: &Receipt) {
         match receipt.kind {
             ReceiptKind::Call | ReceiptKind::Crash | ReceiptKind::Shadow => {
-                drop(self.in_flight.remove(&receipt.request))
+                drop(self.in_flight.remove(&receipt.request));
             }
             ReceiptKind::Overhead => {
                 if let Some(intent) = self.in_flight.get_mut(&receipt.request) {

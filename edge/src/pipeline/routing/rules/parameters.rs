@@ -128,7 +128,7 @@ fn anthropic(body: &mut Members<'_>, parameter: Parameter, value: &str) -> Resul
             body.set("thinking", if is_off { r#"{"type":"disabled"}"# } else { r#"{"type":"adaptive"}"# });
             edit_object(body, &["output_config"], |config| {
                 if is_off {
-                    config.remove("effort")
+                    config.remove("effort");
                 } else {
                     config.set("effort", if value == "\"minimal\"" { "\"low\"" } else { value })
                 }
@@ -190,7 +190,7 @@ mod tests {
     fn edited(api: ClientApi, body: &str, parameters: &[(&str, &str)]) -> Result<String, ConversionError> {
         let parameters = parameters.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let body = overridden(body.as_bytes(), (api, Operation::Chat), &parameters.collect())?;
-        Ok(String::from_utf8(body.into()).unwrap())
+        Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
     #[test]
