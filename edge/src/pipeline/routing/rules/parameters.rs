@@ -130,7 +130,7 @@ fn anthropic(body: &mut Members<'_>, parameter: Parameter, value: &str) -> Resul
                 if is_off {
                     config.remove("effort");
                 } else {
-                    config.set("effort", if value == "\"minimal\"" { "\"low\"" } else { value })
+                    config.set("effort", if value == "\"minimal\"" { "\"low\"" } else { value });
                 }
                 Ok(())
             })?;
