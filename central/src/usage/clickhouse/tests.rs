@@ -375,7 +375,7 @@ async fn a_released_table_at_clickhouse_18_gets_each_new_column_and_a_new_view()
     let one = SingleNode::new().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
     server.table.lock().is_version_18 = true;
-    super::client::ClickHouseClient::new(&one.host, options(&one, at).await, None).prepare().await.unwrap();
+    ClickHouseClient::new(&one.host, options(&one, at).await, None).prepare().await.unwrap();
     let statements = server.table.lock().statements.clone();
     let added =
         statements.iter().filter_map(|one| one.strip_prefix("ALTER TABLE `default`.`receipts` ADD COLUMN "));
