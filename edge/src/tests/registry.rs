@@ -90,6 +90,8 @@ async fn a_route_without_a_live_model_uses_its_last_resort_unless_the_tenant_rep
 routes: [{name: r, targets: [gone], last_resort: b}, {name: s, targets: [a], last_resort: b}]
 tenants: [{name: acme, substitutes: [{model: b, with: [a], when: [always]}]}]";
     let (world, servers) = start(yaml, |_| {}).await;
+    world.host.formats().raise(2);
+    let _central = world.fund(&fixtures::budget("all", Unit::NanoUsd));
     let (replacing, other) = (world.caller(), world.caller().with_key("sk-other"));
     let served = other.chat(chat("r")).await;
     assert_eq!((served.status.as_u16(), header(&served, "x-portolan-fallback")), (200, Some("last-resort")));
