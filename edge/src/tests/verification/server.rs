@@ -195,7 +195,8 @@ fn chat(fault: Fault, request: &Value) -> Result<String, (u16, String)> {
         (_, input) => input,
     };
     let has_result = messages.iter().any(|message| message["role"] == "tool");
-    let is_counting = messages[0]["content"].as_str().unwrap().starts_with("Count");
+    let prompt = messages[0]["content"].as_str().unwrap();
+    let is_counting = prompt.starts_with("Count") || prompt.starts_with("1, 2,");
     let (mut message, output, finish) = match fault {
         Fault::RejectsToolResults if has_result => return error(400, "invalid_value"),
         Fault::EmptyAnswer => (json!({"content": ""}), 1, "stop"),
