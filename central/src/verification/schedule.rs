@@ -20,8 +20,44 @@ const TICK: Duration = Duration::from_millis(500);
 const MAX_RUNNING: usize = 4;
 /// The wait after no edge took a verification.
 const REFUSED_WAIT: Duration = Duration::from_secs(5);
-/// The wait after a verification that made calls and has no recorded result.
+/// The wait after a verification that made calls and has no recorded result. Each one costs money, so the wait doubles
+/// with each further one in a row.
 const INTERRUPTED_WAIT: Duration = Duration::from_secs(30);
+const MAX_INTERRUPTED_WAIT: Duration = Duration::from_secs(3_600);
+
+/// The end of one automatic verification.
+#[derive(Clone, Copy, Debug)]
+enum RunEnd {
+    /// The model is not due, or this node no longer leads.
+    Skipped,
+    Recorded,
+    Refused,
+    Interrupted,
+}
+
+/// The next wait of each model whose last verification was interrupted.
+#[derive(Debug, Default)]
+struct Backoff(BTreeMap<ModelName, Duration>);
+
+impl Backoff {
+    /// The time for which `model` must not be verified again.
+    fn wait_after(&mut self, model: &ModelName, end: RunEnd) -> Duration {
+        match end {
+            RunEnd::Skipped => TICK,
+            RunEnd::Refused => REFUSED_WAIT,
+            RunEnd::Recorded => {
+                self.0.remove(model);
+                TICK
+            }
+            RunEnd::Interrupted => {
+                let next = self.0.entry(model.clone()).or_insert(INTERRUPTED_WAIT);
+                let wait = *next;
+                *next = wait.saturating_mul(2).min(MAX_INTERRUPTED_WAIT);
+                wait
+            }
+        }
+    }
+}
 
 /// The scheduled models, as of one epoch and one set of results.
 #[derive(Debug, Default)]
@@ -37,10 +73,14 @@ impl Verifier {
         let (mut schedule, mut running) = (Schedule::default(), FuturesUnordered::new());
         // Models in progress wait until `Mono::FAR`.
         let mut waiting: BTreeMap<ModelName, Mono> = BTreeMap::new();
+        let mut backoff = Backoff::default();
         loop {
             tokio::select! {
                 biased;
-                Some((model, wait)) = running.next() => drop(waiting.insert(model, self.host.now() + wait)),
+                Some((model, end)) = running.next() => {
+                    let wait = backoff.wait_after(&model, end);
+                    waiting.insert(model, self.host.now() + wait);
+                }
                 () = self.host.sleep(TICK) => {}
             }
             self.refresh(&mut schedule);
@@ -58,25 +98,28 @@ impl Verifier {
         }
     }
 
-    /// Returns the model, and the time for which it must not be verified again.
-    async fn verify_due(&self, model: ModelName) -> (ModelName, Duration) {
+    async fn verify_due(&self, model: ModelName) -> (ModelName, RunEnd) {
         // A new leader may not have applied the latest result, and a deposed one cannot record any.
         let is_current = self.consensus.read_index().await.is_ok();
         let due = self
             .consensus
             .read(|state| state.verifications().due(state.catalog().models.get(&model)?, state.catalog()));
         if !is_current || due.is_none_or(|due| due > self.consensus.wall()) {
-            return (model, TICK);
+            return (model, RunEnd::Skipped);
         }
         let request = api::VerifyRequest { model: model.clone(), edge: None, max_cost: None };
-        let wait = match Box::pin(self.verify(&request)).await {
-            Ok(_recorded) => TICK,
+        let end = match Box::pin(self.verify(&request)).await {
+            Ok(_recorded) => RunEnd::Recorded,
             Err(error) => {
                 tracing::warn!(%model, %error, "cannot verify a model");
-                if matches!(error, VerifyError::Interrupted(_)) { INTERRUPTED_WAIT } else { REFUSED_WAIT }
+                if matches!(error, VerifyError::Interrupted(_)) {
+                    RunEnd::Interrupted
+                } else {
+                    RunEnd::Refused
+                }
             }
         };
-        (model, wait)
+        (model, end)
     }
 
     /// Computes the due times and the gauges again if the configuration or a result has changed.
@@ -99,5 +142,21 @@ impl Verifier {
         }
         schedule.due.sort_unstable();
         schedule.source = (catalog.epoch, records);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_doubles_while_a_models_verifications_are_interrupted() {
+        let mut backoff = Backoff::default();
+        let mut wait = |model: &str, end| backoff.wait_after(&model.parse().unwrap(), end).as_secs();
+        let waits = [RunEnd::Interrupted; 9].map(|end| wait("a", end));
+        assert_eq!(waits, [30, 60, 120, 240, 480, 960, 1_920, 3_600, 3_600]);
+        assert_eq!(wait("b", RunEnd::Interrupted), 30);
+        assert_eq!([RunEnd::Refused, RunEnd::Interrupted].map(|end| wait("a", end)), [5, 3_600]);
+        assert_eq!([RunEnd::Recorded, RunEnd::Interrupted].map(|end| wait("a", end)), [0, 30]);
     }
 }
