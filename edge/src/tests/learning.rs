@@ -1,6 +1,7 @@
 //! Learned routing and its feedback endpoint (REQ RTE-12).
 
 use serde_json::json;
+use wire::catalog::Catalog;
 
 use super::caller::Transport;
 use super::peering::Pair;
@@ -19,7 +20,7 @@ async fn ratings_sent_to_another_edge_move_calls_to_the_model_that_clients_prefe
              groups: [{{name: any, models: [{{model: remote, quality: 90}}, {{model: near, quality: 60}}], \
              score: {{quality: 1}}, learn: {{explore_percent: 0}}}}]"
         ));
-        catalog.groups = learning.groups;
+        *catalog = Catalog { models: catalog.models.clone(), ..learning };
     })
     .await;
     for edge in [&pair.here, &pair.there] {

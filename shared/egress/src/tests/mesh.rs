@@ -225,8 +225,12 @@ async fn a_failure_at_another_node_is_told_with_its_tale() {
     let fake = fake.await;
     let (connection, serving) = connected(&host, &fake).await;
 
+    let started = host.now();
     let failed = forward(&host, &connection, true).await.unwrap_err();
-    assert_eq!((failed.failure.code, failed.failure.retry_after_ms), (Code::UpstreamRateLimited, Some(1000)));
+    assert_eq!(failed.failure.code, Code::UpstreamRateLimited);
+    // The hint is the part of the upstream's second that is left.
+    let left = Duration::from_millis(failed.failure.retry_after_ms.unwrap().into());
+    assert!(left <= Duration::from_secs(1) && left + host.now().since(started) >= Duration::from_secs(1));
     assert_eq!(hops(&failed.tail), [("a", Err(Code::UpstreamRateLimited))]);
     serving.install(Vec::new());
     assert_eq!(forward(&host, &connection, true).await.unwrap_err().failure.code, Code::NoTarget);
