@@ -62,5 +62,6 @@ fn header(text: &str) -> Result<(String, String), &'static str> {
 fn timestamp(text: &str) -> Result<WallMs, &'static str> {
     let parsed = OffsetDateTime::parse(text, &Rfc3339).ok();
     let ms = parsed.and_then(|at| u64::try_from(at.unix_timestamp_nanos() / 1_000_000).ok());
-    ms.map(WallMs::from_millis).ok_or("write a time from 1970 on with its offset, such as 2026-01-31T22:00:00Z")
+    ms.map(WallMs::from_millis)
+        .ok_or("write a time from 1970 on with its offset, such as 2026-01-31T22:00:00Z")
 }

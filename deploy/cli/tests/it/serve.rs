@@ -57,7 +57,10 @@ fn a_gateway_follows_its_file_explains_requests_and_survives_signals() {
         );
 
     let routed = site.json("route explain m --key first --json --mesh data");
-    assert_eq!((&routed["model"], &routed["key"], &routed["error"]), (&json!("m"), &json!("first"), &Value::Null));
+    assert_eq!(
+        (&routed["model"], &routed["key"], &routed["error"]),
+        (&json!("m"), &json!("first"), &Value::Null)
+    );
     assert!(stderr(&site.run("route explain m --mesh data")).contains("several keys"));
 
     // A reload removes what the file dropped, and keeps what `apply` made.
