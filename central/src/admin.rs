@@ -4,6 +4,7 @@
 //! the operator, the action and the outcome. Reads of configuration and budgets include every acknowledged write. The
 //! status shows this node's own view, even without a quorum. This module holds no state.
 
+mod actor;
 mod backup;
 mod catalog;
 mod credit;
@@ -24,6 +25,7 @@ mod staging;
 mod usage;
 mod verification;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,6 +47,7 @@ use crate::seal::SealKeys;
 use crate::status::StatusCollector;
 use crate::usage::UsageService;
 use crate::vault::VaultClient;
+use actor::Actor;
 use error::AdminError;
 
 /// Maximum size of a request with configuration files, in bytes. `portolan get` prints about 140 bytes per key or
@@ -76,12 +79,8 @@ pub(crate) struct AdminState {
     pub(crate) data: std::path::PathBuf,
 }
 
-/// The name of the requesting operator, from the client certificate.
-#[derive(Clone, Debug)]
-pub(crate) struct OperatorName(pub(crate) String);
-
 type SharedState = axum::extract::State<Arc<AdminState>>;
-type OperatorExtension = axum::Extension<OperatorName>;
+type ActorExtension = axum::Extension<Actor>;
 type ApiResult<T> = Result<axum::Json<T>, AdminError>;
 
 fn routes(admin: Arc<AdminState>) -> Router {
@@ -145,27 +144,23 @@ pub(crate) async fn serve(
     const OPERATORS: &[Role] = &[Role::Operator];
     let config = tls::server_config(credentials, OPERATORS, &[b"http/1.1"])?;
     let acceptor = TlsAcceptor::from(Arc::new(config));
-    let directory = admin.overview.links.endpoint().directory().clone();
-    let (host, router) = (admin.host.clone(), routes(admin));
-    let handle_connection = {
-        let host = host.clone();
-        move |stream, stop| {
-            serve_operator(host.clone(), acceptor.clone(), router.clone(), directory.clone(), stream, stop)
-        }
+    let (host, router) = (admin.host.clone(), routes(Arc::clone(&admin)));
+    let handle_connection = move |stream, peer, stop| {
+        serve_operator(Arc::clone(&admin), acceptor.clone(), router.clone(), stream, peer, stop)
     };
     accept_loop(&host, listener, stop, handle_connection).await;
     Ok(())
 }
 
 async fn serve_operator(
-    host: Host,
+    admin: Arc<AdminState>,
     acceptor: TlsAcceptor,
     router: Router,
-    directory: mesh::PeerDirectory,
     stream: ByteStream,
+    peer: SocketAddr,
     stop: StopToken,
 ) {
-    let stream = match host.timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+    let stream = match admin.host.timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return tracing::warn!(%error, "admin connection rejected: TLS handshake failed"),
         Err(Elapsed) => return tracing::debug!("admin TLS handshake timed out"),
@@ -174,7 +169,8 @@ async fn serve_operator(
     let Some(Ok(operator)) = certificate.map(|der| NodeIdentity::from_certificate(der)) else {
         return tracing::warn!("an operator's certificate has no identity");
     };
-    let router = router.layer(axum::Extension(OperatorName(operator.node.to_string())));
+    let directory = admin.overview.links.endpoint().directory().clone();
+    let router = actor::authenticate(router, admin, operator.node, peer);
     let certificate = certificate.map(|der| der.to_vec()).unwrap_or_default();
     serve_http1(identities::refuse_revoked(router, directory, certificate), stream, stop).await;
 }

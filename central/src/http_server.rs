@@ -1,6 +1,7 @@
 //! The HTTP/1.1 server behind the admin API and the probes: a bounded accept loop, and graceful shutdown of each connection.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ pub(crate) async fn accept_loop<F>(
     host: &Host,
     listener: Box<dyn StreamListener>,
     stop: StopToken,
-    handle_connection: impl Fn(ByteStream, StopToken) -> F,
+    handle_connection: impl Fn(ByteStream, SocketAddr, StopToken) -> F,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -36,9 +37,9 @@ pub(crate) async fn accept_loop<F>(
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((stream, _peer)) => {
+            Ok((stream, peer)) => {
                 let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else { continue };
-                let serving = handle_connection(stream, stop.clone());
+                let serving = handle_connection(stream, peer, stop.clone());
                 drop(host.spawn("admin-connection", async move {
                     serving.await;
                     drop(slot);

@@ -5,6 +5,7 @@
 //! [`ReplicatedState::apply`], which is deterministic: it reads no clock, uses no randomness and does no I/O. The
 //! proposer puts timestamps into each entry.
 
+pub mod access;
 pub mod acme;
 mod applied;
 pub mod catalog;

@@ -15,6 +15,7 @@ mod errors;
 mod export;
 mod groups;
 mod inference;
+mod issuers;
 mod learning;
 mod lora;
 mod mapping;
@@ -28,6 +29,7 @@ mod profile;
 mod registry;
 mod replicas;
 mod response;
+mod role_bindings;
 mod rules;
 mod schemas;
 mod secrets;
@@ -288,7 +290,7 @@ impl ReadContext<'_> {
     }
 }
 
-const LISTS: [(&str, ReadObject); 8] = [
+const LISTS: [(&str, ReadObject); 10] = [
     ("tenants", principals::tenant),
     ("apps", principals::app),
     ("keys", principals::key),
@@ -297,6 +299,8 @@ const LISTS: [(&str, ReadObject); 8] = [
     ("groups", groups::read),
     ("routes", models::route),
     ("budgets", budgets::budget),
+    ("issuers", issuers::read),
+    ("role_bindings", role_bindings::read),
 ];
 
 impl ConfigReader<'_> {

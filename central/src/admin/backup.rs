@@ -13,7 +13,7 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 use super::error::AdminError;
 use super::extract::QueryParams;
 use super::members::audit;
-use super::{AdminState, OperatorExtension, SharedState};
+use super::{ActorExtension, AdminState, SharedState};
 use crate::backup::{BackupExport, ExportError};
 
 /// Chunks queued for the connection.
@@ -22,7 +22,7 @@ const QUEUED_CHUNKS: usize = 8;
 /// A failure after the response has begun ends the body early, which verification detects.
 pub(super) async fn download(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     QueryParams(pairs): QueryParams,
 ) -> Result<Response, AdminError> {
     let local = match pairs.as_slice() {

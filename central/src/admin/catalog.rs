@@ -17,7 +17,7 @@ use wire::catalog::{Catalog, CatalogObject, Change};
 use super::error::AdminError;
 use super::extract::{BufferedBody, PathParams};
 use super::propose::ChangeStep;
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
 use crate::api;
 
 /// Requests above this size, in bytes, are parsed one at a time.
@@ -52,7 +52,7 @@ pub(super) async fn plan(
 
 pub(super) async fn apply(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::ChangeResponse> {
     let _guard = admin.lock_if_large(&body).await;
@@ -65,7 +65,7 @@ pub(super) async fn apply(
 
 pub(super) async fn roll_back(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::ChangeResponse> {
     let api::RollbackRequest { to } = parse_json(&body)?;
@@ -76,7 +76,7 @@ pub(super) async fn roll_back(
 
 pub(super) async fn revoke(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(name): PathParams<String>,
 ) -> ApiResult<api::ChangeResponse> {
     let done = admin.revoke(&by, &name).await;
@@ -86,7 +86,7 @@ pub(super) async fn revoke(
 
 pub(super) async fn raise_level(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::ChangeResponse> {
     let api::LevelRequest { to } = parse_json(&body)?;
@@ -96,13 +96,8 @@ pub(super) async fn raise_level(
 }
 
 /// Writes the audit line of a change, whether it succeeded or not.
-pub(super) fn audit(
-    by: &OperatorName,
-    action: &str,
-    what: &str,
-    done: &Result<api::ChangeResponse, AdminError>,
-) {
-    let by = &by.0;
+pub(super) fn audit(by: &Actor, action: &str, what: &str, done: &Result<api::ChangeResponse, AdminError>) {
+    let by = &by.name;
     match done {
         Ok(done) => {
             tracing::info!(target: "audit", by, action, what, epoch = %done.epoch, changed = done.changed, "done");
@@ -151,11 +146,7 @@ impl AdminState {
         .await
     }
 
-    async fn apply(
-        &self,
-        by: &OperatorName,
-        request: api::ApplyRequest,
-    ) -> Result<api::ChangeResponse, AdminError> {
+    async fn apply(&self, by: &Actor, request: api::ApplyRequest) -> Result<api::ChangeResponse, AdminError> {
         let request = self.with_vault_secrets(request).await?;
         let request = &request.map_err(|faults| AdminError::invalid("nothing was changed:", faults))?;
         self.commit_change(|current| async move {
@@ -179,7 +170,7 @@ impl AdminState {
                 base: current.epoch,
                 changes: resolved.changes,
                 credentials: self.seal_credentials(&new)?,
-                by: by.0.clone(),
+                by: by.name.clone(),
                 note: request.note.clone(),
             };
             let (level, next) = (self.consensus.read(central_core::ReplicatedState::level), resolved.next);
@@ -193,7 +184,7 @@ impl AdminState {
         .await
     }
 
-    async fn revoke(&self, by: &OperatorName, name: &str) -> Result<api::ChangeResponse, AdminError> {
+    async fn revoke(&self, by: &Actor, name: &str) -> Result<api::ChangeResponse, AdminError> {
         self.commit_change(|current| async move {
             let key = current.keys.get(name).cloned();
             let mut key = key.ok_or_else(|| AdminError::not_found(format!("no key {}", redact(name))))?;
@@ -205,7 +196,7 @@ impl AdminState {
                 base: current.epoch,
                 changes: vec![Change::Put(CatalogObject::Key(key))],
                 credentials: Vec::new(),
-                by: by.0.clone(),
+                by: by.name.clone(),
                 note: format!("revoke key {name}"),
             };
             Ok(ChangeStep::Propose(Command::ChangeCatalog(change), format!("key {name} is revoked")))
@@ -213,7 +204,7 @@ impl AdminState {
         .await
     }
 
-    async fn roll_back(&self, by: &OperatorName, to: Epoch) -> Result<api::ChangeResponse, AdminError> {
+    async fn roll_back(&self, by: &Actor, to: Epoch) -> Result<api::ChangeResponse, AdminError> {
         self.commit_change(|current| async move {
             if let Some(content) = self.content(to).await? {
                 let (known, level) = self.consensus.read(|state| (known(state), state.level()));
@@ -225,7 +216,7 @@ impl AdminState {
                     )));
                 }
             }
-            let command = Command::Rollback { base: current.epoch, to, by: by.0.clone() };
+            let command = Command::Rollback { base: current.epoch, to, by: by.name.clone() };
             Ok(ChangeStep::Propose(command, format!("the configuration of epoch {to} is in force again")))
         })
         .await

@@ -10,7 +10,7 @@ use central_core::{Command, CommandReply};
 
 use super::error::AdminError;
 use super::extract::{BufferedBody, PathParams};
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
 use crate::api;
 use crate::consensus::ProposeError;
 
@@ -32,7 +32,7 @@ struct Justification {
 
 pub(super) async fn declare_lost(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(edge): PathParams<Name>,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::DecisionResponse> {
@@ -46,7 +46,7 @@ pub(super) async fn declare_lost(
 
 pub(super) async fn correct(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(budget): PathParams<Name>,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::DecisionResponse> {
@@ -89,7 +89,7 @@ pub(super) async fn crashes(State(admin): SharedState) -> ApiResult<api::Crashes
 
 pub(super) async fn refund_crash(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams((edge, life)): PathParams<(Name, u32)>,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::DecisionResponse> {
@@ -115,14 +115,8 @@ fn account_label(row: &api::DecisionRow) -> String {
 }
 
 /// Writes the audit line of a decision, whether it succeeded or not.
-fn audit(
-    by: &OperatorName,
-    action: &str,
-    what: &Name,
-    why: &str,
-    done: &Result<api::DecisionResponse, AdminError>,
-) {
-    let by = &by.0;
+fn audit(by: &Actor, action: &str, what: &Name, why: &str, done: &Result<api::DecisionResponse, AdminError>) {
+    let by = &by.name;
     let why: String = why.chars().take(MAX_LENGTHS.1).collect();
     match done {
         Ok(done) => {
@@ -144,7 +138,7 @@ impl AdminState {
     /// Declares an edge lost. Fails for an attached edge, which is still spending its credit.
     async fn declare_lost(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         edge: Name,
         incarnation: Option<Incarnation>,
         refund: bool,
@@ -171,7 +165,7 @@ impl AdminState {
 
     async fn refund_crash(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         of: IncarnationId,
         id_and_reason: Justification,
     ) -> Result<api::DecisionResponse, AdminError> {
@@ -188,7 +182,7 @@ impl AdminState {
 
     async fn decide(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         kind: DecisionKind,
         Justification { id, reason }: Justification,
     ) -> Result<api::DecisionResponse, AdminError> {
@@ -204,7 +198,7 @@ impl AdminState {
             let why = format!("id: must have 1 to {max_id_len} bytes without control characters");
             return Err(AdminError::bad_request(why));
         }
-        let decision = Decision { id, by: by.0.clone(), reason, kind };
+        let decision = Decision { id, by: by.name.clone(), reason, kind };
         let mut tried = None;
         for _try in 0..MAX_ATTEMPTS {
             match self.consensus.propose(Command::Decide(decision.clone())).await {

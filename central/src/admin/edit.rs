@@ -17,7 +17,7 @@ use super::catalog::{audit, known};
 use super::error::AdminError;
 use super::extract::BufferedBody;
 use super::propose::ChangeStep;
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
 use crate::api::{ApplyRequest, ChangeResponse, EditRequest};
 
 /// Maximum number of names or fields in one request.
@@ -27,7 +27,7 @@ const MAX_SUMMARY_CHARS: usize = 200;
 
 pub(super) async fn delete(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<ChangeResponse> {
     let mut request: EditRequest = parse_json(&body)?;
@@ -42,7 +42,7 @@ pub(super) async fn delete(
 
 pub(super) async fn set(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<ChangeResponse> {
     let mut request: EditRequest = parse_json(&body)?;
@@ -72,11 +72,7 @@ fn summary(request: &EditRequest, assignments: &[Assignment]) -> String {
 }
 
 impl AdminState {
-    async fn delete_objects(
-        &self,
-        by: &OperatorName,
-        request: &EditRequest,
-    ) -> Result<ChangeResponse, AdminError> {
+    async fn delete_objects(&self, by: &Actor, request: &EditRequest) -> Result<ChangeResponse, AdminError> {
         if !request.fields.is_empty() || !(1..=MAX_ITEMS).contains(&request.names.len()) {
             return Err(AdminError::bad_request(format!("give 1 to {MAX_ITEMS} names and no fields")));
         }
@@ -97,7 +93,7 @@ impl AdminState {
 
     async fn set_fields(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         request: &EditRequest,
         assignments: &[Assignment],
     ) -> Result<ChangeResponse, AdminError> {
@@ -136,7 +132,7 @@ impl AdminState {
     /// Turns a valid change into a proposal, unless it is empty or a dry run.
     fn edit_step(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         request: &EditRequest,
         ResolvedChange { plan, changes, .. }: ResolvedChange,
     ) -> Result<ChangeStep, AdminError> {
@@ -149,7 +145,7 @@ impl AdminState {
         }
         let note = request.note.clone().unwrap_or_default();
         let change =
-            CatalogChange { base: plan.base, changes, credentials: Vec::new(), by: by.0.clone(), note };
+            CatalogChange { base: plan.base, changes, credentials: Vec::new(), by: by.name.clone(), note };
         check_change(&change, self.consensus.read(ReplicatedState::level))?;
         Ok(if request.dry_run {
             ChangeStep::Unchanged(plan.to_string())

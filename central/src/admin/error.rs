@@ -40,6 +40,11 @@ impl AdminError {
         Self::new(status, "bad_request", why)
     }
 
+    /// The caller's roles do not permit the request.
+    pub(super) fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "forbidden", message)
+    }
+
     /// A named object does not exist.
     pub(super) fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not_found", message)

@@ -21,7 +21,7 @@ use wire::identity::IssuerTerms;
 use super::error::AdminError;
 use super::extract::{BufferedBody, PathParams};
 use super::members::audit;
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
 use crate::api;
 use crate::identities::issuer_key_id;
 
@@ -62,7 +62,7 @@ pub(super) fn refuse_revoked(router: Router, directory: PeerDirectory, certifica
 
 async fn set_issuer(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::IssuerResponse> {
     audited(&by, "delegate the CA", "", admin.set_issuer(parse_json(&body)?).await)
@@ -70,7 +70,7 @@ async fn set_issuer(
 
 async fn withdraw_issuer(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
 ) -> ApiResult<api::IssuerResponse> {
     let done = async {
         let changed = admin.read_current(|state| state.identities().issuer.is_some()).await?;
@@ -84,7 +84,7 @@ async fn withdraw_issuer(
 
 async fn create_token(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::CreatedToken> {
     let request: api::TokenRequest = parse_json(&body)?;
@@ -104,7 +104,7 @@ async fn list_tokens(State(admin): SharedState) -> ApiResult<Vec<api::TokenRow>>
 
 async fn revoke_token(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(id): PathParams<String>,
 ) -> ApiResult<api::TokenRow> {
     let find = |state: &ReplicatedState| {
@@ -129,7 +129,7 @@ async fn list_nodes(State(admin): SharedState) -> ApiResult<Vec<api::NodeRow>> {
 
 async fn revoke_node(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::NodeRow> {
@@ -140,13 +140,13 @@ async fn revoke_node(
 
 async fn remove_node(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
 ) -> ApiResult<api::NodeRow> {
     audited(&by, "remove node", name.as_str(), admin.remove_node(&name).await)
 }
 
-fn audited<T>(by: &OperatorName, action: &str, what: &str, done: Result<T, AdminError>) -> ApiResult<T> {
+fn audited<T>(by: &Actor, action: &str, what: &str, done: Result<T, AdminError>) -> ApiResult<T> {
     audit(by, action, what, &done);
     done.map(Json)
 }
@@ -219,7 +219,7 @@ impl AdminState {
     async fn create_token(
         &self,
         request: api::TokenRequest,
-        by: &OperatorName,
+        by: &Actor,
     ) -> Result<api::CreatedToken, AdminError> {
         let api::TokenRequest { role, region, name, ttl_s, uses } = request;
         let ttl_s = seconds_within("a token's lifetime", ttl_s, &TTL_S)?;
@@ -238,7 +238,7 @@ impl AdminState {
             .map_err(|error| AdminError::internal(error.to_string()))?;
         let token = JoinToken::generate(&self.host, &authority);
         let (hash, terms) =
-            (hash(token.secret()), TokenTerms { role, region, name, ttl_s, uses, by: by.0.clone() });
+            (hash(token.secret()), TokenTerms { role, region, name, ttl_s, uses, by: by.name.clone() });
         self.change_identities(IdentityCommand::CreateToken(hash, terms)).await?;
         let stored =
             self.read_current(|state| state.identities().tokens.get(&hash).map(TokenRecord::expires)).await?;
@@ -295,7 +295,7 @@ impl AdminState {
         &self,
         name: &Name,
         role: Option<Role>,
-        by: &OperatorName,
+        by: &Actor,
     ) -> Result<api::NodeRow, AdminError> {
         let mut known = self.nodes().await?;
         known.retain(|row| row.name == *name && role.is_none_or(|role| role == row.role));
@@ -313,7 +313,7 @@ impl AdminState {
                 return Err(AdminError::conflict(format!("several identities are named {name}; add --role")));
             }
         };
-        if row.role == Role::Operator && by.0 == name.as_str() {
+        if row.role == Role::Operator && by.name == name.as_str() {
             return Err(AdminError::conflict(
                 "you cannot revoke your own certificate; use another operator's credentials",
             ));

@@ -12,7 +12,7 @@ use wire::control::NodeAddr;
 
 use super::error::AdminError;
 use super::extract::{BufferedBody, PathParams};
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
 use crate::api;
 use crate::consensus::{MemberChange, MemberError};
 
@@ -33,7 +33,7 @@ pub(super) async fn list(State(admin): SharedState) -> Json<api::MembersResponse
 
 pub(super) async fn add(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::MembersResponse> {
     let new: api::AddMemberRequest = parse_json(&body)?;
@@ -45,7 +45,7 @@ pub(super) async fn add(
 
 pub(super) async fn remove(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(id): PathParams<u64>,
 ) -> ApiResult<api::MembersResponse> {
     let done =
@@ -57,7 +57,7 @@ pub(super) async fn remove(
 
 pub(super) async fn transfer(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::MembersResponse> {
     let api::TransferRequest { to } = parse_json(&body)?;
@@ -67,8 +67,8 @@ pub(super) async fn transfer(
     Ok(list(State(admin)).await)
 }
 
-pub(super) fn audit<T>(by: &OperatorName, action: &str, what: &str, done: &Result<T, AdminError>) {
-    let by = &by.0;
+pub(super) fn audit<T>(by: &Actor, action: &str, what: &str, done: &Result<T, AdminError>) {
+    let by = &by.name;
     match done {
         Ok(_result) => tracing::info!(target: "audit", by, action, what, "done"),
         Err(error) => tracing::warn!(target: "audit", by, action, what, why = error.message(), "refused"),

@@ -11,7 +11,7 @@ use wire::regions::{Latch, OrderKind, SiteName, TrafficOrder};
 use super::error::AdminError;
 use super::extract::{BufferedBody, PathParams};
 use super::members::audit;
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
 use crate::api;
 
 pub(super) async fn list(State(admin): SharedState) -> Json<api::RegionsResponse> {
@@ -24,7 +24,7 @@ pub(super) async fn plan(State(admin): SharedState) -> Json<api::TrafficPlanResp
 
 pub(super) async fn drain(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::RegionsResponse> {
@@ -33,7 +33,7 @@ pub(super) async fn drain(
 
 pub(super) async fn shift(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::RegionsResponse> {
@@ -42,7 +42,7 @@ pub(super) async fn shift(
 
 pub(super) async fn latch(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::RegionsResponse> {
@@ -54,7 +54,7 @@ pub(super) async fn latch(
 
 pub(super) async fn return_site(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::RegionsResponse> {
@@ -81,7 +81,7 @@ pub(super) async fn propose(State(admin): SharedState) -> ApiResult<api::Proposa
 
 pub(super) async fn apply(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::PlacementResponse> {
     let rollout: Rollout = parse_json(&body)?;
@@ -98,7 +98,7 @@ pub(super) async fn apply(
 
 pub(super) async fn auto(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::PlacementResponse> {
     let api::AutoPlacementRequest { on } = parse_json(&body)?;
@@ -109,7 +109,7 @@ pub(super) async fn auto(
 impl AdminState {
     async fn order(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         action: &str,
         kind: OrderKind,
         site: SiteName,
@@ -131,7 +131,7 @@ impl AdminState {
 
     async fn steer(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         action: &str,
         what: &str,
         steer: SteerCommand,

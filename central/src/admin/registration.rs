@@ -15,7 +15,7 @@ use wire::catalog::policy::registration::RegistrationToken;
 use super::error::AdminError;
 use super::extract::BufferedBody;
 use super::members::audit;
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
 use crate::api;
 
 /// Lets secret scanners and people tell the token from other credentials.
@@ -36,7 +36,7 @@ async fn list(State(admin): SharedState) -> ApiResult<Vec<api::ReplicaTokenRow>>
 
 async fn create(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::CreatedReplicaToken> {
     let request: api::ReplicaTokenRequest = parse_json(&body)?;
@@ -49,7 +49,7 @@ async fn create(
 
 async fn revoke(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::ReplicaTokenRow> {
     let request: api::RevokeReplicaTokenRequest = parse_json(&body)?;
@@ -65,7 +65,7 @@ async fn revoke(
         ))
     })?;
     let command =
-        RegistrationCommand::RevokeToken { model: request.model, token: token.hash, by: by.0.clone() };
+        RegistrationCommand::RevokeToken { model: request.model, token: token.hash, by: by.name.clone() };
     let done = admin.change_registrations(command).await;
     audit(&by, "revoke replica token", &format!("{} of {}", token.name, model.name), &done);
     done.map(|()| Json(row(model, token)))
@@ -75,7 +75,7 @@ impl AdminState {
     async fn create_replica_token(
         &self,
         request: api::ReplicaTokenRequest,
-        by: &OperatorName,
+        by: &Actor,
     ) -> Result<api::CreatedReplicaToken, AdminError> {
         let api::ReplicaTokenRequest { model, name, regions, networks, domains } = request;
         if regions.len().max(networks.len()).max(domains.len()) > MAX_RESTRICTIONS {
@@ -102,7 +102,7 @@ impl AdminState {
         let name = name
             .map_or_else(|| token_id(&hash).parse(), Ok)
             .map_err(|bad| AdminError::internal(format!("a token's name {bad}")))?;
-        let (by, issued) = (by.0.clone(), self.consensus.wall());
+        let (by, issued) = (by.name.clone(), self.consensus.wall());
         let token = RegistrationToken { name: name.clone(), hash, regions, networks, domains, by, issued };
         self.change_registrations(RegistrationCommand::IssueToken { model: model.clone(), token }).await?;
         Ok(api::CreatedReplicaToken { model, name, token: secret })

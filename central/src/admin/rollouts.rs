@@ -16,7 +16,7 @@ use wire::catalog::rollout::{CheckSettings, FULL_SHARE, RolloutCheck};
 use super::error::AdminError;
 use super::extract::{BufferedBody, PathParams};
 use super::members::audit;
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
 use crate::api::{self, RolloutStatus};
 use crate::rollouts::{Verdict, findings, hold_reason, verdict};
 
@@ -55,14 +55,14 @@ async fn show(State(admin): SharedState, PathParams(name): PathParams<Name>) -> 
 
 async fn start(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<RolloutStatus> {
     let request: api::StartRolloutRequest = parse_json(&body)?;
     let name = request.name.clone();
     let starting = async {
         let spec = spec_of(request, admin.host.random_u64()).map_err(AdminError::bad_request)?;
-        admin.commit_rollout(RolloutCommand::Start { spec, by: by.0.clone() }).await
+        admin.commit_rollout(RolloutCommand::Start { spec, by: by.name.clone() }).await
     };
     let done = starting.await;
     audit(&by, "start rollout", name.as_str(), &done);
@@ -71,7 +71,7 @@ async fn start(
 
 async fn set_share(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<RolloutStatus> {
@@ -79,14 +79,14 @@ async fn set_share(
     let share = hundredths("share", share).map_err(AdminError::bad_request)?;
     let note = format!("paused at {}", percent(share));
     let change = |record: &RolloutRecord| {
-        Ok(RolloutChange { share, ..record.change_to(RolloutPhase::Paused, &by.0, note) })
+        Ok(RolloutChange { share, ..record.change_to(RolloutPhase::Paused, &by.name, note) })
     };
     admin.change_rollout(&by, "set rollout share", &name, change).await
 }
 
 async fn resume(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
 ) -> ApiResult<RolloutStatus> {
     let change = |record: &RolloutRecord| match record.phase {
@@ -95,7 +95,7 @@ async fn resume(
         }
         _other => Ok(record.change_to(
             RolloutPhase::Running,
-            &by.0,
+            &by.name,
             format!("resumed at {}", percent(record.share)),
         )),
     };
@@ -104,7 +104,7 @@ async fn resume(
 
 async fn promote(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<RolloutStatus> {
@@ -119,18 +119,18 @@ async fn promote(
                 return Err(AdminError::conflict(message));
             }
         };
-        Ok(record.change_to(RolloutPhase::Promoted, &by.0, note))
+        Ok(record.change_to(RolloutPhase::Promoted, &by.name, note))
     };
     admin.change_rollout(&by, "promote rollout", &name, change).await
 }
 
 async fn abort(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
 ) -> ApiResult<RolloutStatus> {
     let change = |record: &RolloutRecord| {
-        let change = record.change_to(RolloutPhase::Aborted, &by.0, "aborted by an operator".to_owned());
+        let change = record.change_to(RolloutPhase::Aborted, &by.name, "aborted by an operator".to_owned());
         Ok(RolloutChange { base: None, ..change })
     };
     admin.change_rollout(&by, "abort rollout", &name, change).await
@@ -139,7 +139,7 @@ async fn abort(
 impl AdminState {
     async fn change_rollout(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         action: &str,
         name: &Name,
         change: impl FnOnce(&RolloutRecord) -> Result<RolloutChange, AdminError>,

@@ -6,13 +6,13 @@ use axum::extract::State;
 use super::error::AdminError;
 use super::extract::BufferedBody;
 use super::members::audit;
-use super::{AdminState, ApiResult, OperatorExtension, SharedState, parse_json};
+use super::{ActorExtension, AdminState, ApiResult, SharedState, parse_json};
 use crate::api;
 use crate::verification::{Verifier, VerifyError};
 
 pub(super) async fn verify(
     State(admin): SharedState,
-    axum::Extension(by): OperatorExtension,
+    axum::Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> ApiResult<api::VerifyResponse> {
     let request: api::VerifyRequest = parse_json(&body)?;

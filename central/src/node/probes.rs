@@ -25,7 +25,7 @@ pub(super) async fn serve(
         .route("/metrics", get(move |headers: HeaderMap| std::future::ready(exposition(&metrics, &headers))))
         .route("/healthz", get(|| std::future::ready("ok\n")))
         .route("/readyz", get(ready));
-    http_server::accept_loop(&host, listener, stop, move |stream, stop| {
+    http_server::accept_loop(&host, listener, stop, move |stream, _peer, stop| {
         http_server::serve_http1(router.clone(), stream, stop)
     })
     .await;

@@ -1,4 +1,5 @@
-//! The configuration that every node holds: tenants, apps, keys, providers, models, groups, routes and budgets.
+//! The configuration that every node holds: tenants, apps, keys, providers, models, groups, routes, budgets, issuers
+//! and role bindings.
 //!
 //! Central validates a whole change before it becomes an epoch, so a [`Catalog`] is always consistent: every name that
 //! an object refers to exists. Credentials are sent separately, as [`crate::credentials`], to the edges that need them.
@@ -6,7 +7,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use base::{Epoch, KeyHash, ModelName, Name, Price, Priority, RegionName, SharedMap, TenantName, Tokens};
+use base::{
+    Epoch, KeyHash, ModelName, Name, Only, Price, Priority, RegionName, SharedMap, TenantName, Tokens,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::idempotency::IdempotencyFallback;
@@ -18,6 +21,7 @@ mod credit;
 mod dialect;
 mod diff;
 pub mod errors;
+mod issuer;
 pub mod mapping;
 pub mod network;
 mod operation;
@@ -26,6 +30,7 @@ pub mod policy;
 mod pricing;
 mod profile;
 pub mod response;
+mod roles;
 pub mod rollout;
 pub mod schema;
 mod scoring;
@@ -41,11 +46,13 @@ pub use budget::{Budget, BudgetMode, BudgetScope, Window};
 pub use credit::{CreditPolicy, MAX_STANDING_MS, WhenShort};
 pub use dialect::Dialect;
 pub use diff::take_part;
+pub use issuer::Issuer;
 pub use mapping::Mapping;
 pub use operation::Operation;
 pub use overrides::RequestOverrides;
 pub use pricing::{DefaultPrices, GUARDED_FIELDS, TIER_FIELDS, UnpricedAction, UnpricedPolicy};
 pub use profile::UpstreamProfile;
+pub use roles::{AdminRole, RoleBinding};
 pub use schema::ModelSchema;
 pub use scoring::{GroupScoring, Learning, ModelRating, ScoreTerm, ScoreWeights};
 pub use serving::{BalancePolicy, LatchAlarm, PLACED_PREFIX, ResourceProfile, ServingPolicy, SpeedProfile};
@@ -376,6 +383,8 @@ pub enum CatalogObject {
     Group(ModelGroup),
     Route(Route),
     Budget(Budget),
+    Issuer(Only<2, Issuer>),
+    RoleBinding(Only<2, RoleBinding>),
 }
 
 /// Identifies any configured object by kind and name.
@@ -390,6 +399,8 @@ pub enum ObjectId {
     Group(ModelName),
     Route(ModelName),
     Budget(Name),
+    Issuer(Only<2, Name>),
+    RoleBinding(Only<2, Name>),
 }
 
 impl CatalogObject {
@@ -405,6 +416,8 @@ impl CatalogObject {
             Self::Group(group) => ObjectId::Group(group.name.clone()),
             Self::Route(route) => ObjectId::Route(route.name.clone()),
             Self::Budget(budget) => ObjectId::Budget(budget.name.clone()),
+            Self::Issuer(issuer) => ObjectId::Issuer(Only(issuer.name.clone())),
+            Self::RoleBinding(binding) => ObjectId::RoleBinding(Only(binding.name.clone())),
         }
     }
 }
@@ -420,6 +433,8 @@ impl fmt::Display for ObjectId {
             Self::Group(name) => write!(f, "group {name}"),
             Self::Route(name) => write!(f, "route {name}"),
             Self::Budget(name) => write!(f, "budget {name}"),
+            Self::Issuer(Only(name)) => write!(f, "issuer {name}"),
+            Self::RoleBinding(Only(name)) => write!(f, "role_binding {name}"),
         }
     }
 }
@@ -450,6 +465,10 @@ pub struct Catalog {
     pub groups: SharedMap<ModelName, ModelGroup>,
     pub routes: SharedMap<ModelName, Route>,
     pub budgets: SharedMap<Name, Budget>,
+    #[serde(default)]
+    pub issuers: base::Since<2, SharedMap<Name, Issuer>>,
+    #[serde(default)]
+    pub role_bindings: base::Since<2, SharedMap<Name, RoleBinding>>,
 }
 
 impl Catalog {
@@ -471,6 +490,10 @@ impl Catalog {
             CatalogObject::Group(group) => drop(self.groups.insert(group.name.clone(), group)),
             CatalogObject::Route(route) => drop(self.routes.insert(route.name.clone(), route)),
             CatalogObject::Budget(budget) => drop(self.budgets.insert(budget.name.clone(), budget)),
+            CatalogObject::Issuer(Only(issuer)) => drop(self.issuers.insert(issuer.name.clone(), issuer)),
+            CatalogObject::RoleBinding(Only(binding)) => {
+                drop(self.role_bindings.insert(binding.name.clone(), binding))
+            }
         }
     }
 
@@ -484,10 +507,13 @@ impl Catalog {
             ObjectId::Group(name) => drop(self.groups.remove(name)),
             ObjectId::Route(name) => drop(self.routes.remove(name)),
             ObjectId::Budget(name) => drop(self.budgets.remove(name)),
+            ObjectId::Issuer(Only(name)) => drop(self.issuers.remove(name)),
+            ObjectId::RoleBinding(Only(name)) => drop(self.role_bindings.remove(name)),
         }
     }
 
-    /// All objects, ordered by kind: tenants, apps, keys, providers, models, groups, routes and budgets.
+    /// All objects, ordered by kind: tenants, apps, keys, providers, models, groups, routes, budgets, issuers and role
+    /// bindings.
     pub fn objects(&self) -> impl Iterator<Item = CatalogObject> {
         let tenants = self.tenants.values().cloned().map(CatalogObject::Tenant);
         let apps = self.apps.values().cloned().map(CatalogObject::App);
@@ -497,6 +523,8 @@ impl Catalog {
         let groups = self.groups.values().cloned().map(CatalogObject::Group);
         let routes = self.routes.values().cloned().map(CatalogObject::Route);
         let budgets = self.budgets.values().cloned().map(CatalogObject::Budget);
+        let issuers = self.issuers.values().cloned().map(Only).map(CatalogObject::Issuer);
+        let bindings = self.role_bindings.values().cloned().map(Only).map(CatalogObject::RoleBinding);
         tenants
             .chain(apps)
             .chain(keys)
@@ -505,5 +533,7 @@ impl Catalog {
             .chain(groups)
             .chain(routes)
             .chain(budgets)
+            .chain(issuers)
+            .chain(bindings)
     }
 }

@@ -6,6 +6,7 @@ pub(super) mod changed;
 mod copies;
 mod lora;
 mod registry;
+mod role_bindings;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +61,7 @@ pub fn check(catalog: &Catalog) -> Vec<CatalogProblem> {
     checker.unique_secrets();
     checker.serving();
     catalog.budgets.values().for_each(|budget| checker.budget(budget));
+    catalog.role_bindings.values().for_each(|binding| checker.role_binding(binding));
     checker.problems
 }
 

@@ -24,7 +24,7 @@ pub struct IndexedCatalog {
     secrets: Multiset<KeyHash>,
     /// Number of revoked keys with each secret.
     revoked: Multiset<KeyHash>,
-    /// Number of references to each object from tenants, apps, keys and budgets.
+    /// Number of references to each object from tenants, apps, keys, budgets and role bindings.
     references: Multiset<ObjectId>,
     size: usize,
 }
@@ -42,6 +42,7 @@ impl IndexedCatalog {
         indexed.references.update(&old.apps, &new.apps, references::of_app);
         indexed.references.update(&old.keys, &new.keys, references::of_key);
         indexed.references.update(&old.budgets, &new.budgets, references::of_budget);
+        indexed.references.update(&old.role_bindings.0, &new.role_bindings.0, references::of_role_binding);
         indexed.secrets.update(&old.keys, &new.keys, |key| [key.hash]);
         indexed.revoked.update(&old.keys, &new.keys, |key| key.revoked.then_some(key.hash));
         let is_consistent = self.problems.is_empty() && indexed.stays_consistent(old);
@@ -155,6 +156,7 @@ fn removed_names<'a>(old: &'a Catalog, new: &'a Catalog) -> impl Iterator<Item =
         .chain(removed(&old.apps, &new.apps).map(|(tenant, app)| ObjectId::App(tenant, app)))
         .chain(removed(&old.keys, &new.keys).map(ObjectId::Key))
         .chain(removed(&old.providers, &new.providers).map(ObjectId::Provider))
+        .chain(removed(&old.issuers.0, &new.issuers.0).map(|name| ObjectId::Issuer(name.into())))
         .chain(callable.chain(aliases).map(ObjectId::Model))
 }
 
@@ -175,6 +177,8 @@ fn resized(mut size: usize, old: &Catalog, new: &Catalog) -> usize {
     resize(&mut size, &old.groups, &new.groups);
     resize(&mut size, &old.routes, &new.routes);
     resize(&mut size, &old.budgets, &new.budgets);
+    resize(&mut size, &old.issuers.0, &new.issuers.0);
+    resize(&mut size, &old.role_bindings.0, &new.role_bindings.0);
     size
 }
 

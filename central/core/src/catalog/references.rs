@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Key, ObjectId, Tenant};
+use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Key, ObjectId, RoleBinding, Tenant};
 
 /// The form in which references name the object `id`.
 pub(crate) fn target(id: &ObjectId) -> ObjectId {
@@ -15,7 +15,9 @@ pub(crate) fn target(id: &ObjectId) -> ObjectId {
         | ObjectId::Key(_)
         | ObjectId::Provider(_)
         | ObjectId::Model(_)
-        | ObjectId::Budget(_) => id.clone(),
+        | ObjectId::Budget(_)
+        | ObjectId::Issuer(_)
+        | ObjectId::RoleBinding(_) => id.clone(),
     }
 }
 
@@ -40,7 +42,8 @@ pub(crate) fn referrers(
 
 fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
     match object {
-        CatalogObject::Provider(_) => Vec::new(),
+        CatalogObject::Provider(_) | CatalogObject::Issuer(_) => Vec::new(),
+        CatalogObject::RoleBinding(binding) => of_role_binding(binding),
         CatalogObject::Tenant(tenant) => of_tenant(tenant),
         CatalogObject::App(app) => of_app(app),
         CatalogObject::Key(key) => of_key(key),
@@ -79,6 +82,11 @@ pub(super) fn of_app(app: &App) -> Vec<ObjectId> {
 pub(super) fn of_key(key: &Key) -> Vec<ObjectId> {
     let owners = [ObjectId::Tenant(key.tenant.clone()), ObjectId::App(key.tenant.clone(), key.app.clone())];
     owners.into_iter().chain(key.models.iter().flatten().cloned().map(ObjectId::Model)).collect()
+}
+
+pub(super) fn of_role_binding(binding: &RoleBinding) -> Vec<ObjectId> {
+    let issuer = binding.issuer.iter().map(|name| ObjectId::Issuer(name.clone().into()));
+    binding.tenant.iter().cloned().map(ObjectId::Tenant).chain(issuer).collect()
 }
 
 pub(super) fn of_budget(budget: &Budget) -> Vec<ObjectId> {

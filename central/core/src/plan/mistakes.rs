@@ -132,7 +132,9 @@ fn url_mistakes(object: &CatalogObject) -> Vec<(CatalogProblem, bool)> {
         | CatalogObject::Key(_)
         | CatalogObject::Group(_)
         | CatalogObject::Route(_)
-        | CatalogObject::Budget(_) => Vec::new(),
+        | CatalogObject::Budget(_)
+        | CatalogObject::Issuer(_)
+        | CatalogObject::RoleBinding(_) => Vec::new(),
     }
 }
 

@@ -75,9 +75,12 @@ pub(super) fn for_object(
             let absent = provider.direct.iter().filter(|region| !regions.contains(*region));
             absent.map(|region| format!("`direct` names {region}, where no edge runs")).collect()
         }
-        CatalogObject::App(_) | CatalogObject::Key(_) | CatalogObject::Group(_) | CatalogObject::Route(_) => {
-            Vec::new()
-        }
+        CatalogObject::App(_)
+        | CatalogObject::Key(_)
+        | CatalogObject::Group(_)
+        | CatalogObject::Route(_)
+        | CatalogObject::Issuer(_)
+        | CatalogObject::RoleBinding(_) => Vec::new(),
     }
 }
 

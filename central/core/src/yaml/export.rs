@@ -62,6 +62,8 @@ pub fn object(object: &CatalogObject) -> Value {
             with_fields(own, super::strategies::to_json(route.policy.selection))
         }
         CatalogObject::Budget(budget) => budget_json(budget),
+        CatalogObject::Issuer(issuer) => super::issuers::to_json(issuer),
+        CatalogObject::RoleBinding(binding) => super::role_bindings::to_json(binding),
     })
 }
 
@@ -75,6 +77,8 @@ pub(crate) const fn list_of(object: &CatalogObject) -> &'static str {
         CatalogObject::Group(_) => "groups",
         CatalogObject::Route(_) => "routes",
         CatalogObject::Budget(_) => "budgets",
+        CatalogObject::Issuer(_) => "issuers",
+        CatalogObject::RoleBinding(_) => "role_bindings",
     }
 }
 

@@ -1,6 +1,6 @@
 //! The changes that turn one configuration into another. The cost is proportional to the parts that the two do not share.
 
-use base::SharedMap;
+use base::{Only, SharedMap};
 
 use super::{Catalog, CatalogObject, Change, ObjectId};
 use crate::codec;
@@ -31,6 +31,8 @@ impl Catalog {
         changes.add(&self.groups, &new.groups, CatalogObject::Group);
         changes.add(&self.routes, &new.routes, CatalogObject::Route);
         changes.add(&self.budgets, &new.budgets, CatalogObject::Budget);
+        changes.add(&self.issuers.0, &new.issuers.0, |issuer| CatalogObject::Issuer(Only(issuer)));
+        changes.add(&self.role_bindings.0, &new.role_bindings.0, |one| CatalogObject::RoleBinding(Only(one)));
         let Changes { mut removals, mut puts } = changes;
         removals.reserve_exact(puts.len());
         removals.append(&mut puts);
@@ -51,6 +53,12 @@ impl Catalog {
             ObjectId::Group(name) => self.groups.get(name).cloned().map(CatalogObject::Group),
             ObjectId::Route(name) => self.routes.get(name).cloned().map(CatalogObject::Route),
             ObjectId::Budget(name) => self.budgets.get(name).cloned().map(CatalogObject::Budget),
+            ObjectId::Issuer(Only(name)) => {
+                self.issuers.get(name).cloned().map(Only).map(CatalogObject::Issuer)
+            }
+            ObjectId::RoleBinding(Only(name)) => {
+                self.role_bindings.get(name).cloned().map(Only).map(CatalogObject::RoleBinding)
+            }
         }
     }
 
@@ -67,7 +75,8 @@ impl Catalog {
     #[must_use]
     pub const fn object_count(&self) -> usize {
         let callers = self.tenants.len() + self.apps.len() + self.keys.len() + self.budgets.len();
-        callers + self.providers.len() + self.models.len() + self.groups.len() + self.routes.len()
+        let access = self.issuers.0.len() + self.role_bindings.0.len();
+        callers + access + self.providers.len() + self.models.len() + self.groups.len() + self.routes.len()
     }
 }
 

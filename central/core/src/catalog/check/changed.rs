@@ -19,6 +19,7 @@ pub(in crate::catalog) fn are_valid(old: &Catalog, new: &Catalog) -> bool {
         new.tenants.values().for_each(|tenant| checker.grants(tenant));
     }
     changed(&old.budgets, &new.budgets).for_each(|budget| checker.budget(budget));
+    changed(&old.role_bindings.0, &new.role_bindings.0).for_each(|binding| checker.role_binding(binding));
     checker.problems.is_empty()
 }
 

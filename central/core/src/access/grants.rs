@@ -1,0 +1,232 @@
+//! Principals, permissions, and the roles that connect them.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use base::{Name, TenantName};
+use serde::{Deserialize, Serialize};
+use wire::catalog::{AdminRole, Catalog, RoleBinding};
+
+/// An authenticated caller of the admin API.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Principal {
+    /// The holder of an operator's certificate with this name.
+    Certificate(Name),
+    /// A user who signed in at an issuer.
+    User {
+        /// The issuer's name in the configuration.
+        issuer: Name,
+        /// The claim `sub`.
+        subject: String,
+        /// The values of the issuer's group claim.
+        groups: Vec<String>,
+    },
+    /// The holder of the admin API token with this name.
+    Token(Name),
+}
+
+impl Principal {
+    /// The way of authentication: `certificate`, `oidc` or `token`.
+    #[must_use]
+    pub const fn method(&self) -> &'static str {
+        match self {
+            Self::Certificate(_) => "certificate",
+            Self::User { .. } => "oidc",
+            Self::Token(_) => "token",
+        }
+    }
+
+    fn is_named_by(&self, binding: &RoleBinding) -> bool {
+        match self {
+            Self::Certificate(name) => binding.certificates.contains(name),
+            Self::User { issuer, subject, groups } => {
+                binding.issuer.as_ref() == Some(issuer)
+                    && (binding.subjects.contains(subject)
+                        || binding.groups.iter().any(|group| groups.contains(group)))
+            }
+            Self::Token(name) => binding.tokens.contains(name),
+        }
+    }
+}
+
+impl fmt::Display for Principal {
+    /// `NAME`, `user:ISSUER:SUBJECT` or `token:NAME`. A [`Name`] has no colon, so no two principals look alike.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Certificate(name) => write!(f, "{name}"),
+            Self::User { issuer, subject, .. } => write!(f, "user:{issuer}:{subject}"),
+            Self::Token(name) => write!(f, "token:{name}"),
+        }
+    }
+}
+
+/// The right to call a class of admin API routes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Permission {
+    /// Needs no role: the route tells callers only about themselves or the API.
+    Authenticated,
+    /// Reads configuration, epochs and routing decisions. The handler applies the tenant filter.
+    ReadConfig,
+    /// Reads usage, receipts, budgets and refusals. The handler applies the tenant filter.
+    ReadUsage,
+    /// Reads the state of the whole mesh: status, nodes, regions, rollouts, leases, the ledger and metrics.
+    ReadMesh,
+    /// Reads the audit log.
+    ReadAudit,
+    /// Plans and makes changes of configuration. The handler authorizes each changed object.
+    ChangeConfig,
+    /// Steers regions, placement and rollouts, and verifies models.
+    Operate,
+    /// Corrects spending, and settles the credit of lost and crashed edges.
+    CorrectLedger,
+    /// Manages the cluster, its certificates and tokens, and downloads backups.
+    Administer,
+}
+
+impl Permission {
+    /// Every permission.
+    pub const ALL: [Self; 9] = [
+        Self::Authenticated,
+        Self::ReadConfig,
+        Self::ReadUsage,
+        Self::ReadMesh,
+        Self::ReadAudit,
+        Self::ChangeConfig,
+        Self::Operate,
+        Self::CorrectLedger,
+        Self::Administer,
+    ];
+
+    /// The permission's name in the API and the docs.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Authenticated => "authenticated",
+            Self::ReadConfig => "read_config",
+            Self::ReadUsage => "read_usage",
+            Self::ReadMesh => "read_mesh",
+            Self::ReadAudit => "read_audit",
+            Self::ChangeConfig => "change_config",
+            Self::Operate => "operate",
+            Self::CorrectLedger => "correct_ledger",
+            Self::Administer => "administer",
+        }
+    }
+}
+
+/// One role in one scope.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct Grant {
+    pub role: AdminRole,
+    /// The scope; `None` is the whole mesh.
+    pub tenant: Option<TenantName>,
+}
+
+impl Grant {
+    /// Whether the role has `permission` within its scope.
+    #[must_use]
+    pub fn has(&self, permission: Permission) -> bool {
+        let (role, is_mesh_wide) = (self.role, self.tenant.is_none());
+        let is = |other: AdminRole| is_mesh_wide && (role == other || role == AdminRole::Admin);
+        match permission {
+            Permission::Authenticated | Permission::ReadConfig | Permission::ReadUsage => true,
+            Permission::ReadMesh => is_mesh_wide,
+            Permission::ReadAudit => is(AdminRole::Auditor),
+            Permission::ChangeConfig => {
+                role == AdminRole::Admin || is(AdminRole::Operator) || is(AdminRole::Finance)
+            }
+            Permission::Operate => is(AdminRole::Operator),
+            Permission::CorrectLedger => is(AdminRole::Finance),
+            Permission::Administer => is(AdminRole::Admin),
+        }
+    }
+}
+
+/// The tenants for which a principal has a permission.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// All tenants, and everything that belongs to none.
+    Mesh,
+    /// Only these, which may be none.
+    Tenants(BTreeSet<TenantName>),
+}
+
+impl Reach {
+    /// Whether the things of `tenant` are within reach.
+    #[must_use]
+    pub fn includes(&self, tenant: &TenantName) -> bool {
+        match self {
+            Self::Mesh => true,
+            Self::Tenants(tenants) => tenants.contains(tenant),
+        }
+    }
+}
+
+/// All roles of one principal.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Grants(BTreeSet<Grant>);
+
+impl Grants {
+    /// The roles that `catalog` gives to `principal`. A certificate that no binding names is an admin of the mesh.
+    #[must_use]
+    pub fn of(principal: &Principal, catalog: &Catalog) -> Self {
+        let bindings = catalog.role_bindings.values().filter(|binding| principal.is_named_by(binding));
+        let grants: Self =
+            bindings.map(|binding| Grant { role: binding.role, tenant: binding.tenant.clone() }).collect();
+        if grants.0.is_empty() && matches!(principal, Principal::Certificate(_)) {
+            return Self(BTreeSet::from([Grant { role: AdminRole::Admin, tenant: None }]));
+        }
+        grants
+    }
+
+    /// The roles, in a fixed order.
+    pub fn iter(&self) -> impl Iterator<Item = &Grant> {
+        self.0.iter()
+    }
+
+    /// Whether a role has `permission` in any scope.
+    #[must_use]
+    pub fn allows(&self, permission: Permission) -> bool {
+        permission == Permission::Authenticated || self.iter().any(|grant| grant.has(permission))
+    }
+
+    /// The tenants for which a role has `permission`.
+    #[must_use]
+    pub fn reach(&self, permission: Permission) -> Reach {
+        let scopes = self.iter().filter(|grant| grant.has(permission)).map(|grant| grant.tenant.clone());
+        scopes.collect::<Option<BTreeSet<_>>>().map_or(Reach::Mesh, Reach::Tenants)
+    }
+
+    /// Whether the principal is an admin of the whole mesh.
+    #[must_use]
+    pub fn is_mesh_admin(&self) -> bool {
+        self.allows(Permission::Administer)
+    }
+
+    /// Whether the principal holds `grant` or a role that includes it, and so may pass it on.
+    #[must_use]
+    pub fn covers(&self, grant: &Grant) -> bool {
+        let is_included = |permission: Permission| match &grant.tenant {
+            Some(tenant) if permission == Permission::ChangeConfig => self.administers(tenant),
+            Some(tenant) => self.reach(permission).includes(tenant),
+            None => self.reach(permission) == Reach::Mesh,
+        };
+        Permission::ALL.into_iter().filter(|permission| grant.has(*permission)).all(is_included)
+    }
+
+    /// Whether the principal is an admin of `tenant` or of the whole mesh.
+    #[must_use]
+    pub fn administers(&self, tenant: &TenantName) -> bool {
+        self.iter().any(|grant| {
+            grant.role == AdminRole::Admin && grant.tenant.as_ref().is_none_or(|scope| scope == tenant)
+        })
+    }
+}
+
+impl FromIterator<Grant> for Grants {
+    fn from_iter<I: IntoIterator<Item = Grant>>(grants: I) -> Self {
+        Self(grants.into_iter().collect())
+    }
+}
