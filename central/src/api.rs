@@ -57,7 +57,7 @@ use settings::SettingError;
 use wire::catalog::Window;
 
 /// Request body of `POST /v1/plan` and `POST /v1/apply`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApplyRequest {
     /// The contents of the configuration files.
@@ -77,7 +77,7 @@ pub struct ApplyRequest {
 }
 
 /// Response to `POST /v1/plan`: the changes, and any errors that prevent applying them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct PlanResponse {
     pub plan: ChangePlan,
@@ -88,7 +88,7 @@ pub struct PlanResponse {
 }
 
 /// Response to any request that changes the configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ChangeResponse {
     /// The current epoch after the request.
     pub epoch: Epoch,
@@ -99,7 +99,7 @@ pub struct ChangeResponse {
 }
 
 /// Request body of `POST /v1/rollback`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
     /// The epoch whose configuration is restored.
@@ -107,7 +107,7 @@ pub struct RollbackRequest {
 }
 
 /// Body of every error response.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ErrorResponse {
     /// Stable error code: `invalid`, `conflict`, `not_found`, `unavailable`, `bad_request` or `internal`.
     pub code: String,
@@ -119,18 +119,19 @@ pub struct ErrorResponse {
 }
 
 /// Response to `GET /v1/catalog`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct CatalogResponse {
     /// The current epoch.
     pub epoch: Epoch,
     /// Every object in the configuration file format, so that it can be applied again.
+    #[schema(value_type = Object)]
     pub catalog: serde_json::Value,
     /// The provider keys that have a credential.
     pub credentials: Vec<CredentialId>,
 }
 
 /// One row of `GET /v1/epochs`, which lists the newest first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct EpochRow {
     pub epoch: Epoch,
@@ -145,7 +146,7 @@ pub struct EpochRow {
 }
 
 /// Response to `GET /v1/ledger`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LedgerResponse {
     /// Whether every row balances.
     pub balanced: bool,
@@ -154,7 +155,7 @@ pub struct LedgerResponse {
 }
 
 /// Ledger totals of one budget window.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct LedgerRow {
     pub id: BudgetId,
@@ -197,14 +198,14 @@ pub struct LedgerRow {
 }
 
 /// Response to `GET /v1/leases`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LeasesResponse {
     /// One row per budget, window and edge incarnation.
     pub rows: Vec<LeaseRow>,
 }
 
 /// The credit of one budget window at one edge incarnation, in the budget's unit.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct LeaseRow {
     pub budget: Name,
@@ -241,7 +242,7 @@ pub struct LeaseRow {
 }
 
 /// Response to `GET /v1/status`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct StatusResponse {
     pub mesh: Name,
@@ -282,7 +283,7 @@ pub struct StatusResponse {
 }
 
 /// The state of a provider key at one central node. It never includes the credential.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeyRow {
     /// The central node.
@@ -303,7 +304,7 @@ pub struct KeyRow {
 }
 
 /// The state of a provider key for one model at one central node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct KeyModelRow {
     pub model: ModelName,
@@ -318,13 +319,14 @@ pub struct KeyModelRow {
 }
 
 /// The status of a central node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct MemberRow {
     pub id: NodeId,
     pub name: Name,
     pub region: RegionName,
     /// Address of the node's mesh listener.
+    #[schema(value_type = String)]
     pub mesh: SocketAddr,
     pub voter: bool,
     /// Whether the responding node reached this node.
@@ -340,7 +342,7 @@ pub struct MemberRow {
 }
 
 /// A measured round-trip time.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LinkRow {
     /// The remote node.
     pub to: Name,
@@ -349,12 +351,13 @@ pub struct LinkRow {
 }
 
 /// The status of an edge.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct EdgeRow {
     pub name: Name,
     pub region: RegionName,
     /// Address of the edge's mesh listener.
+    #[schema(value_type = String)]
     pub mesh: SocketAddr,
     /// The central node that the edge is attached to; `None` if it is attached to no reachable node.
     pub attached_to: Option<Name>,
@@ -376,7 +379,7 @@ pub struct EdgeRow {
 }
 
 /// A tokenizer that an edge lacks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct TokenizerRow {
     /// The name in the model configuration.
     pub name: String,
@@ -387,7 +390,7 @@ pub struct TokenizerRow {
 }
 
 /// The status of a model.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ModelRow {
     pub name: ModelName,
@@ -402,7 +405,7 @@ pub struct ModelRow {
 }
 
 /// The status of a budget's open window.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct BudgetRow {
     pub name: Name,
@@ -421,7 +424,7 @@ pub struct BudgetRow {
 }
 
 /// Request body of `POST /v1/members`. The node joins as a learner and becomes a voter once it has caught up.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddMemberRequest {
     /// An id that no member has ever had.
@@ -431,6 +434,7 @@ pub struct AddMemberRequest {
     /// The region in the node's certificate.
     pub region: RegionName,
     /// Host and port of the node's mesh listener.
+    #[schema(value_type = String)]
     pub mesh: settings::HostPort,
     /// A member to remove in the same membership change.
     #[serde(default)]
@@ -438,7 +442,7 @@ pub struct AddMemberRequest {
 }
 
 /// Response to `GET /v1/members` and to membership changes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct MembersResponse {
     pub leader: Option<NodeId>,
@@ -447,7 +451,7 @@ pub struct MembersResponse {
 }
 
 /// Request body of `POST /v1/members/transfer`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
     /// The voter that becomes the leader.
@@ -455,7 +459,7 @@ pub struct TransferRequest {
 }
 
 /// Request body of `POST /v1/level`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LevelRequest {
     /// The protocol and storage version for all nodes.

@@ -186,7 +186,7 @@ pub struct CredentialRefresh {
 }
 
 /// Identifies the sealed credential of a provider key or a replica.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct CredentialId {
     /// The provider; the reserved name of the mesh for a replica.
     pub provider: Name,
@@ -194,6 +194,7 @@ pub struct CredentialId {
     pub key: Name,
     /// Present for the credential of a replica.
     #[serde(default)]
+    #[schema(value_type = Option<crate::ReplicaOrigin>)]
     pub replica: Since<2, Option<crate::ReplicaOrigin>>,
 }
 

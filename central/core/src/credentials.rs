@@ -12,7 +12,7 @@ use crate::catalog::CatalogProblem;
 use crate::plan::credentials::origin;
 
 /// The model and origin that a replica's credential was given for.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ReplicaOrigin {
     /// The replica's model.
     pub model: ModelName,

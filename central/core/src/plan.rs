@@ -27,7 +27,7 @@ use crate::yaml::{ParsedConfig, PlainCredential, accounts, defaults, export_obje
 const MAX_DETAILED_STEPS: usize = 10_000;
 
 /// The changes that applying files would make.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ChangePlan {
     /// The epoch that the plan was made against.
     pub base: Epoch,
@@ -41,7 +41,7 @@ pub struct ChangePlan {
 }
 
 /// One object's change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct PlanStep {
     pub action: PlanAction,
@@ -54,7 +54,7 @@ pub struct PlanStep {
 }
 
 /// The kind of change to an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub enum PlanAction {
@@ -64,7 +64,7 @@ pub enum PlanAction {
 }
 
 /// One field's change, formatted as in the files.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct FieldChange {
     pub field: String,

@@ -72,7 +72,7 @@ pub struct PlacementState {
 }
 
 /// The replicas that one region should run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct PlacementGoal {
     /// The edge whose driver runs them.
     pub edge: Name,
@@ -81,7 +81,7 @@ pub struct PlacementGoal {
 }
 
 /// The start or stop of one replica.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct RolloutMove {
     /// `true` starts a replica, `false` stops one.
@@ -91,7 +91,7 @@ pub struct RolloutMove {
 }
 
 /// The steps from the running replicas to a target placement.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Rollout {
     /// The [`PlacementState::revision`] that it was planned against.
     pub base: u64,

@@ -53,7 +53,7 @@ pub struct RolloutSpec {
 }
 
 /// The stage of a rollout's life.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutPhase {
     /// Judged, and advanced through its steps.

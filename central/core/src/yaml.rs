@@ -65,7 +65,7 @@ pub use secrets::{FoundReference, ResolvedSecrets, references};
 pub use values::json;
 
 /// The name and content of one configuration file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct SourceFile {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use wire::catalog::Window;
 
 /// Response to `GET /v1/budgets`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct BudgetsResponse {
     /// One per budget, sorted by name.
     pub budgets: Vec<BudgetAccount>,
@@ -13,7 +13,7 @@ pub struct BudgetsResponse {
 
 /// A budget's open window, in the budget's unit. `limit = spent + held + remaining`, unless more than the limit is
 /// spent or leased.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct BudgetAccount {
     pub budget: Name,
@@ -50,7 +50,7 @@ pub struct BudgetAccount {
 }
 
 /// A budget's credit at one edge incarnation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct BudgetHolder {
     pub edge: Name,
@@ -65,7 +65,7 @@ pub struct BudgetHolder {
 }
 
 /// Request body of `POST /v1/edges/NAME/lost`, which counts the edge's unreported credit as spent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LostEdgeRequest {
     /// The operator's reason, stored with the decision.
@@ -82,7 +82,7 @@ pub struct LostEdgeRequest {
 }
 
 /// Request body of `POST /v1/budgets/NAME/corrections`, which adjusts spending up or down from what receipts show.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CorrectionRequest {
     /// The operator's reason, stored with the decision.
@@ -105,14 +105,14 @@ pub struct CorrectionRequest {
 }
 
 /// Response to `GET /v1/crashes`, newest first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct CrashesResponse {
     /// The last 1,000 crashes that left a receipt.
     pub crashes: Vec<CrashRow>,
 }
 
 /// The crash receipts of one incarnation of an edge, summed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct CrashRow {
     pub edge: Name,
@@ -131,7 +131,7 @@ pub struct CrashRow {
 }
 
 /// Request body of `POST /v1/edges/NAME/crashes/LIFE/refund`, which refunds one crash's charges to every account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CrashRefundRequest {
     /// The operator's reason, stored with the decision.
@@ -142,14 +142,14 @@ pub struct CrashRefundRequest {
 }
 
 /// Response to `GET /v1/decisions`, newest first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct DecisionsResponse {
     /// The last 10,000 decisions.
     pub decisions: Vec<DecisionResponse>,
 }
 
 /// An operator's credit decision and its result.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct DecisionResponse {
     pub id: String,
@@ -166,7 +166,7 @@ pub struct DecisionResponse {
 }
 
 /// The kind of a credit decision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DecisionAction {
     /// A lost edge's credit counts as spent.
@@ -182,7 +182,7 @@ pub enum DecisionAction {
 }
 
 /// A decision's change to one budget window, summed over all end users' accounts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct DecisionRow {
     pub budget: Name,

@@ -7,7 +7,7 @@ use telemetry::failures::FailureRecord;
 use super::RefusalResponse;
 
 /// Response to `GET /v1/failures/REQUEST`: what the edges recorded about a request.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct FailureResponse {
     /// `None` if no edge that responded has a record.
     pub failure: Option<FailureRecord>,
@@ -18,7 +18,7 @@ pub struct FailureResponse {
 }
 
 /// Response to `GET /v1/clocks`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ClocksResponse {
     /// The wall clock of the responding node.
     pub now: WallMs,
@@ -27,7 +27,7 @@ pub struct ClocksResponse {
 }
 
 /// The wall clock of a central node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ClockRow {
     /// The central node.
     pub node: Name,

@@ -4,7 +4,7 @@ use base::Epoch;
 use serde::{Deserialize, Serialize};
 
 /// Request body of `POST /v1/delete` and `POST /v1/set`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EditRequest {
     /// The kind of the objects, such as `model`.

@@ -6,7 +6,7 @@ use base::{Name, RegionName, Role, WallMs};
 use serde::{Deserialize, Serialize};
 
 /// Request body of `POST /v1/issuer`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct IssuerRequest {
     /// The trusted CA certificates in PEM, the signing one first.
@@ -25,7 +25,7 @@ impl fmt::Debug for IssuerRequest {
 }
 
 /// Response to `POST /v1/issuer` and `DELETE /v1/issuer`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct IssuerResponse {
     /// False if central already had these settings.
     pub changed: bool,
@@ -34,7 +34,7 @@ pub struct IssuerResponse {
 }
 
 /// Request body of `POST /v1/tokens`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
     /// The role of the nodes that join: `edge` or `central`.
@@ -52,7 +52,7 @@ pub struct TokenRequest {
 }
 
 /// Response to `POST /v1/tokens`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct CreatedToken {
     /// The id under which the token is listed.
     pub id: String,
@@ -69,7 +69,7 @@ impl fmt::Debug for CreatedToken {
 }
 
 /// A join token in `GET /v1/tokens`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct TokenRow {
     pub id: String,
@@ -89,7 +89,7 @@ pub struct TokenRow {
 }
 
 /// An identity in `GET /v1/nodes`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct NodeRow {
     pub name: Name,
@@ -103,7 +103,7 @@ pub struct NodeRow {
 }
 
 /// Request body of `POST /v1/nodes/{name}/revoke`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeNodeRequest {
     /// Required for a name that `GET /v1/nodes` does not list, such as an operator's.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::BudgetAccount;
 
 /// Response to `GET /v1/refusals/REQUEST`: why an edge refused a call, and the current state of the call's budgets.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct RefusalResponse {
     /// The request id.
@@ -25,6 +25,7 @@ pub struct RefusalResponse {
     #[serde(rename = "asked")]
     pub requested_model: Option<ModelName>,
     /// The error code.
+    #[schema(value_type = String)]
     pub code: Code,
     /// The error message that the client received.
     pub message: String,
@@ -39,7 +40,7 @@ pub struct RefusalResponse {
 }
 
 /// A budget of a refused call, in the budget's unit.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct RefusalBudget {
     pub budget: Name,
@@ -61,7 +62,7 @@ pub struct RefusalBudget {
 }
 
 /// A budget's state as central last reported it to the edge before a refusal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct RefusalLastGrant {
     pub limit: Amount,

@@ -11,7 +11,7 @@ use wire::catalog::Residency;
 use wire::regions::{Fleet, Latch, ReplicaOutage, SiteName, SiteStatus};
 
 /// Response to `GET /v1/regions`, based on the reports that the responding node received in the last 3 s.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct RegionsResponse {
     /// Regions and providers.
     pub sites: BTreeMap<SiteName, SiteRow>,
@@ -22,7 +22,7 @@ pub struct RegionsResponse {
 }
 
 /// A latch: a target that gets no calls until an operator returns it to service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LatchRow {
     /// The latched target.
     #[serde(flatten)]
@@ -34,7 +34,7 @@ pub struct LatchRow {
 }
 
 /// The status of a region or a provider.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct SiteRow {
     /// `up`, `unheard` (no reports at this node), `down` (as decided by the leader), `draining`, `out` (by an order) or
     /// `returning`.
@@ -52,7 +52,7 @@ pub struct SiteRow {
 }
 
 /// A model's demand and capacity over all regions. Rates are absent if the model has no `speed`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct PoolRow {
     pub demand: Option<u64>,
@@ -67,7 +67,7 @@ pub struct PoolRow {
 }
 
 /// A model's capacity and load in one region.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct SupplyRow {
     /// Replicas configured or placed.
     pub replicas: u32,
@@ -86,7 +86,7 @@ pub struct SupplyRow {
 }
 
 /// Response to `GET /v1/regions/plan`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct TrafficPlanResponse {
     /// Age of the plan in seconds.
     pub age_s: u64,
@@ -95,10 +95,11 @@ pub struct TrafficPlanResponse {
 }
 
 /// The planned routing of one class of calls from one region.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct FlowRow {
     pub model: ModelName,
+    #[schema(value_type = Option<Vec<RegionName>>)]
     pub residency: Residency,
     /// The region where the calls arrive.
     pub from: RegionName,
@@ -109,7 +110,7 @@ pub struct FlowRow {
 }
 
 /// Request body of `POST /v1/regions/{site}/drain` and `/shift`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SiteOrderRequest {
     /// Duration in seconds. The default is one hour and the maximum 72 hours.
@@ -120,7 +121,7 @@ pub struct SiteOrderRequest {
 }
 
 /// Request body of `POST /v1/regions/{site}/latch`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct SiteLatchRequest {
@@ -130,7 +131,7 @@ pub struct SiteLatchRequest {
 }
 
 /// Request body of `POST /v1/regions/{site}/return`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SiteReturnRequest {
     /// Only release the latches of this model.
@@ -138,7 +139,7 @@ pub struct SiteReturnRequest {
 }
 
 /// Response to `GET /v1/placement`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct PlacementResponse {
     /// Whether central applies worthwhile proposals automatically.
     pub auto: bool,
@@ -153,7 +154,7 @@ pub struct PlacementResponse {
 }
 
 /// Response to `POST /v1/placement/plan`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ProposalResponse {
     /// The request body for `POST /v1/placement/apply`.
     pub rollout: Rollout,
@@ -168,7 +169,7 @@ pub struct ProposalResponse {
 }
 
 /// Request body of `POST /v1/placement/auto`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AutoPlacementRequest {
     /// Whether to enable automatic placement.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use wire::catalog::Model;
 
 /// Request body of `POST /v1/replica-tokens`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplicaTokenRequest {
     /// The only model that the token is valid for.
@@ -27,7 +27,7 @@ pub struct ReplicaTokenRequest {
 }
 
 /// Request body of `POST /v1/replica-tokens/revoke`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct RevokeReplicaTokenRequest {
     pub model: ModelName,
@@ -35,7 +35,7 @@ pub struct RevokeReplicaTokenRequest {
 }
 
 /// A new registration token. It has no `Debug`, because it holds the secret.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_debug_implementations, reason = "the secret must reach no log")]
 pub struct CreatedReplicaToken {
     /// The model that it is valid for.
@@ -47,7 +47,7 @@ pub struct CreatedReplicaToken {
 }
 
 /// A registration token, without its secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ReplicaTokenRow {
     pub model: ModelName,
@@ -63,7 +63,7 @@ pub struct ReplicaTokenRow {
 }
 
 /// A model server that registered itself.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct RegisteredReplicaRow {
     pub model: ModelName,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use wire::catalog::rollout::RolloutCheck;
 
 /// Request body of `POST /v1/rollouts`. An absent setting has the default that `docs/rollouts.md` states.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct StartRolloutRequest {
@@ -49,7 +49,7 @@ pub struct StartRolloutRequest {
 }
 
 /// Request body of `POST /v1/rollouts/{name}/share`.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RolloutShareRequest {
     /// The new share.
@@ -57,7 +57,7 @@ pub struct RolloutShareRequest {
 }
 
 /// Request body of `POST /v1/rollouts/{name}/promote`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PromoteRolloutRequest {
     /// Whether to promote a canary that lacks the evidence.
@@ -65,14 +65,14 @@ pub struct PromoteRolloutRequest {
 }
 
 /// Response to `GET /v1/rollouts`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct RolloutsResponse {
     /// Newest first.
     pub rollouts: Vec<RolloutStatus>,
 }
 
 /// The state of one rollout.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct RolloutStatus {
     pub name: Name,
@@ -103,7 +103,7 @@ pub struct RolloutStatus {
 }
 
 /// The result of one check.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct RolloutCheckRow {
     pub check: RolloutCheck,

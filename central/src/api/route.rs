@@ -4,7 +4,7 @@ use base::{Name, RegionName, WallMs};
 use serde::{Deserialize, Serialize};
 
 /// Request for `POST /v1/route/explain`: a call whose routing is to be explained.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RouteExplainRequest {
     /// The name that the client requests.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use usage_store::{Dimension, ReceiptTotal};
 
 /// One row of `GET /v1/usage` without parameters: totals since the mesh was created.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct UsageRow {
     pub tenant: TenantName,
@@ -25,7 +25,7 @@ pub struct UsageRow {
 }
 
 /// Response to `GET /v1/usage` with parameters.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct UsageReport {
     /// The dimensions that the totals are grouped by.
     pub by: Vec<Dimension>,
@@ -48,7 +48,7 @@ pub struct UsageReport {
 }
 
 /// A filter whose value is probably mistyped.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct UnknownFilter {
     pub dimension: Dimension,
@@ -58,7 +58,7 @@ pub struct UnknownFilter {
 }
 
 /// The total of one combination of values.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct UsageGroup {
     /// The value of each requested dimension; `None` if the calls have none, for example no provider. Periods
     /// are RFC 3339 timestamps of their start.
@@ -69,7 +69,7 @@ pub struct UsageGroup {
 }
 
 /// Response to `GET /v1/receipts`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ReceiptsResponse {
     /// Log entries whose receipts this node lacks and did not search. Non-zero only with `partial`.
     pub missing_entries: u64,
@@ -83,7 +83,7 @@ pub struct ReceiptsResponse {
 }
 
 /// One receipt.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ReceiptRow {
     /// The request id that the client saw.
@@ -152,7 +152,7 @@ pub struct ReceiptRow {
 }
 
 /// One budget's charge for a call, in the budget's unit.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ChargeRow {
     pub budget: BudgetId,

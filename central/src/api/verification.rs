@@ -8,7 +8,7 @@ use wire::catalog::{Catalog, Model, Provider};
 use wire::verification::{CheckKind, CheckResult, CheckStatus};
 
 /// The body of `POST /v1/verify`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VerifyRequest {
     /// A model, or a name that a wildcard model matches.
@@ -22,7 +22,7 @@ pub struct VerifyRequest {
 }
 
 /// The result of a verification.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct VerifyResponse {
     /// The configured model.
     pub model: ModelName,
@@ -45,7 +45,7 @@ pub struct VerifyResponse {
 }
 
 /// The result of one check.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct CheckRow {
     pub check: CheckKind,
@@ -77,7 +77,7 @@ pub const fn status_name(status: CheckStatus) -> &'static str {
 }
 
 /// A model that was verified, or that central verifies by itself.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct VerificationRow {
     pub model: ModelName,
@@ -126,7 +126,7 @@ impl VerificationRow {
 }
 
 /// The latest reading of a provider's status feed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct StatusFeedRow {
     pub provider: Name,

@@ -13,7 +13,7 @@ use wire::rollout::{Arm, RolloutArm};
 use crate::UsageStoreError;
 
 /// A dimension that totals can be grouped by.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Dimension {
     /// The paying tenant.

@@ -9,7 +9,7 @@ use wire::ledger::{Receipt, ReceiptKind};
 use crate::{HOUR_MS, UsageStoreError};
 
 /// Summed usage of receipts. Sums saturate at 2⁶³ − 1, the database's largest integer.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ReceiptTotal {
     /// Calls settled.
     pub calls: u64,

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 
 /// The reason why a string is not a valid identifier.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,7 +28,7 @@ pub enum IdError {
 }
 
 macro_rules! name {
-    ($(#[$doc:meta])* $type:ident, $max:literal, $allowed:literal, $check:expr $(, $wildcard:expr)?) => {
+    ($(#[$doc:meta])* $type:ident, $max:literal, $pattern:literal, $allowed:literal, $check:expr $(, $wildcard:expr)?) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
         #[serde(try_from = "String")]
@@ -42,6 +43,14 @@ macro_rules! name {
                 serializer.serialize_str(&self.0)
             }
         }
+
+        impl utoipa::PartialSchema for $type {
+            fn schema() -> RefOr<Schema> {
+                name_schema($max, $pattern)
+            }
+        }
+
+        impl utoipa::ToSchema for $type {}
 
         impl $type {
             /// The reserved name `_mesh`, used on receipts that are charged to no caller.
@@ -108,24 +117,30 @@ macro_rules! name {
     };
 }
 
+/// The JSON Schema of a name, for the admin API's description.
+fn name_schema(max_chars: usize, pattern: &str) -> RefOr<Schema> {
+    let text = ObjectBuilder::new().schema_type(Type::String).pattern(Some(pattern));
+    text.min_length(Some(1)).max_length(Some(max_chars)).into()
+}
+
 const PLAIN: fn(char) -> bool = |c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
 
 name!(
     /// A name an operator gave to an app, provider, group, budget or node.
-    Name, 63, "ASCII letters, digits, '-', '_' and '.'", PLAIN
+    Name, 63, "^[A-Za-z0-9._-]+$", "ASCII letters, digits, '-', '_' and '.'", PLAIN
 );
 name!(
     /// A tenant's name; it is its identifier everywhere.
-    TenantName, 63, "ASCII letters, digits, '-', '_' and '.'", PLAIN
+    TenantName, 63, "^[A-Za-z0-9._-]+$", "ASCII letters, digits, '-', '_' and '.'", PLAIN
 );
 name!(
     /// A region's name, as in node certificates.
-    RegionName, 31, "ASCII letters, digits, '-', '_' and '.'", PLAIN
+    RegionName, 31, "^[A-Za-z0-9._-]+$", "ASCII letters, digits, '-', '_' and '.'", PLAIN
 );
 name!(
     /// A name that clients can request: a physical model, an alias, a route or a capability group. A name that ends
     /// with `*` is a pattern; see [`crate::wildcard`].
-    ModelName, 127, "ASCII letters, digits and any of -_.:/@+",
+    ModelName, 127, "^[A-Za-z0-9._:/@+-]*[*]?$", "ASCII letters, digits and any of -_.:/@+",
     |c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '/' | '@' | '+'),
     crate::wildcard::WILDCARD
 );
@@ -133,7 +148,7 @@ name!(
 macro_rules! number {
     ($($(#[$doc:meta])* $type:ident($inner:ty);)*) => { $(
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema)]
         #[serde(transparent)]
         pub struct $type(pub $inner);
 
@@ -249,7 +264,9 @@ impl FromStr for RequestId {
 }
 
 /// The role of a mesh identity, carried in its certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// A node of the Raft group.

@@ -43,7 +43,20 @@ impl Add<Duration> for Mono {
 }
 
 /// Wall clock time in milliseconds since 1970-01-01 UTC. It may jump, so safety never depends on it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    utoipa::ToSchema,
+)]
 #[serde(transparent)]
 pub struct WallMs(u64);
 

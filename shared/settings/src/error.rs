@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::escape_controls;
 
 /// An error in a configuration file, with its position.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct SettingError {
     /// The file name. Empty if the error concerns something that no file mentions.
     pub file: String,

@@ -61,7 +61,7 @@ pub use thresholds::{CallFeature, Threshold, ThresholdAction};
 pub use transport::Transport;
 
 /// Rate and concurrency limits at one level; `None` is unlimited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Limits {
     /// Calls admitted per second, with a burst of one second's worth.
     pub requests_per_s: Option<u32>,

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::rollout::RolloutCheck;
 
 /// The side of a rollout that a call is assigned to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Arm {
     /// The model in use.

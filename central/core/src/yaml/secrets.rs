@@ -29,7 +29,7 @@ const SECRET_FIELDS: [(&[&str], &str); 5] = [
 const UNRENDERED_PREFIXES: [&str; 5] = ["${", "$(", "{{", "os.environ/", "op://"];
 
 /// The values of references, by file name and [`SecretReference::id`].
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(transparent)]
 pub struct ResolvedSecrets(BTreeMap<String, BTreeMap<String, String>>);
 

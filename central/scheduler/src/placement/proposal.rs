@@ -31,7 +31,7 @@ pub struct PlacementProposal {
 }
 
 /// The cost and coverage of a placement.
-#[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize, utoipa::ToSchema)]
 pub struct PlacementCost {
     /// Total, in token-microseconds per second.
     pub cost: f64,

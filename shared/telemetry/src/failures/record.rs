@@ -8,7 +8,7 @@ use wire::refusal::RefusalRecord;
 use crate::record::AttemptRecord;
 
 /// A request that was rejected, failed, was replayed or had a failed attempt.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct FailureRecord {
     /// The request id. It must stay the first field, because a search matches the start of a line.
@@ -39,11 +39,12 @@ pub struct FailureRecord {
     pub attempts: Vec<FailureAttempt>,
     /// The state of the limits and budgets that refused an authenticated request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
     pub refusal: Option<RefusalRecord>,
 }
 
 /// One attempt at an upstream, or at a node that reported nothing about its upstreams.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct FailureAttempt {
     /// The node that made the attempt.
     pub node: String,

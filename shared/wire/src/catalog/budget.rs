@@ -49,7 +49,7 @@ impl BudgetScope {
 }
 
 /// The period after which a budget resets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub enum Window {

@@ -30,7 +30,7 @@ pub struct CanaryRollout {
 }
 
 /// A measure by which a canary is compared with its baseline.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutCheck {
     /// Attempts that failed before the response began.

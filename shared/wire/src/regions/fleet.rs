@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::Replica;
 
 /// A region's GPU nodes and the replicas on them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Fleet {
     /// Number of GPUs of each node.
+    #[schema(value_type = Vec<u16>)]
     pub nodes: Vec<u8>,
     /// Memory of each GPU, in GB.
     pub gpu_gb: u32,
@@ -22,7 +23,7 @@ pub struct Fleet {
 }
 
 /// A replica that a driver was asked to start.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct PlacedReplica {
     pub model: ModelName,
@@ -56,7 +57,7 @@ impl PlacedReplica {
 }
 
 /// The lifecycle stage of a placed replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaStage {
     /// Loading; has not responded yet.

@@ -9,6 +9,7 @@ use std::str::FromStr;
 
 use base::{IdError, ModelName, Name, RegionName};
 use serde::{Deserialize, Serialize};
+use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 
 use super::{ClassId, PoolId, Site};
 use crate::catalog::{Catalog, Residency};
@@ -22,6 +23,15 @@ pub enum SiteName {
     /// A provider.
     Provider(Name),
 }
+
+impl utoipa::PartialSchema for SiteName {
+    fn schema() -> RefOr<Schema> {
+        let pattern = "^([A-Za-z0-9._-]{1,31}|provider:[A-Za-z0-9._-]{1,63})$";
+        ObjectBuilder::new().schema_type(Type::String).pattern(Some(pattern)).into()
+    }
+}
+
+impl utoipa::ToSchema for SiteName {}
 
 impl fmt::Display for SiteName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -49,7 +49,7 @@ pub struct PoolObservations {
 }
 
 /// An edge's health state for a site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SiteStatus {
     /// Gets its full share of calls.
@@ -82,7 +82,7 @@ impl SiteStatus {
 }
 
 /// A replica whose circuit breaker is not closed.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct ReplicaOutage {
     pub model: ModelName,
@@ -93,7 +93,7 @@ pub struct ReplicaOutage {
 }
 
 /// A target that is out of service until an operator returns it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Latch {
     pub site: SiteName,
