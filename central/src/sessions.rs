@@ -142,7 +142,8 @@ impl EdgeSessions {
         let (catalog, whole_stamp) =
             self.shared.consensus.read(|state| (state.shared_catalog(), state.catalog_stamp()));
         let result = (whole_stamp == stamp).then(|| Arc::clone(&catalog));
-        let delta = ConfigDelta { stamp, from, epoch, steps: vec![Arc::new(changes)], result };
+        let delta =
+            ConfigDelta { stamp, from, epoch, steps: vec![Arc::new(changes)], minted: Vec::new(), result };
         self.shared.table.lock().published(&delta, &ConfigUpdate::Whole(catalog, whole_stamp));
     }
 
@@ -209,11 +210,21 @@ impl EdgeSessions {
 /// The update from the configuration that an edge has to the current one; `None` if it is up to date.
 fn first_update(state: &ReplicatedState, have: Option<(Stamp, Epoch)>) -> Option<ConfigUpdate> {
     let (stamp, epoch, catalog) = (state.catalog_stamp(), state.epoch(), state.shared_catalog());
-    match have.and_then(|(stamp, epoch)| Some((epoch, state.delta(stamp, epoch)?))) {
-        Some((have, _none)) if have == epoch => None,
-        Some((from, steps)) => {
+    let since = |(stamp, epoch): (Stamp, Epoch)| {
+        Some((epoch, state.delta(stamp, epoch)?, state.key_records().changed_since(stamp)?))
+    };
+    match have.and_then(since) {
+        Some((have, _none, minted)) if have == epoch && minted.is_empty() => None,
+        Some((from, steps, minted)) => {
             let steps = if base::mutant!(RevocationLost) { Vec::new() } else { steps };
-            Some(ConfigUpdate::Delta(ConfigDelta { stamp, from, epoch, steps, result: Some(catalog) }))
+            Some(ConfigUpdate::Delta(ConfigDelta {
+                stamp,
+                from,
+                epoch,
+                steps,
+                minted,
+                result: Some(catalog),
+            }))
         }
         None => Some(ConfigUpdate::Whole(catalog, stamp)),
     }

@@ -1,13 +1,13 @@
 //! Authentication: resolves the hash of an API key to its principal.
 //!
-//! Reads the key from wherever each API's clients send it, and checks that it exists, is not revoked, and that the
+//! Reads the key from wherever each API's clients send it, and checks that it exists, is valid now, and that the
 //! configuration is fresh enough for its tenant. Keys are looked up by SHA-256, so lookup timing reveals nothing about
 //! any key. The plaintext key never leaves [`extract_key`].
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use base::{KeyHash, Mono, RegionName};
+use base::{KeyHash, Mono, RegionName, WallMs};
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use percent_encoding::percent_decode_str;
@@ -47,6 +47,11 @@ pub(crate) enum AuthError {
     NoSuchKey,
     #[error("the key is revoked")]
     Revoked,
+    #[error("the key has expired")]
+    Expired,
+    /// A rotation replaced the secret, and its overlap is over.
+    #[error("the secret was replaced")]
+    Replaced,
     #[error("there is no configuration yet")]
     NoConfiguration,
     /// The configuration is older than the tenant allows.
@@ -123,7 +128,7 @@ impl Caller {
     }
 }
 
-/// Resolves a key hash to its principal.
+/// Resolves a key hash to its principal. `wall` is read only for a secret that expires.
 ///
 /// # Errors
 /// [`AuthError`] if the key or the configuration is not acceptable.
@@ -131,6 +136,7 @@ pub(crate) fn identify(
     sent_key: Result<KeyHash, AuthError>,
     snapshots: &SnapshotStore,
     now: Mono,
+    wall: impl Fn() -> WallMs,
 ) -> Result<Caller, AuthError> {
     let key = sent_key?;
     let snapshot = snapshots.load();
@@ -140,6 +146,9 @@ pub(crate) fn identify(
         None if age == std::time::Duration::MAX => Err(AuthError::NoConfiguration),
         None => Err(AuthError::NoSuchKey),
         Some(principal) if principal.revoked => Err(AuthError::Revoked),
+        Some(principal) if principal.valid_until.is_some_and(|end| wall() >= end) => {
+            Err(if principal.is_replaced { AuthError::Replaced } else { AuthError::Expired })
+        }
         Some(principal) if age > principal.max_stale => Err(AuthError::Stale),
         Some(principal) if !principal.steering.residency.allows(snapshots.home()) => {
             Err(AuthError::ResidencyDenied)
@@ -307,6 +316,40 @@ mod tests {
                 Ok(regions("here"))
             ]
         );
+    }
+
+    #[test]
+    fn secrets_end_by_the_wall_clock_and_both_of_a_rotated_key_share_its_limits() {
+        let (snapshots, mut catalog) = (snapshots(), fixtures::catalog());
+        let key = catalog.keys.get_mut("k1").unwrap();
+        let previous = wire::catalog::PreviousSecret { hash: key.hash, until: WallMs::from_millis(100) };
+        key.hash = hash(b"sk-next");
+        key.edit_lifecycle(|lifecycle| {
+            (lifecycle.previous, lifecycle.expires) = (Some(previous), Some(WallMs::from_millis(200)));
+        });
+        snapshots.install(snapshots.load().stamp(), catalog.clone(), at(0));
+        let of = |secret: &str, ms| {
+            super::identify(Ok(hash(secret.as_bytes())), &snapshots, at(1), || WallMs::from_millis(ms))
+        };
+        let (old, new) = (of("sk-test", 99).unwrap(), of("sk-next", 199).unwrap());
+        assert!(Arc::ptr_eq(&old.principal().key_limiter, &new.principal().key_limiter));
+        assert_eq!(of("sk-test", 100).unwrap_err(), AuthError::Replaced);
+        assert_eq!(of("sk-next", 200).unwrap_err(), AuthError::Expired);
+
+        catalog.keys.get_mut("k1").unwrap().revoked = true;
+        snapshots.install(snapshots.load().stamp(), catalog.clone(), at(0));
+        assert_eq!(of("sk-test", 0).unwrap_err(), AuthError::Revoked);
+        catalog.keys.remove("k1");
+        snapshots.install(snapshots.load().stamp(), catalog, at(0));
+        assert_eq!(of("sk-test", 0).unwrap_err(), AuthError::NoSuchKey);
+    }
+
+    fn identify(
+        key: Result<KeyHash, AuthError>,
+        snapshots: &SnapshotStore,
+        now: Mono,
+    ) -> Result<Caller, AuthError> {
+        super::identify(key, snapshots, now, WallMs::default)
     }
 
     fn snapshots() -> SnapshotStore {

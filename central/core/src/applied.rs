@@ -143,7 +143,7 @@ pub enum StateEffect {
         /// Charges for the amounts it may have spent beyond its receipts. Empty for a repeated final report.
         crash: Vec<Charge>,
     },
-    /// The configuration changed.
+    /// The configuration changed. A change of minted keys leaves the epoch as it is.
     Published {
         stamp: Stamp,
         /// The previous epoch.

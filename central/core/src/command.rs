@@ -102,17 +102,23 @@ pub enum Command {
     FeedRead(Only<2, Box<crate::status_feed::FeedReading>>),
     /// A change of a canary rollout, or an edge's counts.
     Rollout(Only<2, Box<crate::rollouts::RolloutCommand>>),
+    /// A change of minted keys and their budgets, which begins no epoch.
+    ChangeKeys(Only<2, Box<crate::keys::KeyChange>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.
 const MAX_INLINE_CHANGES: usize = 256;
+
+/// An entry with more commands for minted keys than this is applied off the async tasks.
+const MAX_INLINE_KEY_COMMANDS: usize = 16;
 
 impl Command {
     /// Whether applying the command may take more than a few milliseconds.
     #[must_use]
     pub fn is_slow(&self) -> bool {
         if let Self::Batch(commands) = self {
-            return commands.iter().any(Self::is_slow);
+            let of_keys = commands.iter().filter(|command| matches!(command, Self::ChangeKeys(_)));
+            return of_keys.count() > MAX_INLINE_KEY_COMMANDS || commands.iter().any(Self::is_slow);
         }
         matches!(self, Self::Rollback { .. } | Self::Staged(Only(StagedChange::Commit { .. })))
             || matches!(self, Self::Recover(command) if matches!(command.step, RecoveryStep::Revoke(_) | RecoveryStep::Incarnations { .. }))

@@ -58,7 +58,7 @@ impl From<EpochRecord> for RetainedEpoch {
         let bytes = wire::codec::decoded_size(&record).saturating_add(changes.saturating_mul(CHANGE_BYTES));
         let providers = record.back.iter().filter_map(|change| match change {
             Change::Put(CatalogObject::Provider(provider)) => Some(provider.clone()),
-            Change::Put(_) | Change::Remove(_) => None,
+            Change::Put(_) | Change::Remove(_) | Change::SetOwner(_) => None,
         });
         Self { providers: providers.collect(), bytes, record: Arc::new(record) }
     }
@@ -105,9 +105,16 @@ impl EpochHistory {
         Epoch(self.records().next().map_or(0, |record| record.epoch.0.saturating_sub(1)))
     }
 
-    /// Reconstructs epoch `to` by undoing changes from `newest`; `None` if it is not retained.
+    /// Reconstructs epoch `to`, with the minted keys and budgets of `newest`; `None` if it is not retained.
     #[must_use]
     pub fn content(&self, newest: &Catalog, to: Epoch) -> Option<Catalog> {
+        let mut catalog = self.undone(newest, to)?;
+        crate::keys::carry_over(&mut catalog, newest);
+        Some(catalog)
+    }
+
+    /// Undoes the epochs after `to` in `newest`; `None` if it is not retained.
+    pub(crate) fn undone(&self, newest: &Catalog, to: Epoch) -> Option<Catalog> {
         if to > newest.epoch || to < self.oldest() {
             return None;
         }

@@ -14,6 +14,7 @@ mod command;
 mod credentials;
 mod history;
 pub mod identities;
+pub mod keys;
 pub mod ledger;
 pub mod plan;
 pub mod recovery;

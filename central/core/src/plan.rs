@@ -5,6 +5,7 @@ pub mod edit;
 mod holds;
 mod liveness;
 mod mistakes;
+mod owners;
 mod rules;
 mod shadow;
 mod warnings;
@@ -102,7 +103,8 @@ pub struct PlanContext {
     pub indexed: IndexedCatalog,
 }
 
-/// Plans applying `parsed` to `current`. With `prune`, objects that no file mentions are removed.
+/// Plans applying `parsed` to `current`. With `prune`, objects that no file mentions are removed, unless the API owns
+/// them.
 #[must_use]
 pub fn resolve(
     current: &Catalog,
@@ -113,10 +115,11 @@ pub fn resolve(
     let refusals = if prune { empty_input(&parsed) } else { Vec::new() };
     let mut next = merged(current, std::mem::take(&mut parsed.objects), prune);
     defaults::add_owners(&mut next, current, &parsed.implied);
+    owners::assign(&mut next, &parsed.owners);
     let next = context.indexed.successor(next);
     let credentials = std::mem::take(&mut parsed.credentials);
-    let problems =
-        next.problems().iter().cloned().chain(unusable_credentials(current, &next, &credentials, context));
+    let problems = owners::problems(current, &next, &parsed.owners).into_iter();
+    let problems = problems.chain(unusable_credentials(current, &next, &credentials, context));
     let problems =
         problems.chain(mistakes::problems(current, &next)).chain(rollouts::catalog::problems(current, &next));
     let located = problems.map(|problem| parsed.locate(&mistakes::with_missing_price(problem, &next)));
@@ -154,8 +157,7 @@ fn empty_input(parsed: &ParsedConfig) -> Vec<SettingError> {
 
 /// The configuration after `objects` are put into `current`.
 fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalog {
-    let mut next =
-        if prune { Catalog { epoch: current.epoch, ..Catalog::default() } } else { current.clone() };
+    let mut next = if prune { owners::api_owned(current) } else { current.clone() };
     // A provider's file defines all of its limits, so an omitted one is removed.
     for object in &objects {
         if let CatalogObject::Provider(provider) = object {
@@ -206,7 +208,7 @@ fn steps(
 ) -> Vec<PlanStep> {
     let removed = changes.iter().filter_map(|change| match change {
         Change::Remove(id) if !consistent => Some(references::target(id)),
-        Change::Remove(_) | Change::Put(_) => None,
+        Change::Remove(_) | Change::Put(_) | Change::SetOwner(_) => None,
     });
     let referrers = references::referrers(next, removed);
     let mut cache = warnings::WarningCache::default();
@@ -214,6 +216,7 @@ fn steps(
     let step = |(at, change): (usize, &Change)| match change {
         Change::Put(object) => {
             let mut step = put(current.object(&object.id()).as_ref(), object, at < MAX_DETAILED_STEPS);
+            step.fields.extend(owners::field(&object.id(), current, next));
             step.warnings.extend(warnings::for_object(object, next, regions, &mut cache));
             step.warnings.extend(mistakes::warnings(object));
             step.warnings.extend(shadow::warnings(object, next));
@@ -226,8 +229,9 @@ fn steps(
             step.warnings.extend(rules::broken_by(id, next));
             step
         }
+        Change::SetOwner(_) => owners::step(&change.id(), current, next),
     };
-    changes.iter().enumerate().map(step).collect()
+    changes.iter().filter(|change| owners::has_step(change, current, next)).enumerate().map(step).collect()
 }
 
 fn put(old: Option<&CatalogObject>, new: &CatalogObject, in_full: bool) -> PlanStep {

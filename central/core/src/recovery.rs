@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Era, Incarnation, KeyHash, Name, Stamp, WallMs};
 use serde::{Deserialize, Serialize};
-use wire::catalog::Catalog;
+use wire::catalog::{Catalog, Key, SecretIssue};
 use wire::recovery::LeaseRecord;
 
 use crate::yaml::RevokedSecrets as _;
@@ -85,11 +85,20 @@ impl EdgeKeys {
         let revoked = self.keys.iter().filter(|(_hash, revoked)| **revoked).map(|(hash, _revoked)| *hash);
         let mut lost: BTreeSet<KeyHash> = revoked.collect();
         if let Some(ancestor) = self.ancestor(history, catalog) {
-            let inherited = ancestor.keys.values().map(|key| key.hash);
-            let dropped: BTreeSet<KeyHash> = inherited.filter(|hash| !self.keys.contains_key(hash)).collect();
-            lost.extend(catalog.keys.values().map(|key| key.hash).filter(|hash| dropped.contains(hash)));
+            let inherited: BTreeSet<KeyHash> = ancestor.keys.values().map(|key| key.hash).collect();
+            // The epochs do not tell when a minted secret was issued.
+            let had = |key: &&Key| {
+                key.issue().map_or_else(|| inherited.contains(&key.hash), |issue| self.follows(issue))
+            };
+            let held = catalog.keys.values().filter(had).map(|key| key.hash);
+            lost.extend(held.filter(|hash| !self.keys.contains_key(hash)));
         }
         lost.into_iter().filter(|hash| !known.is_revoked(hash)).collect()
+    }
+
+    /// Whether the edge's configuration is from after a secret was issued.
+    fn follows(&self, issue: &SecretIssue) -> bool {
+        issue.stamp <= self.stamp && self.confirmed.is_none_or(|at| issue.at <= at)
     }
 
     /// The retained epoch that the edge's configuration was derived from by lost changes. An epoch made after the edge's
@@ -101,6 +110,6 @@ impl EdgeKeys {
             .rev()
             .find(|record| record.stamp <= self.stamp && self.confirmed.is_none_or(|at| record.at <= at))?;
         let is_ancestor = record.stamp.era == self.stamp.era && record.stamp < self.stamp;
-        is_ancestor.then(|| history.content(catalog, record.epoch)).flatten()
+        is_ancestor.then(|| history.undone(catalog, record.epoch)).flatten()
     }
 }

@@ -4,6 +4,7 @@ mod acme;
 mod catalog;
 mod crash;
 mod identities;
+mod keys;
 mod nodes;
 mod recovery;
 mod revoked;
@@ -60,6 +61,7 @@ pub struct ReplicatedState {
     verifications: Since<2, crate::verification::VerificationRecords>,
     feed_readings: Since<2, crate::status_feed::FeedReadings>,
     rollouts: Since<2, crate::rollouts::RolloutRecords>,
+    key_records: Since<2, crate::keys::KeyRecords>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -93,6 +95,7 @@ impl ReplicatedState {
             ),
             single => self.apply_command(now, single, &mut effects),
         };
+        self.merge_published(&mut effects);
         ApplyOutcome { reply, effects }
     }
 
@@ -126,6 +129,7 @@ impl ReplicatedState {
             Command::FinalReport { edge, report } => self.close(now, edge, report, effects),
             Command::Leave { edge, boot } => self.leave(now, edge, *boot, effects),
             Command::ChangeCatalog(change) => self.change_catalog(now, [], change, effects),
+            Command::ChangeKeys(change) => self.change_keys(now, change, effects),
             Command::Staged(staged) => self.stage(now, staged, effects),
             Command::Acme(command) => self.change_acme(command, effects),
             Command::RefreshCredential(refresh) => self.refresh_credential(refresh, effects),
@@ -278,7 +282,8 @@ impl ReplicatedState {
         self.shipment
     }
 
-    /// Changes since an edge's configuration, epoch by epoch; `None` when it needs a full snapshot.
+    /// Changes since an edge's configuration, epoch by epoch; `None` when it needs a full snapshot. Those outside epochs
+    /// are in [`crate::keys::KeyRecords::changed_since`].
     #[must_use]
     pub fn delta(&self, have: Stamp, epoch: Epoch) -> Option<Vec<Arc<Vec<Change>>>> {
         let ours = have.era == self.era && have <= self.catalog_stamp && epoch <= self.catalog.epoch;
@@ -298,9 +303,16 @@ impl ReplicatedState {
 }
 
 impl BudgetIds {
+    fn identity(Budget { name, scope, unit, window, zone, .. }: &Budget) -> BudgetIdentity {
+        (name.clone(), scope.clone(), *unit, *window, zone.name.clone())
+    }
+
+    fn forget(&mut self, budget: &Budget) {
+        self.given.remove(&Self::identity(budget));
+    }
+
     fn id_for(&mut self, budget: &Budget) -> BudgetId {
-        let Budget { name, scope, unit, window, zone, .. } = budget;
-        let identity = (name.clone(), scope.clone(), *unit, *window, zone.name.clone());
+        let identity = Self::identity(budget);
         if let Some(known) = self.given.get(&identity) {
             return *known;
         }

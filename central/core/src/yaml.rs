@@ -53,7 +53,7 @@ use std::sync::Arc;
 use base::{KeyHash, Name};
 use serde::{Deserialize, Serialize};
 use settings::{FieldReader, SettingError, SettingNode, SettingValue, SourcePosition, redact};
-use wire::catalog::{Budget, Catalog, CatalogObject, Dialect, ObjectId};
+use wire::catalog::{Budget, Catalog, CatalogObject, Dialect, ObjectId, Owner};
 
 use crate::CredentialId;
 use crate::catalog::CatalogProblem;
@@ -111,6 +111,8 @@ pub struct ParsedConfig {
     pub credentials: Vec<PlainCredential>,
     /// The default tenant and apps of the keys that name none.
     pub(crate) implied: BTreeSet<ObjectId>,
+    /// Every object that a file defines, with its `owner` if the file states one.
+    pub(crate) owners: BTreeMap<ObjectId, Option<Owner>>,
     /// The names of the files that hold no object.
     pub(crate) empty_files: Vec<String>,
     origins: BTreeMap<ObjectId, ObjectSource>,
@@ -350,6 +352,7 @@ impl ConfigReader<'_> {
         };
         let object = read(&mut fields, &mut context);
         let budgets = context.budgets;
+        let owner = fields.optional("owner", values::variant::<Owner>);
         fields.finish();
         let Some(object) = object else { return };
         match self.parsed.origins.get(&object.id()) {
@@ -365,6 +368,7 @@ impl ConfigReader<'_> {
                 faults.push(item.error(what));
             }
             None => {
+                self.parsed.owners.insert(object.id(), owner.flatten());
                 for object in [object].into_iter().chain(budgets.into_iter().map(CatalogObject::Budget)) {
                     self.parsed.origins.insert(object.id(), origin.clone());
                     self.parsed.objects.push(object);

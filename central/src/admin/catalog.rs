@@ -289,7 +289,7 @@ fn check_rollback(
         Change::Put(object) => current
             .object(&object.id())
             .is_none_or(|now| yaml::export_object(&now) != yaml::export_object(object)),
-        Change::Remove(_) => true,
+        Change::Remove(_) | Change::SetOwner(_) => true,
     };
     if !current.changes_to(&content).iter().any(differs) {
         return Ok(false);

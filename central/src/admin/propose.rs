@@ -4,12 +4,14 @@
 //! If contact with the leader is lost midway, the outcome shows in the next epoch, the only one that the proposal can
 //! have created. So no change takes effect twice, even if others overwrite it meanwhile, and a change that may have
 //! taken effect is never reported as rejected.
+//!
+//! A change of minted keys alone begins no epoch. It is proposed for the versions of the objects that it touches.
 
 use std::future::Future;
 use std::sync::Arc;
 
 use base::Epoch;
-use central_core::{Command, CommandRejection, CommandReply};
+use central_core::{Command, CommandRejection, CommandReply, keys};
 use wire::catalog::Catalog;
 
 use super::AdminState;
@@ -57,8 +59,8 @@ impl AdminState {
             {
                 return Ok(done);
             }
-            let (command, text) = match step(current).await? {
-                ChangeStep::Propose(command, text) => (command, text),
+            let (command, text) = match step(Arc::clone(&current)).await? {
+                ChangeStep::Propose(command, text) => (keys::without_epoch(command, &current), text),
                 ChangeStep::Unchanged(text) => {
                     return Ok(api::ChangeResponse { epoch, changed: false, text });
                 }

@@ -298,6 +298,8 @@ const fn is_idempotent(command: &Command) -> bool {
         Command::Acme(_) => false,
         // A repeated failure would count twice toward a suspension.
         Command::Verified(_) => false,
+        // A repeated change conflicts, and its proposer plans again.
+        Command::ChangeKeys(_) => false,
         Command::Staged(staged) => matches!(staged.0, StagedChange::Part { .. }),
     }
 }

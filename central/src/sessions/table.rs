@@ -337,6 +337,7 @@ mod tests {
             from: Epoch(from),
             epoch: Epoch(from + 1),
             steps: Vec::new(),
+            minted: Vec::new(),
             result: None,
         };
         table.published(&delta(5, 1), &whole);

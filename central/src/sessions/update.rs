@@ -10,7 +10,7 @@ use base::{Epoch, Only, Stamp};
 use central_core::catalog::limits::MAX_SIZE_AT_LEVEL_1;
 use mesh::FrameSender;
 use runtime::Host;
-use wire::catalog::{Catalog, Change, take_part};
+use wire::catalog::{Catalog, Change, ObjectId, take_part};
 use wire::codec;
 use wire::control::{CatalogPart, ToEdge};
 use wire::frame::FrameKind;
@@ -28,7 +28,7 @@ pub(super) enum ConfigUpdate {
     Delta(ConfigDelta),
 }
 
-/// The changes between two epochs.
+/// The changes between two stamps.
 #[derive(Clone, Debug)]
 pub(super) struct ConfigDelta {
     pub(super) stamp: Stamp,
@@ -36,8 +36,21 @@ pub(super) struct ConfigDelta {
     pub(super) epoch: Epoch,
     /// The changes, epoch by epoch.
     pub(super) steps: Vec<Arc<Vec<Change>>>,
+    /// The objects that changed outside epochs. Their versions in `result` are sent after `steps`.
+    pub(super) minted: Vec<Arc<Vec<ObjectId>>>,
     /// The resulting configuration, if available. At level 1 it is sent instead of changes that exceed one message.
     pub(super) result: Option<Arc<Catalog>>,
+}
+
+impl ConfigDelta {
+    fn changes(&self) -> impl Iterator<Item = Change> + Send {
+        let of_epochs = self.steps.iter().flat_map(|step| step.iter());
+        let of_epochs = of_epochs.filter(|change| !matches!(change, Change::SetOwner(_))).cloned();
+        let current = move |id: &ObjectId| {
+            Some(self.result.as_ref()?.object(id).map_or_else(|| Change::Remove(id.clone()), Change::Put))
+        };
+        of_epochs.chain(self.minted.iter().flat_map(|ids| ids.iter()).filter_map(current))
+    }
 }
 
 impl ConfigUpdate {
@@ -110,7 +123,7 @@ impl ConfigUpdate {
     fn changes(&self) -> Box<dyn Iterator<Item = Change> + Send + '_> {
         match self {
             Self::Whole(catalog, _stamp) => Box::new(catalog.objects().map(Change::Put)),
-            Self::Delta(delta) => Box::new(delta.steps.iter().flat_map(|step| step.iter().cloned())),
+            Self::Delta(delta) => Box::new(delta.changes()),
         }
     }
 
@@ -118,7 +131,7 @@ impl ConfigUpdate {
         let (stamp, epoch) = self.version();
         let object = |change| match change {
             Change::Put(object) => Some(object),
-            Change::Remove(_) => None,
+            Change::Remove(_) | Change::SetOwner(_) => None,
         };
         match self {
             Self::Whole(..) => {

@@ -12,7 +12,7 @@ use wire::catalog::policy::lifecycle::ModelStatus;
 use wire::catalog::policy::registry::BillingUnit;
 use wire::catalog::{Model, Operation};
 
-use crate::identity::{self, AuthError, Caller};
+use crate::identity::{AuthError, Caller};
 use crate::ingress::ResponseBody;
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
@@ -25,7 +25,7 @@ const DEFAULT_OWNER: &str = "portolan";
 
 /// Lists the model names that the client may use.
 pub(crate) fn models(edge: &Edge, key: SentKey, api: ClientApi) -> Result<Response<ResponseBody>, Rejection> {
-    let caller = identity::identify(key, &edge.snapshots, edge.host.now())?;
+    let caller = edge.identify(key)?;
     let names = caller.snapshot().offers().names().map(|name| name.as_str());
     let models: Vec<_> = names.filter_map(|name| listed(&caller, name)).collect();
     Ok(json(match api {
@@ -42,7 +42,7 @@ pub(crate) fn model(
     api: ClientApi,
     name: &str,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    let caller = identity::identify(key, &edge.snapshots, edge.host.now())?;
+    let caller = edge.identify(key)?;
     let name = caller.snapshot().offers().resolve(name);
     let model = listed(&caller, name).ok_or(crate::pipeline::routing::RouteError::ModelNotFound)?;
     Ok(json(match api {

@@ -170,7 +170,7 @@ async fn execute(
     StoredRequest { api_key, operation }: StoredRequest,
 ) -> Result<ResponseBody, Rejection> {
     let edge = &objects.edge;
-    let caller = identity::identify(Ok(api_key), &edge.snapshots, edge.host.now())?;
+    let caller = edge.identify(Ok(api_key))?;
     let (owner, own) = (ObjectOwner::of(&caller), Arc::clone(objects));
     let json = match operation {
         StoredOperation::Resume(request, after) => {

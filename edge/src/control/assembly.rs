@@ -111,7 +111,10 @@ impl ConfigInstaller {
         add_budgets(&self.budgets, before.catalog(), catalog);
         self.snapshots.install(stamp, catalog.clone(), now);
         remove_budgets(&self.budgets, before.catalog(), catalog);
-        tracing::info!(epoch = %catalog.epoch, "configuration in force");
+        // Minted keys change up to a hundred times a second, within one epoch.
+        if catalog.epoch != before.epoch() || stamp.era != before.stamp().era || catalog.epoch == Epoch(0) {
+            tracing::info!(epoch = %catalog.epoch, "configuration in force");
+        }
     }
 }
 

@@ -109,6 +109,13 @@ impl From<AuthError> for Rejection {
             AuthError::Revoked => {
                 Self::new(Code::InvalidKey, "The API key was revoked. Ask your operator for a new one.")
             }
+            AuthError::Expired => {
+                Self::new(Code::InvalidKey, "The API key has expired. Ask your operator for a new one.")
+            }
+            AuthError::Replaced => Self::new(
+                Code::InvalidKey,
+                "The API key was rotated, and this secret has ended. Use the new secret.",
+            ),
             AuthError::NoConfiguration => {
                 Self::new(Code::ConfigStale, "This node has no configuration yet. Retry shortly.")
                     .retry_after(DEFAULT_RETRY_AFTER)

@@ -16,7 +16,6 @@ use futures_util::SinkExt as _;
 use wire::call::CallTail;
 use wire::ledger::Outcome;
 
-use crate::identity;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::dispatch::RemainingBody;
 use crate::pipeline::routing::CallRoute;
@@ -121,7 +120,7 @@ impl RealtimeRelay {
                 socket.send(message).await.map_err(|_gone| errors::truncated(Code::CallerGone))?;
             }
             if let Some(open) = self.state.view() {
-                identity::identify(open.arrival.key, &edge.snapshots, edge.host.now())?;
+                edge.identify(open.arrival.key)?;
             }
         }
         Err(Rejection::new(

@@ -85,8 +85,15 @@ impl Edge {
         key: Result<KeyHash, identity::AuthError>,
         connection: &ConnectionInfo,
     ) -> Result<identity::Caller, identity::AuthError> {
-        identity::identify(key, &self.snapshots, self.host.now())?
-            .with_location(connection.location, &self.region)
+        self.identify(key)?.with_location(connection.location, &self.region)
+    }
+
+    /// Authenticates `key` by this edge's configuration and clocks.
+    pub(crate) fn identify(
+        &self,
+        key: Result<KeyHash, identity::AuthError>,
+    ) -> Result<identity::Caller, identity::AuthError> {
+        identity::identify(key, &self.snapshots, self.host.now(), || self.host.wall())
     }
 }
 

@@ -146,6 +146,7 @@ fn own_caller() -> [CatalogObject; 3] {
             revoked: false,
             priority,
             policy: Since::default(),
+            lifecycle: Since::default(),
         }),
     ]
 }

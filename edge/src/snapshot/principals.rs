@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantName};
+use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantName, WallMs};
 use edge_core::limits::Limiter;
 use runtime::Lock;
 use wire::catalog::{Budget, BudgetScope, Catalog, Key, Limits, TenantSteering};
@@ -14,7 +14,7 @@ use wire::idempotency::IdempotencyFallback;
 pub type SharedLimiter = Arc<Lock<Limiter>>;
 
 /// The identity, permissions, limiters and budgets of one API key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Principal {
     pub tenant: TenantName,
@@ -22,6 +22,10 @@ pub struct Principal {
     /// The key's name.
     pub key: Name,
     pub revoked: bool,
+    /// The time from which the secret is refused: the key's expiry, or the end of a rotation's overlap.
+    pub valid_until: Option<WallMs>,
+    /// Whether the secret is the one that a rotation replaced.
+    pub is_replaced: bool,
     /// Whether the key may request debug output.
     pub debug: bool,
     /// Whether the tenant consents to shadow copies of its calls.
@@ -57,6 +61,8 @@ impl Principal {
             app: Name::mesh(),
             key: Name::mesh(),
             revoked: false,
+            valid_until: None,
+            is_replaced: false,
             debug: false,
             allows_shadow: false,
             max_stale: Duration::MAX,
@@ -137,9 +143,9 @@ impl PrincipalIndex {
         keys.extend(of_tenants.flat_map(SharedMap::keys));
         for key in keys.into_iter().filter_map(|name| new.keys.get(name)) {
             match next.principal(new, key) {
-                Some(principal) => next.by_hash.insert(key.hash, Arc::new(principal)),
-                None => next.by_hash.remove(&key.hash),
-            };
+                Some(principal) => next.add_secrets(key, principal),
+                None => next.remove_secrets(key),
+            }
         }
         next
     }
@@ -148,10 +154,26 @@ impl PrincipalIndex {
         self.by_hash.get(hash)
     }
 
+    /// Both secrets of a rotated key share its limiters and budgets.
+    fn add_secrets(&mut self, key: &Key, principal: Principal) {
+        if let Some(previous) = key.previous() {
+            let until = key.expires().map_or(previous.until, |expires| expires.min(previous.until));
+            let replaced = Principal { valid_until: Some(until), is_replaced: true, ..principal.clone() };
+            self.by_hash.insert(previous.hash, Arc::new(replaced));
+        }
+        self.by_hash.insert(key.hash, Arc::new(principal));
+    }
+
+    fn remove_secrets(&mut self, key: &Key) {
+        for hash in key.hashes() {
+            self.by_hash.remove(&hash);
+        }
+    }
+
     /// Takes a key's old form out of the indexes and files the new one under its tenant.
     fn replace_key(&mut self, old: Option<&Key>, new: Option<&Key>) {
         if let Some(old) = old {
-            self.by_hash.remove(&old.hash);
+            self.remove_secrets(old);
             update(&mut self.keys_of_tenant, &old.tenant, |keys| {
                 keys.remove(&old.name);
                 !keys.is_empty()
@@ -202,6 +224,8 @@ impl PrincipalIndex {
             app: key.app.clone(),
             key: key.name.clone(),
             revoked: key.revoked,
+            valid_until: key.expires(),
+            is_replaced: false,
             debug: key.debug,
             allows_shadow: tenant.policy.allows_shadow,
             max_stale: Duration::from_secs(tenant.max_stale_s.into()),

@@ -101,6 +101,7 @@ fn catalog() -> Catalog {
             revoked: false,
             priority: Priority::Interactive,
             policy: base::Since::default(),
+            lifecycle: base::Since::default(),
         },
     );
     for (number, scope) in

@@ -47,6 +47,7 @@ pub(crate) fn catalog() -> Catalog {
             revoked,
             priority: Priority::Interactive,
             policy: base::Since::default(),
+            lifecycle: base::Since::default(),
         };
         catalog.keys.insert(name, key);
     }

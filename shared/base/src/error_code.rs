@@ -85,7 +85,7 @@ codes! {
     MethodNotAllowed = "method_not_allowed", 405, Caller, No;
     /// No API key was sent.
     MissingKey = "missing_api_key", 401, Caller, No;
-    /// The API key is unknown, malformed or revoked.
+    /// The API key is unknown, malformed, revoked, expired or replaced.
     InvalidKey = "invalid_api_key", 401, Caller, No;
     /// The key may not use this model or feature.
     Forbidden = "forbidden", 403, Caller, No;

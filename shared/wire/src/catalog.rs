@@ -22,10 +22,12 @@ mod dialect;
 mod diff;
 pub mod errors;
 mod issuer;
+mod key_lifecycle;
 pub mod mapping;
 pub mod network;
 mod operation;
 mod overrides;
+mod owner;
 pub mod policy;
 mod pricing;
 mod profile;
@@ -47,9 +49,11 @@ pub use credit::{CreditPolicy, MAX_STANDING_MS, WhenShort};
 pub use dialect::Dialect;
 pub use diff::take_part;
 pub use issuer::Issuer;
+pub use key_lifecycle::{KeyLifecycle, MintRecord, PreviousSecret, RequestDigest, SecretIssue};
 pub use mapping::Mapping;
 pub use operation::Operation;
 pub use overrides::RequestOverrides;
+pub use owner::Owner;
 pub use pricing::{DefaultPrices, GUARDED_FIELDS, TIER_FIELDS, UnpricedAction, UnpricedPolicy};
 pub use profile::UpstreamProfile;
 pub use roles::{AdminRole, RoleBinding};
@@ -138,6 +142,9 @@ pub struct Key {
     /// Labels and routing settings. They take precedence over the app's.
     #[serde(default)]
     pub policy: base::Since<2, Option<Arc<policy::CallerPolicy>>>,
+    /// Its expiry, its replaced secret and its origin.
+    #[serde(default)]
+    pub lifecycle: base::Since<2, Option<Arc<KeyLifecycle>>>,
 }
 
 /// A company whose models the mesh calls with its own credentials.
@@ -439,7 +446,7 @@ impl fmt::Display for ObjectId {
     }
 }
 
-/// One object put or removed.
+/// One object put, removed or given to an owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(
     clippy::large_enum_variant,
@@ -450,6 +457,8 @@ pub enum Change {
     /// Adds the object, or replaces the one of the same name.
     Put(CatalogObject),
     Remove(ObjectId),
+    /// Gives an existing object to an owner. A put keeps the owner.
+    SetOwner(Only<2, (ObjectId, Owner)>),
 }
 
 /// The whole configuration of one epoch. Cheap to clone: clones share every part that neither changes.
@@ -469,6 +478,9 @@ pub struct Catalog {
     pub issuers: base::Since<2, SharedMap<Name, Issuer>>,
     #[serde(default)]
     pub role_bindings: base::Since<2, SharedMap<Name, RoleBinding>>,
+    /// The objects of [`Owner::Api`]. Empty at edges.
+    #[serde(default)]
+    pub api_owned: base::Since<2, SharedMap<ObjectId, ()>>,
 }
 
 impl Catalog {
@@ -477,6 +489,7 @@ impl Catalog {
         match change {
             Change::Put(object) => self.put(object),
             Change::Remove(id) => self.remove(&id),
+            Change::SetOwner(Only((id, owner))) => self.set_owner(id, owner),
         }
     }
 
@@ -498,6 +511,7 @@ impl Catalog {
     }
 
     fn remove(&mut self, id: &ObjectId) {
+        self.api_owned.remove(id);
         match id {
             ObjectId::Tenant(name) => drop(self.tenants.remove(name)),
             ObjectId::App(tenant, name) => drop(self.apps.remove(&(tenant.clone(), name.clone()))),

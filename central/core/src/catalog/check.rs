@@ -201,8 +201,9 @@ impl Checker<'_> {
 
     fn unique_secrets(&mut self) {
         let mut seen = BTreeMap::new();
-        for key in self.catalog.keys.values() {
-            if let Some(other) = seen.insert(key.hash, &key.name) {
+        let keys = self.catalog.keys.values();
+        for (hash, key) in keys.flat_map(|key| key.hashes().map(move |hash| (hash, key))) {
+            if let Some(other) = seen.insert(hash, &key.name) {
                 let message = format!("key {other} has the same secret; give each key its own");
                 self.add(&ObjectId::Key(key.name.clone()), "secret", message);
             }

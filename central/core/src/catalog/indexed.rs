@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base::{KeyHash, SharedMap};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use wire::catalog::{Catalog, ObjectId};
+use wire::catalog::{Catalog, Key, ObjectId, RequestDigest};
 use wire::codec;
 
 use super::check::changed;
@@ -22,6 +22,8 @@ pub struct IndexedCatalog {
     problems: Arc<Vec<CatalogProblem>>,
     /// Number of keys with each secret.
     secrets: Multiset<KeyHash>,
+    /// Number of keys that were minted with each idempotency ID.
+    mints: Multiset<RequestDigest>,
     /// Number of revoked keys with each secret.
     revoked: Multiset<KeyHash>,
     /// Number of references to each object from tenants, apps, keys, budgets and role bindings.
@@ -34,6 +36,43 @@ impl IndexedCatalog {
     /// two has problems.
     #[must_use]
     pub fn successor(&self, next: Catalog) -> Self {
+        let mut indexed = self.reindexed(next);
+        let is_consistent = self.problems.is_empty() && indexed.stays_consistent(&self.catalog);
+        indexed.problems = Arc::new(if is_consistent { Vec::new() } else { check(&indexed.catalog) });
+        indexed
+    }
+
+    /// Indexes `next`, which differs in keys and their budgets. Only the difference is checked, also if it is invalid.
+    ///
+    /// # Errors
+    /// The problems that the difference adds.
+    pub fn with_changed_keys(&self, next: Catalog) -> Result<Self, Vec<CatalogProblem>> {
+        let indexed = self.reindexed(next);
+        let mut problems = changed::problems(&self.catalog, &indexed.catalog);
+        for key in self.catalog.keys.diff(&indexed.catalog.keys) {
+            let id = ObjectId::Key(key.key.clone());
+            let is_repeated = |request: RequestDigest| indexed.mints.count(&request) > 1;
+            let (field, message) = match key.new {
+                None if indexed.references.count(&id) > 0 => {
+                    ("name", "a budget names this key; change that first")
+                }
+                Some(key) if !indexed.has_own_secrets(key) => ("secret", "another key has the same secret"),
+                Some(key) if mint_request(key).is_some_and(is_repeated) => {
+                    ("id", "another key was minted with this ID; use a new ID for each key")
+                }
+                Some(_) | None => continue,
+            };
+            problems.push(CatalogProblem {
+                object: id,
+                field: field.to_owned(),
+                message: message.to_owned(),
+            });
+        }
+        if problems.is_empty() { Ok(indexed) } else { Err(problems) }
+    }
+
+    /// Updates the indexes for `next`, but not the problems.
+    fn reindexed(&self, next: Catalog) -> Self {
         let mut indexed = Self { catalog: Arc::new(next), ..self.clone() };
         let new = Arc::clone(&indexed.catalog);
         let old = &*self.catalog;
@@ -43,10 +82,9 @@ impl IndexedCatalog {
         indexed.references.update(&old.keys, &new.keys, references::of_key);
         indexed.references.update(&old.budgets, &new.budgets, references::of_budget);
         indexed.references.update(&old.role_bindings.0, &new.role_bindings.0, references::of_role_binding);
-        indexed.secrets.update(&old.keys, &new.keys, |key| [key.hash]);
+        indexed.secrets.update(&old.keys, &new.keys, Key::hashes);
+        indexed.mints.update(&old.keys, &new.keys, mint_request);
         indexed.revoked.update(&old.keys, &new.keys, |key| key.revoked.then_some(key.hash));
-        let is_consistent = self.problems.is_empty() && indexed.stays_consistent(old);
-        indexed.problems = Arc::new(if is_consistent { Vec::new() } else { check(&new) });
         indexed
     }
 
@@ -73,14 +111,23 @@ impl IndexedCatalog {
         self.revoked.count(hash) > 0
     }
 
+    /// Whether a configured key has this secret, as its current or its replaced one.
+    pub(crate) fn has_secret(&self, hash: &KeyHash) -> bool {
+        self.secrets.count(hash) > 0
+    }
+
+    fn has_own_secrets(&self, key: &Key) -> bool {
+        key.hashes().all(|hash| self.secrets.count(&hash) == 1)
+    }
+
     /// Whether the change from the consistent `old` certainly added no problem. If not, the full check decides.
     fn stays_consistent(&self, old: &Catalog) -> bool {
         let mut keys = old.keys.diff(&self.catalog.keys).filter_map(|difference| difference.new);
         // A pattern is referred to by the names that it matches, which the index cannot count.
         let is_pattern = |id: &ObjectId| matches!(id, ObjectId::Model(name) if name.is_pattern());
-        keys.all(|key| self.secrets.count(&key.hash) == 1)
+        keys.all(|key| self.has_own_secrets(key))
             && removed_names(old, &self.catalog).all(|id| self.references.count(&id) == 0 && !is_pattern(&id))
-            && changed::are_valid(old, &self.catalog)
+            && changed::problems(old, &self.catalog).is_empty()
     }
 }
 
@@ -141,6 +188,10 @@ impl<T: Ord + Clone> Multiset<T> {
             }
         }
     }
+}
+
+fn mint_request(key: &Key) -> Option<RequestDigest> {
+    key.mint()?.request
 }
 
 /// The names that are in `old` but not in `new`, in the form that references use. Nothing refers to budgets.

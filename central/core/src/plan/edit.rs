@@ -79,6 +79,11 @@ pub fn remove(current: &Catalog, ids: &BTreeSet<ObjectId>, context: &PlanContext
         if let ObjectId::Provider(name) = id {
             accounts::budgets_of(name).for_each(|limit| next.apply(Change::Remove(limit)));
         }
+        if let ObjectId::Key(name) = id
+            && let Some(budget) = crate::keys::budget_of(current, name)
+        {
+            next.apply(Change::Remove(ObjectId::Budget(budget.name.clone())));
+        }
     }
     rollouts::catalog::carry_over(&mut next, current, |_all| true);
     let next = context.indexed.successor(next);

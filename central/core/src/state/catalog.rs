@@ -47,6 +47,9 @@ impl ReplicatedState {
         }
         let mut next = Catalog::clone(&self.catalog);
         staged.into_iter().chain(change.changes.iter().cloned()).for_each(|one| next.apply(one));
+        if crate::keys::overwrites_minted(&self.catalog, &next) {
+            return CommandReply::Refused(CommandRejection::Conflict { base: change.base, now: change.base });
+        }
         next.keep_placed(&self.catalog);
         rollouts::catalog::carry_over(&mut next, &self.catalog, |_all| true);
         let broken = rollouts::catalog::problems(&self.catalog, &next);
@@ -106,7 +109,19 @@ impl ReplicatedState {
             return CommandReply::Refused(CommandRejection::Invalid(faults));
         }
         let author = ChangeAuthor { by: by.to_owned(), note: format!("rollback to epoch {to}") };
-        self.publish(now, self.candidate(old), author, effects)
+        let next = self.candidate(old);
+        // Minted objects stay, and may refer to objects that the epoch lacks.
+        if !(self.catalog.api_owned.is_empty() && next.catalog.api_owned.is_empty())
+            && let [first, more @ ..] = next.catalog.problems()
+        {
+            let fault = format!(
+                "{first} ({} more problems); a rollback keeps minted keys and their budgets, so first delete those that \
+                 need an object which epoch {to} lacks",
+                more.len()
+            );
+            return CommandReply::Refused(CommandRejection::Invalid(vec![fault]));
+        }
+        self.publish(now, next, author, effects)
     }
 
     /// Makes `ready` the placed replicas of a region.
@@ -254,6 +269,7 @@ impl ReplicatedState {
         self.uploads.clear();
         let old = std::mem::replace(&mut self.catalog, next);
         self.sync_budgets(&old);
+        self.key_records.follow(&old, &self.catalog);
         self.end_dropped_rollouts();
         self.drop_check_results(&old);
         self.catalog_stamp = now.stamp;
@@ -271,7 +287,7 @@ impl ReplicatedState {
     }
 
     /// Updates the ledger with the budgets that were added, changed or removed.
-    fn sync_budgets(&mut self, old: &Catalog) {
+    pub(super) fn sync_budgets(&mut self, old: &Catalog) {
         let changed = || old.budgets.diff(&self.catalog.budgets);
         let retained: BTreeSet<_> = changed().filter_map(|budget| Some(budget.new?.id)).collect();
         for removed in

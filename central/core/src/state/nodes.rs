@@ -67,6 +67,11 @@ impl ReplicatedState {
     ) -> CommandReply {
         let applied = self.ledger.receipts(edge, batch);
         applied.new_receipts.iter().for_each(|receipt| self.usage.add(receipt, &self.catalog));
+        if self.level() > super::FIRST_LEVEL {
+            for receipt in applied.new_receipts {
+                self.key_records.record_use(receipt, &self.catalog, now.at);
+            }
+        }
         self.record_crash_receipts(now, edge, batch.incarnation, applied.new_receipts);
         if !applied.new_receipts.is_empty() {
             let fresh = applied.new_receipts.iter().map(|receipt| (edge.clone(), receipt.clone()));

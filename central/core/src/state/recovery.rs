@@ -66,7 +66,11 @@ impl ReplicatedState {
     #[must_use]
     pub fn lost_state(&self, edge: &Name, hello: &Hello) -> Option<LostState> {
         let (stamp, epoch) = hello.have.filter(|(stamp, _epoch)| stamp.era >= self.era)?;
-        let is_other = |record: &EpochRecord| record.epoch == epoch && record.stamp != stamp;
+        // Changes of minted keys advance the stamp within an epoch.
+        let is_of_keys =
+            |record: &EpochRecord| record.stamp < stamp && self.key_records.may_have_stamp(stamp);
+        let is_other =
+            |record: &EpochRecord| record.epoch == epoch && record.stamp != stamp && !is_of_keys(record);
         let receipts = hello.progress.as_ref().map(|progress| progress.receipts.as_slice());
         if stamp.era > self.era {
             Some(LostState::Era)

@@ -1,8 +1,9 @@
 //! Revocation is permanent: no later file or rollback makes a revoked secret valid again. While the key is configured,
-//! its `revoked` flag records this. After the key is removed, its hash is remembered here.
+//! its `revoked` flag records this. After the key is removed, its hash is remembered here. Secrets that keys of
+//! the API had are in [`crate::keys::KeyRecords`] instead, and do not count toward the limit.
 
 use base::{KeyHash, SharedMap};
-use wire::catalog::Catalog;
+use wire::catalog::{Catalog, ObjectId, Owner};
 
 use super::ReplicatedState;
 use crate::catalog::IndexedCatalog;
@@ -19,11 +20,14 @@ pub(super) type RevokedHashes = SharedMap<KeyHash, ()>;
 pub struct RevocationList {
     catalog: IndexedCatalog,
     remembered: RevokedHashes,
+    retired: RevokedHashes,
 }
 
 impl RevokedSecrets for RevocationList {
     fn is_revoked(&self, hash: &KeyHash) -> bool {
-        self.remembered.contains_key(hash) || self.catalog.has_revoked(hash)
+        self.remembered.contains_key(hash)
+            || self.retired.contains_key(hash)
+            || self.catalog.has_revoked(hash)
     }
 }
 
@@ -31,7 +35,8 @@ impl ReplicatedState {
     /// Hashes of every secret that was ever revoked.
     #[must_use]
     pub fn revoked(&self) -> RevocationList {
-        RevocationList { catalog: self.catalog.clone(), remembered: self.revoked.clone() }
+        let retired = self.key_records.retired().clone();
+        RevocationList { catalog: self.catalog.clone(), remembered: self.revoked.clone(), retired }
     }
 
     /// The keys of `next` that would make a revoked secret valid again.
@@ -62,8 +67,10 @@ impl ReplicatedState {
     pub(super) fn remembered(&self, next: &Catalog) -> RevokedHashes {
         let changed = || self.catalog.keys.diff(&next.keys);
         let mut remembered = self.revoked.clone();
-        remembered
-            .extend(changed().filter_map(|key| key.old).filter(|key| key.revoked).map(|key| (key.hash, ())));
+        let revoked = changed().filter_map(|key| key.old).filter(|key| key.revoked);
+        let of_files =
+            revoked.filter(|key| self.catalog.owner(&ObjectId::Key(key.name.clone())) == Owner::Files);
+        remembered.extend(of_files.map(|key| (key.hash, ())));
         for key in changed().filter_map(|key| key.new) {
             remembered.remove(&key.hash);
         }

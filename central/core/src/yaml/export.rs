@@ -7,7 +7,7 @@ use base::{Amount, KeyHash, Unit};
 use serde_json::{Map, Value, json};
 use settings::decimal;
 use wire::catalog::{
-    Budget, BudgetMode, BudgetScope, Catalog, CatalogObject, Key, Limits, Model, Operation, Provider,
+    Budget, BudgetMode, BudgetScope, Catalog, CatalogObject, Key, Limits, Model, Operation, Owner, Provider,
     ProviderKey, Replica, Route, RouteStrategy, Tenant, Threshold, ThresholdAction, Window,
 };
 
@@ -28,12 +28,14 @@ pub fn export(catalog: &Catalog) -> Value {
     Value::Object(file)
 }
 
-/// Like [`object`], with the fields that `catalog` stores as other objects.
+/// Like [`object`], with its owner and the fields that `catalog` stores as other objects.
 pub(crate) fn item(catalog: &Catalog, one: &CatalogObject) -> Value {
-    match one {
+    let form = match one {
         CatalogObject::Provider(provider) => with_limits(catalog, provider, object(one)),
         _other => object(one),
-    }
+    };
+    let owner = Some(catalog.owner(&one.id())).filter(|owner| *owner != Owner::Files);
+    with_fields(form, json!({ "owner": owner }))
 }
 
 /// One object, as an item of its list.
@@ -124,6 +126,7 @@ fn key_json(key: &Key) -> Value {
         "models": key.models,
         "debug": key.debug,
         "revoked": key.revoked,
+        "expires": key.expires().map(prices::instant_json),
         "priority": key.priority.as_str(),
     })
 }

@@ -100,8 +100,12 @@ pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_
     let revoked = revoked(fields, context, known, hash);
     let priority = fields.or("priority", priority, Priority::Interactive);
     let policy = super::callers::read_optional(fields);
-    let (tenant, app) = owner?;
-    Some(CatalogObject::Key(Key {
+    fields.reject_blank(&["expires"]);
+    let expires = fields.optional("expires", super::prices::instant);
+    let ((tenant, app), expires) = (owner?, expires?);
+    // The records of a mint and a rotation belong to the secret.
+    let lifecycle = known.filter(|key| Some(key.hash) == hash).and_then(|key| key.lifecycle.0.clone());
+    let mut key = Key {
         name: name?,
         tenant,
         app,
@@ -112,7 +116,10 @@ pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_
         revoked: revoked?,
         priority: priority?,
         policy: policy?,
-    }))
+        lifecycle: base::Since(lifecycle),
+    };
+    key.edit_lifecycle(|lifecycle| lifecycle.expires = expires);
+    Some(CatalogObject::Key(key))
 }
 
 /// The key's tenant and app. Those that it does not name are added to the implied objects.

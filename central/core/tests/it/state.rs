@@ -80,6 +80,7 @@ fn key(revoked: bool) -> CatalogObject {
         revoked,
         priority: Priority::Interactive,
         policy: base::Since::default(),
+        lifecycle: base::Since::default(),
     })
 }
 

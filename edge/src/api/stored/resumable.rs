@@ -21,7 +21,6 @@ use wire::stored::StoredOperation;
 
 use super::StoredObjects;
 use crate::api::EndpointRequest;
-use crate::identity;
 use crate::ingress::{BodyEnd, ResponseBody, headers};
 use crate::pipeline::services::Edge;
 use crate::pipeline::{HandlerResult, respond};
@@ -126,7 +125,7 @@ pub(crate) fn resumable(
 
 /// A stream slot for the key's tenant, and that tenant's share of event memory.
 fn shares(objects: &StoredObjects, api_key: KeyHash) -> Option<(BodyBuffer, MemoryBudget)> {
-    let caller = identity::identify(Ok(api_key), &objects.edge.snapshots, objects.edge.host.now()).ok()?;
+    let caller = objects.edge.identify(Ok(api_key)).ok()?;
     let (streams, tenant) = (&objects.streams, &caller.principal().tenant);
     Some((streams.slots.for_tenant(tenant).reserve(1).ok()?, streams.memory.for_tenant(tenant)))
 }

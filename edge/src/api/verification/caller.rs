@@ -126,7 +126,7 @@ impl<'a> ModelCaller<'a> {
                 "the verification has used up its time",
             )));
         }
-        let caller = identity::identify(Ok(ISOLATED_KEY), &self.store, edge.host.now());
+        let caller = identity::identify(Ok(ISOLATED_KEY), &self.store, edge.host.now(), || edge.host.wall());
         let tap = Arc::new(CallTap::new(caller.map_err(|error| unsent(error.into()))?, allowance));
         let response = Box::pin(self.call(request, fields, &tap)).await;
         let is_started = response.is_ok();

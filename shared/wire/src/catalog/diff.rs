@@ -19,7 +19,7 @@ pub fn take_part(changes: &mut impl Iterator<Item = Change>, size: usize) -> Vec
 
 impl Catalog {
     /// The changes from this configuration to `new`, each object at most once: removals first, then new and changed
-    /// objects, each after the objects that it refers to.
+    /// objects, each after the objects that it refers to. Changes of owners follow.
     #[must_use]
     pub fn changes_to(&self, new: &Self) -> Vec<Change> {
         let mut changes = Changes::default();
@@ -36,6 +36,7 @@ impl Catalog {
         let Changes { mut removals, mut puts } = changes;
         removals.reserve_exact(puts.len());
         removals.append(&mut puts);
+        removals.extend(self.owner_changes_to(new));
         removals
     }
 

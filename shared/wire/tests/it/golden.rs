@@ -634,6 +634,7 @@ fn all_objects() -> Vec<CatalogObject> {
             revoked: false,
             priority: Priority::Batch,
             policy: base::Since::default(),
+            lifecycle: base::Since::default(),
         }),
         CatalogObject::Provider(provider()),
         CatalogObject::Model(model()),

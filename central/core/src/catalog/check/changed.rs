@@ -3,12 +3,12 @@
 use base::SharedMap;
 use wire::catalog::Catalog;
 
-use super::Checker;
+use super::{CatalogProblem, Checker};
 
-/// Whether all objects that are new or changed in `new` are valid. Providers, models, groups and routes depend on one
+/// The problems of the objects that are new or changed in `new`. Providers, models, groups and routes depend on one
 /// another, so all of them are checked when one changes. The caller checks for duplicate secrets, and for references to
 /// removed objects from unchanged tenants, apps, keys and budgets.
-pub(in crate::catalog) fn are_valid(old: &Catalog, new: &Catalog) -> bool {
+pub(in crate::catalog) fn problems(old: &Catalog, new: &Catalog) -> Vec<CatalogProblem> {
     let mut checker = Checker { catalog: new, problems: Vec::new() };
     changed(&old.tenants, &new.tenants).for_each(|tenant| checker.tenant(tenant));
     changed(&old.apps, &new.apps).for_each(|app| checker.app(app));
@@ -20,7 +20,7 @@ pub(in crate::catalog) fn are_valid(old: &Catalog, new: &Catalog) -> bool {
     }
     changed(&old.budgets, &new.budgets).for_each(|budget| checker.budget(budget));
     changed(&old.role_bindings.0, &new.role_bindings.0).for_each(|binding| checker.role_binding(binding));
-    checker.problems.is_empty()
+    checker.problems
 }
 
 fn changed<'a, K: Ord, V: PartialEq>(

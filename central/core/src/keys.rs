@@ -1,0 +1,122 @@
+//! Minted keys: API keys that the admin API owns, and their budgets.
+//!
+//! They are objects of the configuration, but a change that concerns nothing else begins no epoch. It is a
+//! compare-and-swap of the objects that it touches, so it conflicts neither with changes of other keys nor with a planned
+//! `apply`. A rollback leaves minted objects as they are.
+
+mod mint;
+mod records;
+
+use std::collections::BTreeSet;
+
+use base::{Name, Only};
+use serde::{Deserialize, Serialize};
+use wire::catalog::{Budget, BudgetScope, Catalog, CatalogObject, Change, ObjectId};
+
+use crate::Command;
+pub use mint::{KeyDefinition, NewSecret, Rotation, mint, rotate};
+pub use records::KeyRecords;
+
+/// A larger change begins an epoch, whatever it concerns.
+const MAX_CHANGES: usize = 256;
+
+/// A change of minted objects only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyChange {
+    /// The touched objects as the change was planned against them. A touched object that is not listed must be absent.
+    pub expected: Vec<CatalogObject>,
+    /// Changes, in order. Budget IDs and the stamps of new secrets are assigned when they are applied.
+    pub changes: Vec<Change>,
+}
+
+impl KeyChange {
+    pub(crate) fn touched(&self) -> BTreeSet<ObjectId> {
+        self.changes.iter().map(Change::id).collect()
+    }
+
+    /// The result of the change; `None` if `current` has other versions than the expected ones.
+    pub(crate) fn applied_to(&self, current: &Catalog) -> Option<Catalog> {
+        let is_expected = |id: &ObjectId| {
+            current.object(id).as_ref() == self.expected.iter().find(|object| object.id() == *id)
+        };
+        let next = applied(current, &self.changes);
+        let touched = self.touched();
+        (touched.iter().all(is_expected) && are_minted(&touched, current, &next)).then_some(next)
+    }
+}
+
+/// Turns a change that was planned against `current` into a [`KeyChange`], if it concerns only minted objects. Other
+/// commands are returned as they are.
+#[must_use]
+pub fn without_epoch(command: Command, current: &Catalog) -> Command {
+    let Command::ChangeCatalog(change) = command else { return command };
+    if !change.credentials.is_empty() || !(1..=MAX_CHANGES).contains(&change.changes.len()) {
+        return Command::ChangeCatalog(change);
+    }
+    let touched: BTreeSet<ObjectId> = change.changes.iter().map(Change::id).collect();
+    if !are_minted(&touched, current, &applied(current, &change.changes)) {
+        return Command::ChangeCatalog(change);
+    }
+    let expected = touched.iter().filter_map(|id| current.object(id)).collect();
+    Command::ChangeKeys(Only(Box::new(KeyChange { expected, changes: change.changes })))
+}
+
+/// The configuration after `changes`, unchecked.
+#[must_use]
+pub fn applied(current: &Catalog, changes: &[Change]) -> Catalog {
+    let mut next = current.clone();
+    changes.iter().cloned().for_each(|change| next.apply(change));
+    next
+}
+
+/// Whether each object is minted wherever it exists, and exists before or after.
+fn are_minted(ids: &BTreeSet<ObjectId>, old: &Catalog, new: &Catalog) -> bool {
+    ids.iter().all(|id| match (old.is_minted(id), new.is_minted(id)) {
+        (true, true) => true,
+        (true, false) => new.object(id).is_none(),
+        (false, true) => old.object(id).is_none(),
+        (false, false) => false,
+    })
+}
+
+/// The name of the budget that is minted with a key.
+fn budget_name(key: &str) -> String {
+    format!("{key}.budget")
+}
+
+/// The budget that was minted with a key.
+#[must_use]
+pub fn budget_of<'a>(catalog: &'a Catalog, key: &Name) -> Option<&'a Budget> {
+    let budget = catalog.budgets.get(budget_name(key.as_str()).as_str())?;
+    let is_own = matches!(&budget.scope, BudgetScope::Key(scope) if scope == key);
+    (is_own && catalog.is_minted(&ObjectId::Budget(budget.name.clone()))).then_some(budget)
+}
+
+/// Gives `old`, the content of an earlier epoch, the current state of every object that is minted in either.
+pub(crate) fn carry_over(old: &mut Catalog, current: &Catalog) {
+    let keys = current.keys.diff(&old.keys).map(|key| ObjectId::Key(key.key.clone()));
+    let budgets = current.budgets.diff(&old.budgets).map(|budget| ObjectId::Budget(budget.key.clone()));
+    let owners = current.api_owned.0.diff(&old.api_owned.0).map(|owner| owner.key.clone());
+    let minted: BTreeSet<ObjectId> =
+        keys.chain(budgets).chain(owners).filter(|id| current.is_minted(id) || old.is_minted(id)).collect();
+    for id in minted {
+        match current.object(&id) {
+            Some(object) => {
+                let owner = current.owner(&id);
+                old.apply(Change::Put(object));
+                old.apply(Change::set_owner(id, owner));
+            }
+            None => old.apply(Change::Remove(id)),
+        }
+    }
+}
+
+/// Whether a change in an epoch would overwrite an object that was minted or rotated after the change was planned. Plans
+/// keep a minted key's secret, and the ID of every budget that they know.
+pub(crate) fn overwrites_minted(current: &Catalog, next: &Catalog) -> bool {
+    let is_minted = |id: ObjectId| current.is_minted(&id) && next.api_owned.contains_key(&id);
+    let mut keys = current.keys.diff(&next.keys).filter_map(|key| key.old.zip(key.new));
+    let mut budgets = current.budgets.diff(&next.budgets).filter_map(|budget| budget.old.zip(budget.new));
+    keys.any(|(old, new)| old.hash != new.hash && is_minted(ObjectId::Key(old.name.clone())))
+        || budgets.any(|(old, new)| old.id != new.id && is_minted(ObjectId::Budget(old.name.clone())))
+}

@@ -1,0 +1,100 @@
+//! Applies changes of minted keys and their budgets, which begin no epoch.
+
+use wire::catalog::{Catalog, Change, ObjectId};
+
+use super::{ApplyTime, BudgetIds, ReplicatedState};
+use crate::keys::{KeyChange, KeyRecords};
+use crate::{CommandRejection, CommandReply, StateEffect};
+
+impl ReplicatedState {
+    /// The records about keys.
+    #[must_use]
+    pub fn key_records(&self) -> &KeyRecords {
+        &self.key_records
+    }
+
+    /// The cost is independent of the number of other keys. The configuration's stamp advances only at the end of the
+    /// entry, so that the commands that need a stamp of their own are not refused beside a steady stream of mints.
+    pub(super) fn change_keys(
+        &mut self,
+        now: ApplyTime,
+        change: &KeyChange,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let epoch = self.epoch();
+        let Some(mut next) = change.applied_to(&self.catalog) else {
+            return CommandReply::Refused(CommandRejection::Conflict { base: epoch, now: epoch });
+        };
+        let (touched, mut budget_ids) = (change.touched(), self.budgets.clone());
+        for id in &touched {
+            self.complete_minted(now, id, &mut next, &mut budget_ids);
+        }
+        let next = match self.catalog.with_changed_keys(next) {
+            Ok(next) => next,
+            Err(problems) => {
+                let faults = problems.iter().map(ToString::to_string).collect();
+                return CommandReply::Refused(CommandRejection::Invalid(faults));
+            }
+        };
+        let faults = self.revocation_errors(&next);
+        if !faults.is_empty() {
+            return CommandReply::Refused(CommandRejection::Invalid(faults));
+        }
+        let changes: Vec<Change> = self.catalog.changes_to(&next);
+        if changes.is_empty() {
+            return CommandReply::Unchanged(epoch);
+        }
+        self.budgets = budget_ids;
+        let old = std::mem::replace(&mut self.catalog, next);
+        self.sync_budgets(&old);
+        self.key_records.follow(&old, &self.catalog);
+        self.key_records.record_change(now.stamp, touched.into_iter());
+        effects.push(StateEffect::Published { stamp: now.stamp, from: epoch, epoch, changes });
+        CommandReply::Done
+    }
+
+    /// Sets the fields of a changed object that only the log can give: a budget's ID, and the position of a new secret.
+    fn complete_minted(&self, now: ApplyTime, id: &ObjectId, next: &mut Catalog, budget_ids: &mut BudgetIds) {
+        if let ObjectId::Budget(name) = id {
+            match (next.budgets.get_mut(name), self.catalog.budgets.get(name)) {
+                (Some(budget), _before) => budget.id = budget_ids.id_for(budget),
+                // A later key of this name, perhaps of another tenant, must not inherit the spending.
+                (None, Some(removed)) => budget_ids.forget(removed),
+                (None, None) => {}
+            }
+        }
+        if let ObjectId::Key(name) = id
+            && let Some(key) = next.keys.get_mut(name)
+            && self.catalog.keys.get(name).is_none_or(|before| before.hash != key.hash)
+        {
+            key.edit_lifecycle(|lifecycle| {
+                let issue = lifecycle.issue.get_or_insert_default();
+                (issue.stamp, issue.at) = (now.stamp, now.at);
+            });
+        }
+    }
+
+    /// Ends an entry that changed keys: merges its changes of configuration, because an edge takes one per stamp.
+    pub(super) fn merge_published(&mut self, effects: &mut Vec<StateEffect>) {
+        let is_of_keys = |effect: &StateEffect| matches!(effect, StateEffect::Published { from, epoch, .. } if from == epoch);
+        if !effects.iter().any(is_of_keys) {
+            return;
+        }
+        let mut merged_at: Option<usize> = None;
+        for mut effect in std::mem::take(effects) {
+            if let StateEffect::Published { stamp, epoch, changes, .. } = &mut effect {
+                self.catalog_stamp = self.catalog_stamp.max(*stamp);
+                if let Some(StateEffect::Published { stamp: first, epoch: last, changes: all, .. }) =
+                    merged_at.and_then(|at| effects.get_mut(at))
+                    && *first == *stamp
+                {
+                    *last = *epoch;
+                    all.append(changes);
+                    continue;
+                }
+                merged_at = Some(effects.len());
+            }
+            effects.push(effect);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The expiry of an API key, and the records of its mint and its latest rotation.
+
+use std::sync::Arc;
+
+use base::{KeyHash, Stamp, WallMs};
+use serde::{Deserialize, Serialize};
+
+use super::Key;
+
+/// The expiry and the origin of a key. Files set only `expires`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyLifecycle {
+    /// Edges refuse the key from this time on, by their own clocks.
+    pub expires: Option<WallMs>,
+    /// The secret that the latest rotation replaced, if that rotation had an overlap.
+    pub previous: Option<PreviousSecret>,
+    /// Present if the key was minted.
+    pub mint: Option<MintRecord>,
+    /// Present if the current secret was set outside an epoch.
+    pub issue: Option<SecretIssue>,
+}
+
+/// A replaced secret that stays valid for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviousSecret {
+    /// SHA-256 of the secret.
+    pub hash: KeyHash,
+    /// Edges refuse the secret from this time on, by their own clocks.
+    pub until: WallMs,
+}
+
+/// The request that created a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MintRecord {
+    /// The cluster clock at the request.
+    pub at: WallMs,
+    /// The author of the request.
+    pub by: String,
+    /// Present if the request had an idempotency ID.
+    pub request: Option<RequestDigest>,
+}
+
+/// The origin of a key's current secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretIssue {
+    /// The log position, set when the change is applied. Recovery tells from it whether an edge ever had the secret.
+    pub stamp: Stamp,
+    /// The cluster clock at that position.
+    pub at: WallMs,
+    /// The last characters of a generated secret, which belong to its checksum.
+    pub hint: Option<String>,
+    /// Present if the secret came from a rotation with an idempotency ID.
+    pub request: Option<RequestDigest>,
+}
+
+/// The first 128 bits of the SHA-256 of a tenant's name and an idempotency ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RequestDigest(pub [u8; 16]);
+
+impl Key {
+    /// The time from which edges refuse the key.
+    #[must_use]
+    pub fn expires(&self) -> Option<WallMs> {
+        self.lifecycle.as_ref()?.expires
+    }
+
+    /// The replaced secret. Its overlap may be over.
+    #[must_use]
+    pub fn previous(&self) -> Option<PreviousSecret> {
+        self.lifecycle.as_ref()?.previous
+    }
+
+    /// The request that minted the key.
+    #[must_use]
+    pub fn mint(&self) -> Option<&MintRecord> {
+        self.lifecycle.as_ref()?.mint.as_ref()
+    }
+
+    /// The origin of the current secret, unless an epoch set it.
+    #[must_use]
+    pub fn issue(&self) -> Option<&SecretIssue> {
+        self.lifecycle.as_ref()?.issue.as_ref()
+    }
+
+    /// The hashes of the current and of the replaced secret.
+    pub fn hashes(&self) -> impl Iterator<Item = KeyHash> + use<> {
+        std::iter::once(self.hash).chain(self.previous().map(|previous| previous.hash))
+    }
+
+    /// Changes the lifecycle. An empty one is not stored, so that the key stays valid at format level 1.
+    pub fn edit_lifecycle(&mut self, edit: impl FnOnce(&mut KeyLifecycle)) {
+        let mut lifecycle = self.lifecycle.0.take().map(Arc::unwrap_or_clone).unwrap_or_default();
+        edit(&mut lifecycle);
+        self.lifecycle.0 = (lifecycle != KeyLifecycle::default()).then(|| Arc::new(lifecycle));
+    }
+}
