@@ -13,15 +13,21 @@ mod error;
 mod extract;
 mod identities;
 mod members;
+mod openapi;
+mod paging;
 mod propose;
+mod rate_limit;
 mod reads;
 mod refusals;
 mod regions;
 mod registration;
 mod rollouts;
 mod route;
+mod routes;
 mod secrets;
+mod signature;
 mod staging;
+mod table;
 mod usage;
 mod verification;
 
@@ -31,7 +37,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
-use axum::routing::{delete, get, post};
+use axum::middleware::from_fn_with_state;
 use base::Role;
 use bytes::Bytes;
 use mesh::{NodeCredentials, NodeIdentity, tls};
@@ -49,6 +55,9 @@ use crate::usage::UsageService;
 use crate::vault::VaultClient;
 use actor::Actor;
 use error::AdminError;
+pub use openapi::openapi;
+pub(crate) use rate_limit::RateLimiter;
+use routes::Routes;
 
 /// Maximum size of a request with configuration files, in bytes. `portolan get` prints about 140 bytes per key or
 /// budget.
@@ -75,6 +84,7 @@ pub(crate) struct AdminState {
     pub(crate) large_files: tokio::sync::Mutex<()>,
     /// Held while a backup is sent, which keeps the encoded state in memory.
     pub(crate) backup_turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) rate_limiter: RateLimiter,
     /// The node's data directory.
     pub(crate) data: std::path::PathBuf,
 }
@@ -83,54 +93,25 @@ type SharedState = axum::extract::State<Arc<AdminState>>;
 type ActorExtension = axum::Extension<Actor>;
 type ApiResult<T> = Result<axum::Json<T>, AdminError>;
 
+/// Every route of the API.
+fn route_table() -> Routes {
+    let mut routes = Routes::default();
+    table::routes(&mut routes);
+    usage::routes(&mut routes);
+    identities::routes(&mut routes);
+    rollouts::routes(&mut routes);
+    registration::routes(&mut routes);
+    openapi::routes(&mut routes);
+    routes
+}
+
 fn routes(admin: Arc<AdminState>) -> Router {
-    Router::new()
-        .route("/v1/status", get(reads::status))
-        .route("/v1/catalog", get(reads::catalog))
-        .route("/v1/epochs", get(reads::epochs))
-        .route("/v1/ledger", get(reads::ledger))
-        .route("/v1/leases", get(reads::leases))
-        .route("/v1/budgets", get(reads::budgets))
-        .route("/v1/budgets/{name}/corrections", post(credit::correct))
-        .route("/v1/edges/{name}/lost", post(credit::declare_lost))
-        .route("/v1/crashes", get(credit::crashes))
-        .route("/v1/edges/{name}/crashes/{life}/refund", post(credit::refund_crash))
-        .route("/v1/decisions", get(credit::decisions))
-        .route("/v1/refusals/{request}", get(refusals::refusal))
-        .route("/v1/failures/{request}", get(refusals::failure))
-        .route("/v1/route/explain", post(route::explain))
-        .route("/v1/clocks", get(reads::clocks))
-        .route("/v1/usage", get(usage::totals))
-        .route("/v1/receipts", get(usage::receipts))
-        .route("/v1/plan", post(catalog::plan).layer(DefaultBodyLimit::max(MAX_FILES_BODY_BYTES)))
-        .route("/v1/apply", post(catalog::apply).layer(DefaultBodyLimit::max(MAX_FILES_BODY_BYTES)))
-        .route("/v1/delete", post(edit::delete))
-        .route("/v1/set", post(edit::set))
-        .route("/v1/rollback", post(catalog::roll_back))
-        .route("/v1/keys/{name}/revoke", post(catalog::revoke))
-        .route("/v1/verify", post(verification::verify))
-        .route("/v1/backup", get(backup::download))
-        .route("/v1/level", post(catalog::raise_level))
-        .route("/v1/members", get(members::list).post(members::add))
-        .route("/v1/members/{id}", delete(members::remove))
-        .route("/v1/members/transfer", post(members::transfer))
-        .route("/v1/regions", get(regions::list))
-        .route("/v1/regions/plan", get(regions::plan))
-        .route("/v1/regions/{site}/drain", post(regions::drain))
-        .route("/v1/regions/{site}/shift", post(regions::shift))
-        .route("/v1/regions/{site}/latch", post(regions::latch))
-        .route("/v1/regions/{site}/return", post(regions::return_site))
-        .route("/v1/placement", get(regions::placement))
-        .route("/v1/placement/plan", post(regions::propose))
-        .route("/v1/placement/apply", post(regions::apply))
-        .route("/v1/placement/auto", post(regions::auto))
-        .route("/metrics", get(reads::metrics))
-        .merge(identities::routes())
-        .merge(rollouts::routes())
-        .merge(registration::routes())
+    route_table()
+        .into_router()
         .fallback(error::no_such_path)
         .method_not_allowed_fallback(error::no_such_method)
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .layer(from_fn_with_state(Arc::clone(&admin), rate_limit::enforce))
         .with_state(admin)
 }
 
@@ -176,6 +157,10 @@ async fn serve_operator(
 }
 
 fn parse_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {
+    // Serde would also read a struct from an array of its fields.
+    if body.trim_ascii_start().starts_with(b"[") {
+        return Err(AdminError::bad_request("invalid request body: expected a JSON object"));
+    }
     serde_json::from_slice(body)
         .map_err(|error| AdminError::bad_request(format!("invalid request body: {error}")))
 }

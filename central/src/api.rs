@@ -38,7 +38,9 @@ pub use rollouts::{
     StartRolloutRequest,
 };
 pub use route::RouteExplainRequest;
-pub use usage::{ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageRow};
+pub use usage::{
+    ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageResponse, UsageRow,
+};
 pub use verification::{
     CheckRow, StatusFeedRow, VerificationRow, VerifyRequest, VerifyResponse, status_name,
 };
@@ -109,7 +111,7 @@ pub struct RollbackRequest {
 /// Body of every error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ErrorResponse {
-    /// Stable error code: `invalid`, `conflict`, `not_found`, `unavailable`, `bad_request` or `internal`.
+    /// Stable error code: such as `bad_request`, `forbidden`, `not_found`, `conflict`, `invalid` or `unavailable`.
     pub code: String,
     /// The cause and the fix.
     pub message: String,

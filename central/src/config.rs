@@ -28,6 +28,11 @@ const DEFAULT_RTT_MS: u32 = 100;
 /// Maximum time that a stopping node may wait for calls in progress: one hour.
 const MAX_DRAIN_S: u32 = 3_600;
 
+/// Four times the rate at which one caller must be able to mint keys.
+pub const DEFAULT_ADMIN_REQUESTS_PER_S: u32 = 2_000;
+
+const MAX_ADMIN_REQUESTS_PER_S: u32 = 1_000_000;
+
 const DAY_S: u64 = 24 * 3_600;
 
 /// Maximum retention of usage data: ten years.
@@ -44,6 +49,8 @@ pub struct CentralConfig {
     pub mesh: CentralMeshConfig,
     /// Listen address of the admin API.
     pub admin: SocketAddr,
+    /// The rate limit of each caller of the admin API at this node.
+    pub admin_requests_per_s: u32,
     /// Cleartext listen address for `/metrics`, `/healthz` and `/readyz`; `None` disables it.
     pub metrics: Option<SocketAddr>,
     /// File with the keys that encrypt provider credentials. Without it, this node neither encrypts nor decrypts any.
@@ -135,7 +142,12 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         let advertise = mesh.optional("advertise", host_port);
         Some(CentralMeshConfig { listen: listen?, advertise: advertise?, credentials: credentials? })
     });
-    let admin = section(fields, "admin", |admin| admin.required("listen", address));
+    let admin = section(fields, "admin", |admin| {
+        let listen = admin.required("listen", address);
+        let requests_per_s = admin.or("requests_per_s", whole::<u32>, DEFAULT_ADMIN_REQUESTS_PER_S);
+        check_range(admin, "requests_per_s", requests_per_s, 1, MAX_ADMIN_REQUESTS_PER_S);
+        Some((listen?, requests_per_s?))
+    });
     let metrics = fields.mapping("metrics", |metrics| metrics.required("listen", address));
     let seal_keys = fields.optional("seal_keys", path);
     let upstream_authorities = fields.optional("upstream_authorities", path);
@@ -159,7 +171,8 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         data: data?,
         id: NodeId(id?),
         mesh: mesh?,
-        admin: admin?,
+        admin: admin?.0,
+        admin_requests_per_s: admin?.1,
         metrics: metrics?,
         seal_keys: seal_keys?,
         upstream_authorities: upstream_authorities?,

@@ -9,8 +9,8 @@ use central_core::ledger::{self, Decision, DecisionKind, IncarnationId, Ledger};
 use central_core::{Command, CommandReply};
 
 use super::error::AdminError;
-use super::extract::{BufferedBody, PathParams};
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
+use super::extract::{JsonBody, PathParams};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::consensus::ProposeError;
 
@@ -34,9 +34,9 @@ pub(super) async fn declare_lost(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     PathParams(edge): PathParams<Name>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::LostEdgeRequest>,
 ) -> ApiResult<api::DecisionResponse> {
-    let api::LostEdgeRequest { reason, refund, life, id } = parse_json(&body)?;
+    let api::LostEdgeRequest { reason, refund, life, id } = request;
     let done = admin
         .declare_lost(&by, edge.clone(), life, refund, Justification { id, reason: reason.clone() })
         .await;
@@ -48,9 +48,9 @@ pub(super) async fn correct(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     PathParams(budget): PathParams<Name>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::CorrectionRequest>,
 ) -> ApiResult<api::DecisionResponse> {
-    let api::CorrectionRequest { reason, user, window, charge, credit, id } = parse_json(&body)?;
+    let api::CorrectionRequest { reason, user, window, charge, credit, id } = request;
     let (amount, is_credit) = match (charge, credit) {
         (Some(amount), None) => (amount, false),
         (None, Some(amount)) => (amount, true),
@@ -91,9 +91,9 @@ pub(super) async fn refund_crash(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     PathParams((edge, life)): PathParams<(Name, u32)>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::CrashRefundRequest>,
 ) -> ApiResult<api::DecisionResponse> {
-    let api::CrashRefundRequest { reason, id } = parse_json(&body)?;
+    let api::CrashRefundRequest { reason, id } = request;
     let of = IncarnationId { edge: edge.clone(), incarnation: Incarnation(life) };
     let done = admin.refund_crash(&by, of, Justification { id, reason: reason.clone() }).await;
     audit(&by, &format!("refund crash of life {life}"), &edge, &reason, &done);

@@ -15,9 +15,9 @@ use wire::catalog::{Catalog, ObjectId};
 
 use super::catalog::{audit, known};
 use super::error::AdminError;
-use super::extract::BufferedBody;
+use super::extract::JsonBody;
 use super::propose::ChangeStep;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api::{ApplyRequest, ChangeResponse, EditRequest};
 
 /// Maximum number of names or fields in one request.
@@ -28,9 +28,8 @@ const MAX_SUMMARY_CHARS: usize = 200;
 pub(super) async fn delete(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(mut request): JsonBody<EditRequest>,
 ) -> ApiResult<ChangeResponse> {
-    let mut request: EditRequest = parse_json(&body)?;
     let what = summary(&request, &[]);
     request.note.get_or_insert_with(|| format!("delete {what}"));
     let done = admin.delete_objects(&by, &request).await;
@@ -43,9 +42,8 @@ pub(super) async fn delete(
 pub(super) async fn set(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(mut request): JsonBody<EditRequest>,
 ) -> ApiResult<ChangeResponse> {
-    let mut request: EditRequest = parse_json(&body)?;
     if request.names.len() != 1 || !(1..=MAX_ITEMS).contains(&request.fields.len()) {
         return Err(AdminError::bad_request(format!("give one name and 1 to {MAX_ITEMS} fields")));
     }

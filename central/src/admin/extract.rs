@@ -8,11 +8,17 @@ use http::request::Parts;
 use serde::de::DeserializeOwned;
 
 use super::error::AdminError;
-use super::{MAX_BODY_BYTES, MAX_FILES_BODY_BYTES};
+use super::{MAX_BODY_BYTES, MAX_FILES_BODY_BYTES, parse_json};
 
 /// The fully buffered request body.
 #[derive(Debug)]
 pub(super) struct BufferedBody(pub(super) Bytes);
+
+/// The request body, parsed as JSON whatever its `Content-Type`.
+pub(super) struct JsonBody<T>(pub(super) T);
+
+/// As [`JsonBody`], but an empty body is the default value.
+pub(super) struct OptionalJsonBody<T>(pub(super) T);
 
 /// The query parameters, in order.
 #[derive(Debug)]
@@ -40,6 +46,24 @@ impl<S: Send + Sync> FromRequest<S> for BufferedBody {
             };
             AdminError::unreadable(error.status(), why)
         })
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
+    type Rejection = AdminError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, AdminError> {
+        let BufferedBody(body) = BufferedBody::from_request(request, state).await?;
+        parse_json(&body).map(Self)
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned + Default> FromRequest<S> for OptionalJsonBody<T> {
+    type Rejection = AdminError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, AdminError> {
+        let BufferedBody(body) = BufferedBody::from_request(request, state).await?;
+        if body.is_empty() { Ok(Self(T::default())) } else { parse_json(&body).map(Self) }
     }
 }
 

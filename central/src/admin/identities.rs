@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse as _;
-use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
 use base::{KeyHash, Name, Only, RegionName, Role, WallMs};
+use central_core::access::Permission;
 use central_core::identities::{IdentityCommand, IdentityRejection, TokenRecord, TokenTerms};
 use central_core::{Command, CommandReply, ReplicatedState};
 use http::StatusCode;
@@ -19,9 +18,10 @@ use mesh::pki::{self, IssuedCertificate};
 use wire::identity::IssuerTerms;
 
 use super::error::AdminError;
-use super::extract::{BufferedBody, PathParams};
+use super::extract::{JsonBody, OptionalJsonBody, PathParams};
 use super::members::audit;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
+use super::routes::Routes;
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::identities::issuer_key_id;
 
@@ -34,14 +34,31 @@ const TTL_S: RangeInclusive<u32> = 1..=3_650 * DAY_S;
 /// Maximum size of the CA certificates and of the CA key, each, in bytes.
 const MAX_PEM_BYTES: usize = 16 * 1024;
 
-pub(super) fn routes() -> Router<Arc<AdminState>> {
-    Router::new()
-        .route("/v1/issuer", post(set_issuer).delete(withdraw_issuer))
-        .route("/v1/tokens", get(list_tokens).post(create_token))
-        .route("/v1/tokens/{id}", delete(revoke_token))
-        .route("/v1/nodes", get(list_nodes))
-        .route("/v1/nodes/{name}", delete(remove_node))
-        .route("/v1/nodes/{name}/revoke", post(revoke_node))
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .post("/v1/issuer", set_issuer, Permission::Administer)
+        .describe("delegate_ca", "Delegates the CA to central, which then signs certificates.");
+    routes
+        .delete("/v1/issuer", withdraw_issuer, Permission::Administer)
+        .describe("withdraw_ca", "Withdraws the CA from central.");
+    routes
+        .get("/v1/tokens", list_tokens, Permission::Administer)
+        .describe("list_join_tokens", "Lists the join tokens, without their secrets.");
+    routes
+        .post("/v1/tokens", create_token, Permission::Administer)
+        .describe("create_join_token", "Creates a token with which nodes join.");
+    routes
+        .delete("/v1/tokens/{id}", revoke_token, Permission::Administer)
+        .describe("revoke_join_token", "Revokes a join token.");
+    routes
+        .get("/v1/nodes", list_nodes, Permission::ReadMesh)
+        .describe("list_nodes", "Lists the known identities and their states.");
+    routes
+        .delete("/v1/nodes/{name}", remove_node, Permission::Administer)
+        .describe("remove_node", "Removes a stopped edge.");
+    routes
+        .post("/v1/nodes/{name}/revoke", revoke_node, Permission::Administer)
+        .describe("revoke_node", "Revokes the certificates of a node or an operator.");
 }
 
 /// Checks the operator's certificate at each request, because a connection may outlast its revocation.
@@ -63,9 +80,9 @@ pub(super) fn refuse_revoked(router: Router, directory: PeerDirectory, certifica
 async fn set_issuer(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::IssuerRequest>,
 ) -> ApiResult<api::IssuerResponse> {
-    audited(&by, "delegate the CA", "", admin.set_issuer(parse_json(&body)?).await)
+    audited(&by, "delegate the CA", "", admin.set_issuer(request).await)
 }
 
 async fn withdraw_issuer(
@@ -85,9 +102,8 @@ async fn withdraw_issuer(
 async fn create_token(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::TokenRequest>,
 ) -> ApiResult<api::CreatedToken> {
-    let request: api::TokenRequest = parse_json(&body)?;
     let what = format!("{} in {}", request.role, request.region);
     let done = admin.create_token(request, &by).await;
     let id = done.as_ref().map(|created| format!("{} for ", created.id)).unwrap_or_default();
@@ -131,10 +147,8 @@ async fn revoke_node(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
-    BufferedBody(body): BufferedBody,
+    OptionalJsonBody(request): OptionalJsonBody<api::RevokeNodeRequest>,
 ) -> ApiResult<api::NodeRow> {
-    let request: api::RevokeNodeRequest =
-        if body.is_empty() { api::RevokeNodeRequest::default() } else { parse_json(&body)? };
     audited(&by, "revoke node", name.as_str(), admin.revoke_node(&name, request.role, &by).await)
 }
 

@@ -11,8 +11,8 @@ use settings::HostPort;
 use wire::control::NodeAddr;
 
 use super::error::AdminError;
-use super::extract::{BufferedBody, PathParams};
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
+use super::extract::{JsonBody, PathParams};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::consensus::{MemberChange, MemberError};
 
@@ -34,9 +34,8 @@ pub(super) async fn list(State(admin): SharedState) -> Json<api::MembersResponse
 pub(super) async fn add(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(new): JsonBody<api::AddMemberRequest>,
 ) -> ApiResult<api::MembersResponse> {
-    let new: api::AddMemberRequest = parse_json(&body)?;
     let done = admin.add(&new).await;
     audit(&by, "add member", &format!("{} as {}", new.name, new.id), &done);
     done?;
@@ -58,9 +57,9 @@ pub(super) async fn remove(
 pub(super) async fn transfer(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::TransferRequest>,
 ) -> ApiResult<api::MembersResponse> {
-    let api::TransferRequest { to } = parse_json(&body)?;
+    let api::TransferRequest { to } = request;
     let done = admin.transfer(to).await;
     audit(&by, "transfer leadership", &to.to_string(), &done);
     done?;

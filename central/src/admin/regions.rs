@@ -9,9 +9,9 @@ use central_core::{Command, CommandReply};
 use wire::regions::{Latch, OrderKind, SiteName, TrafficOrder};
 
 use super::error::AdminError;
-use super::extract::{BufferedBody, PathParams};
+use super::extract::{JsonBody, PathParams};
 use super::members::audit;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 
 pub(super) async fn list(State(admin): SharedState) -> Json<api::RegionsResponse> {
@@ -26,27 +26,27 @@ pub(super) async fn drain(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::SiteOrderRequest>,
 ) -> ApiResult<api::RegionsResponse> {
-    admin.order(&by, "drain", OrderKind::Drain, site, parse_json(&body)?).await
+    admin.order(&by, "drain", OrderKind::Drain, site, request).await
 }
 
 pub(super) async fn shift(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::SiteOrderRequest>,
 ) -> ApiResult<api::RegionsResponse> {
-    admin.order(&by, "shift", OrderKind::Shift, site, parse_json(&body)?).await
+    admin.order(&by, "shift", OrderKind::Shift, site, request).await
 }
 
 pub(super) async fn latch(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::SiteLatchRequest>,
 ) -> ApiResult<api::RegionsResponse> {
-    let api::SiteLatchRequest { model, replica } = parse_json(&body)?;
+    let api::SiteLatchRequest { model, replica } = request;
     let latch = Latch { site, model, replica };
     admin.steer(&by, "latch", &latch.to_string(), SteerCommand::Latch(latch, LatchCause::Operator)).await?;
     Ok(Json(admin.regions.overview()))
@@ -56,9 +56,9 @@ pub(super) async fn return_site(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::SiteReturnRequest>,
 ) -> ApiResult<api::RegionsResponse> {
-    let api::SiteReturnRequest { model } = parse_json(&body)?;
+    let api::SiteReturnRequest { model } = request;
     let what = model.as_ref().map_or_else(|| site.to_string(), |model| format!("{model} at {site}"));
     admin.steer(&by, "return", &what, SteerCommand::Return(site, model)).await?;
     Ok(Json(admin.regions.overview()))
@@ -82,9 +82,8 @@ pub(super) async fn propose(State(admin): SharedState) -> ApiResult<api::Proposa
 pub(super) async fn apply(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(rollout): JsonBody<Rollout>,
 ) -> ApiResult<api::PlacementResponse> {
-    let rollout: Rollout = parse_json(&body)?;
     admin
         .steer(
             &by,
@@ -99,9 +98,9 @@ pub(super) async fn apply(
 pub(super) async fn auto(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::AutoPlacementRequest>,
 ) -> ApiResult<api::PlacementResponse> {
-    let api::AutoPlacementRequest { on } = parse_json(&body)?;
+    let api::AutoPlacementRequest { on } = request;
     admin.steer(&by, "automatic placement", if on { "on" } else { "off" }, SteerCommand::Auto(on)).await?;
     Ok(Json(admin.regions.placement()))
 }

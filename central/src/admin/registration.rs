@@ -1,11 +1,9 @@
 //! Admin handlers for the tokens with which model servers register.
 
-use std::sync::Arc;
-
 use axum::extract::State;
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use central_core::CommandReply;
+use central_core::access::Permission;
 use central_core::registration::RegistrationCommand;
 use mesh::join::{hash, token_id};
 use upstream::registration::{AddressRange, parse_domain};
@@ -13,9 +11,10 @@ use wire::catalog::Model;
 use wire::catalog::policy::registration::RegistrationToken;
 
 use super::error::AdminError;
-use super::extract::BufferedBody;
+use super::extract::JsonBody;
 use super::members::audit;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
+use super::routes::Routes;
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 
 /// Lets secret scanners and people tell the token from other credentials.
@@ -23,10 +22,16 @@ const TOKEN_PREFIX: &str = "portolan-replica-";
 /// Maximum regions, networks and domains of a token, each.
 const MAX_RESTRICTIONS: usize = 32;
 
-pub(super) fn routes() -> Router<Arc<AdminState>> {
-    Router::new()
-        .route("/v1/replica-tokens", get(list).post(create))
-        .route("/v1/replica-tokens/revoke", post(revoke))
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .get("/v1/replica-tokens", list, Permission::Administer)
+        .describe("list_replica_tokens", "Lists model servers' registration tokens, without their secrets.");
+    routes
+        .post("/v1/replica-tokens", create, Permission::Administer)
+        .describe("create_replica_token", "Creates a token with which model servers register.");
+    routes
+        .post("/v1/replica-tokens/revoke", revoke, Permission::Administer)
+        .describe("revoke_replica_token", "Revokes a registration token, and removes its replicas.");
 }
 
 async fn list(State(admin): SharedState) -> ApiResult<Vec<api::ReplicaTokenRow>> {
@@ -37,9 +42,8 @@ async fn list(State(admin): SharedState) -> ApiResult<Vec<api::ReplicaTokenRow>>
 async fn create(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::ReplicaTokenRequest>,
 ) -> ApiResult<api::CreatedReplicaToken> {
-    let request: api::ReplicaTokenRequest = parse_json(&body)?;
     let model = request.model.clone();
     let done = admin.create_replica_token(request, &by).await;
     let name = done.as_ref().map(|created| format!("{} of ", created.name)).unwrap_or_default();
@@ -50,9 +54,8 @@ async fn create(
 async fn revoke(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::RevokeReplicaTokenRequest>,
 ) -> ApiResult<api::ReplicaTokenRow> {
-    let request: api::RevokeReplicaTokenRequest = parse_json(&body)?;
     let catalog = admin.current().await?;
     let found = catalog
         .models

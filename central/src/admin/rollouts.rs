@@ -1,12 +1,10 @@
 //! Admin handlers of canary rollouts. Each responds with the rollout's status after the change.
 
-use std::sync::Arc;
-
 use axum::extract::State;
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use base::{Name, Only, WallMs};
 use canary::Findings;
+use central_core::access::Permission;
 use central_core::rollouts::{
     RolloutChange, RolloutCommand, RolloutPhase, RolloutRecord, RolloutSpec, catalog, percent,
 };
@@ -14,9 +12,10 @@ use central_core::{Command, CommandRejection, CommandReply, ReplicatedState};
 use wire::catalog::rollout::{CheckSettings, FULL_SHARE, RolloutCheck};
 
 use super::error::AdminError;
-use super::extract::{BufferedBody, PathParams};
+use super::extract::{JsonBody, OptionalJsonBody, PathParams};
 use super::members::audit;
-use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
+use super::routes::Routes;
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api::{self, RolloutStatus};
 use crate::rollouts::{Verdict, findings, hold_reason, verdict};
 
@@ -28,14 +27,29 @@ const DEFAULT_MAX_HARM: f64 = 2.0;
 /// A change that shares its log entry with another epoch is refused, and proposed again.
 const MAX_PROPOSALS: usize = 8;
 
-pub(super) fn routes() -> Router<Arc<AdminState>> {
-    Router::new()
-        .route("/v1/rollouts", get(list).post(start))
-        .route("/v1/rollouts/{name}", get(show))
-        .route("/v1/rollouts/{name}/share", post(set_share))
-        .route("/v1/rollouts/{name}/resume", post(resume))
-        .route("/v1/rollouts/{name}/promote", post(promote))
-        .route("/v1/rollouts/{name}/abort", post(abort))
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .get("/v1/rollouts", list, Permission::ReadMesh)
+        .describe("list_rollouts", "Lists the canary rollouts, newest first.");
+    routes.post("/v1/rollouts", start, Permission::Operate).describe(
+        "start_rollout",
+        "Starts a rollout; 409 if it does not fit the configuration or another one.",
+    );
+    routes
+        .get("/v1/rollouts/{name}", show, Permission::ReadMesh)
+        .describe("get_rollout", "Returns a rollout's state and the results of its checks.");
+    routes
+        .post("/v1/rollouts/{name}/share", set_share, Permission::Operate)
+        .describe("set_rollout_share", "Sets the canary's share in percent, and pauses the steps.");
+    routes
+        .post("/v1/rollouts/{name}/resume", resume, Permission::Operate)
+        .describe("resume_rollout", "Goes on with the steps.");
+    routes
+        .post("/v1/rollouts/{name}/promote", promote, Permission::Operate)
+        .describe("promote_rollout", "Promotes the canary; 409 if the step lacks the evidence.");
+    routes
+        .post("/v1/rollouts/{name}/abort", abort, Permission::Operate)
+        .describe("abort_rollout", "Aborts a rollout, also after its promotion.");
 }
 
 async fn list(State(admin): SharedState) -> ApiResult<api::RolloutsResponse> {
@@ -56,9 +70,8 @@ async fn show(State(admin): SharedState, PathParams(name): PathParams<Name>) -> 
 async fn start(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::StartRolloutRequest>,
 ) -> ApiResult<RolloutStatus> {
-    let request: api::StartRolloutRequest = parse_json(&body)?;
     let name = request.name.clone();
     let starting = async {
         let spec = spec_of(request, admin.host.random_u64()).map_err(AdminError::bad_request)?;
@@ -73,9 +86,9 @@ async fn set_share(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::RolloutShareRequest>,
 ) -> ApiResult<RolloutStatus> {
-    let api::RolloutShareRequest { share } = parse_json(&body)?;
+    let api::RolloutShareRequest { share } = request;
     let share = hundredths("share", share).map_err(AdminError::bad_request)?;
     let note = format!("paused at {}", percent(share));
     let change = |record: &RolloutRecord| {
@@ -106,10 +119,9 @@ async fn promote(
     State(admin): SharedState,
     Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
-    BufferedBody(body): BufferedBody,
+    OptionalJsonBody(request): OptionalJsonBody<api::PromoteRolloutRequest>,
 ) -> ApiResult<RolloutStatus> {
-    let api::PromoteRolloutRequest { force } =
-        if body.is_empty() { api::PromoteRolloutRequest::default() } else { parse_json(&body)? };
+    let api::PromoteRolloutRequest { force } = request;
     let change = |record: &RolloutRecord| {
         let note = match hold_reason(record, &findings(record)).filter(|_| record.phase.is_judged()) {
             None => "promoted".to_owned(),

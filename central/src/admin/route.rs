@@ -13,9 +13,9 @@ use wire::explain::{AccountBalance, MAX_BODY_BYTES, RouteQuery, RouteReply};
 use wire::frame::FrameKind;
 
 use super::error::AdminError;
-use super::extract::BufferedBody;
+use super::extract::JsonBody;
 use super::reads::account_status;
-use super::{AdminState, ApiResult, SharedState, parse_json};
+use super::{AdminState, ApiResult, SharedState};
 use crate::api::RouteExplainRequest;
 
 /// The format level from which edges answer route queries.
@@ -30,9 +30,8 @@ const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// Needs no quorum, so that routing can be examined during an outage.
 pub(super) async fn explain(
     State(admin): SharedState,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<RouteExplainRequest>,
 ) -> ApiResult<serde_json::Value> {
-    let request: RouteExplainRequest = parse_json(&body)?;
     check_size(&request)?;
     if admin.overview.sessions.has_quorum() {
         admin.consensus.read_index().await?;

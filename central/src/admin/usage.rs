@@ -7,8 +7,8 @@ mod filters;
 
 use axum::Json;
 use axum::extract::State;
-use axum::response::{IntoResponse as _, Response};
 use base::{Name, RequestId, UserHash, WallMs};
+use central_core::access::Permission;
 use ring::digest;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -19,6 +19,7 @@ use wire::ledger::{Receipt, ReceiptRouting};
 
 use super::error::AdminError;
 use super::extract::QueryParams;
+use super::routes::{Route, Routes};
 use super::{AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::usage::missing_entries;
@@ -40,12 +41,50 @@ struct UsageParams {
     partial: bool,
 }
 
+pub(super) fn routes(routes: &mut Routes) {
+    let route = routes
+        .get("/v1/usage", totals, Permission::ReadUsage)
+        .describe(
+            "get_usage",
+            "Returns totals by any dimensions; without parameters, a list of all-time totals.",
+        )
+        .query::<String>(
+            "by",
+            "Dimensions to group by, separated by commas. Without any, there is one total.",
+        )
+        .page_limit(ROW_LIMITS);
+    describe_filters(route);
+    let route = routes
+        .get("/v1/receipts", receipts, Permission::ReadUsage)
+        .describe("list_receipts", "Lists receipts, newest first; a short page need not be the last.")
+        .query::<String>("request", "Only the receipts of this request id.")
+        .page_limit(RECEIPT_LIMITS);
+    describe_filters(route);
+}
+
+fn describe_filters(route: &mut Route) {
+    const TIME: &str = "a day in UTC, an RFC 3339 time, or an age such as `30m`, `24h` or `7d`";
+    route
+        .query::<String>(
+            "since",
+            &format!("The earliest end of a request: {TIME}. Totals cover whole hours."),
+        )
+        .query::<String>("until", &format!("The latest end of a request: {TIME}."))
+        .query::<String>("user", "Only this end user, by name.")
+        .query::<String>("user_hash", "Only this end user, by the 16 hexadecimal digits of the hash.")
+        .query::<String>("cursor", "The `next` of the previous page.")
+        .query::<bool>("partial", "Whether to respond even if this node lacks receipts.");
+    for dimension in Dimension::ALL.iter().filter(|one| !one.is_time() && **one != Dimension::User) {
+        route.query::<String>(dimension.as_str(), "Only this value; if empty, the requests that have none.");
+    }
+}
+
 pub(super) async fn totals(
     State(admin): SharedState,
     QueryParams(pairs): QueryParams,
-) -> Result<Response, AdminError> {
+) -> ApiResult<api::UsageResponse> {
     if pairs.is_empty() {
-        return Ok(Json(lifetime_totals(&admin).await?).into_response());
+        return Ok(Json(api::UsageResponse::Lifetime(lifetime_totals(&admin).await?)));
     }
     let params = UsageParams::parse(&pairs, admin.host.wall())?;
     if params.request.is_some() {
@@ -78,7 +117,7 @@ pub(super) async fn totals(
         by,
         unknown,
     };
-    Ok(Json(report).into_response())
+    Ok(Json(api::UsageResponse::Report(report)))
 }
 
 async fn lifetime_totals(admin: &AdminState) -> Result<Vec<api::UsageRow>, AdminError> {

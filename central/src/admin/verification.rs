@@ -4,18 +4,17 @@ use axum::Json;
 use axum::extract::State;
 
 use super::error::AdminError;
-use super::extract::BufferedBody;
+use super::extract::JsonBody;
 use super::members::audit;
-use super::{ActorExtension, AdminState, ApiResult, SharedState, parse_json};
+use super::{ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::verification::{Verifier, VerifyError};
 
 pub(super) async fn verify(
     State(admin): SharedState,
     axum::Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::VerifyRequest>,
 ) -> ApiResult<api::VerifyResponse> {
-    let request: api::VerifyRequest = parse_json(&body)?;
     admin.consensus.read_index().await?;
     // No error has status 503, at which a client would spend again at another node.
     let done = Box::pin(admin.verifier().verify(&request)).await.map_err(|error| match error {

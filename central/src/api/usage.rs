@@ -6,6 +6,16 @@ use base::{Amount, BudgetId, ModelName, Name, NanoUsd, TenantName, Tokens, WallM
 use serde::{Deserialize, Serialize};
 use usage_store::{Dimension, ReceiptTotal};
 
+/// Response to `GET /v1/usage`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[serde(untagged)]
+pub enum UsageResponse {
+    /// The response to a request without parameters.
+    Lifetime(Vec<UsageRow>),
+    /// The response to a request with parameters.
+    Report(UsageReport),
+}
+
 /// One row of `GET /v1/usage` without parameters: totals since the mesh was created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]

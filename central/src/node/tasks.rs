@@ -98,6 +98,7 @@ impl NodeTasks {
             regions: Arc::clone(&regions),
             large_files: tokio::sync::Mutex::default(),
             backup_turn: Arc::default(),
+            rate_limiter: admin::RateLimiter::new(node.config.admin_requests_per_s),
             data: node.config.data.clone(),
         });
         let mut others = vec![

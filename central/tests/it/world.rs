@@ -308,6 +308,7 @@ fn config(dir: &TempDir) -> CentralConfig {
         id: NodeId(1),
         mesh: CentralMeshConfig { listen: LOOPBACK, advertise: None, credentials: dir.path().to_owned() },
         admin: LOOPBACK,
+        admin_requests_per_s: central::config::DEFAULT_ADMIN_REQUESTS_PER_S,
         metrics: None,
         seal_keys: Some(dir.path().join("seal.keys")),
         upstream_authorities: None,

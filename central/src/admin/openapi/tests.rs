@@ -1,0 +1,67 @@
+//! Checks that the OpenAPI document is complete, and that the committed copy is current.
+
+use super::*;
+
+fn references(value: &Value, found: &mut BTreeSet<String>) {
+    match value {
+        Value::Object(fields) => {
+            found.extend(fields.get("$ref").and_then(Value::as_str).map(str::to_owned));
+            fields.values().for_each(|field| references(field, found));
+        }
+        Value::Array(items) => items.iter().for_each(|item| references(item, found)),
+        _scalar => {}
+    }
+}
+
+#[test]
+fn every_route_is_described_in_full() {
+    let (table, mut ids) = (route_table(), BTreeSet::new());
+    for route in table.iter() {
+        let id = &route.id;
+        assert!(ids.insert(id), "two routes are named {id}");
+        assert!(
+            id.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_'),
+            "{id} is not in snake case"
+        );
+        assert!(route.summary.ends_with('.'), "{id} needs a sentence");
+        assert!(route.response.is_some(), "{id} needs `returns`");
+        assert_eq!(path_names(&route.path).count(), route.path_params.len(), "the parameters of {id}");
+        let is_known = |status: &http::StatusCode| ERRORS.iter().any(|(known, ..)| *known == status.as_u16());
+        assert!(route.errors.iter().all(is_known), "{id} has an undescribed error");
+    }
+    // The router refuses paths that overlap.
+    drop(table.into_router());
+}
+
+#[test]
+fn every_reference_names_exactly_one_schema() {
+    let mut components = Components::default();
+    let document = build(&route_table(), &mut components);
+    assert!(components.conflicts.is_empty(), "rename with `#[schema(as = …)]`: {:?}", components.conflicts);
+    let mut found = BTreeSet::new();
+    references(&document, &mut found);
+    assert!(found.contains("#/components/schemas/ConfigLimits"));
+    found.retain(|target| document.pointer(target.trim_start_matches('#')).is_none());
+    assert!(found.is_empty(), "{found:?}");
+}
+
+#[test]
+fn an_operation_has_the_types_and_the_permission_of_its_route() {
+    let document: Value = serde_json::from_str(openapi()).unwrap();
+    let refund = &document["paths"]["/v1/edges/{name}/crashes/{life}/refund"]["post"];
+    assert_eq!(refund["x-permission"], "correct_ledger");
+    assert_eq!(refund["parameters"][0]["schema"]["$ref"], "#/components/schemas/Name");
+    assert_eq!(refund["parameters"][1]["schema"]["maximum"], u32::MAX);
+    let schema = |body: &Value| body["content"][JSON]["schema"].clone();
+    assert_eq!(schema(&refund["requestBody"])["$ref"], "#/components/schemas/CrashRefundRequest");
+    assert_eq!(schema(&refund["responses"]["200"])["$ref"], "#/components/schemas/DecisionResponse");
+    assert_eq!(refund["responses"]["504"]["$ref"], "#/components/responses/Unknown");
+    let epochs = schema(&document["paths"]["/v1/epochs"]["get"]["responses"]["200"]);
+    assert_eq!(epochs, json!({"type": "array", "items": {"$ref": "#/components/schemas/EpochRow"}}));
+}
+
+#[test]
+fn the_committed_document_is_current() {
+    let committed = include_str!("../../../../docs/openapi.json");
+    assert!(committed == openapi(), "run `cargo run -q -- openapi > docs/openapi.json`");
+}

@@ -1,0 +1,199 @@
+//! Derives the description of a route from the argument types and the result type of its handler.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::extract::State;
+use axum::response::Response;
+use axum::{Extension, Json};
+use base::{ModelName, Name, RegionName, TenantName};
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+use utoipa::openapi::{RefOr, Schema};
+use wire::regions::SiteName;
+
+use super::extract::{BufferedBody, JsonBody, OptionalJsonBody, PathParams, QueryParams};
+use super::routes::{Content, Route};
+
+/// A schema that is built only when the document is.
+#[derive(Clone)]
+pub(super) enum SchemaSource {
+    Type(fn(&mut Components) -> Value),
+    Literal(Value),
+}
+
+impl SchemaSource {
+    pub(super) fn of<T: ToSchema>() -> Self {
+        Self::Type(Components::add_type::<T>)
+    }
+
+    pub(super) fn build(&self, components: &mut Components) -> Value {
+        match self {
+            Self::Type(build) => build(components),
+            Self::Literal(schema) => schema.clone(),
+        }
+    }
+}
+
+/// The named schemas of the document.
+#[derive(Default)]
+pub(super) struct Components {
+    pub(super) schemas: BTreeMap<String, Value>,
+    /// Names that two different schemas have.
+    pub(super) conflicts: BTreeSet<String>,
+}
+
+impl Components {
+    /// Adds a schema, and returns a reference to it.
+    pub(super) fn add(&mut self, name: &str, schema: Value) -> Value {
+        match self.schemas.get(name) {
+            Some(known) if *known == schema => {}
+            Some(_other) => drop(self.conflicts.insert(name.to_owned())),
+            None => drop(self.schemas.insert(name.to_owned(), schema)),
+        }
+        reference(name)
+    }
+
+    /// Adds the schemas of `T` and of the types in it, and returns a schema that refers to them.
+    pub(super) fn add_type<T: ToSchema>(&mut self) -> Value {
+        let mut nested = Vec::new();
+        T::schemas(&mut nested);
+        self.add_derived(&T::name(), std::any::type_name::<T>(), &T::schema(), nested)
+    }
+
+    fn add_derived(
+        &mut self,
+        name: &str,
+        type_name: &str,
+        schema: &RefOr<Schema>,
+        nested: Vec<(String, RefOr<Schema>)>,
+    ) -> Value {
+        for (name, schema) in nested {
+            self.add(&name, json!(schema));
+        }
+        let schema = json!(schema);
+        if name != "Vec" {
+            return self.add_unless_primitive(name, schema);
+        }
+        // A list's schema includes that of its item, but not the item's name.
+        let item = type_name.trim_end_matches('>').rsplit([':', '<']).next().unwrap_or_default();
+        let items = self.add_unless_primitive(item, schema.get("items").cloned().unwrap_or_default());
+        json!({"type": "array", "items": items})
+    }
+
+    fn add_unless_primitive(&mut self, name: &str, schema: Value) -> Value {
+        let is_primitive = ["String", "Value"].contains(&name) || name.starts_with(char::is_lowercase);
+        if is_primitive { schema } else { self.add(name, schema) }
+    }
+}
+
+/// A reference to a named schema.
+pub(super) fn reference(name: &str) -> Value {
+    json!({"$ref": format!("#/components/schemas/{name}")})
+}
+
+/// A handler with the argument types `Args`.
+pub(super) trait Signature<Args> {
+    fn describe(route: &mut Route);
+}
+
+/// The type of a handler's argument.
+pub(super) trait HandlerInput {
+    fn describe(_route: &mut Route) {}
+}
+
+/// The type of a handler's result.
+pub(super) trait HandlerOutput {
+    fn describe(_route: &mut Route) {}
+}
+
+/// The type of a path's parameters.
+pub(super) trait PathSchemas {
+    fn schemas() -> Vec<SchemaSource>;
+}
+
+macro_rules! signature {
+    ($($arg:ident),*) => {
+        impl<H, Fut, $($arg: HandlerInput),*> Signature<($($arg,)*)> for H
+        where
+            H: FnOnce($($arg),*) -> Fut,
+            Fut: Future,
+            Fut::Output: HandlerOutput,
+        {
+            fn describe(route: &mut Route) {
+                $(<$arg as HandlerInput>::describe(route);)*
+                <Fut::Output as HandlerOutput>::describe(route);
+            }
+        }
+    };
+}
+
+signature!();
+signature!(A);
+signature!(A, B);
+signature!(A, B, C);
+signature!(A, B, C, D);
+signature!(A, B, C, D, E);
+signature!(A, B, C, D, E, F);
+
+impl<T> HandlerInput for State<T> {}
+impl<T> HandlerInput for Extension<T> {}
+impl HandlerInput for http::HeaderMap {}
+impl HandlerInput for QueryParams {}
+impl HandlerInput for BufferedBody {}
+
+impl<T: PathSchemas> HandlerInput for PathParams<T> {
+    fn describe(route: &mut Route) {
+        route.path_params = T::schemas();
+    }
+}
+
+impl<T: ToSchema> HandlerInput for JsonBody<T> {
+    fn describe(route: &mut Route) {
+        route.request = Some(Content::json(SchemaSource::of::<T>()));
+    }
+}
+
+impl<T: ToSchema> HandlerInput for OptionalJsonBody<T> {
+    fn describe(route: &mut Route) {
+        route.takes::<T>().is_body_optional = true;
+    }
+}
+
+impl HandlerOutput for Response {}
+
+impl<T: ToSchema> HandlerOutput for Json<T> {
+    fn describe(route: &mut Route) {
+        route.returns::<T>();
+    }
+}
+
+impl<T: HandlerOutput, E> HandlerOutput for Result<T, E> {
+    fn describe(route: &mut Route) {
+        T::describe(route);
+    }
+}
+
+/// The statuses other than 200 are declared with the route.
+impl<T: HandlerOutput> HandlerOutput for (http::StatusCode, T) {
+    fn describe(route: &mut Route) {
+        T::describe(route);
+    }
+}
+
+macro_rules! path_schemas {
+    ($($type:ty),*) => { $(
+        impl PathSchemas for $type {
+            fn schemas() -> Vec<SchemaSource> {
+                vec![SchemaSource::of::<Self>()]
+            }
+        }
+    )* };
+}
+
+path_schemas!(String, u32, u64, Name, TenantName, RegionName, ModelName, SiteName);
+
+impl<A: PathSchemas, B: PathSchemas> PathSchemas for (A, B) {
+    fn schemas() -> Vec<SchemaSource> {
+        A::schemas().into_iter().chain(B::schemas()).collect()
+    }
+}
