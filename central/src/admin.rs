@@ -12,6 +12,7 @@ mod edit;
 mod error;
 mod extract;
 mod identities;
+mod keys;
 mod members;
 mod openapi;
 mod paging;
@@ -99,6 +100,7 @@ fn route_table() -> Routes {
     table::routes(&mut routes);
     usage::routes(&mut routes);
     identities::routes(&mut routes);
+    keys::routes(&mut routes);
     rollouts::routes(&mut routes);
     registration::routes(&mut routes);
     openapi::routes(&mut routes);

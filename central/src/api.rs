@@ -6,6 +6,7 @@ mod credit;
 mod diagnostics;
 mod edit;
 mod identities;
+mod keys;
 mod refusal;
 mod regions;
 mod registration;
@@ -23,6 +24,9 @@ pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse};
 pub use edit::EditRequest;
 pub use identities::{
     CreatedToken, IssuerRequest, IssuerResponse, NodeRow, RevokeNodeRequest, TokenRequest, TokenRow,
+};
+pub use keys::{
+    ApiKeyRow, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyPage, KeyState, RotateKeyRequest,
 };
 pub use refusal::{RefusalBudget, RefusalLastGrant, RefusalResponse};
 pub use regions::{

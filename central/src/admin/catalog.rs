@@ -186,8 +186,7 @@ impl AdminState {
 
     async fn revoke(&self, by: &Actor, name: &str) -> Result<api::ChangeResponse, AdminError> {
         self.commit_change(|current| async move {
-            let key = current.keys.get(name).cloned();
-            let mut key = key.ok_or_else(|| AdminError::not_found(format!("no key {}", redact(name))))?;
+            let mut key = super::keys::changeable_key(by, &current, name)?.clone();
             if key.revoked {
                 return Ok(ChangeStep::Unchanged(format!("key {name} is already revoked")));
             }
@@ -199,6 +198,7 @@ impl AdminState {
                 by: by.name.clone(),
                 note: format!("revoke key {name}"),
             };
+            self.authorize_change(by, &current, &central_core::keys::applied(&current, &change.changes))?;
             Ok(ChangeStep::Propose(Command::ChangeCatalog(change), format!("key {name} is revoked")))
         })
         .await

@@ -10,6 +10,7 @@ mod context;
 mod diagnostics;
 mod edit;
 pub(crate) mod identities;
+pub(crate) mod keys;
 mod ledger;
 mod members;
 mod models;
@@ -34,7 +35,7 @@ use clap::{ColorChoice, Parser, Subcommand};
 pub(crate) use admin::{AdminArgs, ConfirmArgs, ReportArgs};
 pub(crate) use bills::{BillsCheckArgs, BillsCommand};
 pub(crate) use budgets::{Budgets, BudgetsCommand, CorrectArgs, Leases, LeasesCommand};
-pub(crate) use catalog::{FileArgs, Keys};
+pub(crate) use catalog::FileArgs;
 pub(crate) use context::{ContextArgs, ContextCommand};
 pub(crate) use diagnostics::{Doctor, Explain};
 pub(crate) use edit::{DeleteArgs, EditArgs, SetArgs};
@@ -176,10 +177,10 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: rollout::RolloutCommand,
     },
-    /// Manage client API keys
+    /// Create, list, rotate and revoke client API keys
     Keys {
         #[command(subcommand)]
-        command: Keys,
+        command: keys::Keys,
     },
     /// Audit the budget ledger and refund crash charges
     Ledger {

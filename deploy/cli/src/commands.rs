@@ -8,6 +8,7 @@ mod decisions;
 pub(crate) mod edit;
 pub(crate) mod explain;
 pub(crate) mod identities;
+pub(crate) mod keys;
 mod leases;
 mod ledger;
 mod members;
@@ -28,7 +29,7 @@ use base::RequestId;
 use runtime::Host;
 use serde::Serialize;
 
-use crate::args::{self, AdminArgs, BillsCommand, Keys, LedgerCommand, ReportArgs};
+use crate::args::{self, AdminArgs, BillsCommand, LedgerCommand, ReportArgs};
 use crate::client::AdminClient;
 use crate::confirm::confirm;
 use crate::context::resolve;
@@ -73,14 +74,6 @@ pub(crate) fn rollback(epoch: u64, yes: bool, report: &ReportArgs) -> CliResult 
             yes,
         )?;
         catalog::rollback(&admin, epoch, report.json).await
-    })
-}
-
-pub(crate) fn keys(command: &Keys) -> CliResult {
-    let Keys::Revoke { name, confirm: ask, report } = command;
-    with_admin(&report.reach, |admin| async move {
-        confirm(&format!("Permanently revoke key {name} in the mesh at {}?", admin.address()), ask.yes)?;
-        catalog::revoke(&admin, name, report.json).await
     })
 }
 

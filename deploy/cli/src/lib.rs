@@ -86,7 +86,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Delete(options) => commands::edit::delete(&options),
         Command::Epochs(report) => commands::epochs(&report),
         Command::Rollback { epoch, confirm, report } => commands::rollback(epoch, confirm.yes, &report),
-        Command::Keys { command } => commands::keys(&command),
+        Command::Keys { command } => commands::keys::run(&command),
         Command::Ledger { command } => commands::ledger(&command),
         Command::Budgets(options) => commands::budgets(&options),
         Command::Leases(options) => commands::leases(&options),

@@ -74,7 +74,7 @@ pub fn mint(
             key.edit_lifecycle(|lifecycle| {
                 lifecycle.expires = definition.expires;
                 lifecycle.mint = Some(definition.record.clone());
-                lifecycle.issue = Some(issue(secret, None));
+                lifecycle.issue = Some(issue(secret, definition.record.at, None));
             });
         }
         changes.push(Change::Put(object));
@@ -93,13 +93,13 @@ pub fn rotate(key: &Key, secret: &NewSecret, rotation: Rotation) -> Key {
     rotated.edit_lifecycle(|lifecycle| {
         lifecycle.expires = rotation.expires.or(lifecycle.expires);
         lifecycle.previous = (until > rotation.at).then_some(PreviousSecret { hash: key.hash, until });
-        lifecycle.issue = Some(issue(secret, rotation.request));
+        lifecycle.issue = Some(issue(secret, rotation.at, rotation.request));
     });
     rotated
 }
 
-fn issue(secret: &NewSecret, request: Option<RequestDigest>) -> SecretIssue {
-    SecretIssue { hint: Some(secret.hint.clone()), request, ..SecretIssue::default() }
+fn issue(secret: &NewSecret, at: WallMs, request: Option<RequestDigest>) -> SecretIssue {
+    SecretIssue { at, hint: Some(secret.hint.clone()), request, ..SecretIssue::default() }
 }
 
 /// The definition as a configuration file, so that a mint accepts the same values as `apply`.

@@ -2,30 +2,14 @@
 
 use std::path::PathBuf;
 
-use base::Name;
-use clap::{Args, Subcommand};
-
-use super::{ConfirmArgs, ReportArgs};
+use clap::Args;
 
 #[derive(Debug, Args)]
 pub(crate) struct FileArgs {
     /// YAML configuration file, directory of such files, or - for standard input; can be repeated
     #[arg(short = 'f', long = "file", required = true)]
     pub(crate) files: Vec<PathBuf>,
-    /// Delete objects that are in none of the files
+    /// Delete objects that are in none of the files, except those that the API owns
     #[arg(long, requires = "files")]
     pub(crate) prune: bool,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Keys {
-    /// Permanently revoke an API key; takes effect at every edge within a second
-    Revoke {
-        /// Name of the key
-        name: Name,
-        #[command(flatten)]
-        confirm: ConfirmArgs,
-        #[command(flatten)]
-        report: ReportArgs,
-    },
 }

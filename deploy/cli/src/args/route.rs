@@ -59,8 +59,9 @@ fn header(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.trim().to_owned(), value.trim().to_owned()))
 }
 
-fn timestamp(text: &str) -> Result<WallMs, &'static str> {
+pub(super) fn timestamp(text: &str) -> Result<WallMs, &'static str> {
     let parsed = OffsetDateTime::parse(text, &Rfc3339).ok();
     let ms = parsed.and_then(|at| u64::try_from(at.unix_timestamp_nanos() / 1_000_000).ok());
-    ms.map(WallMs::from_millis).ok_or("write a time from 1970 on with its offset, such as 2026-01-31T22:00:00Z")
+    ms.map(WallMs::from_millis)
+        .ok_or("write a time from 1970 on with its offset, such as 2026-01-31T22:00:00Z")
 }

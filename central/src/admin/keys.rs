@@ -1,0 +1,284 @@
+//! Admin handlers that mint and rotate API keys. A secret exists only in the response that issues it.
+
+mod list;
+mod secret;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use base::{Name, WallMs};
+use central_core::access::Permission;
+use central_core::catalog::limits::check_size;
+use central_core::keys::{self, KeyDefinition, Rotation};
+use central_core::{CatalogChange, Command};
+use runtime::Lock;
+use serde_json::{Map, Value, json};
+use settings::{SettingError, redact};
+use wire::catalog::{Catalog, CatalogObject, Change, Key, MintRecord, ObjectId};
+
+use super::actor::Actor;
+use super::error::AdminError;
+use super::extract::{JsonBody, OptionalJsonBody, PathParams};
+use super::members::audit;
+use super::propose::ChangeStep;
+use super::routes::Routes;
+use super::{ActorExtension, AdminState, ApiResult, SharedState};
+use crate::api;
+use secret::{GeneratedSecret, request_digest};
+
+const DEFAULT_OVERLAP_S: u64 = 3_600;
+const MAX_OVERLAP_S: u64 = 30 * 86_400;
+/// A hundred years, which keeps every expiry within the years that files can express.
+const MAX_LIFETIME: Duration = Duration::from_secs(36_525 * 86_400);
+/// Maximum number of names in a minted key's `models`.
+const MAX_MODELS: usize = 256;
+/// Maximum size of a request in bytes, which bounds the parsing that is done on the async threads.
+const MAX_REQUEST_BYTES: usize = 64 * 1024;
+
+/// The changes that issue a secret; `None` if an earlier request has made them.
+type IssuePlan = Result<Option<Vec<Change>>, AdminError>;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .post("/v1/keys", create, Permission::ChangeConfig)
+        .describe("mint_key", "Mints a key with its limits and budget, and returns its secret once.")
+        .max_body(MAX_REQUEST_BYTES);
+    routes.post("/v1/keys/{name}/rotate", rotate, Permission::ChangeConfig).describe(
+        "rotate_key",
+        "Gives a minted key a new secret; the replaced one stays valid for an overlap.",
+    );
+    list::routes(routes);
+}
+
+async fn create(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    JsonBody(request): JsonBody<api::CreateKeyRequest>,
+) -> ApiResult<api::IssuedKey> {
+    let done = admin.mint_key(&by, &request).await;
+    audit(&by, "create key", &redact(request.name.as_str()), &done);
+    done.map(Json)
+}
+
+async fn rotate(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    PathParams(name): PathParams<Name>,
+    OptionalJsonBody(request): OptionalJsonBody<api::RotateKeyRequest>,
+) -> ApiResult<api::IssuedKey> {
+    let done = admin.rotate_key(&by, &name, &request).await;
+    audit(&by, "rotate key", &redact(name.as_str()), &done);
+    done.map(Json)
+}
+
+impl AdminState {
+    async fn mint_key(
+        &self,
+        by: &Actor,
+        request: &api::CreateKeyRequest,
+    ) -> Result<api::IssuedKey, AdminError> {
+        if !by.grants.reach(Permission::ChangeConfig).includes(&request.tenant) {
+            return Err(AdminError::not_found(format!("no tenant {}", redact(request.tenant.as_str()))));
+        }
+        let (now, name) = (self.consensus.wall(), &request.name);
+        let digest = request.id.as_deref().map(|id| request_digest(&request.tenant, id)).transpose()?;
+        let secret = GeneratedSecret::new(&self.host);
+        let plan = |current: &Catalog| -> IssuePlan {
+            match current.keys.get(name) {
+                Some(key) if digest.is_some() && key.mint().is_some_and(|mint| mint.request == digest) => {
+                    Ok(None)
+                }
+                Some(_other) => Err(AdminError::conflict(format!(
+                    "key {} exists; choose another name, or give it a new secret with `portolan keys rotate`",
+                    redact(name.as_str())
+                ))),
+                None => {
+                    let record = MintRecord { at: now, by: by.name.clone(), request: digest };
+                    let changes = keys::mint(current, &definition(request, record)?, secret.stored());
+                    changes.map(Some).map_err(|faults| AdminError::invalid("no key was created:", faults))
+                }
+            }
+        };
+        self.issue_secret(by, name, &secret, &plan).await
+    }
+
+    async fn rotate_key(
+        &self,
+        by: &Actor,
+        name: &Name,
+        request: &api::RotateKeyRequest,
+    ) -> Result<api::IssuedKey, AdminError> {
+        let overlap_s = request.overlap_s.unwrap_or(DEFAULT_OVERLAP_S);
+        if overlap_s > MAX_OVERLAP_S {
+            return Err(AdminError::bad_request(format!(
+                "overlap_s: must be at most {MAX_OVERLAP_S} (30 days)"
+            )));
+        }
+        let (at, secret) = (self.consensus.wall(), GeneratedSecret::new(&self.host));
+        let plan = |current: &Catalog| -> IssuePlan {
+            let key = changeable_key(by, current, name.as_str())?;
+            let digest = request.id.as_deref().map(|id| request_digest(&key.tenant, id)).transpose()?;
+            if digest.is_some() && key.issue().is_some_and(|issue| issue.request == digest) {
+                return Ok(None);
+            }
+            let expires = expiry(at, request.expires, request.expires_in_s)?;
+            check_rotatable(current, key, expires.or_else(|| key.expires()), at)?;
+            let rotation = Rotation { at, overlap: Duration::from_secs(overlap_s), expires, request: digest };
+            Ok(Some(vec![Change::Put(CatalogObject::Key(keys::rotate(key, secret.stored(), rotation)))]))
+        };
+        self.issue_secret(by, name, &secret, &plan).await
+    }
+
+    /// Commits the changes that give `secret` to a key.
+    async fn issue_secret(
+        &self,
+        by: &Actor,
+        name: &Name,
+        secret: &GeneratedSecret,
+        plan: &(dyn Fn(&Catalog) -> IssuePlan + Sync),
+    ) -> Result<api::IssuedKey, AdminError> {
+        let has_secret = |key: &Key| key.hash == secret.stored().hash;
+        // The response is made from the last plan: a read after the commit could fail, and lose the secret.
+        let outcome: Lock<Option<Catalog>> = Lock::default();
+        self.commit_change(|current: Arc<Catalog>| {
+            // An attempt whose outcome was unknown may have taken effect.
+            let planned =
+                if current.keys.get(name).is_some_and(has_secret) { Ok(None) } else { plan(&current) };
+            let step = planned.and_then(|changes| self.key_step(by, &current, changes));
+            std::future::ready(step.map(|(step, next)| {
+                *outcome.lock() = Some(next);
+                step
+            }))
+        })
+        .await?;
+        let records = self.consensus.read(|state| state.key_records().clone());
+        let catalog = outcome.lock().take().unwrap_or_default();
+        let key = catalog.keys.get(name).ok_or_else(|| AdminError::internal("the planned key is missing"))?;
+        Ok(api::IssuedKey {
+            name: name.clone(),
+            secret: has_secret(key).then(|| secret.text().to_owned()),
+            key: list::row(&catalog, &records, key, self.consensus.wall()),
+        })
+    }
+
+    /// Authorizes and checks changes, and returns the step with the configuration that results from it.
+    fn key_step(
+        &self,
+        by: &Actor,
+        current: &Catalog,
+        changes: Option<Vec<Change>>,
+    ) -> Result<(ChangeStep, Catalog), AdminError> {
+        let Some(changes) = changes else {
+            return Ok((ChangeStep::Unchanged(String::new()), current.clone()));
+        };
+        let next = keys::applied(current, &changes);
+        self.authorize_mint(by, current, &next)?;
+        let (known, level) = self.consensus.read(|state| (state.indexed_catalog().clone(), state.level()));
+        let indexed = known.with_changed_keys(next.clone()).map_err(|problems| {
+            let faults = problems.iter().map(|problem| SettingError::unplaced(redact(&problem.to_string())));
+            AdminError::invalid("nothing was changed:", faults.collect())
+        })?;
+        check_size(&known, &indexed, level)?;
+        let (base, by) = (current.epoch, by.name.clone());
+        let change = CatalogChange { base, changes, credentials: Vec::new(), by, note: String::new() };
+        Ok((ChangeStep::Propose(Command::ChangeCatalog(change), String::new()), next))
+    }
+}
+
+/// The key of this name. Another tenant's key gets the same error as none.
+pub(super) fn changeable_key<'a>(
+    by: &Actor,
+    catalog: &'a Catalog,
+    name: &str,
+) -> Result<&'a Key, AdminError> {
+    let reach = by.grants.reach(Permission::ReadConfig);
+    let key = catalog.keys.get(name).filter(|key| reach.includes(&key.tenant));
+    key.ok_or_else(|| AdminError::not_found(format!("no key {}", redact(name))))
+}
+
+fn check_rotatable(
+    catalog: &Catalog,
+    key: &Key,
+    expires: Option<WallMs>,
+    now: WallMs,
+) -> Result<(), AdminError> {
+    let why = if !catalog.is_minted(&ObjectId::Key(key.name.clone())) {
+        "is owned by files; change its secret there, or hand it to the API with `owner: api`"
+    } else if key.revoked {
+        "is revoked; create a new key"
+    } else if expires.is_some_and(|expires| expires <= now) {
+        "has expired; rotate it with a new expiry"
+    } else {
+        return Ok(());
+    };
+    Err(AdminError::conflict(format!("key {} {why}", key.name)))
+}
+
+/// The expiry that a request asks for.
+fn expiry(now: WallMs, at: Option<WallMs>, in_s: Option<u64>) -> Result<Option<WallMs>, AdminError> {
+    let expires = match (at, in_s) {
+        (None, None) => return Ok(None),
+        (Some(at), None) => at,
+        (None, Some(seconds)) => now.plus(Duration::from_secs(seconds)),
+        (Some(_), Some(_)) => {
+            return Err(AdminError::bad_request("give `expires` or `expires_in_s`, not both"));
+        }
+    };
+    if expires <= now || expires.since(now) > MAX_LIFETIME {
+        return Err(AdminError::bad_request(
+            "the expiry must lie in the next 100 years; `expires` is in milliseconds since 1970",
+        ));
+    }
+    Ok(Some(expires))
+}
+
+fn definition(request: &api::CreateKeyRequest, record: MintRecord) -> Result<KeyDefinition, AdminError> {
+    if request.models.as_ref().is_some_and(|models| models.len() > MAX_MODELS) {
+        return Err(AdminError::bad_request(format!(
+            "models: may have at most {MAX_MODELS} names; use a pattern"
+        )));
+    }
+    let object = |value: Value| if let Value::Object(fields) = value { fields } else { Map::new() };
+    let mut fields = object(json!(request));
+    fields.retain(|field, _value| !["id", "expires", "expires_in_s", "budget"].contains(&field.as_str()));
+    let budget = request.budget.as_ref().map(|budget| {
+        let mut fields = object(json!({ "unit": "usd", "window": "month" }));
+        fields.extend(object(json!(budget)));
+        fields
+    });
+    let expires = expiry(record.at, request.expires, request.expires_in_s)?;
+    Ok(KeyDefinition { name: request.name.clone(), fields, budget, expires, record })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expiry_is_a_time_or_a_lifetime_in_the_next_hundred_years() {
+        let at = WallMs::from_millis;
+        let of = |time: Option<u64>, seconds| expiry(at(5_000), time.map(at), seconds).ok();
+        assert_eq!(of(None, None), Some(None));
+        assert_eq!(
+            [of(Some(5_001), None), of(None, Some(2))],
+            [Some(Some(at(5_001))), Some(Some(at(7_000)))]
+        );
+        for (time, seconds) in
+            [(Some(5_000), None), (None, Some(0)), (None, Some(u64::MAX)), (Some(6_000), Some(1))]
+        {
+            assert_eq!(of(time, seconds), None, "{time:?} {seconds:?}");
+        }
+    }
+
+    #[test]
+    fn a_request_becomes_the_fields_of_a_key_and_of_a_monthly_budget_in_dollars() {
+        let request = json!({"name": "k", "tenant": "t", "app": "a", "id": "1", "expires_in_s": 1, "budget": {"limit": 2.5}});
+        let record = MintRecord { at: WallMs::from_millis(0), by: String::new(), request: None };
+        let defined = definition(&serde_json::from_value(request).unwrap(), record).unwrap();
+        assert_eq!(json!(defined.fields), json!({"name": "k", "tenant": "t", "app": "a"}));
+        assert_eq!(json!(defined.budget), json!({"limit": 2.5, "unit": "usd", "window": "month"}));
+        assert_eq!(defined.expires, Some(WallMs::from_millis(1_000)));
+    }
+}
