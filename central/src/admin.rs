@@ -4,6 +4,7 @@
 //! the operator, the action and the outcome. Reads of configuration and budgets include every acknowledged write. The
 //! status shows this node's own view, even without a quorum. This module holds no state.
 
+mod access;
 mod actor;
 mod backup;
 mod catalog;
@@ -29,6 +30,7 @@ mod secrets;
 mod signature;
 mod staging;
 mod table;
+mod tenant_filter;
 mod usage;
 mod verification;
 
@@ -46,6 +48,7 @@ use runtime::{ByteStream, Elapsed, Host, StopToken, StreamListener};
 use serde::de::DeserializeOwned;
 use tokio_rustls::TlsAcceptor;
 
+use crate::allowed_hosts::AllowedHosts;
 use crate::consensus::Consensus;
 use crate::http_server::{accept_loop, serve_http1};
 use crate::metrics::NodeMetrics;
@@ -77,6 +80,7 @@ pub(crate) struct AdminState {
     pub(crate) overview: StatusCollector,
     pub(crate) keys: Option<Arc<SealKeys>>,
     pub(crate) vault: Option<Arc<VaultClient>>,
+    pub(crate) allowed_hosts: Arc<AllowedHosts>,
     pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) usage: UsageService,
     pub(crate) regions: Arc<RegionScheduler>,
@@ -98,6 +102,7 @@ type ApiResult<T> = Result<axum::Json<T>, AdminError>;
 fn route_table() -> Routes {
     let mut routes = Routes::default();
     table::routes(&mut routes);
+    access::routes(&mut routes);
     usage::routes(&mut routes);
     identities::routes(&mut routes);
     keys::routes(&mut routes);

@@ -7,6 +7,7 @@ mod diagnostics;
 mod edit;
 mod identities;
 mod keys;
+mod me;
 mod refusal;
 mod regions;
 mod registration;
@@ -28,6 +29,7 @@ pub use identities::{
 pub use keys::{
     ApiKeyRow, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyPage, KeyState, RotateKeyRequest,
 };
+pub use me::{HeldRole, MeResponse};
 pub use refusal::{RefusalBudget, RefusalLastGrant, RefusalResponse};
 pub use regions::{
     AutoPlacementRequest, FlowRow, LatchRow, PlacementResponse, PoolRow, ProposalResponse, RegionsResponse,

@@ -18,6 +18,7 @@ use settings::{
 use wire::control::NodeAddr;
 
 use crate::acme::config::AcmeConfig;
+use crate::allowed_hosts::AllowedHosts;
 use crate::consensus::timing::MAX_RTT_MS;
 use crate::usage::{ClickHouseConfig, UsageRetention};
 use crate::vault::VaultConfig;
@@ -74,6 +75,8 @@ pub struct CentralConfig {
     pub acme: Option<AcmeConfig>,
     /// The server that resolves `{vault: …}` references; `None` rejects them.
     pub vault: Option<VaultConfig>,
+    /// The hosts that configuration and registering servers may name.
+    pub allowed_hosts: AllowedHosts,
 }
 
 /// This node's mesh listener and credentials.
@@ -158,6 +161,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     let usage = fields.mapping("usage", usage);
     let vault = fields.mapping("vault", crate::vault::read_config);
     let acme = fields.mapping("acme", crate::acme::config::read);
+    let allowed_hosts = AllowedHosts::read(fields);
     if seal_keys == Some(None) && acme != Some(None) {
         fields.invalid("acme", "needs `seal_keys` to encrypt its private keys; see `portolan pki seal-key`");
     }
@@ -184,6 +188,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         clickhouse,
         acme: acme?,
         vault: vault?,
+        allowed_hosts: allowed_hosts?,
     })
 }
 

@@ -7,6 +7,7 @@
 
 pub mod acme;
 pub mod admin;
+pub mod allowed_hosts;
 pub mod api;
 pub mod backup;
 pub mod config;

@@ -26,6 +26,7 @@ use wire::codec;
 use wire::frame::FrameKind;
 use wire::regions::{PlanUpdate, TableUpdate, TrafficTable};
 
+use crate::allowed_hosts::AllowedHosts;
 use crate::consensus::Consensus;
 use crate::sessions::EdgeSessions;
 use observations::MeshObservations;
@@ -46,6 +47,7 @@ pub(crate) struct RegionScheduler {
     agreed: watch::Sender<Arc<RegionsState>>,
     /// Held while a change of registered replicas is proposed, because a log entry can hold only one.
     registration_turn: tokio::sync::Mutex<()>,
+    allowed_hosts: Arc<AllowedHosts>,
 }
 
 impl RegionScheduler {
@@ -54,6 +56,7 @@ impl RegionScheduler {
         consensus: &Consensus,
         sessions: &EdgeSessions,
         metrics: PlanMetrics,
+        allowed_hosts: &Arc<AllowedHosts>,
     ) -> Arc<Self> {
         let observations = Lock::new(MeshObservations::new(host.now()));
         Arc::new(Self {
@@ -64,6 +67,7 @@ impl RegionScheduler {
             observations,
             agreed: watch::Sender::default(),
             registration_turn: tokio::sync::Mutex::default(),
+            allowed_hosts: Arc::clone(allowed_hosts),
         })
     }
 

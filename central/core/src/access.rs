@@ -1,5 +1,15 @@
-//! Authorization at the admin API: the roles of a principal, and what they permit.
+//! Authorization at the admin API: the roles of a principal, what it may see, and what it may change.
 
+mod changes;
+mod epochs;
 mod grants;
+mod plans;
+mod rollback;
+mod tenant_admin;
+mod visibility;
 
+pub use changes::{ChangeAuthority, Denial, SecretOrigin};
+pub use epochs::visible_change_counts;
 pub use grants::{Grant, Grants, Permission, Principal, Reach};
+pub use rollback::{keep_withdrawn, rollback_errors};
+pub use visibility::{is_visible, is_visible_id, is_visible_name, shown, tenant_of, view};

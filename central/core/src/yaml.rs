@@ -60,6 +60,7 @@ use crate::catalog::CatalogProblem;
 pub use export::{export, object as export_object};
 pub(crate) use export::{item as export_item, list_of};
 pub use presets::PRESETS;
+pub(crate) use registry::default_upstream;
 use secrets::SecretReader;
 pub use secrets::{FoundReference, ResolvedSecrets, references};
 pub use values::json;

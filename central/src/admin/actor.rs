@@ -6,7 +6,9 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{self, Next};
+use axum::response::Response;
 use base::Name;
+use central_core::ReplicatedState;
 use central_core::access::{Grants, Permission, Principal};
 use wire::catalog::Catalog;
 
@@ -30,6 +32,11 @@ impl Actor {
         Self { name: principal.to_string(), grants: Grants::of(&principal, catalog), principal, address }
     }
 
+    /// The actor's roles according to `catalog`.
+    pub(super) fn grants_in(&self, catalog: &Catalog) -> Grants {
+        Grants::of(&self.principal, catalog)
+    }
+
     /// Refuses an actor who has `permission` in no scope.
     pub(super) fn require(&self, permission: Permission) -> Result<(), AdminError> {
         if self.grants.allows(permission) {
@@ -51,10 +58,35 @@ pub(super) fn authenticate(
     certificate: Name,
     address: SocketAddr,
 ) -> Router {
-    router.layer(middleware::from_fn(move |mut request: Request, next: Next| {
-        let catalog = admin.consensus.read(central_core::ReplicatedState::shared_catalog);
-        let actor = Actor::new(Principal::Certificate(certificate.clone()), address, &catalog);
-        request.extensions_mut().insert(actor);
-        next.run(request)
+    router.layer(middleware::from_fn(move |request: Request, next: Next| {
+        let (admin, principal) = (Arc::clone(&admin), Principal::Certificate(certificate.clone()));
+        async move { run_as(&admin, principal, address, request, next).await }
     }))
+}
+
+/// Runs a request with the roles of `principal`.
+///
+/// A node that has just started, or was cut off, may lack the binding that narrows a certificate. So it catches up before
+/// a write. A read may need no quorum, so its response is withheld if the handler's own catching up revealed fewer roles.
+async fn run_as(
+    admin: &AdminState,
+    principal: Principal,
+    address: SocketAddr,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, AdminError> {
+    let is_read = request.method().is_safe() || request.uri().path() == super::route::EXPLAIN_PATH;
+    if !is_read && !admin.overview.sessions.has_quorum() {
+        admin.consensus.read_index().await?;
+    }
+    let actor = Actor::new(principal, address, &admin.consensus.read(ReplicatedState::shared_catalog));
+    request.extensions_mut().insert(actor.clone());
+    let response = next.run(request).await;
+    if is_read {
+        let now = actor.grants_in(&admin.consensus.read(ReplicatedState::shared_catalog));
+        if !actor.grants.iter().all(|grant| now.covers(grant)) {
+            return Err(AdminError::unavailable("the caller's roles changed during the request; try again"));
+        }
+    }
+    Ok(response)
 }

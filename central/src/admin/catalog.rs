@@ -5,8 +5,10 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
+use base::level::FIRST_LEVEL;
 use base::{Epoch, KeyHash};
 use bytes::Bytes;
+use central_core::access::{self, Permission};
 use central_core::catalog::limits::{check_change, check_size};
 use central_core::plan::{ChangePlan, PlanContext, ResolvedChange, credentials, resolve};
 use central_core::yaml::{self, PlainCredential, ReadOptions};
@@ -25,13 +27,14 @@ const LARGE_BODY_BYTES: usize = 1024 * 1024;
 
 pub(super) async fn plan(
     State(admin): SharedState,
+    Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> Result<Response, AdminError> {
     let _guard = admin.lock_if_large(&body).await;
     let request = admin.parse_files(body).await?;
     let current = admin.current().await?;
-    let resolved = match admin.with_vault_secrets(request).await? {
-        Ok(request) => admin.resolved(&request, &current).await?,
+    let resolved = match admin.with_vault_secrets(&by, request).await? {
+        Ok(request) => admin.resolved(&by, &request, &current).await?,
         Err(faults) => Err(faults),
     };
     let (plan, faults, is_parsed) = match resolved {
@@ -126,31 +129,45 @@ impl AdminState {
         self.compute(move || parse_json(&body)).await?
     }
 
-    /// Parses and resolves files on the compute pool, because they may be large.
+    /// Parses, resolves and authorizes files on the compute pool, because they may be large.
     pub(super) async fn resolved(
         &self,
+        by: &Actor,
         request: &Arc<api::ApplyRequest>,
         current: &Arc<Catalog>,
     ) -> Result<ResolveResult, AdminError> {
-        let (request, current) = (Arc::clone(request), Arc::clone(current));
+        let (authority, visible) = (self.authority(by, current), self.visible_catalog(by, current).await?);
+        let (request, current, hosts) =
+            (Arc::clone(request), Arc::clone(current), Arc::clone(&self.allowed_hosts));
         let (revoked, known, level) =
             self.consensus.read(|state| (state.revoked(), known(state), state.level()));
-        self.compute(move || {
+        self.compute(move || -> Result<ResolveResult, AdminError> {
             let options = ReadOptions { level, secrets: &request.secrets, allow_unresolved: false };
-            let parsed = yaml::read_with(options, &request.files, &current, &revoked, &sha256)?;
+            let mut parsed = match yaml::read_with(options, &request.files, &visible, &revoked, &sha256) {
+                Ok(parsed) => parsed,
+                Err(faults) => return Ok(Err(faults)),
+            };
+            let written = authority.screen_files(&mut parsed, &visible, request.prune)?;
+            let unlisted: Vec<_> = hosts
+                .problems(&parsed.objects, &current)
+                .iter()
+                .map(|problem| parsed.locate(problem))
+                .collect();
             let mut resolved = resolve(&current, parsed, request.prune, &known);
+            authority.review_files(&current, &mut resolved, written)?;
+            resolved.faults.extend(unlisted);
             let too_large = check_size(&known.indexed, &resolved.next, level).err();
             resolved.faults.extend(too_large.map(|error| SettingError::unplaced(error.to_string())));
-            Ok(resolved)
+            Ok(Ok(resolved))
         })
-        .await
+        .await?
     }
 
     async fn apply(&self, by: &Actor, request: api::ApplyRequest) -> Result<api::ChangeResponse, AdminError> {
-        let request = self.with_vault_secrets(request).await?;
+        let request = self.with_vault_secrets(by, request).await?;
         let request = &request.map_err(|faults| AdminError::invalid("nothing was changed:", faults))?;
         self.commit_change(|current| async move {
-            let resolved = match self.resolved(request, &current).await? {
+            let resolved = match self.resolved(by, request, &current).await? {
                 Ok(resolved) if resolved.faults.is_empty() => resolved,
                 Ok(ResolvedChange { faults, .. }) | Err(faults) => {
                     return Err(AdminError::invalid("nothing was changed:", faults));
@@ -206,20 +223,63 @@ impl AdminState {
 
     async fn roll_back(&self, by: &Actor, to: Epoch) -> Result<api::ChangeResponse, AdminError> {
         self.commit_change(|current| async move {
-            if let Some(content) = self.content(to).await? {
+            let mut kept = String::new();
+            if let Some((content, replaced)) = self.rollback_content(by, &current, to).await? {
+                if replaced > 0 {
+                    kept = format!("; replaced secrets stay invalid (keys affected: {replaced})");
+                }
                 let (known, level) = self.consensus.read(|state| (known(state), state.level()));
                 let now = Arc::clone(&current);
                 let aborts = self.consensus.read(|state| !state.rollouts_undone_by_rollback(to).is_empty());
+                if aborts {
+                    by.require(Permission::Operate)?;
+                }
                 if !self.compute(move || check_rollback(&now, content, &known, level)).await?? && !aborts {
                     return Ok(ChangeStep::Unchanged(format!(
-                        "the configuration of epoch {to} is already in force"
+                        "the configuration of epoch {to} is already in force{kept}"
                     )));
                 }
             }
             let command = Command::Rollback { base: current.epoch, to, by: by.name.clone() };
-            Ok(ChangeStep::Propose(command, format!("the configuration of epoch {to} is in force again")))
+            Ok(ChangeStep::Propose(
+                command,
+                format!("the configuration of epoch {to} is in force again{kept}"),
+            ))
         })
         .await
+    }
+
+    /// The authorized result of a rollback, with the number of keys whose secrets it does not restore; `None` if the epoch
+    /// is not retained.
+    async fn rollback_content(
+        &self,
+        by: &Actor,
+        current: &Arc<Catalog>,
+        to: Epoch,
+    ) -> Result<Option<(Catalog, usize)>, AdminError> {
+        let Some(mut content) = self.content(to).await? else { return Ok(None) };
+        let (history, level) = self.consensus.read(|state| (state.history().clone(), state.level()));
+        let (authority, hosts) = (self.authority(by, current), Arc::clone(&self.allowed_hosts));
+        let current = Arc::clone(current);
+        self.compute(move || -> Result<Option<(Catalog, usize)>, AdminError> {
+            let replaced = access::keep_withdrawn(&mut content, &current, &history);
+            authority.authorize_rollback(&current, &content)?;
+            if let Some(key) = replaced.first().filter(|_key| level == FIRST_LEVEL) {
+                return Err(AdminError::conflict(format!(
+                    "nothing was changed: at format level 1 the rollback would make the replaced secret of key {key} valid \
+                     again; apply the earlier files with the current secret, or upgrade every node and run `portolan level 2`"
+                )));
+            }
+            let restored = current.changes_to(&content).into_iter().filter_map(|change| match change {
+                Change::Put(object) => Some(object),
+                Change::Remove(_) | Change::SetOwner(_) => None,
+            });
+            match hosts.problems(&restored.collect::<Vec<_>>(), &current).first() {
+                Some(problem) => Err(AdminError::invalid(format!("nothing was changed: {problem}"), Vec::new())),
+                None => Ok(Some((content, replaced.len()))),
+            }
+        })
+        .await?
     }
 
     async fn raise_level(&self, to: u16) -> Result<api::ChangeResponse, AdminError> {

@@ -13,7 +13,7 @@ use central_core::{CatalogChange, Command, ReplicatedState};
 use settings::SettingError;
 use wire::catalog::{Catalog, ObjectId};
 
-use super::catalog::{audit, known};
+use super::catalog::audit;
 use super::error::AdminError;
 use super::extract::JsonBody;
 use super::propose::ChangeStep;
@@ -76,10 +76,9 @@ impl AdminState {
         }
         // Edits take turns, so that they do not use up their attempts on conflicts with each other.
         let _turn = self.large_files.lock().await;
-        let ids = &self.find_objects(request).await?;
+        let ids = &self.find_objects(by, request).await?;
         self.commit_change(|current| async move {
-            let (ids, context) = (ids.clone(), self.consensus.read(known));
-            let removal = self.compute(move || edit::remove(&current, &ids, &context)).await?;
+            let removal = self.removal(by, &current, ids).await?;
             if !removal.faults.is_empty() {
                 let message = "nothing was deleted; delete or change the dependent objects first:";
                 return Err(AdminError::invalid(message, removal.faults));
@@ -96,10 +95,11 @@ impl AdminState {
         assignments: &[Assignment],
     ) -> Result<ChangeResponse, AdminError> {
         let _turn = self.large_files.lock().await;
-        let ids = &self.find_objects(request).await?;
+        let ids = &self.find_objects(by, request).await?;
         self.commit_change(|current: Arc<Catalog>| async move {
+            let visible = self.visible_catalog(by, &current).await?;
             let files: Result<Vec<_>, String> =
-                ids.iter().map(|id| edit::edited_file(&current, id, assignments)).collect();
+                ids.iter().map(|id| edit::edited_file(&visible, id, assignments)).collect();
             let files = files.map_err(AdminError::bad_request)?;
             let apply = Arc::new(ApplyRequest {
                 files,
@@ -108,7 +108,7 @@ impl AdminState {
                 base: None,
                 secrets: central_core::yaml::ResolvedSecrets::default(),
             });
-            match self.resolved(&apply, &current).await? {
+            match self.resolved(by, &apply, &current).await? {
                 Ok(resolved) if resolved.faults.is_empty() => self.edit_step(by, request, resolved),
                 Ok(ResolvedChange { faults, .. }) | Err(faults) => {
                     let faults: Vec<SettingError> = faults.into_iter().map(edit::without_position).collect();
@@ -119,9 +119,14 @@ impl AdminState {
         .await
     }
 
-    async fn find_objects(&self, request: &EditRequest) -> Result<BTreeSet<ObjectId>, AdminError> {
-        let (current, kind, names) = (self.current().await?, request.kind.clone(), request.names.clone());
-        self.compute(move || edit::find(&current, &kind, &names)).await?.map_err(|error| match error {
+    async fn find_objects(
+        &self,
+        by: &Actor,
+        request: &EditRequest,
+    ) -> Result<BTreeSet<ObjectId>, AdminError> {
+        let visible = self.visible_catalog(by, &self.current().await?).await?;
+        let (kind, names) = (request.kind.clone(), request.names.clone());
+        self.compute(move || edit::find(&visible, &kind, &names)).await?.map_err(|error| match error {
             LookupError::Invalid(why) => AdminError::bad_request(why),
             LookupError::NotFound(why) => AdminError::not_found(why),
         })

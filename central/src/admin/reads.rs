@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
+use axum::{Extension, Json};
 use base::{Amount, BudgetId, WindowId};
+use central_core::access::{self, Permission, Reach};
 use central_core::ledger::{LeaseRow, Ledger, LedgerRow};
-use central_core::{ReplicatedState, yaml};
-
-use wire::catalog::{Budget, BudgetMode};
+use central_core::{EpochRecord, yaml};
+use wire::catalog::{Budget, BudgetMode, ObjectId};
 
 use super::error::AdminError;
-use super::{ApiResult, SharedState};
+use super::{ActorExtension, ApiResult, SharedState};
 use crate::api;
 use crate::{ledger_scan, status};
 
@@ -28,30 +28,52 @@ pub(super) async fn clocks(State(admin): SharedState) -> Json<api::ClocksRespons
     Json(api::ClocksResponse { now, members: members.collect() })
 }
 
-pub(super) async fn catalog(State(admin): SharedState) -> Result<Response, AdminError> {
+pub(super) async fn catalog(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+) -> Result<Response, AdminError> {
     admin.consensus.read_index().await?;
-    let (catalog, credentials) =
+    let (catalog, mut credentials): (_, Vec<_>) =
         admin.consensus.read(|state| (state.shared_catalog(), state.credentials().keys().cloned().collect()));
+    if by.grants.reach(Permission::ReadConfig) != Reach::Mesh {
+        credentials.clear();
+    }
+    let catalog = admin.visible_catalog(&by, &catalog).await?;
     let export =
         move || api::CatalogResponse { epoch: catalog.epoch, catalog: yaml::export(&catalog), credentials };
     admin.compute(move || Json(export()).into_response()).await
 }
 
-pub(super) async fn epochs(State(admin): SharedState) -> ApiResult<Vec<api::EpochRow>> {
+pub(super) async fn epochs(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+) -> ApiResult<Vec<api::EpochRow>> {
     admin.consensus.read_index().await?;
-    let rows = admin.consensus.read(|state: &ReplicatedState| {
-        let records = state.history().records().rev();
-        records
-            .map(|record| api::EpochRow {
-                epoch: record.epoch,
-                at: record.at,
-                by: record.by.clone(),
-                note: record.note.clone(),
-                changes: record.forward.len(),
-            })
-            .collect()
-    });
-    Ok(Json(rows))
+    let (history, catalog) = admin.consensus.read(|state| (state.history().clone(), state.shared_catalog()));
+    let reach = by.grants.reach(Permission::ReadConfig);
+    if reach == Reach::Mesh {
+        return Ok(Json(history.records().rev().map(epoch_row).collect()));
+    }
+    let filtered = move || {
+        let counts = access::visible_change_counts(&reach, &history, &catalog);
+        let visible = |record: &EpochRecord| {
+            // Another author's note may name other tenants.
+            let note = if record.by == by.name { record.note.clone() } else { String::new() };
+            Some(api::EpochRow { changes: *counts.get(&record.epoch)?, note, ..epoch_row(record) })
+        };
+        Json(history.records().rev().filter_map(visible).collect::<Vec<_>>())
+    };
+    admin.compute(filtered).await
+}
+
+fn epoch_row(record: &EpochRecord) -> api::EpochRow {
+    api::EpochRow {
+        epoch: record.epoch,
+        at: record.at,
+        by: record.by.clone(),
+        note: record.note.clone(),
+        changes: record.forward.len(),
+    }
 }
 
 pub(super) async fn ledger(State(admin): SharedState) -> ApiResult<api::LedgerResponse> {
@@ -87,7 +109,10 @@ fn ledger_row(row: LedgerRow) -> api::LedgerRow {
     }
 }
 
-pub(super) async fn budgets(State(admin): SharedState) -> Result<Response, AdminError> {
+pub(super) async fn budgets(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+) -> Result<Response, AdminError> {
     admin.consensus.read_index().await?;
     let rows = ledger_scan::rows(&admin.consensus).await.into_iter();
     let open: BTreeMap<_, _> = rows.filter(|row| row.open).map(|row| (row.budget, row)).collect();
@@ -109,8 +134,11 @@ pub(super) async fn budgets(State(admin): SharedState) -> Result<Response, Admin
                 let since = row.map_or_else(|| budget.window_at(now), |row| row.window);
                 account(budget, since, row, holders.remove(&(budget.id, since)).unwrap_or_default())
             };
-            Json(api::BudgetsResponse { budgets: catalog.budgets.values().map(account).collect() })
-                .into_response()
+            let reach = by.grants.reach(Permission::ReadUsage);
+            let visible = (catalog.budgets.values()).filter(|budget| {
+                access::is_visible_id(&reach, &catalog, &ObjectId::Budget(budget.name.clone()))
+            });
+            Json(api::BudgetsResponse { budgets: visible.map(account).collect() }).into_response()
         })
         .await
 }

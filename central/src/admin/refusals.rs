@@ -1,9 +1,10 @@
 //! Admin handlers that explain why a call was refused or failed.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use base::RequestId;
 use central_core::ReplicatedState;
+use central_core::access::{Permission, Reach};
 use wire::catalog::Budget;
 use wire::control::NodeAddr;
 use wire::refusal::{BudgetAtRefusal, RefusalRecord};
@@ -11,23 +12,28 @@ use wire::refusal::{BudgetAtRefusal, RefusalRecord};
 use super::error::AdminError;
 use super::extract::PathParams;
 use super::reads::account_status;
-use super::{ApiResult, SharedState};
+use super::tenant_filter::filter_search;
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::status::refusals::RefusalSearch;
 
 pub(super) async fn refusal(
     State(admin): SharedState,
+    Extension(by): ActorExtension,
     PathParams(request): PathParams<String>,
 ) -> ApiResult<api::RefusalResponse> {
     let request = parse_request(&request)?;
     admin.consensus.read_index().await?;
-    let RefusalSearch { found, failure, unresponsive, responded } =
-        admin.overview.find_refusal(request).await;
+    let RefusalSearch { found, failure, unresponsive, responded } = search(&admin, &by, request).await;
     match found {
         Some((edge, refusal)) => Ok(Json(admin.consensus.read(|state| to_response(state, &edge, refusal)))),
         None if failure.is_some() => Err(AdminError::not_found(format!(
             "no edge remembers that it refused {request} for a limit or budget; `portolan explain {request}` shows how it ended"
         ))),
+        // A search ends at the edge that has the record, so the count would reveal another tenant's request.
+        None if unresponsive.is_empty() && by.grants.reach(Permission::ReadUsage) != Reach::Mesh => {
+            Err(AdminError::not_found(format!("no edge remembers that it refused {request}")))
+        }
         None if unresponsive.is_empty() => Err(AdminError::not_found(format!(
             "none of the {responded} edges remembers that it refused {request}; each keeps only its most recent refusals, \
              and an admitted call has a receipt instead"
@@ -45,12 +51,19 @@ pub(super) async fn refusal(
 /// Needs no quorum, so that failures can be examined during an outage.
 pub(super) async fn failure(
     State(admin): SharedState,
+    Extension(by): ActorExtension,
     PathParams(request): PathParams<String>,
 ) -> ApiResult<api::FailureResponse> {
-    let search = admin.overview.find_refusal(parse_request(&request)?).await;
+    let search = search(&admin, &by, parse_request(&request)?).await;
     let refusal =
         search.found.map(|(edge, refusal)| admin.consensus.read(|state| to_response(state, &edge, refusal)));
     Ok(Json(api::FailureResponse { failure: search.failure, refusal, unresponsive: search.unresponsive }))
+}
+
+async fn search(admin: &AdminState, by: &Actor, request: RequestId) -> RefusalSearch {
+    let search = admin.overview.find_refusal(request).await;
+    let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
+    filter_search(&by.grants.reach(Permission::ReadUsage), &catalog, search)
 }
 
 fn parse_request(text: &str) -> Result<RequestId, AdminError> {

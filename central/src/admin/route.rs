@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use base::{BudgetId, Name, Only, Role};
 use central_core::ReplicatedState;
+use central_core::access::{Permission, Reach};
 use mesh::MeshError;
 use wire::catalog::{Catalog, Key, UNKNOWN_COUNTRY};
 use wire::control::{NodeAddr, StreamPurpose};
@@ -15,8 +16,11 @@ use wire::frame::FrameKind;
 use super::error::AdminError;
 use super::extract::JsonBody;
 use super::reads::account_status;
-use super::{AdminState, ApiResult, SharedState};
+use super::tenant_filter::filter_explanation;
+use super::{ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api::RouteExplainRequest;
+
+pub(super) const EXPLAIN_PATH: &str = "/v1/route/explain";
 
 /// The format level from which edges answer route queries.
 const MIN_LEVEL: u16 = 2;
@@ -30,19 +34,21 @@ const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// Needs no quorum, so that routing can be examined during an outage.
 pub(super) async fn explain(
     State(admin): SharedState,
+    Extension(by): ActorExtension,
     JsonBody(request): JsonBody<RouteExplainRequest>,
 ) -> ApiResult<serde_json::Value> {
     check_size(&request)?;
     if admin.overview.sessions.has_quorum() {
         admin.consensus.read_index().await?;
     }
+    let reach = by.grants.reach(Permission::ReadConfig);
     let (key, mut edges, epoch) = admin.consensus.read(|state| {
         if state.level() < MIN_LEVEL {
             return Err(AdminError::conflict(format!(
                 "explaining a route needs format level {MIN_LEVEL}; upgrade every node, then run `portolan level {MIN_LEVEL}`"
             )));
         }
-        let key = find_key(state.catalog(), request.key.as_ref())?;
+        let key = find_key(state.catalog(), &reach, request.key.as_ref())?;
         Ok((key.clone(), find_edges(state, key, &request)?, state.epoch()))
     })?;
     let RouteExplainRequest { model, path, headers, body, country, at, .. } = request;
@@ -52,7 +58,13 @@ pub(super) async fn explain(
     for edge in &edges {
         match admin.host.timeout(QUERY_TIMEOUT, admin.query_route(edge, query.clone())).await {
             Ok(Ok(reply)) => {
-                return with_caller(&reply.map_err(AdminError::bad_request)?.json, &key).map(Json);
+                let mut fields = with_caller(&reply.map_err(AdminError::bad_request)?.json, &key)?;
+                filter_explanation(
+                    &reach,
+                    &admin.consensus.read(ReplicatedState::shared_catalog),
+                    &mut fields,
+                );
+                return Ok(Json(fields.into()));
             }
             Ok(Err(error)) => tracing::debug!(edge = %edge.name, %error, "failed to query an edge's routing"),
             Err(runtime::Elapsed) => {}
@@ -102,13 +114,17 @@ fn check_size(request: &RouteExplainRequest) -> Result<(), AdminError> {
     Ok(())
 }
 
-fn find_key<'a>(catalog: &'a Catalog, name: Option<&Name>) -> Result<&'a Key, AdminError> {
+fn find_key<'a>(catalog: &'a Catalog, reach: &Reach, name: Option<&Name>) -> Result<&'a Key, AdminError> {
     if let Some(name) = name {
         // The name is not quoted, because it may be a secret that was given by mistake.
         let why = "no key has that name; give its name, not its secret, as `portolan get` lists it";
-        return catalog.keys.get(name).ok_or_else(|| AdminError::not_found(why));
+        return catalog
+            .keys
+            .get(name)
+            .filter(|key| reach.includes(&key.tenant))
+            .ok_or_else(|| AdminError::not_found(why));
     }
-    let mut keys = catalog.keys.values().filter(|key| !key.revoked);
+    let mut keys = catalog.keys.values().filter(|key| !key.revoked && reach.includes(&key.tenant));
     match (keys.next(), keys.next()) {
         (Some(only), None) => Ok(only),
         (None, _) => Err(AdminError::not_found("the mesh has no key; add one to the configuration")),
@@ -156,10 +172,10 @@ fn balances(state: &ReplicatedState, accounts: &[BudgetId]) -> Vec<AccountBalanc
 }
 
 /// The edge's explanation, with the names of the key and its owners.
-fn with_caller(json: &str, key: &Key) -> Result<serde_json::Value, AdminError> {
+fn with_caller(json: &str, key: &Key) -> Result<serde_json::Map<String, serde_json::Value>, AdminError> {
     let mut fields: serde_json::Map<String, serde_json::Value> = serde_json::from_str(json)
         .map_err(|error| AdminError::internal(format!("the edge's explanation is not readable: {error}")))?;
     let names = [("tenant", key.tenant.as_str()), ("app", key.app.as_str()), ("key", key.name.as_str())];
     fields.extend(names.map(|(field, name)| (field.to_owned(), name.into())));
-    Ok(fields.into())
+    Ok(fields)
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use central_core::yaml::{self, FoundReference};
 use settings::{SecretReference, SettingError, VaultField};
 
-use super::AdminState;
 use super::error::AdminError;
+use super::{Actor, AdminState};
 use crate::api::ApplyRequest;
 use crate::vault::VaultError;
 
@@ -18,6 +18,7 @@ impl AdminState {
     /// Adds the values from Vault to `request`. The inner error lists the references that cannot be resolved.
     pub(super) async fn with_vault_secrets(
         &self,
+        by: &Actor,
         request: ApplyRequest,
     ) -> Result<Result<Arc<ApplyRequest>, Vec<SettingError>>, AdminError> {
         let (mut request, found) = self
@@ -26,6 +27,10 @@ impl AdminState {
                 (request, found)
             })
             .await?;
+        // Central reads Vault with its own token, which reaches every tenant's and provider's secrets.
+        if !found.is_empty() && !by.grants.is_mesh_admin() {
+            return Err(AdminError::forbidden("only an admin of the mesh may refer to a secret in Vault"));
+        }
         let fields: BTreeSet<_> = found.iter().map(|(_found, field)| field.clone()).collect();
         if fields.len() > MAX_VAULT_FIELDS {
             let message = format!(

@@ -46,7 +46,10 @@ fn configuration_routes(routes: &mut Routes) {
         .describe("set_fields", "Sets fields of one object, and keeps its other fields and its secrets.");
     routes
         .post("/v1/rollback", catalog::roll_back, ChangeConfig)
-        .describe("roll_back", "Creates an epoch with an earlier one's content; revoked keys stay revoked.")
+        .describe(
+            "roll_back",
+            "Creates an epoch with an earlier one's content; it gives no withdrawn access back.",
+        )
         .takes::<api::RollbackRequest>();
     routes
         .post("/v1/keys/{name}/revoke", catalog::revoke, ChangeConfig)
@@ -129,7 +132,7 @@ fn diagnostic_routes(routes: &mut Routes) {
         .get("/v1/failures/{request}", refusals::failure, ReadUsage)
         .describe("get_failure", "Returns a request's record in the edges' failure logs; needs no majority.");
     routes
-        .post("/v1/route/explain", route::explain, ReadConfig)
+        .post(route::EXPLAIN_PATH, route::explain, ReadConfig)
         .describe("explain_route", "Explains how an edge would route a request; 409 below format level 2.");
     routes
         .get("/v1/clocks", reads::clocks, ReadMesh)

@@ -5,10 +5,10 @@
 
 mod filters;
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use base::{Name, RequestId, UserHash, WallMs};
-use central_core::access::Permission;
+use central_core::access::{Permission, Reach};
 use ring::digest;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -20,7 +20,7 @@ use wire::ledger::{Receipt, ReceiptRouting};
 use super::error::AdminError;
 use super::extract::QueryParams;
 use super::routes::{Route, Routes};
-use super::{AdminState, ApiResult, SharedState};
+use super::{ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::usage::missing_entries;
 
@@ -81,12 +81,14 @@ fn describe_filters(route: &mut Route) {
 
 pub(super) async fn totals(
     State(admin): SharedState,
+    Extension(by): ActorExtension,
     QueryParams(pairs): QueryParams,
 ) -> ApiResult<api::UsageResponse> {
+    let reach = by.grants.reach(Permission::ReadUsage);
     if pairs.is_empty() {
-        return Ok(Json(api::UsageResponse::Lifetime(lifetime_totals(&admin).await?)));
+        return Ok(Json(api::UsageResponse::Lifetime(lifetime_totals(&admin, &reach).await?)));
     }
-    let params = UsageParams::parse(&pairs, admin.host.wall())?;
+    let params = UsageParams::parse(&pairs, admin.host.wall())?.within(&reach);
     if params.request.is_some() {
         return Err(AdminError::bad_request("request is only valid for GET /v1/receipts"));
     }
@@ -103,7 +105,7 @@ pub(super) async fn totals(
     let querying = admin.usage.query(&admin.consensus, params.partial, move |view| view.totals(&query));
     let totals = querying.await?;
     let suspects = if is_first && totals.groups.is_empty() { filter.equal } else { Vec::new() };
-    let unknown = filters::unknown(&admin, suspects).await?;
+    let unknown = filters::unknown(&admin, &reach, suspects).await?;
     let last = totals.groups.last().filter(|_group| totals.more);
     let next = last.and_then(|group| serde_json::to_string(&group.values).ok());
     let hour_start = |ms: u64| WallMs::from_millis(ms.saturating_mul(HOUR_MS));
@@ -120,10 +122,10 @@ pub(super) async fn totals(
     Ok(Json(api::UsageResponse::Report(report)))
 }
 
-async fn lifetime_totals(admin: &AdminState) -> Result<Vec<api::UsageRow>, AdminError> {
+async fn lifetime_totals(admin: &AdminState, reach: &Reach) -> Result<Vec<api::UsageRow>, AdminError> {
     admin.consensus.read_index().await?;
     Ok(admin.consensus.read(|state| {
-        let totals = state.usage().totals();
+        let totals = state.usage().totals().filter(|(who, _total)| reach.includes(&who.tenant));
         totals
             .map(|(who, total)| api::UsageRow {
                 tenant: who.tenant.clone(),
@@ -141,9 +143,11 @@ async fn lifetime_totals(admin: &AdminState) -> Result<Vec<api::UsageRow>, Admin
 
 pub(super) async fn receipts(
     State(admin): SharedState,
+    Extension(by): ActorExtension,
     QueryParams(pairs): QueryParams,
 ) -> ApiResult<api::ReceiptsResponse> {
-    let params = UsageParams::parse(&pairs, admin.host.wall())?;
+    let reach = by.grants.reach(Permission::ReadUsage);
+    let params = UsageParams::parse(&pairs, admin.host.wall())?.within(&reach);
     if !params.by.is_empty() {
         return Err(AdminError::bad_request("by is only valid for GET /v1/usage"));
     }
@@ -155,10 +159,12 @@ pub(super) async fn receipts(
         Some(request) => Ok((view.receipts_of(request, listing.limit)?, None)),
         None => view.list(&listing).map(|listed| (listed.receipts, listed.next)),
     });
-    let (receipts, next) = querying.await?;
+    let (mut receipts, next) = querying.await?;
+    // A search by request id uses no filter.
+    receipts.retain(|(_edge, receipt)| reach.includes(&receipt.tenant));
     let suspects = if after.is_none() && receipts.is_empty() { equal } else { Vec::new() };
     Ok(Json(api::ReceiptsResponse {
-        unknown: filters::unknown(&admin, suspects).await?,
+        unknown: filters::unknown(&admin, &reach, suspects).await?,
         missing_entries: missing_entries(&admin.usage.status()),
         receipts: receipts.into_iter().map(|(edge, receipt)| receipt_row(edge, receipt)).collect(),
         next: next.map(|cursor| format!("{}.{}", cursor.at.as_millis(), cursor.place)),
@@ -174,6 +180,14 @@ impl UsageParams {
                 .map_err(|why| AdminError::bad_request(format!("{name}={value}: {why}")))?;
         }
         Ok(params)
+    }
+
+    /// Adds the tenant filter.
+    fn within(mut self, reach: &Reach) -> Self {
+        if let Reach::Tenants(tenants) = reach {
+            self.filter.tenants = Some(tenants.clone());
+        }
+        self
     }
 
     fn set(&mut self, name: &str, value: &str, now: WallMs) -> Result<(), String> {

@@ -44,7 +44,8 @@ impl NodeTasks {
         } = node;
         let links = PeerLinks::new(endpoint.clone());
         let sessions = EdgeSessions::new(&host, &consensus, stop.clone());
-        let regions = RegionScheduler::new(&host, &consensus, &sessions, metrics.plan());
+        let allowed_hosts = Arc::new(node.config.allowed_hosts.clone());
+        let regions = RegionScheduler::new(&host, &consensus, &sessions, metrics.plan(), &allowed_hosts);
         let overview = StatusCollector {
             host: host.clone(),
             consensus: consensus.clone(),
@@ -93,6 +94,7 @@ impl NodeTasks {
             overview: overview.clone(),
             keys: node.keys,
             vault: node.vault,
+            allowed_hosts,
             metrics: Arc::clone(&metrics),
             usage: usage.clone(),
             regions: Arc::clone(&regions),

@@ -90,6 +90,10 @@ impl RegionScheduler {
     }
 
     async fn commit_registration(&self, command: RegistrationCommand) -> Result<Epoch, RegistrationRefusal> {
+        if let RegistrationCommand::Add { replica, .. } = &command {
+            let refusal = |why| RegistrationRefusal::new(Code::Forbidden, format!("The URL {why}."));
+            self.allowed_hosts.check_url(&replica.url).map_err(refusal)?;
+        }
         match self.propose_registration(command).await {
             Ok(CommandReply::Changed(epoch) | CommandReply::Unchanged(epoch)) => Ok(epoch),
             Ok(CommandReply::Refused(CommandRejection::Registration(Only(refusal)))) => Err(refusal),

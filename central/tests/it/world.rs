@@ -304,6 +304,7 @@ fn config(dir: &TempDir) -> CentralConfig {
         clickhouse: None,
         acme: None,
         vault: None,
+        allowed_hosts: central::allowed_hosts::AllowedHosts::default(),
         data: dir.path().join("data"),
         id: NodeId(1),
         mesh: CentralMeshConfig { listen: LOOPBACK, advertise: None, credentials: dir.path().to_owned() },

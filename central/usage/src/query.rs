@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{UserHash, WallMs};
+use base::{TenantName, UserHash, WallMs};
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 use wire::calendar::BudgetTimeZone;
@@ -30,11 +30,14 @@ pub struct UsageFilter {
     pub equal: Vec<(Dimension, String)>,
     /// Calls of this end user.
     pub user: Option<UserHash>,
+    /// The tenants whose calls the reader may see; `None` for all.
+    pub tenants: Option<BTreeSet<TenantName>>,
 }
 
 impl UsageFilter {
     pub(crate) fn matches(&self, dims: &Dimensions) -> bool {
         self.equal.iter().all(|(dimension, value)| dims.text(*dimension) == value)
+            && self.tenants.as_ref().is_none_or(|tenants| tenants.contains(dims.text(Dimension::Tenant)))
     }
 }
 
@@ -121,12 +124,16 @@ impl UsageReader {
         Ok(totals)
     }
 
-    /// The values that a dimension has in the retained usage.
+    /// The values that a dimension has in the retained usage that matches `filter`.
     ///
     /// # Errors
     /// If the database fails.
-    pub fn values(&self, dimension: Dimension) -> Result<BTreeSet<String>, UsageStoreError> {
-        let all = matching_dims(&self.0, &UsageFilter::default())?;
+    pub fn values(
+        &self,
+        dimension: Dimension,
+        filter: &UsageFilter,
+    ) -> Result<BTreeSet<String>, UsageStoreError> {
+        let all = matching_dims(&self.0, filter)?;
         let values = all.values().map(|dims| dims.text(dimension));
         Ok(values.filter(|value| !value.is_empty()).map(str::to_owned).collect())
     }

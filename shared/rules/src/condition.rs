@@ -74,6 +74,24 @@ pub(crate) enum Node {
     Quantified(Quantifier, Box<[Self; 2]>),
 }
 
+impl Node {
+    fn reads(&self, is_wanted: &dyn Fn(&Field) -> bool) -> bool {
+        let any = |nodes: &[Self]| nodes.iter().any(|node| node.reads(is_wanted));
+        match self {
+            Self::Constant(_) | Self::List(_) | Self::Element => false,
+            Self::Field(field, _) | Self::Has(field) => is_wanted(field),
+            Self::HasMember(node, _) | Self::Unary(_, node) | Self::Matches(node, _) => node.reads(is_wanted),
+            Self::Index(pair, _)
+            | Self::And(pair)
+            | Self::Or(pair)
+            | Self::Compare(_, pair)
+            | Self::Arithmetic(_, pair)
+            | Self::Quantified(_, pair) => any(pair.as_slice()),
+            Self::Conditional(parts) => any(parts.as_slice()),
+        }
+    }
+}
+
 /// A CEL expression of type bool that has passed all checks.
 #[derive(Clone, Debug)]
 pub struct Condition {
@@ -99,6 +117,18 @@ impl Condition {
     #[must_use]
     pub const fn cost(&self) -> u32 {
         self.cost
+    }
+
+    /// Whether the condition reads or tests the caller's label `name`.
+    #[must_use]
+    pub fn reads_label(&self, name: &str) -> bool {
+        self.root.reads(&|field| matches!(field, Field::Entry(MapVariable::Labels, key) if key == name))
+    }
+
+    /// Whether the condition reads or tests the caller's environment.
+    #[must_use]
+    pub fn reads_environment(&self) -> bool {
+        self.root.reads(&|field| matches!(field, Field::Variable(Variable::Environment)))
     }
 
     /// Describes an error of this condition. The text holds nothing from the call.

@@ -40,7 +40,7 @@ const CENTRAL: Layers = &[
         "status_feeds",
     ],
     &["consensus"],
-    &["api", "receipt_feed", "http_server", "seal"],
+    &["api", "receipt_feed", "http_server", "seal", "allowed_hosts"],
 ];
 
 #[test]

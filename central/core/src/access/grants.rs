@@ -72,7 +72,7 @@ pub enum Permission {
     ReadUsage,
     /// Reads the state of the whole mesh: status, nodes, regions, rollouts, leases, the ledger and metrics.
     ReadMesh,
-    /// Reads the audit log.
+    /// Reads the audit log. The handler applies the tenant filter.
     ReadAudit,
     /// Plans and makes changes of configuration. The handler authorizes each changed object.
     ChangeConfig,
@@ -133,10 +133,8 @@ impl Grant {
         match permission {
             Permission::Authenticated | Permission::ReadConfig | Permission::ReadUsage => true,
             Permission::ReadMesh => is_mesh_wide,
-            Permission::ReadAudit => is(AdminRole::Auditor),
-            Permission::ChangeConfig => {
-                role == AdminRole::Admin || is(AdminRole::Operator) || is(AdminRole::Finance)
-            }
+            Permission::ReadAudit => role == AdminRole::Admin || is(AdminRole::Auditor),
+            Permission::ChangeConfig => role == AdminRole::Admin || is(AdminRole::Finance),
             Permission::Operate => is(AdminRole::Operator),
             Permission::CorrectLedger => is(AdminRole::Finance),
             Permission::Administer => is(AdminRole::Admin),

@@ -14,7 +14,8 @@ use crate::yaml::{self, SourceFile, accounts};
 pub use document::Assignment;
 use document::DocumentNode;
 
-const KINDS: [&str; 8] = ["tenant", "app", "key", "provider", "model", "group", "route", "budget"];
+const KINDS: [&str; 10] =
+    ["tenant", "app", "key", "provider", "model", "group", "route", "budget", "issuer", "role_binding"];
 
 /// Maximum number of dependents that an error lists for one object.
 const MAX_LISTED_DEPENDENTS: usize = 50;

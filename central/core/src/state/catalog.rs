@@ -11,6 +11,7 @@ use base::{Epoch, ModelName, RegionName};
 use wire::catalog::{Catalog, Change, Replica, Tenant, TenantSteering};
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
+use crate::access;
 use crate::catalog::{IndexedCatalog, missing_credentials};
 use crate::plan::credentials::CredentialBindings;
 use crate::rollouts;
@@ -77,7 +78,7 @@ impl ReplicatedState {
         }
     }
 
-    /// Restores an earlier epoch. Revoked keys stay revoked, so that a rollback cannot make a leaked key valid again.
+    /// Restores an earlier epoch. Revoked and replaced secrets stay invalid, and issuers and role bindings stay as they are.
     pub(super) fn roll_back(
         &mut self,
         now: ApplyTime,
@@ -96,6 +97,10 @@ impl ReplicatedState {
                 newest: self.catalog.epoch,
             });
         };
+        // Nodes of the first release restore every secret, and all members must reach the same state.
+        if self.level() > FIRST_LEVEL {
+            access::keep_withdrawn(&mut old, &self.catalog, &self.history);
+        }
         old.keep_placed(&self.catalog);
         let undone = self.rollouts_undone_by_rollback(to);
         rollouts::catalog::carry_over(&mut old, &self.catalog, |rollout| !undone.contains(&rollout.seed));
@@ -110,6 +115,10 @@ impl ReplicatedState {
         }
         let author = ChangeAuthor { by: by.to_owned(), note: format!("rollback to epoch {to}") };
         let next = self.candidate(old);
+        let faults = access::rollback_errors(&next.catalog);
+        if !faults.is_empty() {
+            return CommandReply::Refused(CommandRejection::Invalid(faults));
+        }
         // Minted objects stay, and may refer to objects that the epoch lacks.
         if !(self.catalog.api_owned.is_empty() && next.catalog.api_owned.is_empty())
             && let [first, more @ ..] = next.catalog.problems()

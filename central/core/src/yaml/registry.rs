@@ -50,7 +50,7 @@ pub(super) fn entry(fields: &mut FieldReader<'_, '_>) -> Option<RegistryEntry> {
 }
 
 /// The default `upstream_model` of a wildcard model: its pattern after the last slash.
-pub(super) fn default_upstream(name: &ModelName) -> Option<String> {
+pub(crate) fn default_upstream(name: &ModelName) -> Option<String> {
     name.as_str().rsplit('/').next().filter(|_last| name.is_pattern()).map(str::to_owned)
 }
 

@@ -3,27 +3,32 @@
 use std::collections::BTreeSet;
 
 use central_core::ReplicatedState;
+use central_core::access::{self, Reach};
 use settings::redact;
 use usage_store::Dimension;
 use wire::catalog::Catalog;
 
+use super::UsageParams;
 use crate::admin::AdminState;
 use crate::admin::error::AdminError;
 use crate::api::UnknownFilter;
 
 /// Returns the filters whose value is neither configured nor recorded. A deleted object's name stays valid while its
-/// usage is retained.
+/// usage is retained. Only names within `reach` count as known, and are suggested.
 pub(super) async fn unknown(
     admin: &AdminState,
+    reach: &Reach,
     filters: Vec<(Dimension, String)>,
 ) -> Result<Vec<UnknownFilter>, AdminError> {
     let mut unknown = Vec::new();
     for (dimension, value) in filters.into_iter().filter(|(_dimension, value)| !value.is_empty()) {
-        let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
+        let (catalog, reach) = (admin.consensus.read(ReplicatedState::shared_catalog), reach.clone());
         let checking = admin.usage.query(&admin.consensus, true, move |view| {
-            let Some(mut known) = configured(&catalog, dimension) else { return Ok(None) };
+            let Some(mut known) = configured(&access::view(&reach, &catalog), dimension) else {
+                return Ok(None);
+            };
             if !known.contains(&value) {
-                known.extend(view.values(dimension)?);
+                known.extend(view.values(dimension, &UsageParams::default().within(&reach).filter)?);
             }
             Ok(check(&known, dimension, &value))
         });

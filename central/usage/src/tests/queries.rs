@@ -48,6 +48,9 @@ fn filters_and_times_choose_what_counts() {
     let (acme, globex) = (of(tenant("acme")), of(tenant("globex")));
     assert_eq!(acme.cost + globex.cost, whole.cost);
     assert!(acme.calls > 0 && globex.calls > 0);
+    let of_acme =
+        |filter: UsageFilter| of(UsageFilter { tenants: Some(["acme".parse().unwrap()].into()), ..filter });
+    assert_eq!((of_acme(UsageFilter::default()).calls, of_acme(tenant("globex")).calls), (acme.calls, 0));
     let none = of(UsageFilter { equal: vec![(Dimension::Model, String::new())], ..UsageFilter::default() });
     assert!(none.calls > 0 && none.calls < whole.calls);
     let middle = WallMs::from_millis(START + 20 * HOUR_MS + 1);
@@ -66,7 +69,7 @@ fn receipts_are_found_by_request_and_listed_newest_first_page_by_page() {
         since: Some(WallMs::from_millis(START + HOUR_MS)),
         until: Some(WallMs::from_millis(START + 30 * HOUR_MS)),
         equal: vec![(Dimension::Tenant, "acme".to_owned())],
-        user: None,
+        ..UsageFilter::default()
     };
     let mut listing = ReceiptQuery { filter, after: None, limit: 4 };
     let mut found = Vec::new();
@@ -145,7 +148,10 @@ fn weeks_start_on_monday_months_on_the_first_and_users_are_hashes() {
     assert_eq!(calls(Dimension::Week), ["0000019807=1", "0000019814=2"]);
     assert_eq!(calls(Dimension::Month), ["0000019783=1", "0000019814=2"]);
     assert_eq!(calls(Dimension::User), ["=1", "8000000000000001=2"]);
-    assert_eq!(store.view().values(Dimension::Scenario).unwrap(), ["support".to_owned()].into());
+    assert_eq!(
+        store.view().values(Dimension::Scenario, &UsageFilter::default()).unwrap(),
+        ["support".to_owned()].into()
+    );
 }
 
 #[test]

@@ -11,7 +11,7 @@ pub enum AdminRole {
     Viewer,
     /// A viewer who also steers regions, placement and rollouts.
     Operator,
-    /// A viewer who also changes budgets and corrects the ledger.
+    /// A viewer who also changes budgets and prices, and corrects the ledger.
     Finance,
     /// A viewer who also reads the audit log.
     Auditor,

@@ -1,0 +1,34 @@
+//! The tenant filter of the history of epochs.
+
+use std::collections::BTreeMap;
+
+use base::Epoch;
+use wire::catalog::{Catalog, Change};
+
+use super::{Reach, tenant_of};
+use crate::EpochHistory;
+
+/// For each retained epoch that changed objects of the tenants within `reach`, the number of those changes. An object
+/// counts for the tenant that it belonged to then, because another tenant may have taken its name since.
+#[must_use]
+pub fn visible_change_counts(
+    reach: &Reach,
+    history: &EpochHistory,
+    newest: &Catalog,
+) -> BTreeMap<Epoch, usize> {
+    let (mut counts, mut after) = (BTreeMap::new(), newest.clone());
+    for record in history.records().rev() {
+        let mut before = after.clone();
+        record.back.iter().cloned().for_each(|change| before.apply(change));
+        let is_own = |change: &&Change| {
+            let catalog = if matches!(change, Change::Remove(_)) { &before } else { &after };
+            let object = catalog.object(&change.id());
+            object.is_some_and(|object| tenant_of(catalog, &object).is_some_and(|of| reach.includes(of)))
+        };
+        if let count @ 1.. = record.forward.iter().filter(is_own).count() {
+            counts.insert(record.epoch, count);
+        }
+        after = before;
+    }
+    counts
+}

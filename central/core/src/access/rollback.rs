@@ -1,0 +1,56 @@
+//! The parts of the configuration that a rollback keeps, so that it gives back no access that was withdrawn.
+
+use std::collections::BTreeMap;
+
+use base::Name;
+use wire::catalog::{Catalog, CatalogObject, Change, Key, ObjectId};
+
+use crate::EpochHistory;
+use crate::catalog::{CatalogProblem, IndexedCatalog};
+
+/// Gives `old`, the content of an earlier epoch, the current issuers and role bindings, and the newest secret of each
+/// key. A key whose name has passed to another tenant comes back revoked. Returns the keys whose secrets were replaced.
+pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHistory) -> Vec<Name> {
+    for change in old.changes_to(current) {
+        if matches!(change.id(), ObjectId::Issuer(_) | ObjectId::RoleBinding(_)) {
+            old.apply(change);
+        }
+    }
+    let mut last_versions: BTreeMap<&Name, &Key> = BTreeMap::new();
+    for change in history.records().filter(|record| record.epoch > old.epoch).flat_map(|record| &record.back)
+    {
+        if let Change::Put(CatalogObject::Key(key)) = change {
+            last_versions.insert(&key.name, key);
+        }
+    }
+    let mut replaced = Vec::new();
+    for (name, last) in last_versions {
+        let newest = current.keys.get(name).unwrap_or(last);
+        let is_replaced = old.keys.get(name).is_some_and(|key| key.hash != newest.hash && !key.revoked);
+        if is_replaced && let Some(key) = old.keys.get_mut(name) {
+            if key.tenant == newest.tenant {
+                (key.hash, key.lifecycle) = (newest.hash, newest.lifecycle.clone());
+            } else {
+                key.revoked = true;
+            }
+            replaced.push(name.clone());
+        }
+    }
+    replaced
+}
+
+/// The problems that [`keep_withdrawn`] can leave in `next`: kept objects that refer to one that the rollback removes.
+#[must_use]
+pub fn rollback_errors(next: &IndexedCatalog) -> Vec<String> {
+    let is_kept = |problem: &&CatalogProblem| match &problem.object {
+        ObjectId::Issuer(_) | ObjectId::RoleBinding(_) => true,
+        ObjectId::Key(_) => problem.field == "secret",
+        _other => false,
+    };
+    let error = |problem: &CatalogProblem| {
+        format!(
+            "{problem} (a rollback keeps secrets, issuers and role bindings, so change this object first)"
+        )
+    };
+    next.problems().iter().filter(is_kept).map(error).collect()
+}

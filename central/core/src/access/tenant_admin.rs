@@ -1,0 +1,192 @@
+//! The fields that a tenant's admin may set on its apps, keys and budgets.
+//!
+//! Edges apply a tenant's own limits, priority, residency and budgets whatever its apps and keys say. These rules cover
+//! the fields by which an app or key could get more than its tenant has.
+
+use std::collections::BTreeSet;
+
+use base::Name;
+use rules::Condition;
+use serde_json::Value;
+use wire::catalog::policy::CallerPolicy;
+use wire::catalog::{Budget, BudgetScope, Catalog, CatalogObject, ObjectId, Tenant, Window};
+
+use super::{Denial, Reach, SecretOrigin, is_visible_id, is_visible_name, tenant_of};
+use crate::yaml::export_object;
+
+/// The fields of apps and keys that cannot widen a tenant's access. A field without a rule needs an admin of the mesh.
+const FREE_FIELDS: [&str; 8] = ["name", "tenant", "app", "limits", "priority", "revoked", "expires", "owner"];
+
+/// Checks the objects of one change.
+pub(super) struct FieldRules<'a> {
+    next: &'a Catalog,
+    secrets: SecretOrigin,
+    /// The budgets of whole tenants; filled at its first use.
+    ceilings: Option<Vec<&'a Budget>>,
+    /// The conditions of routing rules that may read labels or the environment; filled at its first use.
+    conditions: Option<Vec<Condition>>,
+}
+
+impl<'a> FieldRules<'a> {
+    pub(super) const fn new(next: &'a Catalog, secrets: SecretOrigin) -> Self {
+        Self { next, secrets, ceilings: None, conditions: None }
+    }
+
+    /// Checks `new`, whose previous version in the same tenant is `old`.
+    pub(super) fn check(&mut self, old: Option<&CatalogObject>, new: &CatalogObject) -> Result<(), Denial> {
+        let next = self.next;
+        // The consistency check reports a tenant that does not exist.
+        let Some(tenant) = tenant_of(next, new).and_then(|name| next.tenants.get(name)) else {
+            return Ok(());
+        };
+        match (old, new) {
+            (_, CatalogObject::App(_) | CatalogObject::Key(_)) => self.caller(tenant, old, new),
+            (Some(CatalogObject::Budget(old)), CatalogObject::Budget(new)) => {
+                self.budget(tenant, Some(old), new)
+            }
+            (_, CatalogObject::Budget(new)) => self.budget(tenant, None, new),
+            _other => Ok(()),
+        }
+    }
+
+    fn caller(
+        &mut self,
+        tenant: &Tenant,
+        old: Option<&CatalogObject>,
+        new: &CatalogObject,
+    ) -> Result<(), Denial> {
+        let (id, before, after) = (new.id(), old.map(export_object).unwrap_or_default(), export_object(new));
+        let inherited: &CallerPolicy = &tenant.policy.caller;
+        for field in changed_fields(&before, &after) {
+            let action = match field {
+                free if FREE_FIELDS.contains(&free) => None,
+                "hash" => (self.secrets == SecretOrigin::Chosen).then(|| {
+                    "choose a secret; use `portolan keys create` or `portolan keys rotate`".to_owned()
+                }),
+                "debug" => {
+                    (after.get(field) == Some(&Value::Bool(true))).then(|| "turn on `debug`".to_owned())
+                }
+                "models" => {
+                    self.check_models(tenant, old, new)?;
+                    None
+                }
+                "overrides" => (!are_overrides_within(inherited, new))
+                    .then(|| "change `overrides` beyond the list of the tenant".to_owned()),
+                "environment" => (inherited.environment.is_some()
+                    || self.is_read(Condition::reads_environment))
+                .then(|| "change `environment`, which the tenant sets or a routing rule reads".to_owned()),
+                "labels" => {
+                    let [before, after] =
+                        [&before, &after].map(|form| form.get(field).unwrap_or(&Value::Null));
+                    let reserved = changed_fields(before, after).into_iter().find(|name| {
+                        inherited.labels.contains_key(*name) || self.is_read(|when| when.reads_label(name))
+                    });
+                    reserved.map(|name| {
+                        format!("change the label {name}, which the tenant sets or a routing rule reads")
+                    })
+                }
+                other => Some(format!("change `{other}`")),
+            };
+            if let Some(action) = action {
+                return Err(Denial::needs_mesh_admin(&id, &action));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses added model names that the tenant cannot see, in the same way whether they exist or not.
+    fn check_models(
+        &self,
+        tenant: &Tenant,
+        old: Option<&CatalogObject>,
+        new: &CatalogObject,
+    ) -> Result<(), Denial> {
+        let models = |object: &CatalogObject| match object {
+            CatalogObject::Key(key) => key.models.clone().unwrap_or_default(),
+            _other => Vec::new(),
+        };
+        let (reach, before) = (only(tenant), old.map(models).unwrap_or_default());
+        let mut added = models(new).into_iter().filter(|name| !name.is_pattern() && !before.contains(name));
+        let hidden = added.find(|name| !is_visible_name(&reach, self.next, name.as_str()));
+        hidden.map_or(Ok(()), |name| Err(Denial::hidden(&ObjectId::Model(name))))
+    }
+
+    /// Whether `reads` holds for the condition of any routing rule.
+    fn is_read(&mut self, reads: impl Fn(&Condition) -> bool) -> bool {
+        let next = self.next;
+        let conditions = self.conditions.get_or_insert_with(|| {
+            let all = next.routes.values().flat_map(|route| route.policy.rules.with_paths());
+            all.filter_map(|(_path, rule)| rule.when.as_deref())
+                .filter(|when| when.contains("labels") || when.contains("environment"))
+                .filter_map(|when| Condition::compile(when).ok())
+                .collect()
+        });
+        conditions.iter().any(reads)
+    }
+
+    fn budget(&mut self, tenant: &Tenant, old: Option<&Budget>, new: &Budget) -> Result<(), Denial> {
+        let (next, reach) = (self.next, only(tenant));
+        for threshold in &new.thresholds {
+            let keys = threshold.except_keys.iter().map(|key: &Name| ObjectId::Key(key.clone()));
+            let mut named = keys.chain(threshold.except_tenants.iter().cloned().map(ObjectId::Tenant));
+            if let Some(hidden) = named.find(|id| !is_visible_id(&reach, next, id)) {
+                return Err(Denial::hidden(&hidden));
+            }
+        }
+        if old.is_some_and(|old| (old.unit, old.window) == (new.unit, new.window) && new.limit <= old.limit) {
+            return Ok(());
+        }
+        let ceilings = self.ceilings.get_or_insert_with(|| {
+            next.budgets.values().filter(|budget| matches!(budget.scope, BudgetScope::Tenant(_))).collect()
+        });
+        let exceeded = ceilings.iter().find(|ceiling| {
+            matches!(&ceiling.scope, BudgetScope::Tenant(name) if *name == tenant.name)
+                && ceiling.unit == new.unit
+                && seconds(ceiling.window) >= seconds(new.window)
+                && ceiling.limit < new.limit
+        });
+        exceeded.map_or(Ok(()), |ceiling| {
+            Err(Denial::Forbidden(format!(
+                "budget {}: its limit exceeds the {} of the tenant's budget {}; lower it",
+                new.name,
+                ceiling.unit.show(ceiling.limit),
+                ceiling.name
+            )))
+        })
+    }
+}
+
+fn only(tenant: &Tenant) -> Reach {
+    Reach::Tenants(BTreeSet::from([tenant.name.clone()]))
+}
+
+/// The names of the fields that differ between two JSON objects. Any other value has no fields.
+fn changed_fields<'a>(before: &'a Value, after: &'a Value) -> BTreeSet<&'a str> {
+    let names = [before, after].into_iter().filter_map(Value::as_object).flat_map(serde_json::Map::keys);
+    names.map(String::as_str).filter(|name| before.get(*name) != after.get(*name)).collect()
+}
+
+/// Without a list on the tenant, a list on an app or key would grant its overrides.
+fn are_overrides_within(tenant: &CallerPolicy, object: &CatalogObject) -> bool {
+    let policy = match object {
+        CatalogObject::App(app) => app.policy.as_deref(),
+        CatalogObject::Key(key) => key.policy.as_deref(),
+        _other => None,
+    };
+    let own = policy.and_then(|policy| policy.overrides.as_ref());
+    tenant.overrides.as_ref().is_some_and(|allowed| own.is_none_or(|own| own.is_subset(allowed)))
+}
+
+/// The greatest length of a window.
+const fn seconds(window: Window) -> u32 {
+    const DAY: u32 = 86_400;
+    match window {
+        Window::Minute => 60,
+        Window::Hour => 3_600,
+        Window::Day => DAY,
+        Window::Week => 7 * DAY,
+        Window::Month => 31 * DAY,
+        Window::Rolling { seconds } => seconds,
+        Window::Total => u32::MAX,
+    }
+}

@@ -1,0 +1,169 @@
+//! The tenant filter: the objects that a tenant's members see, and the fields of those that they share with others.
+
+use std::sync::Arc;
+
+use base::{ModelName, Name, Only, Since, TenantName};
+use wire::catalog::policy::ModelPolicy;
+use wire::catalog::policy::lifecycle::ModelStatus;
+use wire::catalog::{
+    Budget, BudgetScope, Catalog, CatalogObject, Change, Limits, Model, ModelGroup, ObjectId, Route, Timeouts,
+};
+
+use super::Reach;
+
+/// The tenant that an object belongs to; `None` for an object of the mesh. A key's budget is looked up in `catalog`.
+#[must_use]
+pub fn tenant_of<'a>(catalog: &'a Catalog, object: &'a CatalogObject) -> Option<&'a TenantName> {
+    match object {
+        CatalogObject::Tenant(tenant) => Some(&tenant.name),
+        CatalogObject::App(app) => Some(&app.tenant),
+        CatalogObject::Key(key) => Some(&key.tenant),
+        CatalogObject::Budget(budget) => tenant_of_budget(catalog, budget),
+        CatalogObject::RoleBinding(Only(binding)) => binding.tenant.as_ref(),
+        CatalogObject::Provider(_)
+        | CatalogObject::Model(_)
+        | CatalogObject::Group(_)
+        | CatalogObject::Route(_)
+        | CatalogObject::Issuer(_) => None,
+    }
+}
+
+fn tenant_of_budget<'a>(catalog: &'a Catalog, budget: &'a Budget) -> Option<&'a TenantName> {
+    match &budget.scope {
+        BudgetScope::Tenant(tenant)
+        | BudgetScope::App(tenant, _)
+        | BudgetScope::Scenario(tenant, _)
+        | BudgetScope::EachUser(tenant, _) => Some(tenant),
+        BudgetScope::Model(tenant, _model) => tenant.as_ref(),
+        BudgetScope::Key(key) => catalog.keys.get(key).map(|key| &key.tenant),
+        BudgetScope::Provider(_) | BudgetScope::Overhead(_) | BudgetScope::Shadow(_) => None,
+    }
+}
+
+/// Whether the filter passes the object `id` of `catalog`. [`Reach::Mesh`] passes every ID.
+#[must_use]
+pub fn is_visible_id(reach: &Reach, catalog: &Catalog, id: &ObjectId) -> bool {
+    let Reach::Tenants(tenants) = reach else { return true };
+    let is_own = |tenant: Option<&TenantName>| tenant.is_some_and(|tenant| tenants.contains(tenant));
+    match id {
+        ObjectId::Tenant(tenant) | ObjectId::App(tenant, _) => tenants.contains(tenant),
+        ObjectId::Key(name) => is_own(catalog.keys.get(name).map(|key| &key.tenant)),
+        ObjectId::Budget(name) => {
+            is_own(catalog.budgets.get(name).and_then(|budget| tenant_of_budget(catalog, budget)))
+        }
+        ObjectId::RoleBinding(Only(name)) => {
+            is_own(catalog.role_bindings.get(name).and_then(|binding| binding.tenant.as_ref()))
+        }
+        ObjectId::Model(_) | ObjectId::Group(_) | ObjectId::Route(_) => {
+            !tenants.is_empty() && is_offered(catalog, id)
+        }
+        ObjectId::Provider(_) | ObjectId::Issuer(_) => false,
+    }
+}
+
+/// Whether a model, group or route is offered to clients.
+fn is_offered(catalog: &Catalog, id: &ObjectId) -> bool {
+    match id {
+        ObjectId::Model(name) => {
+            catalog.models.get(name).is_some_and(|model| model.policy.lifecycle.status != ModelStatus::Draft)
+        }
+        ObjectId::Group(name) => catalog.groups.contains_key(name),
+        ObjectId::Route(name) => catalog.routes.contains_key(name),
+        _other => false,
+    }
+}
+
+/// Whether the filter passes an object of `catalog`.
+#[must_use]
+pub fn is_visible(reach: &Reach, catalog: &Catalog, object: &CatalogObject) -> bool {
+    is_visible_id(reach, catalog, &object.id())
+}
+
+/// Whether a visible model, group, route or alias has this name, or is a pattern that matches it.
+#[must_use]
+pub fn is_visible_name(reach: &Reach, catalog: &Catalog, name: &str) -> bool {
+    let matches = |known: &ModelName| known.covers(name);
+    let models = catalog.models.keys().filter(|known| matches(known)).cloned().map(ObjectId::Model);
+    let groups = catalog.groups.keys().filter(|known| matches(known)).cloned().map(ObjectId::Group);
+    let routes = (catalog.routes.values())
+        .filter(|route| matches(&route.name) || route.aliases.iter().any(matches))
+        .map(|route| ObjectId::Route(route.name.clone()));
+    models.chain(groups).chain(routes).any(|id| is_visible_id(reach, catalog, &id))
+}
+
+/// An object of `catalog` without the fields that name other tenants or upstreams; `None` if it is hidden.
+#[must_use]
+pub fn shown(reach: &Reach, catalog: &Catalog, object: CatalogObject) -> Option<CatalogObject> {
+    if *reach == Reach::Mesh {
+        return Some(object);
+    }
+    if !is_visible(reach, catalog, &object) {
+        return None;
+    }
+    let is_known = |name: &ModelName| is_visible_name(reach, catalog, name.as_str());
+    Some(match object {
+        CatalogObject::Model(model) => CatalogObject::Model(public_model(model)),
+        CatalogObject::Group(ModelGroup { name, mut models, .. }) => {
+            models.retain(is_known);
+            CatalogObject::Group(ModelGroup { name, models, scoring: None, policy: Since::default() })
+        }
+        CatalogObject::Route(mut route) => {
+            route.targets.retain(|target| is_known(&target.model));
+            let last_resort = route.last_resort.take().filter(is_known);
+            CatalogObject::Route(Route { last_resort, policy: Since::default(), ..route })
+        }
+        CatalogObject::Budget(mut budget) => {
+            let is_own = |key: &Name| is_visible_id(reach, catalog, &ObjectId::Key(key.clone()));
+            for threshold in &mut budget.thresholds {
+                threshold.except_keys.retain(is_own);
+                threshold.except_tenants.retain(|tenant| reach.includes(tenant));
+            }
+            CatalogObject::Budget(budget)
+        }
+        own => own,
+    })
+}
+
+/// The fields of a model that its clients need. A field that is added later stays hidden.
+fn public_model(model: Model) -> Model {
+    let policy = ModelPolicy { lifecycle: model.policy.lifecycle, ..ModelPolicy::default() };
+    Model {
+        upstream_model: crate::yaml::default_upstream(&model.name),
+        name: model.name,
+        dialect: model.dialect,
+        operations: model.operations,
+        price: model.price,
+        context: model.context,
+        output_cap: model.output_cap,
+        tokenizer: None,
+        image_tokens: None,
+        audio: None,
+        file_tokens: None,
+        replicas: Vec::new(),
+        provider: None,
+        timeouts: Timeouts::default(),
+        limits: Limits::default(),
+        request: Box::default(),
+        mapping: None,
+        schema: model.schema,
+        serving: Arc::default(),
+        profile: Since::default(),
+        policy: Since(Arc::new(policy)),
+    }
+}
+
+/// The configuration as [`shown`]. It is not consistent, because its models have no upstreams. The cost is proportional
+/// to the size of `catalog`.
+#[must_use]
+pub fn view(reach: &Reach, catalog: &Catalog) -> Catalog {
+    if *reach == Reach::Mesh {
+        return catalog.clone();
+    }
+    let mut view = Catalog { epoch: catalog.epoch, ..Catalog::default() };
+    for object in catalog.objects().filter_map(|object| shown(reach, catalog, object)) {
+        let id = object.id();
+        view.apply(Change::Put(object));
+        view.apply(Change::set_owner(id.clone(), catalog.owner(&id)));
+    }
+    view
+}

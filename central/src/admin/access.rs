@@ -1,0 +1,117 @@
+//! Connects the handlers to authorization: an actor's view of the configuration, its right to make a change, and
+//! `GET /v1/me`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::{Extension, Json};
+use base::Role;
+use central_core::access::{self, ChangeAuthority, Denial, Permission, Principal, Reach, SecretOrigin};
+use central_core::plan::{ResolvedChange, edit};
+use settings::redact;
+use wire::catalog::{Catalog, ObjectId};
+
+use super::catalog::known;
+use super::error::AdminError;
+use super::routes::Routes;
+use super::{Actor, ActorExtension, AdminState};
+use crate::api;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .get("/v1/me", me, Permission::Authenticated)
+        .describe("get_me", "Returns the caller's identity, roles and permissions.");
+}
+
+async fn me(Extension(by): ActorExtension) -> Json<api::MeResponse> {
+    let groups = match &by.principal {
+        Principal::User { groups, .. } => groups.clone(),
+        Principal::Certificate(_) | Principal::Token(_) => Vec::new(),
+    };
+    let roles = by
+        .grants
+        .iter()
+        .map(|grant| api::HeldRole { role: grant.role.as_str().to_owned(), tenant: grant.tenant.clone() });
+    let permissions = Permission::ALL.into_iter().filter(|permission| by.grants.allows(*permission));
+    let response = api::MeResponse {
+        name: by.name.clone(),
+        method: by.principal.method().to_owned(),
+        groups,
+        roles: roles.collect(),
+        permissions: permissions.map(|permission| permission.as_str().to_owned()).collect(),
+    };
+    std::future::ready(Json(response)).await
+}
+
+impl From<Denial> for AdminError {
+    fn from(denial: Denial) -> Self {
+        match denial {
+            Denial::Forbidden(why) => Self::forbidden(redact(&why)),
+            Denial::NotFound(why) => Self::not_found(redact(&why)),
+            Denial::Conflict(why) => Self::conflict(redact(&why)),
+        }
+    }
+}
+
+impl AdminState {
+    /// The actor's rights in `current`. A change commits only on that epoch, so roles that were withdrawn since the
+    /// request arrived do not count.
+    pub(super) fn authority(&self, by: &Actor, current: &Catalog) -> ChangeAuthority {
+        let revoked = self.consensus.read(|state| {
+            let all = state.identities().revoked.iter();
+            all.filter(|((role, _name), record)| *role == Role::Operator && record.readmitted.is_none())
+                .map(|((_role, name), _record)| name.clone())
+                .collect()
+        });
+        ChangeAuthority { principal: by.principal.clone(), grants: by.grants_in(current), revoked }
+    }
+
+    /// Authorizes a change that no file describes.
+    pub(super) fn authorize_change(
+        &self,
+        by: &Actor,
+        current: &Catalog,
+        next: &Catalog,
+    ) -> Result<(), AdminError> {
+        Ok(self.authority(by, current).authorize(current, next, SecretOrigin::Chosen)?)
+    }
+
+    /// As [`Self::authorize_change`], for keys whose secrets central generated.
+    pub(super) fn authorize_mint(
+        &self,
+        by: &Actor,
+        current: &Catalog,
+        next: &Catalog,
+    ) -> Result<(), AdminError> {
+        Ok(self.authority(by, current).authorize(current, next, SecretOrigin::Generated)?)
+    }
+
+    /// The part of `current` that the actor may see.
+    pub(super) async fn visible_catalog(
+        &self,
+        by: &Actor,
+        current: &Arc<Catalog>,
+    ) -> Result<Arc<Catalog>, AdminError> {
+        let (reach, current) = (by.grants_in(current).reach(Permission::ReadConfig), Arc::clone(current));
+        if reach == Reach::Mesh {
+            return Ok(current);
+        }
+        self.compute(move || Arc::new(access::view(&reach, &current))).await
+    }
+
+    /// Plans and authorizes the removal of `ids`.
+    pub(super) async fn removal(
+        &self,
+        by: &Actor,
+        current: &Arc<Catalog>,
+        ids: &BTreeSet<ObjectId>,
+    ) -> Result<ResolvedChange, AdminError> {
+        let (authority, context) = (self.authority(by, current), self.consensus.read(known));
+        let (current, ids) = (Arc::clone(current), ids.clone());
+        let planned = self.compute(move || {
+            let mut removal = edit::remove(&current, &ids, &context);
+            authority.review_removal(&current, &mut removal, &ids).map(|()| removal)
+        });
+        Ok(planned.await??)
+    }
+}

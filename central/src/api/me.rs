@@ -1,0 +1,28 @@
+//! Admin API types for `portolan whoami`.
+
+use base::TenantName;
+use serde::{Deserialize, Serialize};
+
+/// Response to `GET /v1/me`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct MeResponse {
+    /// A certificate's name, `user:ISSUER:SUBJECT` or `token:NAME`.
+    pub name: String,
+    /// The way of authentication: `certificate`, `oidc` or `token`.
+    pub method: String,
+    /// A user's groups at its issuer.
+    pub groups: Vec<String>,
+    /// Empty if no role binding names the caller.
+    pub roles: Vec<HeldRole>,
+    /// The permissions that the caller has in at least one scope.
+    pub permissions: Vec<String>,
+}
+
+/// One role in one scope.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct HeldRole {
+    /// `viewer`, `operator`, `finance`, `auditor`, `admin` or `member`.
+    pub role: String,
+    /// The scope; `None` is the whole mesh.
+    pub tenant: Option<TenantName>,
+}
