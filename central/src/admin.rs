@@ -1,11 +1,13 @@
 //! The admin API server: JSON over HTTPS, authenticated by a mesh certificate with the operator role (mTLS).
 //!
-//! Any node serves it. The receiving node proposes a change to the log and writes one audit line (target `audit`) with
-//! the operator, the action and the outcome. Reads of configuration and budgets include every acknowledged write. The
+//! Any node serves it. The receiving node proposes a change to the log together with its origin, for the audit log, and
+//! logs one line (target `audit`) with the operator, the action and the outcome.
+//! Reads of configuration and budgets include every acknowledged write. The
 //! status shows this node's own view, even without a quorum. This module holds no state.
 
 mod access;
 mod actor;
+mod audit;
 mod backup;
 mod catalog;
 mod credit;
@@ -49,6 +51,7 @@ use serde::de::DeserializeOwned;
 use tokio_rustls::TlsAcceptor;
 
 use crate::allowed_hosts::AllowedHosts;
+use crate::audit::AuditLog;
 use crate::consensus::Consensus;
 use crate::http_server::{accept_loop, serve_http1};
 use crate::metrics::NodeMetrics;
@@ -77,6 +80,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct AdminState {
     pub(crate) host: Host,
     pub(crate) consensus: Consensus,
+    pub(crate) audit: Arc<AuditLog>,
     pub(crate) overview: StatusCollector,
     pub(crate) keys: Option<Arc<SealKeys>>,
     pub(crate) vault: Option<Arc<VaultClient>>,
@@ -108,6 +112,7 @@ fn route_table() -> Routes {
     keys::routes(&mut routes);
     rollouts::routes(&mut routes);
     registration::routes(&mut routes);
+    audit::routes(&mut routes);
     openapi::routes(&mut routes);
     routes
 }
@@ -119,6 +124,7 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .method_not_allowed_fallback(error::no_such_method)
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .layer(from_fn_with_state(Arc::clone(&admin), rate_limit::enforce))
+        .layer(from_fn_with_state(Arc::clone(&admin), audit::record_request))
         .with_state(admin)
 }
 

@@ -2,6 +2,7 @@
 //! removed.
 
 mod acme;
+mod audit;
 mod credit;
 mod diagnostics;
 mod edit;
@@ -17,6 +18,7 @@ mod usage;
 mod verification;
 
 pub use acme::CertificateRow;
+pub use audit::{AuditFormat, AuditPage};
 pub use credit::{
     BudgetAccount, BudgetHolder, BudgetsResponse, CorrectionRequest, CrashRefundRequest, CrashRow,
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,

@@ -1,9 +1,10 @@
 //! Backup and restore of central's state.
 //!
-//! A backup is one file with the replicated state and the usage store at one log index. A running node streams it
+//! A backup is one file with the replicated state, the audit log and the usage store at one log index. A running node streams it
 //! (`export`), anyone can [`verify`] it, and [`restore`] writes it into the data directory of a stopped node.
 //! Credentials in it stay sealed, and the sealing keys are not part of it.
 
+mod audit;
 mod export;
 mod format;
 mod install;
@@ -65,6 +66,9 @@ pub struct BackupSummary {
     pub receipts: u64,
     /// Log entries whose receipts the node's usage store lacked.
     pub missing_entries: u64,
+    /// Audit records, including those of which only the hash remains.
+    #[serde(default)]
+    pub audit_records: u64,
     /// IDs of the sealing keys that its credentials need.
     pub seal_keys: Vec<u32>,
 }

@@ -36,7 +36,10 @@ const MAX_ADMIN_REQUESTS_PER_S: u32 = 1_000_000;
 
 const DAY_S: u64 = 24 * 3_600;
 
-/// Maximum retention of usage data: ten years.
+/// The retention of audit records unless another is configured: one year.
+pub const DEFAULT_AUDIT_RETENTION: Duration = Duration::from_secs(365 * DAY_S);
+
+/// Maximum retention of usage data and audit records: ten years.
 const MAX_RETENTION_DAYS: u32 = 3_660;
 
 /// The configuration of a central node.
@@ -69,6 +72,8 @@ pub struct CentralConfig {
     pub drain: Duration,
     /// Retention of usage data.
     pub retention: UsageRetention,
+    /// How long audit records are kept. The leader's value applies to all members.
+    pub audit_retention: Duration,
     /// An optional additional sink for receipts.
     pub clickhouse: Option<ClickHouseConfig>,
     /// Listener certificates from an ACME CA; `None` disables ordering on this node.
@@ -159,6 +164,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     let round_trip_ms = fields.or("round_trip_ms", whole::<u32>, DEFAULT_RTT_MS);
     let drain_s = fields.or("drain_s", whole::<u32>, 30);
     let usage = fields.mapping("usage", usage);
+    let audit_retention = fields.mapping("audit", audit_retention);
     let vault = fields.mapping("vault", crate::vault::read_config);
     let acme = fields.mapping("acme", crate::acme::config::read);
     let allowed_hosts = AllowedHosts::read(fields);
@@ -185,11 +191,18 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         round_trip: Duration::from_millis(round_trip_ms?.into()),
         drain: Duration::from_secs(drain_s?.into()),
         retention,
+        audit_retention: audit_retention?.unwrap_or(DEFAULT_AUDIT_RETENTION),
         clickhouse,
         acme: acme?,
         vault: vault?,
         allowed_hosts: allowed_hosts?,
     })
+}
+
+fn audit_retention(fields: &mut FieldReader<'_, '_>) -> Option<Duration> {
+    let days = fields.optional("keep_days", whole::<u32>)?;
+    check_range(fields, "keep_days", days, 1, MAX_RETENTION_DAYS);
+    Some(days.map_or(DEFAULT_AUDIT_RETENTION, |days| Duration::from_secs(u64::from(days) * DAY_S)))
 }
 
 fn usage(fields: &mut FieldReader<'_, '_>) -> Option<(UsageRetention, Option<ClickHouseConfig>)> {

@@ -6,6 +6,7 @@
 //! fails stops. `central-core` defines what commands mean. No openraft type leaves this module.
 
 mod addresses;
+mod audit;
 mod bootstrap;
 mod candidacy;
 mod clock;
@@ -33,6 +34,7 @@ mod types;
 mod wall_clock;
 mod watch;
 
+pub(crate) use audit::AuditScope;
 pub use leader::{MemberChange, MemberError, ReadError};
 pub use propose::ProposeError;
 pub use rtt::FILE as ROUND_TRIP_FILE;
@@ -56,6 +58,7 @@ use wire::control::NodeAddr;
 
 use central_core::ReplicatedState;
 
+use crate::audit_store::AuditStore;
 use crate::receipt_feed::ReceiptFeed;
 
 use bootstrap::Participation;
@@ -143,6 +146,9 @@ struct ConsensusInner {
     election_wakeup: Notify,
     proposals: mpsc::Sender<PendingProposal>,
     cluster_clock: Arc<Lock<ClusterClock>>,
+    audit: AuditStore,
+    /// Wakes the task that fetches the audit records which a snapshot skipped.
+    snapshot_loaded: Arc<Notify>,
 }
 
 impl std::fmt::Debug for Consensus {
@@ -195,6 +201,7 @@ impl Consensus {
             .await
             .map_err(|source| ConsensusStartError::Snapshot { dir: options.dir.clone(), source })?;
         let (current, clock) = (machine.current(), machine.clock());
+        let (audit, snapshot_loaded) = machine.audit();
         let consensus = PeerLinks::for_purpose(endpoint.clone(), ConnectionPurpose::Consensus);
         let deadline = timing.append_deadline();
         let network =
@@ -236,6 +243,8 @@ impl Consensus {
                 election_wakeup: Notify::new(),
                 proposals,
                 cluster_clock,
+                audit,
+                snapshot_loaded,
             }),
         };
         watch::start(&member);

@@ -9,6 +9,8 @@ pub mod acme;
 pub mod admin;
 pub mod allowed_hosts;
 pub mod api;
+mod audit;
+mod audit_store;
 pub mod backup;
 pub mod config;
 pub mod consensus;

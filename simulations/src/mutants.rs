@@ -57,6 +57,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::StandingNotRenewed => &["tenants-restart-then-outage"],
         Mutant::ResentTextBilled => &["stream-continues"],
         Mutant::ShadowPaidByTenant => &["shadow-traffic"],
+        Mutant::TenantChangeNotAudited => &["audit-leader-lost"],
         Mutant::CanaryWithoutFailover => &["rollout-bad-canary"],
         Mutant::AbortNotPublished => &["rollout-aborted-after-promotion"],
         Mutant::IntentsIgnored => &["tenants-edge-killed"],

@@ -20,6 +20,8 @@ pub struct ApplyOutcome {
     pub reply: CommandReply,
     /// Handled by every central node, in order.
     pub effects: Vec<StateEffect>,
+    /// The audit records of the entry, which every central node stores.
+    pub records: Vec<crate::audit::AuditEntry>,
 }
 
 /// The reply to one command.

@@ -104,6 +104,10 @@ pub enum Command {
     Rollout(Only<2, Box<crate::rollouts::RolloutCommand>>),
     /// A change of minted keys and their budgets, which begins no epoch.
     ChangeKeys(Only<2, Box<crate::keys::KeyChange>>),
+    /// A command with the origin that its audit records name.
+    Attributed(Only<2, Box<crate::audit::AttributedCommand>>),
+    /// A command about the audit log itself.
+    Audit(Only<2, Box<crate::audit::AuditCommand>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.
@@ -113,11 +117,23 @@ const MAX_INLINE_CHANGES: usize = 256;
 const MAX_INLINE_KEY_COMMANDS: usize = 16;
 
 impl Command {
+    /// The command without its attribution.
+    #[must_use]
+    pub fn inner(&self) -> &Self {
+        match self {
+            Self::Attributed(attributed) => &attributed.command,
+            other => other,
+        }
+    }
+
     /// Whether applying the command may take more than a few milliseconds.
     #[must_use]
     pub fn is_slow(&self) -> bool {
+        if let Self::Attributed(attributed) = self {
+            return attributed.command.is_slow();
+        }
         if let Self::Batch(commands) = self {
-            let of_keys = commands.iter().filter(|command| matches!(command, Self::ChangeKeys(_)));
+            let of_keys = commands.iter().filter(|command| matches!(command.inner(), Self::ChangeKeys(_)));
             return of_keys.count() > MAX_INLINE_KEY_COMMANDS || commands.iter().any(Self::is_slow);
         }
         matches!(self, Self::Rollback { .. } | Self::Staged(Only(StagedChange::Commit { .. })))

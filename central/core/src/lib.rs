@@ -8,6 +8,7 @@
 pub mod access;
 pub mod acme;
 mod applied;
+pub mod audit;
 pub mod catalog;
 mod claims;
 mod command;

@@ -1,6 +1,7 @@
 //! The replicated state and [`ReplicatedState::apply`], the only way to change it.
 
 mod acme;
+mod audit;
 mod catalog;
 mod crash;
 mod identities;
@@ -62,6 +63,7 @@ pub struct ReplicatedState {
     feed_readings: Since<2, crate::status_feed::FeedReadings>,
     rollouts: Since<2, crate::rollouts::RolloutRecords>,
     key_records: Since<2, crate::keys::KeyRecords>,
+    audit: Since<2, crate::audit::AuditState>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -87,16 +89,19 @@ impl ReplicatedState {
     /// Applies one entry of the log. `revision` is its index; the same entries give the same state everywhere.
     pub fn apply(&mut self, revision: Revision, entry: &CommandEntry) -> ApplyOutcome {
         let now = ApplyTime { at: entry.at, clock: entry.clock, stamp: Stamp { era: self.era, revision } };
-        let mut effects = Vec::new();
+        let (mut effects, mut records) = (Vec::new(), Vec::new());
         self.claims.sweep(now.clock);
         let reply = match &entry.command {
             Command::Batch(commands) => CommandReply::Batch(
-                commands.iter().map(|command| self.apply_command(now, command, &mut effects)).collect(),
+                commands
+                    .iter()
+                    .map(|command| self.apply_audited(now, command, &mut effects, &mut records))
+                    .collect(),
             ),
-            single => self.apply_command(now, single, &mut effects),
+            single => self.apply_audited(now, single, &mut effects, &mut records),
         };
         self.merge_published(&mut effects);
-        ApplyOutcome { reply, effects }
+        ApplyOutcome { reply, effects, records }
     }
 
     fn apply_command(
@@ -108,7 +113,10 @@ impl ReplicatedState {
         // An earlier command of the entry may have begun an era.
         let now = ApplyTime { stamp: Stamp { era: self.era, ..now.stamp }, ..now };
         match command {
-            Command::Batch(_nested) => CommandReply::Refused(CommandRejection::NestedBatch),
+            Command::Batch(_) | Command::Attributed(_) => {
+                CommandReply::Refused(CommandRejection::NestedBatch)
+            }
+            Command::Audit(command) => self.audit.apply(command),
             Command::Register(registration) => {
                 let reply = self.register(now, registration, effects);
                 self.renumber(now);

@@ -101,9 +101,14 @@ impl AdminError {
 
 impl IntoResponse for AdminError {
     fn into_response(self) -> Response {
-        (self.status, Json(self.body)).into_response()
+        let text = axum::Extension(ErrorText(self.message()));
+        (self.status, text, Json(self.body)).into_response()
     }
 }
+
+/// The redacted message of an error, attached to its response for the audit log.
+#[derive(Clone, Debug)]
+pub(super) struct ErrorText(pub(super) String);
 
 impl From<CatalogSizeError> for AdminError {
     fn from(error: CatalogSizeError) -> Self {

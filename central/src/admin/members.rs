@@ -47,8 +47,7 @@ pub(super) async fn remove(
     Extension(by): ActorExtension,
     PathParams(id): PathParams<u64>,
 ) -> ApiResult<api::MembersResponse> {
-    let done =
-        admin.consensus.change_members(MemberChange::Remove(NodeId(id))).await.map_err(AdminError::from);
+    let done = admin.remove_member(NodeId(id)).await;
     audit(&by, "remove member", &id.to_string(), &done);
     done?;
     Ok(list(State(admin)).await)
@@ -105,9 +104,17 @@ impl AdminState {
         }
     }
 
+    async fn remove_member(&self, id: NodeId) -> Result<(), AdminError> {
+        self.announce_member_change("members.remove", &id.to_string()).await?;
+        self.wait_for_audit_copy(id).await?;
+        Ok(self.consensus.change_members(MemberChange::Remove(id)).await?)
+    }
+
     /// Transfers leadership and waits until the new leader has taken over.
     async fn transfer(&self, to: NodeId) -> Result<(), AdminError> {
         self.consensus.change_members(MemberChange::Transfer(to)).await?;
+        // Queued afterwards, so that leadership can leave a node that cannot write.
+        self.record_operation("members.transfer", &to.to_string());
         let leads = async {
             while self.consensus.status().leader != Some(to) {
                 self.host.sleep(POLL_INTERVAL / 10).await;
@@ -130,8 +137,13 @@ impl AdminState {
             mesh: new.mesh.address_or_unspecified(),
         };
         let addr = NodeAddr { mesh: self.locate(new.id, &addr, &new.mesh).await?, ..addr };
+        let replaced = new.replaces.map(|old| format!(" in place of {old}")).unwrap_or_default();
+        self.announce_member_change("members.add", &format!("{} {}{replaced}", new.id, new.name)).await?;
         self.consensus.change_members(MemberChange::AddLearner(new.id, addr.clone())).await?;
         self.consensus.announce_host(&addr, &new.mesh.pair()).await;
+        if let Some(old) = new.replaces {
+            self.wait_for_audit_copy(old).await?;
+        }
         let vote = match new.replaces {
             Some(old) => MemberChange::Replace { old, new: new.id },
             None => MemberChange::Promote(new.id),

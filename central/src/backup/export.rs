@@ -17,8 +17,9 @@ use tokio::sync::mpsc;
 use usage_store::{BackfillPage, RevisionRange, UsageStoreError};
 use wire::codec;
 
-use super::format::{APPLIED, END, MANIFEST, RecordWriter, STATE, USAGE};
+use super::format::{APPLIED, AUDIT, END, MANIFEST, RecordWriter, STATE, USAGE};
 use super::{APPLIED_FILE, BackupManifest};
+use crate::audit_store::{AuditStore, chunk_numbers};
 use crate::consensus::{Consensus, ReadError};
 use crate::usage::{UsageError, UsageService, missing_entries};
 
@@ -42,6 +43,12 @@ pub(crate) enum ExportError {
     Encode(String),
     #[error("cannot read {APPLIED_FILE}: {0}")]
     Applied(io::Error),
+    #[error(
+        "this node is still fetching audit records; use another central node, or back up those that it has with --local"
+    )]
+    AuditIncomplete,
+    #[error("cannot read the audit records: {0}")]
+    Audit(io::Error),
     #[error("the client stopped reading")]
     ClientGone,
     #[error("the node is stopping")]
@@ -52,6 +59,7 @@ pub(crate) enum ExportError {
 pub(crate) struct BackupExport {
     host: Host,
     usage: UsageService,
+    audit: AuditStore,
     pub(crate) manifest: BackupManifest,
     state: ReplicatedState,
     applied: Bytes,
@@ -86,6 +94,9 @@ impl BackupExport {
             (Ok(()), entries) => return Err(ExportError::Incomplete(UsageError::Incomplete(entries))),
             (Err(error), _entries) => return Err(ExportError::Incomplete(error)),
         }
+        if !local && Box::pin(consensus.is_audit_store_behind(state.audit().size())).await {
+            return Err(ExportError::AuditIncomplete);
+        }
         let manifest = BackupManifest {
             mesh: identity.mesh,
             node: identity.node,
@@ -97,12 +108,20 @@ impl BackupExport {
             epoch: state.epoch(),
             confirmed: !local,
         };
-        Ok(Self { host: host.clone(), usage: usage.clone(), manifest, state, applied })
+        Ok(Self {
+            host: host.clone(),
+            usage: usage.clone(),
+            audit: consensus.audit_store().clone(),
+            manifest,
+            state,
+            applied,
+        })
     }
 
     /// Sends the whole file to `out`.
     pub(crate) async fn send(self, out: mpsc::Sender<Bytes>) -> Result<(), ExportError> {
-        let Self { host, usage, manifest, state, applied } = self;
+        let Self { host, usage, audit, manifest, state, applied } = self;
+        let audit_size = state.audit().size();
         let (writer, header) = RecordWriter::new();
         let (sink, upto) = (ChunkSink { host, out }, manifest.revision);
         sink.send(header).await?;
@@ -110,6 +129,10 @@ impl BackupExport {
         let writer = sink.record(writer, MANIFEST, manifest).await?;
         let writer = sink.record(writer, STATE, move || encode(&state)).await?;
         let mut writer = sink.record(writer, APPLIED, move || Ok(applied.into())).await?;
+        for number in chunk_numbers(audit_size) {
+            let entries = audit.read(number, audit_size).await.map_err(ExportError::Audit)?;
+            writer = sink.record(writer, AUDIT, move || encode(&entries)).await?;
+        }
         let (mut after, mut cursor) = (Revision(0), None);
         while after < upto {
             let span = RevisionRange::new(after, upto);

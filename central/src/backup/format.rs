@@ -28,6 +28,8 @@ pub(super) const USAGE: u8 = 3;
 pub(super) const END: u8 = 4;
 /// The third record: the content of [`super::APPLIED_FILE`]; empty if the node has none.
 pub(super) const APPLIED: u8 = 5;
+/// A chunk of the audit store. Chunks follow the third record, in order; a backup of format level 1 has none.
+pub(super) const AUDIT: u8 = 6;
 
 /// Frames the records of one file.
 pub(super) struct RecordWriter(Context);
@@ -112,11 +114,17 @@ impl RecordReader {
             return Err(record.damaged("its checksum is wrong"));
         }
         match kind {
-            MANIFEST | STATE | APPLIED | USAGE => Ok(Some(record)),
+            MANIFEST | STATE | APPLIED | AUDIT | USAGE => Ok(Some(record)),
             END if self.offset == self.size => Ok(None),
             END => Err(record.damaged("other data follows the end of the backup")),
             unknown => Err(BackupError::Newer(format!("a record of kind {unknown}"))),
         }
+    }
+
+    /// Whether the next record claims to be of this kind.
+    pub(super) async fn is_at(&self, kind: u8) -> Result<bool, BackupError> {
+        let first = self.file.read_at(self.offset, 1).await.map_err(BackupError::io("read", &self.path))?;
+        Ok(first.first() == Some(&kind))
     }
 
     /// The next record, which must be of this kind.

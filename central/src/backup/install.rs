@@ -1,6 +1,6 @@
 //! Writes a verified backup into the data directory of a stopped node.
 //!
-//! The usage store is built under another name first, so a full disk changes nothing. Existing data is then moved into a
+//! The audit and usage stores are built under other names first, so a full disk changes nothing. Existing data is then moved into a
 //! subdirectory and never deleted. While files are exchanged, a marker file keeps the node from starting.
 
 use std::io;
@@ -14,8 +14,9 @@ use usage_store::{RevisionRange, StoreLocation, UsageStore, UsageStoreError};
 use wire::control::NodeAddr;
 
 use super::format::{APPLIED, RecordReader, STATE};
-use super::verification::{next_page, read_manifest};
-use super::{APPLIED_FILE, BackupError, BackupSummary, Progress, VerifiedBackup};
+use super::verification::{next_audit_chunk, next_page, read_manifest};
+use super::{APPLIED_FILE, BackupError, BackupSummary, Progress, VerifiedBackup, audit};
+use crate::audit_store::DIR as AUDIT_DIR;
 use crate::consensus::restore::{LOG_DIR, SNAPSHOT_FILE, write_restored};
 use crate::usage::FILE as USAGE_FILE;
 
@@ -58,7 +59,7 @@ pub struct RestoreReport {
     pub replaced: Option<PathBuf>,
 }
 
-/// Whether a data directory has a log, a snapshot or a usage store.
+/// Whether a data directory has a log, a snapshot, audit records or a usage store.
 pub async fn has_data(host: &Host, data: &Path) -> bool {
     data_files(host.disk().as_ref(), data).await.is_ok_and(|files| !files.is_empty())
 }
@@ -87,7 +88,11 @@ pub async fn restore(
     })?;
     let revision = Revision(backup.summary.manifest.revision.0.saturating_add(1));
     remove_staged(disk, data).await.map_err(&failed)?;
-    let staged = stage_usage(host, &backup, (data, revision), progress).await;
+    let staging = async {
+        audit::stage(disk, reopen(host, &backup).await?, data).await?;
+        stage_usage(host, &backup, (data, revision), progress).await
+    };
+    let staged = Box::pin(staging).await;
     if staged.is_err() {
         drop(remove_staged(disk, data).await);
     }
@@ -95,7 +100,7 @@ pub async fn restore(
 
     let VerifiedBackup { mut state, applied, summary, .. } = backup;
     let note = format!("restore a backup of epoch {} from {}", summary.manifest.epoch, summary.manifest.node);
-    state.restore(revision, host.wall(), (target.id, target.node.clone()), note);
+    let record = state.restore(revision, host.wall(), (target.id, target.node.clone()), note);
     let aside = data.join(format!("replaced-{}", host.wall().as_millis()));
     let exchange = async {
         runtime::write_atomic(disk, &data.join(MARKER_FILE), Bytes::new()).await?;
@@ -106,6 +111,7 @@ pub async fn restore(
         if !applied.is_empty() {
             runtime::write_atomic(disk, &data.join(APPLIED_FILE), applied).await?;
         }
+        Box::pin(audit::install(host, data, record)).await?;
         // The new log takes this lock itself.
         drop(lock);
         write_restored(host, data, target.id, (revision, &state)).await?;
@@ -142,16 +148,8 @@ async fn stage_usage(
     let opened = host.compute(move || UsageStore::open(&StoreLocation::File(native))).await;
     let mut store = opened.map_err(interrupted)?.map_err(store_failed)?;
 
-    let mut reader = RecordReader::open(host, &backup.path).await?;
-    if read_manifest(host, &mut reader).await? != backup.summary.manifest {
-        return Err(BackupError::Damaged {
-            at: 0,
-            why: "the file was replaced during the restore".to_owned(),
-        });
-    }
-    for kind in [STATE, APPLIED] {
-        drop(reader.expect(kind).await?);
-    }
+    let mut reader = reopen(host, backup).await?;
+    while next_audit_chunk(&mut reader).await?.is_some() {}
     while let Some(page) = next_page(&mut reader).await? {
         let imported = host.compute(move || store.import(&page).map(|_cursor| store)).await;
         store = imported.map_err(interrupted)?.map_err(store_failed)?;
@@ -168,6 +166,21 @@ async fn stage_usage(
     Ok(true)
 }
 
+/// Opens the backup again, and skips its first three records.
+async fn reopen(host: &Host, backup: &VerifiedBackup) -> Result<RecordReader, BackupError> {
+    let mut reader = RecordReader::open(host, &backup.path).await?;
+    if read_manifest(host, &mut reader).await? != backup.summary.manifest {
+        return Err(BackupError::Damaged {
+            at: 0,
+            why: "the file was replaced during the restore".to_owned(),
+        });
+    }
+    for kind in [STATE, APPLIED] {
+        drop(reader.expect(kind).await?);
+    }
+    Ok(reader)
+}
+
 async fn remove_staged(disk: &dyn Disk, data: &Path) -> io::Result<()> {
     for suffix in SQLITE_SUFFIXES {
         match disk.remove(&data.join(format!("{STAGED_USAGE_FILE}{suffix}"))).await {
@@ -175,10 +188,10 @@ async fn remove_staged(disk: &dyn Disk, data: &Path) -> io::Result<()> {
             Ok(()) | Err(_) => {}
         }
     }
-    Ok(())
+    audit::remove_staged(disk, data).await
 }
 
-/// The files of the log, the snapshot and the usage store, relative to `data`.
+/// The files of the log, the snapshot and the audit and usage stores, relative to `data`.
 async fn data_files(disk: &dyn Disk, data: &Path) -> io::Result<Vec<PathBuf>> {
     let is_usage =
         |name: &str| name.strip_prefix(USAGE_FILE).is_some_and(|rest| SQLITE_SUFFIXES.contains(&rest));
@@ -189,7 +202,8 @@ async fn data_files(disk: &dyn Disk, data: &Path) -> io::Result<Vec<PathBuf>> {
     };
     let log = log.into_iter().filter(|name| name != LOCK_FILE).map(|name| Path::new(LOG_DIR).join(name));
     let others = names.into_iter().filter(|name| name == SNAPSHOT_FILE || is_usage(name));
-    Ok(log.chain(others.map(PathBuf::from)).collect())
+    let files: Vec<PathBuf> = log.chain(others.map(PathBuf::from)).collect();
+    Ok([files, audit::files(disk, data).await?].concat())
 }
 
 /// Moves the node's data to `aside`. Returns whether there was any.
@@ -198,12 +212,16 @@ async fn set_aside(disk: &dyn Disk, data: &Path, aside: &Path) -> io::Result<boo
     if files.is_empty() {
         return Ok(false);
     }
-    disk.create_dir_all(&aside.join(LOG_DIR)).await?;
+    for dir in [aside.join(LOG_DIR), aside.join(AUDIT_DIR), data.join(AUDIT_DIR)] {
+        disk.create_dir_all(&dir).await?;
+    }
     for file in files {
         disk.rename(&data.join(&file), &aside.join(&file)).await?;
     }
-    for dir in [aside.join(LOG_DIR), aside.to_owned(), data.join(LOG_DIR), data.to_owned()] {
-        disk.sync_dir(&dir).await?;
+    for root in [aside, data] {
+        for dir in [root.join(LOG_DIR), root.join(AUDIT_DIR), root.to_owned()] {
+            disk.sync_dir(&dir).await?;
+        }
     }
     Ok(true)
 }

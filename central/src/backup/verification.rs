@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use base::{Name, Revision};
 use bytes::Bytes;
+use central_core::audit::AuditEntry;
 use central_core::{CredentialId, ReplicatedState, SealedSecret};
 use runtime::Host;
 use serde::de::DeserializeOwned;
@@ -12,7 +13,7 @@ use usage_store::BackfillPage;
 use wire::codec::{self, CodecError};
 use wire::control::NodeAddr;
 
-use super::format::{APPLIED, MANIFEST, Record, RecordReader, STATE, USAGE};
+use super::format::{APPLIED, AUDIT, MANIFEST, Record, RecordReader, STATE, USAGE};
 use super::{BackupError, BackupManifest, BackupSummary, Progress};
 use crate::identities::issuer_key_id;
 use crate::seal::SealKeys;
@@ -66,6 +67,11 @@ pub async fn verify(host: &Host, path: &Path, progress: Progress<'_>) -> Result<
     let manifest = read_manifest(host, &mut reader).await?;
     let state: ReplicatedState = decode(&reader.expect(STATE).await?)?;
     let applied = reader.expect(APPLIED).await?.payload;
+    let mut audit_records = 0;
+    while let Some(entries) = next_audit_chunk(&mut reader).await? {
+        progress(reader.offset, reader.size);
+        audit_records += entries.len() as u64;
+    }
     let (mut receipts, mut missing_entries, mut covered) = (0, 0, Revision(0));
     while let Some(page) = next_page(&mut reader).await? {
         progress(reader.offset, reader.size);
@@ -82,7 +88,8 @@ pub async fn verify(host: &Host, path: &Path, progress: Progress<'_>) -> Result<
     missing_entries += manifest.revision.0.saturating_sub(covered.0);
     let seal_keys: BTreeSet<u32> = sealed_secrets(&state).map(|(_of, sealed)| sealed.key).collect();
     let (bytes, keys, seal_keys) = (reader.size, state.catalog().keys.len(), seal_keys.into_iter().collect());
-    let summary = BackupSummary { manifest, bytes, keys, receipts, missing_entries, seal_keys };
+    let summary =
+        BackupSummary { manifest, bytes, keys, receipts, missing_entries, audit_records, seal_keys };
     Ok(VerifiedBackup { path: path.to_owned(), state, applied, summary })
 }
 
@@ -108,6 +115,16 @@ pub(super) async fn read_manifest(
         return Err(BackupError::Newer(format!("format level {}", manifest.level)));
     }
     Ok(manifest)
+}
+
+/// The next chunk of the audit store; `None` after the last.
+pub(super) async fn next_audit_chunk(
+    reader: &mut RecordReader,
+) -> Result<Option<Vec<AuditEntry>>, BackupError> {
+    match reader.is_at(AUDIT).await? {
+        true => decode(&reader.expect(AUDIT).await?).map(Some),
+        false => Ok(None),
+    }
 }
 
 /// The next page of the usage store; `None` at the end of the file.

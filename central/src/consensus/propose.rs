@@ -87,7 +87,8 @@ pub(super) struct PendingProposal {
 
 impl Consensus {
     /// Proposes a command and returns its reply once the leader has committed and applied it. Waits a while for a
-    /// leader if there is none, and retries an idempotent command whose outcome is unknown.
+    /// leader if there is none, and retries an idempotent command whose outcome is unknown. Within an
+    /// admin request, the command's audit records name the request's actor.
     ///
     /// # Errors
     /// [`ProposeError`]. The command may still take effect only after [`ProposeError::Unknown`].
@@ -95,6 +96,7 @@ impl Consensus {
         if matches!(command, Command::Batch(_)) {
             return Ok(CommandReply::Refused(CommandRejection::NestedBatch));
         }
+        let command = self.attribute_to_scope(command).await?;
         // Checked before forwarding too: the stream to the leader would omit fields above the level in force.
         self.check_level(&command)?;
         let deadline = self.host().now() + self.request_timeout();
@@ -264,8 +266,11 @@ impl ProposalBatcher {
 }
 
 /// Whether applying the command a second time changes nothing.
-const fn is_idempotent(command: &Command) -> bool {
+fn is_idempotent(command: &Command) -> bool {
     match command {
+        Command::Attributed(attributed) => is_idempotent(&attributed.command),
+        // Records are always attributed, and the ID of their context makes a repetition harmless.
+        Command::Audit(_) => true,
         Command::Register(_)
         | Command::Reports(_)
         | Command::Receipts { .. }

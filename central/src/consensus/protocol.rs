@@ -2,12 +2,13 @@
 //! target, because an address may have passed to another member with another disk. A response in the old member's name
 //! would count a disk that holds nothing.
 
-use base::{NodeId, Revision, WallMs};
+use base::{NodeId, Only, Revision, WallMs};
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
 
 use central_core::{Command, CommandReply};
 
+use super::audit::{AuditRequest, AuditResponse};
 use super::types::{SnapshotMeta, Types, Vote};
 use super::{MemberChange, MemberError, ProposeError, ReadError};
 
@@ -60,6 +61,8 @@ pub(crate) enum MemberRequest {
     MemberHistory(NodeId),
     /// Returns the target's wall clock. Any member may respond.
     WallClock,
+    /// Asks about the target's audit records. Any member may respond.
+    Audit(Only<2, AuditRequest>),
 }
 
 /// A member's knowledge of the cluster and of another member that has no log.
@@ -83,4 +86,5 @@ pub(crate) enum MemberResponse {
     Members(Result<(), MemberError>),
     MemberHistory(MemberHistory),
     WallClock(WallMs),
+    Audit(Only<2, AuditResponse>),
 }

@@ -1,7 +1,7 @@
 //! Serves other members' requests: Raft RPCs on consensus connections, and followers' requests to the leader on call
 //! connections.
 
-use base::Role;
+use base::{Only, Role};
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
@@ -180,6 +180,9 @@ impl Consensus {
                 MemberResponse::Proposed(self.propose_here(*command, self.request_timeout()).await)
             }
             MemberRequest::ReadIndex => MemberResponse::ReadIndex(self.read_index_here().await),
+            MemberRequest::Audit(Only(request)) => {
+                MemberResponse::Audit(Only(self.serve_audit(request).await))
+            }
             MemberRequest::WallClock => MemberResponse::WallClock(self.host().wall()),
             MemberRequest::MemberHistory(id) => MemberResponse::MemberHistory(self.member_history(id).await),
             MemberRequest::Members(change) => MemberResponse::Members(self.change_members_here(change).await),

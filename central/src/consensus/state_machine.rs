@@ -12,10 +12,11 @@ use futures_util::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use runtime::{Host, Lock};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use central_core::{ApplyOutcome, CommandEntry, CommandReply, ReplicatedState, StateEffect};
 
+use crate::audit_store::AuditStore;
 use crate::receipt_feed::ReceiptFeed;
 
 use super::clock::LogClock;
@@ -69,6 +70,8 @@ pub(crate) struct CentralStateMachine {
     saved: Option<SnapshotMeta>,
     pacing: Arc<Lock<SnapshotPacing>>,
     outputs: ApplyOutputs,
+    audit: AuditStore,
+    snapshot_loaded: Arc<Notify>,
 }
 
 /// The channels on which the state machine publishes its progress.
@@ -94,7 +97,10 @@ impl CentralStateMachine {
         let current = Arc::new(Lock::new(AppliedState { state, ..AppliedState::default() }));
         let file = dir.join(super::restore::SNAPSHOT_FILE);
         let clock = LogClock::new(host.now());
-        let mut machine = Self { host, file, clock, current, saved: None, pacing: Arc::default(), outputs };
+        let (audit, snapshot_loaded, pacing) =
+            (AuditStore::open(&host, dir).await?, Arc::default(), Arc::default());
+        let mut machine =
+            Self { host, file, clock, current, saved: None, pacing, outputs, audit, snapshot_loaded };
         if let Some(bytes) = machine.read_snapshot().await? {
             machine.restore(&bytes).await?;
         }
@@ -109,6 +115,11 @@ impl CentralStateMachine {
     /// Shared handle to the state, for readers.
     pub(crate) fn current(&self) -> Arc<Lock<AppliedState>> {
         Arc::clone(&self.current)
+    }
+
+    /// The store of audit records, and the signal that a snapshot may have left a gap in it.
+    pub(crate) fn audit(&self) -> (AuditStore, Arc<Notify>) {
+        (self.audit.clone(), Arc::clone(&self.snapshot_loaded))
     }
 
     async fn read_snapshot(&self) -> io::Result<Option<Bytes>> {
@@ -136,6 +147,7 @@ impl CentralStateMachine {
         self.outputs.feed.skip_to(revision);
         self.emit(ApplyEvent::Replaced { revision }).await;
         self.outputs.applied.send_replace(revision);
+        self.snapshot_loaded.notify_one();
         Ok(())
     }
 
@@ -160,6 +172,7 @@ impl CentralStateMachine {
             current.last = Some(log_id);
             current.state.apply(revision, &entry)
         };
+        self.audit.insert(applied.records);
         self.outputs.feed.effects(revision, at, &applied.effects).await;
         if !applied.effects.is_empty() {
             self.emit(ApplyEvent::Applied { revision, effects: applied.effects }).await;
@@ -244,12 +257,13 @@ impl RaftStateMachine<Types> for CentralStateMachine {
             meta,
             state: current.state.clone(),
             feed: self.outputs.feed.clone(),
+            audit: self.audit.clone(),
             pacing: Arc::clone(&self.pacing),
         }
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
-        save(&self.host, &self.file, &snapshot).await?;
+        save(&self.host, &self.file, &snapshot, &self.audit).await?;
         self.restore(&snapshot).await
     }
 
@@ -268,6 +282,7 @@ pub(crate) struct StateSnapshotBuilder {
     meta: SnapshotMeta,
     state: ReplicatedState,
     feed: ReceiptFeed,
+    audit: AuditStore,
     pacing: Arc<Lock<SnapshotPacing>>,
 }
 
@@ -281,18 +296,22 @@ impl RaftSnapshotBuilder<Types> for StateSnapshotBuilder {
         let bytes = encoded.map_err(io::Error::other)?;
         // Entries that the snapshot covers are not replayed after a restart, so their receipts must be stored first.
         self.feed.flush(revision(self.meta.last_log_id)).await;
-        save(&self.host, &self.file, &bytes).await?;
+        save(&self.host, &self.file, &bytes, &self.audit).await?;
         self.pacing.lock().saved(bytes.len());
         Ok(Snapshot { meta: self.meta.clone(), snapshot: bytes })
     }
 }
 
-/// Atomically replaces the snapshot file. While the disk is full it retries; the old snapshot and the log stay in
-/// place.
-async fn save(host: &Host, file: &Path, bytes: &Bytes) -> io::Result<()> {
+/// Atomically replaces the snapshot file, after the audit records that the log will no longer reproduce are durable.
+/// While the disk is full it retries; the old snapshot and the log stay in place.
+async fn save(host: &Host, file: &Path, bytes: &Bytes, audit: &AuditStore) -> io::Result<()> {
     let mut logged = false;
     loop {
-        match runtime::write_atomic(host.disk().as_ref(), file, bytes.clone()).await {
+        let written = match audit.flush().await {
+            Ok(()) => runtime::write_atomic(host.disk().as_ref(), file, bytes.clone()).await,
+            failed => failed,
+        };
+        match written {
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
             {

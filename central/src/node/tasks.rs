@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::accept::{MeshAcceptor, RelayedCalls};
 use super::{CentralNode, identity, probes};
 use crate::admin::{self, AdminState};
+use crate::audit::AuditLog;
 use crate::identities::NodeIssuer;
 use crate::metrics::{MetricSources, NodeMetrics};
 use crate::publish::{self, EffectPublisher};
@@ -92,6 +93,7 @@ impl NodeTasks {
             host: host.clone(),
             consensus: consensus.clone(),
             overview: overview.clone(),
+            audit: AuditLog::new(&host, &consensus, node.keys.clone(), credentials.identity().mesh),
             keys: node.keys,
             vault: node.vault,
             allowed_hosts,
@@ -117,6 +119,7 @@ impl NodeTasks {
         others.push(host.spawn("rollouts", judge).abort_on_drop());
         others.extend(identity_tasks.into_iter().chain(start_upstream_tasks(&admin_state)));
         others.extend(usage.tasks(&consensus, &links));
+        others.extend(admin_state.audit.tasks(node.config.audit_retention));
         let egress = relay.egress().clone();
         let sources = MetricSources { consensus, sessions, links, usage, egress, shipped: None };
         others.extend(start_reporting(&host, node.probes, node.sink, metrics, sources, stop));

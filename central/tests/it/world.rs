@@ -301,6 +301,7 @@ fn config(dir: &TempDir) -> CentralConfig {
     };
     CentralConfig {
         retention: central::usage::UsageRetention::default(),
+        audit_retention: central::config::DEFAULT_AUDIT_RETENTION,
         clickhouse: None,
         acme: None,
         vault: None,

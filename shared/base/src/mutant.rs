@@ -131,6 +131,8 @@ mutants! {
     UnreachableEdgeIgnored,
     /// A registered replica stays after its heartbeats have stopped.
     MissedHeartbeatsIgnored,
+    /// A change of a tenant's objects leaves no audit record.
+    TenantChangeNotAudited,
 }
 
 /// Whether a mutant is planted: `if base::mutant!(LostSync) { … }`.

@@ -38,9 +38,10 @@ const CENTRAL: Layers = &[
         "identities",
         "verification",
         "status_feeds",
+        "audit",
     ],
     &["consensus"],
-    &["api", "receipt_feed", "http_server", "seal", "allowed_hosts"],
+    &["api", "receipt_feed", "audit_store", "http_server", "seal", "allowed_hosts"],
 ];
 
 #[test]

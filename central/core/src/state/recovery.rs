@@ -9,6 +9,7 @@ use wire::control::{Hello, NodeAddr};
 
 use super::revoked::MAX_REMEMBERED;
 use super::{ApplyTime, ReplicatedState};
+use crate::audit::AuditEntry;
 use crate::recovery::{LostState, RecoveryCommand, RecoveryStep};
 use crate::{CatalogChange, CommandRejection, CommandReply, EpochRecord, StateEffect};
 
@@ -21,14 +22,22 @@ const ERA_SHIFT: u32 = 20;
 
 impl ReplicatedState {
     /// Turns the state of a backup into that of a new era, which begins at `revision` with `member` as its only member.
-    pub fn restore(&mut self, revision: Revision, at: WallMs, member: (NodeId, NodeAddr), note: String) {
+    /// Returns the audit record of the restore.
+    pub fn restore(
+        &mut self,
+        revision: Revision,
+        at: WallMs,
+        member: (NodeId, NodeAddr),
+        note: String,
+    ) -> AuditEntry {
         self.level = self.level.max(RECOVERY_LEVEL);
-        let stamp = self.begin_era(revision, at, self.era, ("restore", note));
+        let stamp = self.begin_era(revision, at, self.era, ("restore", note.clone()));
         self.ledger.set_restored(stamp.era);
         // Former members must not rejoin under their IDs.
         self.registry.joined.extend(self.registry.members.keys().chain([&member.0]));
         let now = ApplyTime { at, clock: self.clock(), stamp };
         self.set_members(now, &BTreeMap::from([member]), &mut Vec::new());
+        self.record_restore(revision, at, &note)
     }
 
     /// The lowest Raft term since the last restore; 0 if there was none.

@@ -150,7 +150,8 @@ fn show(heading: &str, summary: &BackupSummary, as_json: bool) -> CliResult {
 }
 
 fn describe(summary: &BackupSummary) {
-    let BackupSummary { manifest, bytes, keys, receipts, missing_entries, seal_keys } = summary;
+    let BackupSummary { manifest, bytes, keys, receipts, missing_entries, audit_records, seal_keys } =
+        summary;
     let taken = out::utc(manifest.created.as_millis());
     out::line(format_args!("  taken {taken} from {} of mesh {}", manifest.node, manifest.mesh));
     out::line(format_args!(
@@ -158,6 +159,7 @@ fn describe(summary: &BackupSummary) {
         manifest.era, manifest.epoch, manifest.revision, manifest.level
     ));
     out::line(format_args!("  {keys} keys, {receipts} receipts, {}", mebibytes(*bytes)));
+    out::line(format_args!("  {audit_records} audit records"));
     if !seal_keys.is_empty() {
         let ids: Vec<String> = seal_keys.iter().map(u32::to_string).collect();
         out::line(format_args!(

@@ -1,0 +1,136 @@
+//! The redacted difference between two configurations, divided into records of bounded size.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::TenantName;
+use serde_json::Value;
+use wire::catalog::{Catalog, CatalogObject, Change, ObjectId};
+
+use super::record::{clip, redacted};
+use super::{DiffOperation, FieldDiff, ObjectDiff};
+use crate::access::tenant_of;
+use crate::yaml::export_object;
+
+/// Only this many objects of one change get their fields listed. All objects are named.
+const MAX_DETAILED_OBJECTS: usize = 1_000;
+/// An object's fields are left out from this size on, in bytes.
+const MAX_OBJECT_BYTES: usize = 4 * 1024;
+/// A record takes no further object from this size on, in bytes.
+const MAX_RECORD_BYTES: usize = 8 * 1024;
+/// A longer list is replaced by the beginning of its JSON, in bytes.
+const MAX_LIST_BYTES: usize = 512;
+/// Approximate size of the JSON around an object or field, in bytes.
+const OVERHEAD_BYTES: usize = 64;
+
+const REDACTED: &str = "***";
+
+/// Changed objects by their tenant. `None` holds those of the whole mesh.
+pub(crate) type TenantDiffs = BTreeMap<Option<TenantName>, Vec<ObjectDiff>>;
+
+/// The objects that differ. The cost is proportional to their number, because catalogs share unchanged parts.
+pub(crate) fn between(old: &Catalog, new: &Catalog) -> TenantDiffs {
+    let ids: BTreeSet<ObjectId> = old.changes_to(new).iter().map(Change::id).collect();
+    let mut diffs = TenantDiffs::new();
+    for (index, id) in ids.iter().enumerate() {
+        let (before, after) = (old.object(id), new.object(id));
+        let mut add = |tenant: Option<TenantName>, versions: [Option<&CatalogObject>; 2]| {
+            diffs.entry(tenant).or_default().push(object_diff(id, versions, index < MAX_DETAILED_OBJECTS));
+        };
+        let from = before.as_ref().map(|object| tenant_of(old, object).cloned());
+        let to = after.as_ref().map(|object| tenant_of(new, object).cloned());
+        match (from, to) {
+            // Neither tenant learns of the other.
+            (Some(from), Some(to)) if from != to => {
+                add(from, [before.as_ref(), None]);
+                add(to, [None, after.as_ref()]);
+            }
+            (from, to) => add(to.or(from).flatten(), [before.as_ref(), after.as_ref()]),
+        }
+    }
+    diffs
+}
+
+/// Divides objects among as few records as their size allows; there is at least one.
+pub(crate) fn split(diffs: Vec<ObjectDiff>) -> Vec<Vec<ObjectDiff>> {
+    let (mut records, mut current, mut bytes) = (Vec::new(), Vec::new(), 0_usize);
+    for diff in diffs {
+        if bytes >= MAX_RECORD_BYTES {
+            records.push(std::mem::take(&mut current));
+            bytes = 0;
+        }
+        let own = diff.object.len().saturating_add(OVERHEAD_BYTES);
+        bytes = diff.fields.iter().map(field_bytes).fold(bytes.saturating_add(own), usize::saturating_add);
+        current.push(diff);
+    }
+    records.push(current);
+    records
+}
+
+fn object_diff(id: &ObjectId, [before, after]: [Option<&CatalogObject>; 2], is_detailed: bool) -> ObjectDiff {
+    let operation = match (before, after) {
+        (None, _) => DiffOperation::Create,
+        (Some(_), None) => DiffOperation::Delete,
+        (Some(_), Some(_)) => DiffOperation::Update,
+    };
+    let mut diff =
+        ObjectDiff { object: id.to_string(), operation, fields: Vec::new(), truncated: !is_detailed };
+    if is_detailed {
+        let export = |object: Option<&CatalogObject>| object.map_or(Value::Null, export_object);
+        compare("", &export(before), &export(after), &mut diff.fields);
+        let mut bytes = 0_usize;
+        let fitting = diff.fields.iter().take_while(|field| {
+            bytes = bytes.saturating_add(field_bytes(field));
+            bytes <= MAX_OBJECT_BYTES
+        });
+        let fitting = fitting.count();
+        diff.truncated = fitting < diff.fields.len();
+        diff.fields.truncate(fitting);
+    }
+    diff
+}
+
+/// Lists the differing fields in the order of their names. Lists are compared whole.
+fn compare(path: &str, old: &Value, new: &Value, fields: &mut Vec<FieldDiff>) {
+    if old == new {
+        return;
+    }
+    if ![old, new].iter().all(|value| value.is_object() || value.is_null()) {
+        fields.push(FieldDiff { field: clip(path), old: shown(old), new: shown(new) });
+        return;
+    }
+    let names: BTreeSet<&String> =
+        [old, new].into_iter().filter_map(Value::as_object).flat_map(serde_json::Map::keys).collect();
+    let absent = Value::Null;
+    for name in names {
+        let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+        let [old, new] = [old, new].map(|value| value.get(name.as_str()).unwrap_or(&absent));
+        compare(&path, old, new, fields);
+    }
+}
+
+/// A value without secrets, of bounded size.
+fn shown(value: &Value) -> Value {
+    let value = without_secrets(value);
+    match (value.is_array() || value.is_object()).then(|| value.to_string()) {
+        Some(long) if long.len() > MAX_LIST_BYTES => Value::String(clip(&long)),
+        Some(_) | None => value,
+    }
+}
+
+/// Hashes count as secrets, because a weak secret can be found from its hash.
+fn without_secrets(value: &Value) -> Value {
+    match value {
+        Value::String(text) if text.starts_with("sha256:") => Value::from(REDACTED),
+        Value::String(text) => Value::String(redacted(text)),
+        Value::Array(items) => items.iter().map(without_secrets).collect(),
+        Value::Object(fields) => {
+            Value::Object(fields.iter().map(|(name, value)| (name.clone(), without_secrets(value))).collect())
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
+    }
+}
+
+fn field_bytes(field: &FieldDiff) -> usize {
+    let values = [&field.old, &field.new].map(|value| value.to_string().len());
+    values.into_iter().fold(field.field.len().saturating_add(OVERHEAD_BYTES), usize::saturating_add)
+}

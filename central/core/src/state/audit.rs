@@ -1,0 +1,135 @@
+//! Writes the audit records of each command while it is applied. Whatever changes the configuration gets records,
+//! whoever proposed it; [`subject`] lists the other commands that do.
+
+mod subject;
+
+use std::sync::Arc;
+
+use base::level::FIRST_LEVEL;
+use base::{Revision, WallMs};
+use wire::catalog::Catalog;
+
+use super::{ApplyTime, ReplicatedState};
+use crate::audit::diff::{self, TenantDiffs};
+use crate::audit::{
+    AuditActor, AuditCategory, AuditCommand, AuditContext, AuditEntry, AuditEvent, AuditHead, AuditRecord,
+    AuditResult, AuditState,
+};
+use crate::{Command, CommandReply, StateEffect};
+use subject::AuditSubject;
+
+impl ReplicatedState {
+    /// The replicated part of the audit log.
+    #[must_use]
+    pub const fn audit(&self) -> &AuditState {
+        &self.audit.0
+    }
+
+    /// The audit log's extent.
+    #[must_use]
+    pub fn audit_head(&self) -> AuditHead {
+        let audit = self.audit();
+        AuditHead { era: self.era.0, size: audit.size(), root: audit.root(), expired: audit.expired() }
+    }
+
+    /// Applies one command, and adds its audit records to `records`.
+    pub(super) fn apply_audited(
+        &mut self,
+        now: ApplyTime,
+        command: &Command,
+        effects: &mut Vec<StateEffect>,
+        records: &mut Vec<AuditEntry>,
+    ) -> CommandReply {
+        let (context, command) = match command {
+            Command::Attributed(attributed) => (Some(&attributed.context), &attributed.command),
+            other => (None, other),
+        };
+        if let Some(reply) = context.and_then(|context| self.audit.reply_to(context.id)) {
+            return reply.clone();
+        }
+        let mut subject = self.audit_subject(command, context.is_some());
+        let catalog = self.shared_catalog();
+        let identities = matches!(command, Command::Identity(_)).then(|| self.identities.0.clone());
+        let reply = self.apply_command(now, command, effects);
+        // Nodes of the first release keep no audit log; all members must reach the same state.
+        if self.level() == FIRST_LEVEL || matches!(reply, CommandReply::Refused(_) | CommandReply::Superseded)
+        {
+            return reply;
+        }
+        subject.is_change |= identities.is_some_and(|before| before != self.identities.0);
+        let before = records.len();
+        if let Command::Audit(audit) = command
+            && let AuditCommand::Record(events) = &*audit.0
+        {
+            for event in events {
+                let record = self.new_record(now.stamp.revision, now.at, event.clone());
+                records.push(self.audit.append(record));
+            }
+        } else if subject.is_change || !Arc::ptr_eq(&catalog, self.catalog.shared()) {
+            self.record_change(now, (context, subject), &catalog, records);
+        }
+        // A decision is recognized by its own ID, and its reply can be large.
+        if let Some(context) =
+            context.filter(|_| records.len() > before && !matches!(command, Command::Decide(_)))
+        {
+            self.audit.remember(context.id, reply.clone());
+        }
+        reply
+    }
+
+    /// Appends the record of a restore, which no log entry holds.
+    pub(super) fn record_restore(&mut self, revision: Revision, at: WallMs, note: &str) -> AuditEntry {
+        let event = AuditEvent::new(AuditCategory::Change, AuditActor::system("restore"), "", "mesh.restore");
+        let record = self.new_record(revision, at, event.with_result(AuditResult::Done, note));
+        let epoch = Some(self.epoch().0);
+        self.audit.append(AuditRecord { epoch, ..record })
+    }
+
+    /// Appends the records of a command that was applied to the configuration `old`: at least one for each tenant whose
+    /// objects changed, and none if nothing changed.
+    fn record_change(
+        &mut self,
+        now: ApplyTime,
+        (context, subject): (Option<&AuditContext>, AuditSubject),
+        old: &Catalog,
+        records: &mut Vec<AuditEntry>,
+    ) {
+        let mut diffs: TenantDiffs = diff::between(old, &self.catalog);
+        let epoch = self.history.records().next_back().filter(|record| record.epoch != old.epoch);
+        if diffs.is_empty() && epoch.is_none() && !subject.is_change {
+            return;
+        }
+        if diffs.is_empty() || !subject.credentials.is_empty() {
+            diffs.entry(subject.tenant).or_default().extend(subject.credentials);
+        }
+        let (actor, request) = match context {
+            Some(context) => (context.actor.clone(), context.request.as_str()),
+            None => (AuditActor::system(epoch.map_or("central", |record| record.by.as_str())), ""),
+        };
+        let event = AuditEvent::new(AuditCategory::Change, actor, request, subject.action)
+            .with_target(&subject.target)
+            .with_result(
+                AuditResult::Done,
+                epoch.map_or(subject.note.as_str(), |record| record.note.as_str()),
+            );
+        let epoch = epoch.map(|record| record.epoch.0);
+        let template = AuditRecord { epoch, ..self.new_record(now.stamp.revision, now.at, event) };
+        for (tenant, objects) in diffs {
+            if base::mutant!(TenantChangeNotAudited) && tenant.is_some() {
+                continue;
+            }
+            for changes in diff::split(objects) {
+                let tenant = tenant.as_ref().map(ToString::to_string);
+                records.push(self.audit.append(AuditRecord { tenant, changes, ..template.clone() }));
+            }
+        }
+    }
+
+    /// A record that has no sequence number yet.
+    fn new_record(&self, revision: Revision, at: WallMs, event: AuditEvent) -> AuditRecord {
+        let AuditEvent { category, actor, request, action, target, tenant, result, note, count } = event;
+        let (time, era, entry) = (at.as_millis(), self.era.0, revision.0);
+        let position = AuditRecord { time, era, entry, ..AuditRecord::default() };
+        AuditRecord { category, actor, request, action, target, tenant, result, note, count, ..position }
+    }
+}

@@ -1,0 +1,197 @@
+//! Names the action and the target of each command for its audit record.
+
+use base::{KeyHash, Name, Only, TenantName};
+use data_encoding::HEXLOWER;
+use wire::catalog::ObjectId;
+use wire::regions::OrderKind;
+
+use crate::access::tenant_of;
+use crate::acme::AcmeChange;
+use crate::audit::{AuditCommand, DiffOperation, ObjectDiff};
+use crate::identities::IdentityCommand;
+use crate::ledger::{Decision, DecisionKind};
+use crate::regions::SteerCommand;
+use crate::registration::RegistrationCommand;
+use crate::rollouts::RolloutCommand;
+use crate::state::ReplicatedState;
+use crate::{CatalogChange, Command, CredentialId, StagedChange};
+
+/// The description of a command, taken before it is applied.
+#[derive(Debug, Default)]
+pub(super) struct AuditSubject {
+    pub(super) action: &'static str,
+    pub(super) target: String,
+    /// The tenant of a change that has no diff.
+    pub(super) tenant: Option<TenantName>,
+    /// The reason for a change that begins no epoch.
+    pub(super) note: String,
+    /// The credentials that the command replaces.
+    pub(super) credentials: Vec<ObjectDiff>,
+    /// Whether the command, unless refused, gets a record even if the configuration stays the same.
+    pub(super) is_change: bool,
+}
+
+impl AuditSubject {
+    fn new(action: &'static str, target: impl ToString, is_change: bool) -> Self {
+        Self { action, target: target.to_string(), is_change, ..Self::default() }
+    }
+}
+
+impl ReplicatedState {
+    /// `is_requested` tells an operator's command from one of central's own.
+    pub(super) fn audit_subject(&self, command: &Command, is_requested: bool) -> AuditSubject {
+        let subject = |action, is_change| AuditSubject { action, is_change, ..AuditSubject::default() };
+        match command {
+            Command::ChangeCatalog(change) | Command::Staged(Only(StagedChange::Commit { change, .. })) => {
+                catalog_subject(change)
+            }
+            Command::ChangeKeys(_) => subject("keys.change", false),
+            Command::Rollback { to, .. } => {
+                AuditSubject::new("config.rollback", format!("epoch {to}"), false)
+            }
+            Command::RaiseLevel { to } => AuditSubject::new("level.raise", to, *to > self.level()),
+            Command::SetMembers(members) => {
+                let listed: Vec<_> = members.iter().map(|(id, node)| format!("{id} {}", node.name)).collect();
+                AuditSubject::new("members.change", listed.join(", "), *members != self.registry.members)
+            }
+            Command::Decide(decision) => self.decision_subject(decision),
+            Command::Steer(steer) => self.steering_subject(steer, is_requested),
+            Command::SetPlacedReplicas(region, _ready) => {
+                AuditSubject::new("placement.replicas", region, false)
+            }
+            Command::Identity(identity) => identity_subject(identity),
+            Command::Acme(acme) => match &acme.change {
+                AcmeChange::Account(_) => subject("acme.account", true),
+                AcmeChange::Certificate(name, _) => AuditSubject::new("acme.certificate", name, true),
+            },
+            Command::Recover(recovery) => AuditSubject::new("mesh.recover", &recovery.edge, false),
+            Command::RefreshCredential(refresh) => AuditSubject {
+                credentials: vec![credential_diff(&refresh.of)],
+                ..subject(
+                    "credential.refresh",
+                    self.credentials.get(&refresh.of).is_some_and(|sealed| sealed.nonce == refresh.replaces),
+                )
+            },
+            Command::ServerRegistration(registration) => registration_subject(registration),
+            Command::Verified(run) => AuditSubject::new("model.verify", &run.model, is_requested),
+            Command::FeedRead(_) => subject("provider.status", false),
+            Command::Rollout(rollout) => match &*rollout.0 {
+                RolloutCommand::Start { spec, .. } => AuditSubject::new("rollout.start", &spec.name, false),
+                RolloutCommand::Change(change) => {
+                    AuditSubject::new("rollout.change", &change.name, is_requested)
+                }
+                RolloutCommand::Report { .. } => subject("rollout.change", false),
+            },
+            Command::Audit(audit) => match &*audit.0 {
+                AuditCommand::SetKey { key, .. } => AuditSubject::new("audit.key", &key.public, true),
+                AuditCommand::Record(_) | AuditCommand::Expire(_) => subject("audit", false),
+            },
+            Command::Staged(_) => subject("config.change", false),
+            _other => subject("state.change", is_requested),
+        }
+    }
+
+    fn decision_subject(&self, decision: &Decision) -> AuditSubject {
+        let is_new = !self.ledger.decisions().any(|known| known.decision.id == decision.id);
+        let subject = match &decision.kind {
+            DecisionKind::Lost { edge, refund: false, .. } => {
+                AuditSubject::new("credit.write_off", edge, is_new)
+            }
+            DecisionKind::Lost { edge, refund: true, .. } => AuditSubject::new("credit.refund", edge, is_new),
+            DecisionKind::RefundCrash(crash) => {
+                let target = format!("{} life {}", crash.edge, crash.incarnation);
+                AuditSubject::new("credit.refund_crash", target, is_new)
+            }
+            DecisionKind::Correct { budget, amount, credit, .. }
+            | DecisionKind::CorrectUser { budget, amount, credit, .. } => {
+                let target = format!("budget {budget} {}{}", if *credit { '-' } else { '+' }, amount.0);
+                AuditSubject {
+                    tenant: self.budget_tenant(budget),
+                    ..AuditSubject::new("credit.correct", target, is_new)
+                }
+            }
+        };
+        AuditSubject { note: format!("decision {}: {}", decision.id, decision.reason), ..subject }
+    }
+
+    fn budget_tenant(&self, budget: &Name) -> Option<TenantName> {
+        let budget = self.catalog.object(&ObjectId::Budget(budget.clone()))?;
+        tenant_of(&self.catalog, &budget).cloned()
+    }
+
+    /// Traffic plans and the waves of a placement follow the load, and get no record.
+    fn steering_subject(&self, steer: &SteerCommand, is_requested: bool) -> AuditSubject {
+        match steer {
+            SteerCommand::Order { site, kind: OrderKind::Drain, .. } => {
+                AuditSubject::new("region.drain", site, true)
+            }
+            SteerCommand::Order { site, kind: OrderKind::Shift, .. } => {
+                AuditSubject::new("region.shift", site, true)
+            }
+            SteerCommand::Return(site, None) => AuditSubject::new("region.return", site, true),
+            SteerCommand::Return(site, Some(model)) => {
+                AuditSubject::new("region.return", format!("{site} {model}"), true)
+            }
+            SteerCommand::Latch(latch, cause) => {
+                let replica = latch.replica.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
+                let target = format!("{} {}{replica}", latch.site, latch.model);
+                let subject =
+                    AuditSubject::new("region.latch", target, !self.regions.latches.contains_key(latch));
+                AuditSubject { note: cause.as_str().to_owned(), ..subject }
+            }
+            SteerCommand::Place(_) => AuditSubject::new("placement.apply", "", true),
+            SteerCommand::Auto(is_on) => AuditSubject::new("placement.auto", is_on, true),
+            SteerCommand::Plan(..) | SteerCommand::NextWave(_) => {
+                AuditSubject::new("region.plan", "", is_requested)
+            }
+        }
+    }
+}
+
+fn catalog_subject(change: &CatalogChange) -> AuditSubject {
+    let credentials = change.credentials.iter().map(|(of, _sealed)| credential_diff(of)).collect();
+    AuditSubject { action: "config.change", credentials, ..AuditSubject::default() }
+}
+
+fn credential_diff(of: &CredentialId) -> ObjectDiff {
+    let object = format!("credential of {of}");
+    ObjectDiff { object, operation: DiffOperation::Update, fields: Vec::new(), truncated: false }
+}
+
+/// The caller compares the identities to find out whether the command changed them.
+fn identity_subject(command: &IdentityCommand) -> AuditSubject {
+    let (action, target) = match command {
+        IdentityCommand::SetIssuer(Some(_)) => ("ca.delegate", String::new()),
+        IdentityCommand::SetIssuer(None) => ("ca.withdraw", String::new()),
+        IdentityCommand::CreateToken(hash, terms) => {
+            ("join_token.create", format!("{} for {} in {}", token_id(hash), terms.role, terms.region))
+        }
+        IdentityCommand::RevokeToken(hash) => ("join_token.revoke", token_id(hash)),
+        IdentityCommand::Join { token, name, .. } => {
+            ("node.join", format!("{name} with {}", token_id(token)))
+        }
+        IdentityCommand::Revoke { role, name } => ("node.revoke", format!("{role} {name}")),
+        IdentityCommand::Deregister { edge: name, .. } | IdentityCommand::Release(name) => {
+            ("node.remove", name.to_string())
+        }
+        IdentityCommand::SetHost(name, (host, port)) => ("node.address", format!("{name} at {host}:{port}")),
+    };
+    AuditSubject::new(action, target, false)
+}
+
+fn registration_subject(command: &RegistrationCommand) -> AuditSubject {
+    let (action, target) = match command {
+        RegistrationCommand::IssueToken { model, .. } => ("replica_token.create", model.to_string()),
+        RegistrationCommand::RevokeToken { model, .. } => ("replica_token.revoke", model.to_string()),
+        RegistrationCommand::Add { model, replica, .. } => {
+            ("replica.register", format!("{} of {model} at {}", replica.name, replica.url))
+        }
+        RegistrationCommand::Remove { region, .. } => ("replica.deregister", region.to_string()),
+    };
+    AuditSubject::new(action, target, false)
+}
+
+/// The ID under which `portolan tokens list` shows a join token.
+fn token_id(hash: &KeyHash) -> String {
+    HEXLOWER.encode(hash.0.get(..6).unwrap_or_default())
+}

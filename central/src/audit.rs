@@ -1,0 +1,207 @@
+//! The audit log as a service of each central node: records events that change nothing, signs checkpoints, applies the
+//! retention, and answers queries. The state machine records the changes.
+
+mod events;
+pub(crate) mod query;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::level::FIRST_LEVEL;
+use base::{Name, Only};
+use central_core::audit::{
+    AuditActor, AuditCheckpoint, AuditCommand, AuditEvent, AuditHead, AuditKey, public_key,
+};
+use central_core::{Command, CredentialId, ReplicaOrigin, ReplicatedState};
+use data_encoding::HEXLOWER;
+use runtime::{AbortOnDrop, Host, Lock};
+use tokio::sync::Notify;
+
+use crate::audit_store::{CHUNK_RECORDS, chunk_numbers};
+use crate::consensus::{AuditScope, Consensus, ProposeError};
+use crate::seal::SealKeys;
+use events::{BATCHES_PER_WINDOW, EventQueue};
+
+/// Time for which events are collected into one log entry.
+const BATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between logged checkpoints, and between checks of the retention.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The audit log of a running node.
+#[derive(Debug)]
+pub(crate) struct AuditLog {
+    host: Host,
+    consensus: Consensus,
+    keys: Option<Arc<SealKeys>>,
+    pub(crate) mesh: Name,
+    events: Lock<EventQueue>,
+    queued: Notify,
+}
+
+impl AuditLog {
+    pub(crate) fn new(
+        host: &Host,
+        consensus: &Consensus,
+        keys: Option<Arc<SealKeys>>,
+        mesh: Name,
+    ) -> Arc<Self> {
+        let (host, consensus) = (host.clone(), consensus.clone());
+        Arc::new(Self { host, consensus, keys, mesh, events: Lock::default(), queued: Notify::new() })
+    }
+
+    /// Starts the tasks. While this node leads, records expire after `retention`.
+    pub(crate) fn tasks(self: &Arc<Self>, retention: Duration) -> [AbortOnDrop<()>; 2] {
+        [
+            self.host.spawn("audit-events", Arc::clone(self).commit_events()).abort_on_drop(),
+            self.host.spawn("audit-maintenance", Arc::clone(self).maintain(retention)).abort_on_drop(),
+        ]
+    }
+
+    /// Queues the record of a refusal, a sign-in or a sensitive read. Equal events share a record, and those beyond the
+    /// limits are only counted, so any caller may cause this at any rate.
+    pub(crate) fn record(&self, event: AuditEvent) {
+        if self.is_enabled() {
+            self.events.lock().push(event);
+            self.queued.notify_one();
+        }
+    }
+
+    /// Commits the record of an operation that is no command of the log, and that must not begin without its record.
+    pub(crate) async fn commit(&self, event: AuditEvent) -> Result<(), ProposeError> {
+        if !self.is_enabled() {
+            return Ok(());
+        }
+        self.propose(AuditCommand::Record(vec![event])).await
+    }
+
+    /// Whether the mesh's format level has an audit log.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.consensus.read(ReplicatedState::level) > FIRST_LEVEL
+    }
+
+    /// The audit log's extent, after the signing key has been created if there was none.
+    pub(crate) async fn signable_head(&self) -> AuditHead {
+        if self.consensus.read(|state| state.audit().key().is_none()) {
+            Box::pin(self.renew_key()).await;
+        }
+        self.consensus.audit_head().await
+    }
+
+    /// The checkpoint of `head`; unsigned if this node cannot open the key.
+    pub(crate) fn sign(&self, head: AuditHead) -> AuditCheckpoint {
+        let key = self.consensus.read(|state| state.audit().key().cloned());
+        let seed = key.and_then(|key| self.open(&key));
+        AuditCheckpoint::new(self.mesh.as_str(), head, self.consensus.wall().as_millis(), seed.as_ref())
+    }
+
+    fn open(&self, key: &AuditKey) -> Option<[u8; 32]> {
+        let text = self.keys.as_ref()?.open(&signing_key_id()?, &key.sealed).ok()?;
+        HEXLOWER.decode(text.as_bytes()).ok()?.try_into().ok()
+    }
+
+    /// Seals the signing key under the newest sealing key. A new one is drawn if there is none that this node can open.
+    async fn renew_key(&self) {
+        let Some(keys) = self.keys.as_ref().filter(|_keys| self.is_enabled()) else { return };
+        let current = self.consensus.read(|state| state.audit().key().cloned());
+        let opened = current.as_ref().and_then(|key| self.open(key));
+        if opened.is_some() && current.as_ref().is_some_and(|key| keys.is_newest(&key.sealed)) {
+            return;
+        }
+        let seed = opened.unwrap_or_else(|| {
+            let mut seed = [0; 32];
+            self.host.fill_random(&mut seed);
+            seed
+        });
+        let sealed = signing_key_id().and_then(|id| keys.seal(&self.host, &id, &HEXLOWER.encode(&seed)).ok());
+        let (Some(public), Some(sealed)) = (public_key(&seed), sealed) else { return };
+        let (replaces, key) = (current.map(|key| key.sealed.nonce), AuditKey { public, sealed });
+        match self.propose(AuditCommand::SetKey { replaces, key }).await {
+            // A follower applies the entry after the leader has replied.
+            Ok(()) => drop(self.consensus.read_index().await),
+            Err(error) => tracing::debug!(%error, "failed to set the key of audit checkpoints"),
+        }
+    }
+
+    async fn propose(&self, command: AuditCommand) -> Result<(), ProposeError> {
+        self.consensus.propose(Command::Audit(Only(Box::new(command)))).await.map(drop)
+    }
+
+    async fn commit_events(self: Arc<Self>) {
+        let scope = AuditScope::new(AuditActor::system("central"), String::new());
+        loop {
+            self.queued.notified().await;
+            for batch in 1..=BATCHES_PER_WINDOW {
+                self.host.sleep(BATCH_INTERVAL).await;
+                let events = self.events.lock().take(batch == BATCHES_PER_WINDOW);
+                if events.is_empty() {
+                    continue;
+                }
+                let command = Command::Audit(Only(Box::new(AuditCommand::Record(events))));
+                let command = self.consensus.attributed(&scope, command);
+                while self.consensus.propose(command.clone()).await.is_err() {
+                    self.host.sleep(BATCH_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    async fn maintain(self: Arc<Self>, retention: Duration) {
+        let mut logged = AuditHead::default();
+        loop {
+            self.host.sleep(MAINTENANCE_INTERVAL).await;
+            let leads = self.consensus.is_leader() && self.is_enabled();
+            let leads = leads && self.consensus.read_index().await.is_ok();
+            if leads {
+                Box::pin(self.renew_key()).await;
+            }
+            if let Err(error) = Box::pin(self.apply_retention(leads.then_some(retention))).await {
+                tracing::warn!(%error, "failed to apply the retention of audit records");
+            }
+            let head = self.consensus.audit_head().await;
+            if leads && std::mem::replace(&mut logged, head) != head {
+                let checkpoint = serde_json::to_string(&self.sign(head)).unwrap_or_default();
+                tracing::info!(target: "audit", action = "checkpoint", %checkpoint, "done");
+            }
+        }
+    }
+
+    /// Reduces expired records to their hashes. Only the leader, which passes its `retention`, decides which have expired.
+    async fn apply_retention(&self, retention: Option<Duration>) -> io::Result<()> {
+        let head = self.consensus.audit_head().await;
+        if let Some(retention) = retention {
+            let before = self.first_retained(head, retention).await?;
+            if before > head.expired {
+                // After a failure, the next check proposes it again.
+                drop(self.propose(AuditCommand::Expire(before)).await);
+            }
+        }
+        self.consensus.audit_store().expire(self.consensus.read(|state| state.audit().expired())).await
+    }
+
+    /// The sequence number after the oldest records that have outlived `retention`.
+    async fn first_retained(&self, head: AuditHead, retention: Duration) -> io::Result<u64> {
+        let retention = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
+        let (oldest, mut first) = (self.consensus.wall().as_millis().saturating_sub(retention), head.expired);
+        for number in head.expired / CHUNK_RECORDS..chunk_numbers(head.size).end {
+            for entry in self.consensus.audit_store().read(number, head.size).await? {
+                // A hash proves no age: otherwise replacing a record by its hash would end its retention.
+                match entry.record().filter(|_record| entry.seq >= head.expired) {
+                    Some(record) if record.time >= oldest => return Ok(first),
+                    Some(_outlived) => first = entry.seq.saturating_add(1),
+                    None => {}
+                }
+            }
+        }
+        Ok(first)
+    }
+}
+
+/// The associated data of the signing key's seal. No replica has an origin without a scheme.
+fn signing_key_id() -> Option<CredentialId> {
+    let origin = ReplicaOrigin { model: "audit".parse().ok()?, origin: "checkpoints".to_owned() };
+    Some(CredentialId {
+        replica: Some(origin).into(),
+        ..CredentialId::of_provider(Name::mesh(), Name::mesh())
+    })
+}

@@ -1,0 +1,182 @@
+//! Pages of audit records, newest first, and the streamed export of all of them.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use central_core::access::Reach;
+use central_core::audit::{AuditCategory, AuditEntry, AuditHead, AuditRecord, AuditResult, to_ocsf};
+use tokio::sync::mpsc;
+
+use super::AuditLog;
+use crate::api::{AuditFormat, AuditPage};
+use crate::audit_store::{CHUNK_RECORDS, chunk_numbers};
+
+/// One request examines at most this many chunks, so a selective filter may return a short page with a cursor.
+const MAX_SCANNED_CHUNKS: usize = 32;
+/// A client that takes no part of an export for this long loses it.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The conditions on the records of a page. Each `None` passes all.
+#[derive(Clone, Debug)]
+pub(crate) struct AuditFilter {
+    /// The tenants whose records the caller may read.
+    pub(crate) reach: Reach,
+    pub(crate) tenant: Option<String>,
+    pub(crate) actor: Option<String>,
+    /// An action, or the part of some before the dot.
+    pub(crate) action: Option<String>,
+    /// Kind and name of a changed object, or a target.
+    pub(crate) object: Option<String>,
+    pub(crate) category: Option<AuditCategory>,
+    pub(crate) result: Option<AuditResult>,
+    /// In Unix milliseconds, inclusive.
+    pub(crate) from: Option<u64>,
+    /// In Unix milliseconds, exclusive.
+    pub(crate) to: Option<u64>,
+}
+
+impl AuditFilter {
+    /// The record as the caller may see it, if it passes.
+    fn select(&self, mut record: AuditRecord) -> Option<AuditRecord> {
+        if let Reach::Tenants(tenants) = &self.reach {
+            tenants.iter().find(|tenant| record.tenant.as_deref() == Some(tenant.as_str()))?;
+            // A change's note and a budget's exceptions may name other tenants.
+            if record.category == AuditCategory::Change {
+                record.note.clear();
+            }
+            for change in &mut record.changes {
+                let listed = change.fields.len();
+                change.fields.retain(|field| field.field != "thresholds");
+                change.truncated |= change.fields.len() < listed;
+            }
+        }
+        self.matches(&record).then_some(record)
+    }
+
+    fn matches(&self, record: &AuditRecord) -> bool {
+        let is_action = |action: &String| {
+            record
+                .action
+                .strip_prefix(action.as_str())
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        let names = |object: &String| {
+            record.target == *object || record.changes.iter().any(|change| change.object == *object)
+        };
+        self.tenant.as_ref().is_none_or(|tenant| record.tenant.as_ref() == Some(tenant))
+            && self.actor.as_ref().is_none_or(|actor| record.actor.name == *actor)
+            && self.action.as_ref().is_none_or(is_action)
+            && self.object.as_ref().is_none_or(names)
+            && self.category.is_none_or(|category| record.category == category)
+            && self.result.is_none_or(|result| record.result == result)
+            && self.from.is_none_or(|from| record.time >= from)
+            && self.to.is_none_or(|to| record.time < to)
+    }
+}
+
+impl AuditLog {
+    /// Up to `limit` records below the sequence number `cursor`.
+    pub(crate) async fn page(
+        &self,
+        filter: &AuditFilter,
+        cursor: Option<u64>,
+        limit: usize,
+    ) -> io::Result<AuditPage> {
+        let (store, head) = (self.consensus.audit_store(), self.consensus.audit_head().await);
+        let (mut records, mut end) = (Vec::<AuditRecord>::new(), cursor.unwrap_or(u64::MAX).min(head.size));
+        for number in chunk_numbers(end).rev().take(MAX_SCANNED_CHUNKS) {
+            if end <= head.expired {
+                break;
+            }
+            let (entries, filter, room) =
+                (store.read(number, end).await?, filter.clone(), limit - records.len());
+            let select = move || -> Vec<AuditRecord> {
+                let retained = entries.iter().rev().filter(|entry| entry.seq >= head.expired);
+                retained
+                    .filter_map(AuditEntry::record)
+                    .filter_map(|record| filter.select(record))
+                    .take(room)
+                    .collect()
+            };
+            records.extend(self.host.compute(select).await.map_err(|_gone| io::ErrorKind::Interrupted)?);
+            if let Some(last) = records.last().filter(|_last| records.len() == limit) {
+                end = last.seq.min(end);
+                break;
+            }
+            end = number * CHUNK_RECORDS;
+        }
+        let next = (end > head.expired).then(|| end.to_string());
+        Ok(AuditPage { records, next, missing: store.missing(head.size) })
+    }
+
+    /// Sends every entry up to `head`, oldest first. The format [`AuditFormat::Jsonl`] ends with a checkpoint.
+    pub(crate) async fn export(
+        &self,
+        head: AuditHead,
+        format: AuditFormat,
+        out: &mpsc::Sender<io::Result<Bytes>>,
+    ) -> io::Result<()> {
+        for number in chunk_numbers(head.size) {
+            let (entries, mesh) =
+                (self.consensus.audit_store().read(number, head.size).await?, self.mesh.clone());
+            let lines = self.host.compute(move || to_lines(&entries, format, mesh.as_str())).await;
+            self.send(out, lines.map_err(|_gone| io::ErrorKind::Interrupted)?).await?;
+        }
+        if format == AuditFormat::Ocsf {
+            return Ok(());
+        }
+        // Records may have expired during the export.
+        let expired = self.consensus.read(|state| state.audit().expired()).min(head.size);
+        self.send(out, self.sign(AuditHead { expired, ..head }).closing_line() + "\n").await
+    }
+
+    async fn send(&self, out: &mpsc::Sender<io::Result<Bytes>>, lines: String) -> io::Result<()> {
+        match self.host.timeout(STALL_TIMEOUT, out.send(Ok(lines.into()))).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(io::Error::other("the client stopped reading")),
+        }
+    }
+}
+
+fn to_lines(entries: &[AuditEntry], format: AuditFormat, mesh: &str) -> String {
+    let line = |entry: &AuditEntry| match format {
+        AuditFormat::Jsonl => Some(format!("{}\n", entry.line())),
+        AuditFormat::Ocsf => entry.record().map(|record| format!("{}\n", to_ocsf(mesh, &record))),
+    };
+    entries.iter().filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_sees_only_its_own_records_and_no_note_whatever_it_asks_for() {
+        let record = |tenant: Option<&str>| AuditRecord {
+            tenant: tenant.map(str::to_owned),
+            action: "config.change".to_owned(),
+            note: "move beta to eu".to_owned(),
+            ..AuditRecord::default()
+        };
+        let mut filter = AuditFilter {
+            reach: Reach::Tenants(["acme".parse().unwrap()].into()),
+            tenant: None,
+            actor: None,
+            action: Some("config".to_owned()),
+            object: None,
+            category: None,
+            result: None,
+            from: None,
+            to: None,
+        };
+        assert_eq!(filter.select(record(Some("acme"))).unwrap().note, "");
+        assert_eq!((filter.select(record(Some("beta"))), filter.select(record(None))), (None, None));
+        filter.tenant = Some("beta".to_owned());
+        assert_eq!(filter.select(record(Some("beta"))), None);
+        filter.reach = Reach::Mesh;
+        assert_eq!(filter.select(record(Some("beta"))), Some(record(Some("beta"))));
+        filter.action = Some("conf".to_owned());
+        assert_eq!(filter.select(record(Some("beta"))), None);
+    }
+}

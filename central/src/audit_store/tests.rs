@@ -1,0 +1,62 @@
+//! Tests the audit store on a real disk.
+
+use super::*;
+
+fn entries(range: Range<u64>, text: &str) -> Vec<AuditEntry> {
+    range.map(|seq| AuditEntry::parse(&format!(r#"{{"seq":{seq},"note":"{text}"}}"#)).unwrap()).collect()
+}
+
+async fn all(store: &AuditStore, size: u64) -> Vec<AuditEntry> {
+    let mut found = Vec::new();
+    for number in chunk_numbers(size) {
+        found.extend(store.read(number, size).await.unwrap());
+    }
+    found
+}
+
+async fn reopen(host: &Host, store: AuditStore, data: &Path) -> AuditStore {
+    store.flush().await.unwrap();
+    AuditStore::open(host, data).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_gap_outlasts_a_restart_and_is_filled_without_replacing_anything() {
+    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let store = AuditStore::open(&host, dir.path()).await.unwrap();
+    store.insert(entries(0..300, "a"));
+    store.insert(entries(600..610, "a"));
+    let store = reopen(&host, store, dir.path()).await;
+    assert_eq!((store.gaps(610), store.missing(612)), (vec![(1, 212), (2, 88)], 302));
+
+    store.fill(entries(0..300, "other"));
+    store.fill(entries(300..600, "a"));
+    let store = reopen(&host, store, dir.path()).await;
+    assert_eq!((store.missing(610), all(&store, 610).await), (0, entries(0..610, "a")));
+    let names = host.disk().list(&dir.path().join(DIR)).await.unwrap();
+    assert_eq!(names, ["0000000000.jsonl", "0000000001.jsonl", "0000000002.partial"]);
+}
+
+#[tokio::test]
+async fn expired_records_keep_their_hashes_and_a_replayed_log_does_not_bring_them_back() {
+    let (host, dir, written) = (Host::real(), tempfile::tempdir().unwrap(), entries(0..300, "a"));
+    let store = AuditStore::open(&host, dir.path()).await.unwrap();
+    store.insert(written.clone());
+    store.expire(260).await.unwrap();
+    store.insert(written.clone());
+    let found = all(&reopen(&host, store, dir.path()).await, 300).await;
+    assert!(found.iter().map(AuditEntry::hash).eq(written.iter().map(AuditEntry::hash)));
+    assert!(found.iter().all(|entry| entry.is_expired() == (entry.seq < 260)));
+}
+
+#[tokio::test]
+async fn records_that_the_raft_log_contradicts_are_set_aside() {
+    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let store = AuditStore::open(&host, dir.path()).await.unwrap();
+    store.insert(entries(0..2, "old"));
+    let store = reopen(&host, store, dir.path()).await;
+    store.insert(entries(0..2, "new"));
+    assert_eq!(all(&reopen(&host, store, dir.path()).await, 2).await, entries(0..2, "new"));
+    let names = host.disk().list(&dir.path().join(DIR)).await.unwrap();
+    let aside = host.disk().read(&dir.path().join(DIR).join(&names[1])).await.unwrap();
+    assert_eq!(decode(0, &aside).into_values().collect::<Vec<_>>(), entries(0..2, "old"));
+}
