@@ -217,6 +217,7 @@ fn first_update(state: &ReplicatedState, have: Option<(Stamp, Epoch)>) -> Option
         Some((have, _none, minted)) if have == epoch && minted.is_empty() => None,
         Some((from, steps, minted)) => {
             let steps = if base::mutant!(RevocationLost) { Vec::new() } else { steps };
+            let minted = if base::mutant!(MintedChangesLost) { Vec::new() } else { minted };
             Some(ConfigUpdate::Delta(ConfigDelta {
                 stamp,
                 from,

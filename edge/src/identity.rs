@@ -146,7 +146,9 @@ pub(crate) fn identify(
         None if age == std::time::Duration::MAX => Err(AuthError::NoConfiguration),
         None => Err(AuthError::NoSuchKey),
         Some(principal) if principal.revoked => Err(AuthError::Revoked),
-        Some(principal) if principal.valid_until.is_some_and(|end| wall() >= end) => {
+        Some(principal)
+            if principal.valid_until.is_some_and(|end| wall() >= end && !base::mutant!(ExpiryIgnored)) =>
+        {
             Err(if principal.is_replaced { AuthError::Replaced } else { AuthError::Expired })
         }
         Some(principal) if age > principal.max_stale => Err(AuthError::Stale),

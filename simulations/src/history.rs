@@ -3,6 +3,7 @@
 mod adjustments;
 mod details;
 mod embeddings;
+mod keys;
 mod registers;
 mod registrations;
 mod rollouts;
@@ -16,6 +17,7 @@ use runtime::{HostClock, Lock};
 pub use adjustments::{Adjustment, ObjectSettings};
 pub use details::{CallDetails, KeyDecision, KeyedRequest};
 pub use embeddings::{EmbeddingsCall, ServedEmbeddings};
+pub use keys::{KeyListing, ObservedSecret, SecretEnd, SecretProbe};
 pub use registers::{FIRST, RegisterRead, RegisterWrite, SharedObject};
 pub use registrations::{RegistrationEvent, ReplicaListing};
 pub use rollouts::{ObservedRollout, RolloutRead};
@@ -41,6 +43,10 @@ pub struct History {
     pub registrations: Vec<RegistrationEvent>,
     /// Reads of the registered servers.
     pub listings: Vec<ReplicaListing>,
+    /// The secrets of minted keys.
+    pub secrets: Vec<ObservedSecret>,
+    /// Reads of the minted keys.
+    pub key_listings: Vec<KeyListing>,
     /// Embeddings requests of clients.
     pub embeddings: Vec<EmbeddingsCall>,
     /// Embeddings requests that model servers answered.

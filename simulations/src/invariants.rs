@@ -31,6 +31,7 @@ mod left;
 mod levels;
 mod linear;
 mod metered;
+mod minted;
 mod operated;
 mod outcomes;
 mod overrun;
@@ -118,6 +119,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("resident", resident::judge),
     ("batched", batched::judge),
     ("registered", registered::judge),
+    ("minted", minted::judge),
     ("canary", canary::judge),
     ("verified", verified::judge),
     ("steered", steered::judge),

@@ -50,6 +50,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::OverheadUnpaid => &["budgets-provider-dies"],
         Mutant::PaceIgnored => &["provider-keys"],
         Mutant::UnreachableEdgeIgnored | Mutant::MissedHeartbeatsIgnored => &["servers-register"],
+        Mutant::MintedChangesLost | Mutant::ExpiryIgnored => &["minted-keys"],
         Mutant::ChargedKeyFreed => &["repeated-calls"],
         Mutant::UsageNotAwaited => &["tenants-close-early"],
         Mutant::GrantNotAwaited => &["tenants-each-leader"],

@@ -236,6 +236,11 @@ fn start_actors(
     if scenario.topology.server.iter().any(|server| server.registers) {
         crate::actors::watch_registrations(&operations.operator, &operations.centrals, recorder, stop);
     }
+    if let Some(ms) = scenario.load.mint_every_ms {
+        let edges = stage.field.names(MachineKind::Edge);
+        let keys = crate::actors::KeyOperator { operations: operations.clone(), edges, stop: stop.clone() };
+        keys.start(Duration::from_millis(ms.max(1)));
+    }
     let setup = stage.callers(scenario);
     let mut bound = Vec::new();
     if let Some(every) = scenario.load.adjust_every {

@@ -131,6 +131,10 @@ mutants! {
     UnreachableEdgeIgnored,
     /// A registered replica stays after its heartbeats have stopped.
     MissedHeartbeatsIgnored,
+    /// An edge that reconnects is not sent the changes of minted keys that it missed.
+    MintedChangesLost,
+    /// An edge accepts a secret after its expiry or the end of its overlap.
+    ExpiryIgnored,
     /// A change of a tenant's objects leaves no audit record.
     TenantChangeNotAudited,
 }

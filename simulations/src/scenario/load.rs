@@ -47,6 +47,8 @@ pub struct LoadSpec {
     /// Between an operator's changes of what calls use: a key's models and calls, a provider's server and credential;
     /// absent: none. With it, a caller in each region has that key.
     pub adjust_every: Option<DurationRange>,
+    /// Between two keys that an operator mints, and later revokes, rotates or lets expire; absent: none.
+    pub mint_every_ms: Option<u64>,
     /// Operators who change and read the same few objects at the same time.
     pub rivals: u64,
     /// Between what each of them does.
@@ -92,6 +94,7 @@ impl Default for LoadSpec {
             burst: CountRange::exactly(0),
             burst_every: DurationRange::ms(1_000, 5_000),
             adjust_every: None,
+            mint_every_ms: None,
             rivals: 0,
             rival_every: DurationRange::ms(50, 250),
             rollout: Vec::new(),

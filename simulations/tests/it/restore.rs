@@ -12,7 +12,9 @@ use std::time::Duration;
 use base::{Era, NodeId};
 use bytes::Bytes;
 use central::backup::{RestoreTarget, restore, verify};
+use http::Method;
 use runtime::{Host, Lock, write_atomic};
+use serde_json::{Value, json};
 use simulations::caller::SimClient;
 use simulations::deployment::{Deployment, MODELS, MeshLayout};
 use simulations::engine::{CutMode, EngineOptions, Link, Machine, PowerLoss, World, run};
@@ -53,6 +55,51 @@ fn restores_hold_their_invariants_for_many_seeds() {
             run(&EngineOptions::seed(seed), move |world| Box::pin(restored(world, twist))).unwrap();
         }
         run(&EngineOptions::seed(seed), |world| Box::pin(put_back(world))).unwrap();
+    }
+}
+
+#[test]
+#[ignore = "long; `.ci/full slow` runs it"]
+fn a_restore_keeps_the_minted_keys_of_its_backup_and_revives_no_secret() {
+    for seed in 20..23 {
+        run(&EngineOptions::seed(seed), |world| Box::pin(restored_with_minted_keys(world))).unwrap();
+    }
+}
+
+async fn restored_with_minted_keys(world: World) {
+    let drill = Drill::start(&world, vec!["eu"]).await;
+    let operator = drill.mesh.operator();
+    let post = async |path: &str, body: Value| -> Value {
+        operator.ask("central-eu", Method::POST, path, &body).await.unwrap()
+    };
+    let mut clients = Vec::new();
+    for name in ["kept", "revoked", "replaced", "deleted", "unseen"] {
+        // The last key is in the backup, but this edge first hears of it after the restore.
+        if name == "unseen" {
+            world.sleep(SECOND).await;
+            world.partition(&[drill.machine("central-eu")], &[drill.machine("edge-us")], CutMode::Drop);
+        }
+        let issued = post("/v1/keys", json!({"name": name, "tenant": "acme", "app": "web"})).await;
+        clients.push(SimClient::new(drill.clients.clone(), issued["secret"].as_str().unwrap()));
+    }
+    let backup = operator.backup("central-eu").await.unwrap();
+    post("/v1/keys/revoked/revoke", Value::Null).await;
+    post("/v1/keys/replaced/rotate", json!({"overlap_s": 0})).await;
+    post("/v1/delete", json!({"kind": "key", "names": ["deleted"]})).await;
+    world.sleep(SECOND).await;
+
+    let central = drill.machine("central-eu");
+    central.power_off(PowerLoss::Torn);
+    central.run("restore", restore_from(central.start(), backup)).await.unwrap();
+    drill.mesh.start("central-eu");
+    world.heal();
+    drill.finish(false).await;
+    for edge in EDGES {
+        let mut refused = Vec::new();
+        for client in &clients {
+            refused.push(client.chat(edge, "cent", false).await.unwrap().status == 401);
+        }
+        assert_eq!(refused, [false, true, true, true, false], "{edge}");
     }
 }
 

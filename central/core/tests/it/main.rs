@@ -10,6 +10,7 @@ mod files;
 mod golden;
 mod inference;
 mod inputs;
+mod keys;
 mod registry;
 mod replicas;
 mod rules;

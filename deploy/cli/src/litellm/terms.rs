@@ -200,7 +200,7 @@ impl TermsReader<'_> {
         };
         match value.as_str().and_then(parse).zip(parse(self.conversion.options.now)) {
             Some((end, now)) if end > now => {
-                self.obstacle(terms, "expires", value, "keys do not expire, and must be revoked in time");
+                self.obstacle(terms, "expires", value, "the import sets no expiry; add `expires` to the key");
             }
             Some(_past) => self.refuse(terms, value, "it has expired".to_owned()),
             None => {

@@ -163,12 +163,14 @@ impl FileChange {
 }
 
 /// Keeps the objects of an exported configuration whose names `keep` accepts, and the lists that then have any.
+/// Objects of the API are dropped unasked: pruning keeps them, and they are not the files'.
 fn retain(catalog: &mut Value, mut keep: impl FnMut(String) -> bool) {
     let Some(lists) = catalog.as_object_mut() else { return };
     lists.retain(|list, objects| {
         let (kind, Some(objects)) = (list.strip_suffix('s').unwrap_or(list), objects.as_array_mut()) else {
             return true;
         };
+        objects.retain(|object| object.get("owner").is_none());
         objects.retain(|object| {
             let field = |name: &str| object.get(name).and_then(Value::as_str).unwrap_or_default();
             keep(match kind {

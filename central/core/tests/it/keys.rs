@@ -1,0 +1,314 @@
+//! Minted keys and owners: changes outside epochs, and their interplay with files, rollbacks and recovery.
+
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
+
+use std::time::Duration;
+
+use base::{Epoch, Incarnation, KeyHash, Name, RequestId, Revision, WallMs};
+use central_core::keys::{self, KeyDefinition, NewSecret, Rotation};
+use central_core::plan::{PlanContext, ResolvedChange, edit, resolve};
+use central_core::recovery::EdgeKeys;
+use central_core::yaml::{self, RevokedSecrets as _, SourceFile};
+use central_core::{
+    ApplyOutcome, CatalogChange, Command, CommandEntry, CommandRejection, CommandReply, LogMs, Registration,
+    ReplicatedState, StateEffect,
+};
+use serde_json::json;
+use wire::catalog::{CatalogObject, Change, Key, MintRecord, ObjectId, Owner, RequestDigest};
+use wire::control::Hello;
+use wire::ledger::{Receipt, ReceiptBatch, ReceiptKind};
+
+const ACME: &str = "tenants: [{name: acme}]\napps: [{tenant: acme, name: web}]\n";
+
+/// A state at level 2 whose entries are a minute apart.
+#[derive(Default)]
+struct Mesh {
+    state: ReplicatedState,
+    revision: u64,
+}
+
+impl Mesh {
+    fn with(text: &str) -> Self {
+        let mut mesh = Self::default();
+        mesh.run(Command::RaiseLevel { to: 2 });
+        mesh.apply(text, false);
+        mesh
+    }
+
+    fn run(&mut self, command: Command) -> ApplyOutcome {
+        self.revision += 1;
+        let at = WallMs::from_millis(60_000 * self.revision);
+        self.state.apply(Revision(self.revision), &CommandEntry { at, clock: LogMs(0), command })
+    }
+
+    /// The command that the admin API proposes for `changes`.
+    fn command(&self, changes: Vec<Change>) -> Command {
+        let (base, by, note) = (self.state.epoch(), "ops".to_owned(), String::new());
+        let change = CatalogChange { base, changes, credentials: Vec::new(), by, note };
+        keys::without_epoch(Command::ChangeCatalog(change), self.state.catalog())
+    }
+
+    fn plan(&self, text: &str, prune: bool) -> ResolvedChange {
+        let (source, current) = (SourceFile { name: "f".into(), text: text.into() }, self.state.catalog());
+        let hash = |secret: &[u8]| KeyHash([*secret.first().unwrap(); 32]);
+        let parsed = yaml::read(&[source], current, &self.state.revoked(), &hash).unwrap();
+        resolve(current, parsed, prune, &PlanContext::default())
+    }
+
+    fn faults(&self, text: &str, prune: bool) -> String {
+        self.plan(text, prune).faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+    }
+
+    fn apply(&mut self, text: &str, prune: bool) -> CommandReply {
+        let planned = self.plan(text, prune);
+        assert_eq!(planned.faults, []);
+        self.run(self.command(planned.changes)).reply
+    }
+
+    /// Plans a key with a budget. Its secret and its idempotency ID follow from `number`.
+    fn minting(&self, name: &str, number: u8) -> Command {
+        let object = |value: serde_json::Value| value.as_object().unwrap().clone();
+        let request = Some(RequestDigest([number % 100; 16]));
+        let definition = KeyDefinition {
+            name: name.parse().unwrap(),
+            fields: object(json!({"tenant": "acme", "app": "web"})),
+            budget: Some(object(json!({"unit": "usd", "window": "total", "limit": 5}))),
+            expires: None,
+            record: MintRecord { at: WallMs::default(), by: "ops".into(), request },
+        };
+        self.command(keys::mint(self.state.catalog(), &definition, &secret(number)).unwrap())
+    }
+
+    fn mint(&mut self, name: &str, number: u8) {
+        assert_eq!(self.run(self.minting(name, number)).reply, CommandReply::Done);
+    }
+
+    fn rotating(&self, name: &str, number: u8) -> Command {
+        let (at, overlap) = (WallMs::default(), Duration::from_secs(9));
+        let rotated = keys::rotate(
+            self.key(name),
+            &secret(number),
+            Rotation { at, overlap, expires: None, request: None },
+        );
+        self.command(vec![Change::Put(CatalogObject::Key(rotated))])
+    }
+
+    fn delete(&mut self, name: &str) -> CommandReply {
+        let removal = edit::remove(self.state.catalog(), &[id(name)].into(), &PlanContext::default());
+        assert_eq!(removal.faults, []);
+        self.run(self.command(removal.changes)).reply
+    }
+
+    fn roll_back(&mut self, to: u64) -> CommandReply {
+        self.run(Command::Rollback { base: self.state.epoch(), to: Epoch(to), by: "ops".into() }).reply
+    }
+
+    fn key(&self, name: &str) -> &Key {
+        self.state.catalog().keys.get(name).unwrap()
+    }
+
+    fn hello(&self) -> Hello {
+        Hello {
+            level: 2,
+            build: String::new(),
+            boot: 1,
+            resume: None,
+            last: None,
+            mesh: "127.0.0.1:1".parse().unwrap(),
+            have: Some((self.state.catalog_stamp(), self.state.epoch())),
+            progress: base::Since(None),
+        }
+    }
+}
+
+fn secret(number: u8) -> NewSecret {
+    NewSecret { hash: KeyHash([number; 32]), hint: "abcd".into() }
+}
+
+fn id(key: &str) -> ObjectId {
+    ObjectId::Key(key.parse().unwrap())
+}
+
+fn is_conflict(reply: &CommandReply) -> bool {
+    matches!(reply, CommandReply::Refused(CommandRejection::Conflict { .. }))
+}
+
+#[test]
+fn mints_and_an_apply_share_an_entry_and_reach_edges_as_one_delta() {
+    let mut mesh = Mesh::with(ACME);
+    let (before, apply) = (mesh.state.catalog_stamp(), mesh.plan("tenants: [{name: other}]", false).changes);
+    let batch = vec![mesh.minting("a", 1), mesh.command(apply), mesh.minting("b", 2), mesh.minting("b", 3)];
+    let ApplyOutcome { reply: CommandReply::Batch(replies), effects } = mesh.run(Command::Batch(batch))
+    else {
+        panic!("no batch");
+    };
+    assert_eq!(replies[..3], [CommandReply::Done, CommandReply::Changed(Epoch(2)), CommandReply::Done]);
+    assert!(is_conflict(&replies[3]));
+    let [StateEffect::Published { stamp, from: Epoch(1), epoch: Epoch(2), changes }] = &effects[..] else {
+        panic!("{effects:?}");
+    };
+    assert_eq!(*stamp, mesh.state.catalog_stamp());
+    assert_eq!(changes.iter().filter(|change| matches!(change, Change::Put(_))).count(), 5);
+    assert_eq!(mesh.state.key_records().changed_since(before).unwrap()[0].len(), 4);
+    let budgets = &mesh.state.catalog().budgets;
+    assert_ne!(budgets["a.budget"].id, budgets["b.budget"].id);
+}
+
+#[test]
+fn a_mint_advances_the_stamp_but_not_the_epoch_and_its_id_makes_one_key() {
+    let mut mesh = Mesh::with(ACME);
+    let before = mesh.state.catalog_stamp();
+    mesh.mint("a", 1);
+    assert_eq!((mesh.state.epoch(), mesh.state.history().records().count()), (Epoch(1), 1));
+    assert!(mesh.state.catalog_stamp() > before);
+    assert_eq!(mesh.key("a").issue().unwrap().stamp, mesh.state.catalog_stamp());
+    assert_eq!(mesh.state.lost_state(&Name::mesh(), &mesh.hello()), None);
+    let repeated = mesh.run(mesh.minting("b", 101)).reply;
+    assert!(format!("{repeated:?}").contains("another key was minted with this ID"), "{repeated:?}");
+    let decoded: ReplicatedState =
+        wire::codec::decode_state(&wire::codec::encode_state(&mesh.state).unwrap()).unwrap();
+    assert_eq!(decoded, mesh.state);
+}
+
+#[test]
+fn pruning_keeps_objects_of_the_api_and_refuses_to_strand_them() {
+    let mut mesh = Mesh::with(ACME);
+    mesh.mint("a", 1);
+    mesh.apply("tenants: [{name: made, owner: api}, {name: written}]", false);
+    assert_eq!(mesh.plan(ACME, true).changes, [Change::Remove(ObjectId::Tenant("written".parse().unwrap()))]);
+    let faults = mesh.faults("tenants: [{name: written}]", true);
+    assert!(
+        faults.contains("key a: tenant: no tenant \"acme\"") && faults.contains("the API owns"),
+        "{faults}"
+    );
+}
+
+#[test]
+fn a_file_changes_an_object_of_the_api_only_if_it_states_an_owner() {
+    let mut mesh = Mesh::with(ACME);
+    mesh.mint("a", 1);
+    let key = |fields: &str| format!("keys: [{{name: a, tenant: acme, app: web, {fields}}}]");
+    assert!(mesh.plan(&key("debug: false"), false).plan.is_empty());
+    assert!(mesh.faults(&key("debug: true"), false).contains("the API owns key a; remove it from the file"));
+    assert!(mesh.faults(&key("owner: api, secret: zzzzzzzzzzzzzzzzzzzzzz"), false).contains("keys rotate"));
+    assert_eq!(mesh.apply(&key("owner: api, debug: true"), false), CommandReply::Done);
+    assert!(mesh.key("a").debug && mesh.key("a").mint().is_some());
+    assert!(
+        mesh.plan(&key("owner: files, debug: true"), false).plan.to_string().contains("owner: api -> files")
+    );
+    assert_eq!(mesh.apply(&key("owner: files"), false), CommandReply::Changed(Epoch(2)));
+    assert_eq!(mesh.state.catalog().owner(&id("a")), Owner::Files);
+}
+
+#[test]
+fn an_apply_that_was_planned_before_a_mint_does_not_overwrite_it() {
+    let mut mesh = Mesh::with(ACME);
+    let files = [
+        "keys: [{name: a, tenant: acme, app: web, secret: zzzzzzzzzzzzzzzzzzzzzz}]",
+        "budgets: [{name: a.budget, tenant: acme, unit: usd, window: day, limit: 1}]",
+    ];
+    let planned = files.map(|text| mesh.command(mesh.plan(text, false).changes));
+    mesh.mint("a", 1);
+    for command in planned {
+        assert!(is_conflict(&mesh.run(command).reply));
+    }
+}
+
+#[test]
+fn an_export_changes_nothing_here_and_moves_keys_with_their_owner_and_expiry() {
+    let mut mesh = Mesh::with(ACME);
+    mesh.mint("a", 1);
+    mesh.run(mesh.rotating("a", 2));
+    mesh.apply("keys: [{name: a, tenant: acme, app: web, owner: api, expires: 1970-01-02T00:00:00Z}]", false);
+    let export = yaml::export(mesh.state.catalog()).to_string();
+    assert!(mesh.plan(&export, true).plan.is_empty());
+    let copy = Mesh::with(&export);
+    assert_eq!(
+        (copy.key("a").hash, copy.key("a").expires()),
+        (secret(2).hash, Some(WallMs::from_millis(86_400_000)))
+    );
+    assert!(copy.state.catalog().is_minted(&ObjectId::Budget("a.budget".parse().unwrap())));
+}
+
+#[test]
+fn a_rollback_keeps_minted_keys_and_revives_no_secret() {
+    let mut mesh = Mesh::with(ACME);
+    let handed = "keys: [{name: h, tenant: acme, app: web, secret: zzzzzzzzzzzzzzzzzzzzzz, owner: api}]";
+    mesh.apply(&format!("tenants: [{{name: other}}]\n{handed}"), false);
+    mesh.mint("kept", 1);
+    mesh.mint("deleted", 2);
+    let stale = mesh.rotating("h", 4);
+    assert_eq!(mesh.run(mesh.rotating("h", 3)).reply, CommandReply::Done);
+    assert!(is_conflict(&mesh.run(stale).reply));
+    assert_eq!(mesh.delete("deleted"), CommandReply::Done);
+    let before = mesh.state.catalog().clone();
+    assert_eq!(before.budgets.keys().map(Name::as_str).collect::<Vec<_>>(), ["kept.budget"]);
+
+    assert_eq!(mesh.roll_back(1), CommandReply::Changed(Epoch(3)));
+    let after = mesh.state.catalog();
+    assert_eq!((after.tenants.len(), &after.keys, &after.budgets), (1, &before.keys, &before.budgets));
+    assert_eq!(after.api_owned, before.api_owned);
+    let revoked = mesh.state.revoked();
+    assert_eq!(
+        [b'z', 2, 1, 3].map(|byte| revoked.is_revoked(&KeyHash([byte; 32]))),
+        [true, true, false, false]
+    );
+    let refused = mesh.roll_back(0);
+    assert!(format!("{refused:?}").contains("a rollback keeps minted keys"), "{refused:?}");
+}
+
+#[test]
+fn a_replaced_secret_does_not_outlive_its_expiry_and_a_key_minted_again_has_a_new_budget() {
+    let mut mesh = Mesh::with(ACME);
+    mesh.mint("a", 1);
+    let (at, mut key) = (WallMs::from_millis, mesh.key("a").clone());
+    key.edit_lifecycle(|lifecycle| lifecycle.expires = Some(at(5_000)));
+    let until = |now, overlap_s| {
+        let overlap = Duration::from_secs(overlap_s);
+        let rotation = Rotation { at: at(now), overlap, expires: Some(at(99_000)), request: None };
+        keys::rotate(&key, &secret(2), rotation).previous().map(|previous| previous.until.as_millis())
+    };
+    assert_eq!(
+        [until(0, 2), until(0, 9), until(0, 0), until(6_000, 9)],
+        [Some(2_000), Some(5_000), None, None]
+    );
+
+    let first = mesh.state.catalog().budgets["a.budget"].id;
+    mesh.delete("a");
+    mesh.mint("a", 3);
+    assert_ne!(mesh.state.catalog().budgets["a.budget"].id, first);
+}
+
+#[test]
+fn recovery_revokes_a_minted_secret_that_an_edge_dropped_but_none_that_it_never_had() {
+    let mut mesh = Mesh::with(ACME);
+    mesh.mint("dropped", 1);
+    mesh.mint("kept", 2);
+    let stamp = mesh.state.catalog_stamp();
+    mesh.mint("later", 3);
+    let edge = EdgeKeys { stamp, confirmed: None, keys: [(secret(2).hash, false)].into() };
+    let lost = edge.lost_revocations(mesh.state.history(), mesh.state.catalog(), &mesh.state.revoked());
+    assert_eq!(lost, [secret(1).hash]);
+}
+
+#[test]
+fn the_last_use_follows_receipts_by_the_minute_and_ends_with_the_key() {
+    let mut mesh = Mesh::with(ACME);
+    mesh.mint("a", 1);
+    let (edge, name): (Name, Name) = ("e1".parse().unwrap(), "a".parse().unwrap());
+    let (region, hello) = ("eu".parse().unwrap(), mesh.hello());
+    mesh.run(Command::Register(Registration { edge: edge.clone(), region, hello, issued: None.into() }));
+    for (first, (at, expected)) in (0..).zip([(1_000, 1_000), (60_999, 1_000), (61_000, 61_000), (5, 61_000)])
+    {
+        let blank =
+            Receipt::blank(ReceiptKind::Call, RequestId(1), WallMs::from_millis(at), "eu".parse().unwrap());
+        let receipts = vec![Receipt { tenant: "acme".parse().unwrap(), key: name.clone(), ..blank }];
+        mesh.run(Command::Receipts {
+            edge: edge.clone(),
+            batch: ReceiptBatch { incarnation: Incarnation(1), first, receipts },
+        });
+        assert_eq!(mesh.state.key_records().last_use(&name), Some(WallMs::from_millis(expected)));
+    }
+    mesh.delete("a");
+    assert_eq!(mesh.state.key_records().last_use(&name), None);
+}

@@ -1,0 +1,134 @@
+#!/usr/bin/env python3
+"""Mints 100,000 keys with budgets in one tenant, then measures mints, propagation to the edges and pages of the list.
+
+tests/bench/keys.py target/release/portolan [--keys N]
+"""
+
+import argparse
+import http.client
+import json
+import ssl
+import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+
+from harness import catalog
+from harness.cluster import Cluster, Json, Verdicts, request, wait_for
+
+MINTS_PER_S = 500
+PROPAGATION_S = 1.0
+PAGE_MS = 50
+CONNECTIONS = 48
+MEASURED_MINTS = 5_000
+SAMPLES = 20
+OWNER = {"tenant": "tenant-0", "app": "app"}
+
+
+class AdminConnection:
+    """One persistent connection to the admin API of a central node."""
+
+    def __init__(self, mesh: Cluster, turn: int = 0) -> None:
+        info = json.loads((mesh.data / "mesh.json").read_text())
+        operator = Path(info["operator"])
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        # A node's certificate has the node's name, and no address.
+        tls.check_hostname = False
+        tls.load_verify_locations(operator / "ca.pem")
+        tls.load_cert_chain(operator / "node.pem", operator / "node.key")
+        address = info["admin"][turn % len(info["admin"])]
+        self._connection = http.client.HTTPSConnection(address, timeout=60, context=tls)
+
+    def call(self, path: str, body: Json | None = None) -> Json:
+        """A request that must succeed: a POST if it has a body."""
+        method, raw = ("GET", None) if body is None else ("POST", json.dumps(body).encode())
+        self._connection.request(method, path, raw, {"content-type": "application/json"})
+        response = self._connection.getresponse()
+        text = response.read()
+        if response.status != 200:
+            raise RuntimeError(f"{method} {path}: {response.status} {text!r}")
+        parsed: Json = json.loads(text)
+        return parsed
+
+    def mint(self, name: str) -> str:
+        """Mints a key with a budget and a limit, and returns its secret."""
+        terms = {"id": name, "budget": {"limit": "100"}, "limits": {"requests_per_min": 6_000}}
+        return str(self.call("/v1/keys", {"name": name, **OWNER, **terms})["secret"])
+
+
+def mint_all(mesh: Cluster, numbers: range) -> float:
+    """Mints numbered keys through all central nodes, and returns the mints per second."""
+
+    def mint_share(turn: int) -> None:
+        admin = AdminConnection(mesh, turn)
+        for number in numbers[turn::CONNECTIONS]:
+            admin.mint(f"key-{number:07d}")
+
+    began = time.monotonic()
+    with ThreadPoolExecutor(CONNECTIONS) as pool:
+        list(pool.map(mint_share, range(CONNECTIONS)))
+    return len(numbers) / (time.monotonic() - began)
+
+
+def all_edges_give(mesh: Cluster, secret: str, status: int) -> bool:
+    """Whether every edge responds to the secret with this status."""
+    return all(request(edge, secret, "/v1/models")[0] == status for edge in mesh.with_role("edge"))
+
+
+def propagation(mesh: Cluster) -> tuple[float, float]:
+    """The longest times in seconds from sending a mint, and a revocation, until every edge has it."""
+    admin, works, stops = AdminConnection(mesh), 0.0, 0.0
+    for sample in range(SAMPLES):
+        began = time.monotonic()
+        secret = admin.mint(f"sample-{sample}")
+        wait_for("the new key", partial(all_edges_give, mesh, secret, 200), poll_s=0.005)
+        minted = time.monotonic()
+        admin.call(f"/v1/keys/sample-{sample}/revoke", {})
+        wait_for("the revocation", partial(all_edges_give, mesh, secret, 401), poll_s=0.005)
+        works, stops = max(works, minted - began), max(stops, time.monotonic() - minted)
+    return works, stops
+
+
+def page_ms(admin: AdminConnection, query: str) -> float:
+    """The longest time in milliseconds for a page of the list."""
+    times = []
+    for _ in range(SAMPLES):
+        began = time.monotonic()
+        admin.call(f"/v1/keys?{query}")
+        times.append((time.monotonic() - began) * 1000)
+    return max(times)
+
+
+def measure(binary: str, keys: int, verdicts: Verdicts) -> None:
+    """Fills a mesh with keys, and checks the requirements at that size."""
+    with Cluster(binary) as mesh:
+        mesh.apply(catalog.tenants(catalog.Size(0, 1, 0)))
+        before = mesh.query("status")
+        print(f"minted {keys} keys at {mint_all(mesh, range(keys)):.0f} a second", flush=True)
+        rate = mint_all(mesh, range(keys, keys + MEASURED_MINTS))
+        verdicts.check(f"≥ {MINTS_PER_S} mints a second", rate >= MINTS_PER_S, f"{rate:.0f}")
+        for what, took in zip(("a new key works", "a revoked key stops"), propagation(mesh), strict=True):
+            verdicts.check(f"{what} at every edge in < {PROPAGATION_S} s", took < PROPAGATION_S, f"{took:.3f} s")
+        admin = AdminConnection(mesh)
+        admin.call("/v1/keys?limit=1")
+        # The last filter matches nothing, so it passes over every key.
+        for query in ("limit=100", f"cursor=key-{keys // 2:07d}", "tenant=tenant-0", "state=expired"):
+            took = page_ms(admin, query)
+            verdicts.check(f"a page with {query} in < {PAGE_MS} ms", took < PAGE_MS, f"{took:.1f} ms")
+        after = mesh.query("status")
+        changes = (after["epoch"] - before["epoch"], after["term"] - before["term"])
+        verdicts.check("no epoch and no election", changes == (0, 0), changes)
+
+
+def main() -> None:
+    """Runs the chosen size."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("portolan", help="a release build")
+    parser.add_argument("--keys", type=int, default=100_000, help="keys to mint before anything is measured")
+    arguments, verdicts = parser.parse_args(), Verdicts()
+    measure(arguments.portolan, arguments.keys, verdicts)
+    verdicts.finish()
+
+
+if __name__ == "__main__":
+    main()
