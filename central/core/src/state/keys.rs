@@ -13,8 +13,9 @@ impl ReplicatedState {
         &self.key_records
     }
 
-    /// The cost is independent of the number of other keys. The configuration's stamp advances only at the end of the
-    /// entry, so that the commands that need a stamp of their own are not refused beside a steady stream of mints.
+    /// Other keys cost only the copy of each shared map's chunk list, about a pointer per hundred entries. The
+    /// configuration's stamp advances only at the end of the entry, so that the commands that need a stamp of their own
+    /// are not refused beside a steady stream of mints.
     pub(super) fn change_keys(
         &mut self,
         now: ApplyTime,
