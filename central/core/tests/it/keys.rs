@@ -138,7 +138,7 @@ fn mints_and_an_apply_share_an_entry_and_reach_edges_as_one_delta() {
     let mut mesh = Mesh::with(ACME);
     let (before, apply) = (mesh.state.catalog_stamp(), mesh.plan("tenants: [{name: other}]", false).changes);
     let batch = vec![mesh.minting("a", 1), mesh.command(apply), mesh.minting("b", 2), mesh.minting("b", 3)];
-    let ApplyOutcome { reply: CommandReply::Batch(replies), effects } = mesh.run(Command::Batch(batch))
+    let ApplyOutcome { reply: CommandReply::Batch(replies), effects, .. } = mesh.run(Command::Batch(batch))
     else {
         panic!("no batch");
     };
