@@ -7,6 +7,7 @@
 mod acme;
 mod configuration;
 mod levels;
+mod roles;
 mod upstream_checks;
 mod vault;
 mod world;

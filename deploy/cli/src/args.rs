@@ -161,6 +161,8 @@ pub(crate) enum Command {
     Set(SetArgs),
     /// Delete objects; refused while another object refers to them
     Delete(DeleteArgs),
+    /// Show your identity, roles and permissions
+    Whoami(ReportArgs),
     /// List epochs (configuration versions), newest first
     Epochs(ReportArgs),
     /// Restore the configuration of an earlier epoch, as a new epoch

@@ -22,6 +22,7 @@ pub(crate) mod rollout;
 pub(crate) mod route;
 pub(crate) mod status;
 mod usage;
+pub(crate) mod whoami;
 
 use std::future::Future;
 

@@ -16,7 +16,7 @@ use crate::out;
 
 /// The headings of the top-level help, and their commands in order.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Getting started", &["init", "import", "serve", "up", "context", "status"]),
+    ("Getting started", &["init", "import", "serve", "up", "context", "whoami", "status"]),
     (
         "Configuration",
         &["get", "plan", "apply", "validate", "schema", "set", "delete", "epochs", "rollback", "keys"],

@@ -85,6 +85,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Set(options) => commands::edit::set(&options),
         Command::Delete(options) => commands::edit::delete(&options),
         Command::Epochs(report) => commands::epochs(&report),
+        Command::Whoami(report) => commands::whoami::whoami(&report),
         Command::Rollback { epoch, confirm, report } => commands::rollback(epoch, confirm.yes, &report),
         Command::Keys { command } => commands::keys::run(&command),
         Command::Ledger { command } => commands::ledger(&command),

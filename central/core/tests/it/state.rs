@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
+mod access;
 mod crashes;
 mod identities;
 mod recovery;

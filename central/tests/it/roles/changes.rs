@@ -1,0 +1,163 @@
+//! Authorization of each changed object.
+
+use serde_json::{Value, json};
+
+use super::{Caller, OTHER, start};
+use crate::files;
+use crate::world::TestMesh;
+
+/// Files, each with the status and a part of the response that a tenant's admin gets for it.
+const OF_A_TENANT_ADMIN: [(&str, u16, &str); 27] = [
+    ("apps: [{tenant: acme, name: new, labels: {team: a}, overrides: [region]}]", 200, "1 to add"),
+    ("keys: [{name: own, tenant: acme, app: web, models: [chat], limits: {streams: 1}}]", 200, "1 to change"),
+    ("budgets: [{name: small, key: own, unit: usd, window: day, limit: 100}]", 200, "1 to add"),
+    ("role_bindings: [{name: ci, role: admin, tenant: acme, tokens: [ci]}]", 200, "1 to add"),
+    ("tenants: [{name: acme, residency: [us]}]", 403, "own settings"),
+    ("budgets: [{name: acme, tenant: acme, unit: usd, window: month, limit: 999}]", 403, "whole tenant"),
+    ("budgets: [{name: acme, key: own, unit: usd, window: month, limit: 1}]", 403, "whole tenant"),
+    ("budgets: [{name: large, key: own, unit: usd, window: day, limit: 101}]", 403, "exceeds"),
+    ("budgets: [{name: all, model: m, unit: usd, window: day, limit: 0}]", 403, "admin of the mesh"),
+    ("keys: [{name: own, tenant: acme, app: web, debug: true}]", 403, "debug"),
+    ("keys: [{name: own, tenant: acme, app: web, labels: {plan: pro}}]", 403, "label plan"),
+    ("apps: [{tenant: acme, name: web, labels: {tier: gold}}]", 403, "label tier"),
+    ("apps: [{tenant: acme, name: web, environment: test}]", 403, "environment"),
+    ("apps: [{tenant: acme, name: web, overrides: [strategy]}]", 403, "overrides"),
+    (
+        "keys: [{name: new, tenant: acme, app: web, secret: sk-9876543210abcdef9876543210}]",
+        403,
+        "choose a secret",
+    ),
+    ("keys: [{name: new, tenant: acme, app: web, secret: {vault: 'kv/a#b'}}]", 403, "Vault"),
+    ("providers: [{name: p, base_url: 'https://upstream.test'}]", 403, "admin of the mesh"),
+    ("routes: [{name: mine, targets: [m]}]", 403, "admin of the mesh"),
+    ("role_bindings: [{name: up, role: admin, tokens: [ci]}]", 403, "admin of the mesh"),
+    ("role_bindings: [{name: down, role: member, tenant: acme, certificates: [op]}]", 403, "certificates"),
+    ("role_bindings: [{name: acme-member, role: member, tenant: acme, tokens: [ci]}]", 403, "certificates"),
+    ("tenants: [{name: globex}]", 404, "no tenant globex"),
+    ("apps: [{tenant: globex, name: globex}]", 404, "no tenant globex"),
+    ("budgets: [{name: b, key: globex, unit: usd, window: day, limit: 0}]", 404, "no key globex"),
+    ("keys: [{name: own, tenant: globex, app: globex}]", 404, "no tenant globex"),
+    ("keys: [{name: own, tenant: acme, app: web, models: [other]}]", 404, "no model other"),
+    ("budgets: [{name: globex, key: own, unit: usd, window: day, limit: 1}]", 409, "not available"),
+];
+
+/// Callers with files, and the same expectations.
+const OF_MESH_ROLES: [(&str, &str, u16, &str); 9] = [
+    (
+        "finance",
+        "budgets: [{name: acme, tenant: acme, unit: usd, window: month, limit: 9}]",
+        200,
+        "1 to change",
+    ),
+    (
+        "finance",
+        "models: [{name: m, price: {input: 3, output: 2}, output_cap: 100, provider: p}]",
+        200,
+        "1 to change",
+    ),
+    (
+        "finance",
+        "models: [{name: m, price: {input: 3, output: 2}, output_cap: 999, provider: p}]",
+        403,
+        "admin of",
+    ),
+    (
+        "finance",
+        "providers: [{name: p, base_url: 'https://upstream.test', credential: sk-provider}]",
+        403,
+        "credential",
+    ),
+    (
+        "finance",
+        "role_bindings: [{name: up, role: admin, certificates: [finance]}]",
+        403,
+        "admin of the mesh",
+    ),
+    (
+        "admin",
+        "role_bindings: [{name: admin, role: viewer, certificates: [admin]}]",
+        409,
+        "its own admin role",
+    ),
+    ("op", "role_bindings: [{name: first, role: viewer, certificates: [op]}]", 409, "its own admin role"),
+    ("op", "role_bindings: [{name: viewer, role: viewer, tokens: [ci]}]", 409, "certificate viewer would"),
+    ("op", "providers: [{name: q, base_url: 'https://other.test'}]", 200, "outside `allowed_hosts`"),
+];
+
+fn assert_response((status, body): (u16, String), expected: u16, part: &str, request: &str) {
+    assert!(status == expected && body.contains(part), "{request}: {status} {body}");
+}
+
+fn edit(kind: &str, name: &str, fields: &[&str]) -> Value {
+    json!({"kind": kind, "names": [name], "fields": fields})
+}
+
+#[tokio::test]
+async fn each_role_changes_only_its_own_objects_and_fields() {
+    let world = start().await;
+    let cases = OF_A_TENANT_ADMIN.map(|(file, status, part)| ("acme-admin", file, status, part));
+    let mut caller = Caller::new(&world, "acme-admin");
+    for (name, file, status, part) in cases.into_iter().chain(OF_MESH_ROLES) {
+        if name != caller.name {
+            caller = Caller::new(&world, name);
+        }
+        assert_response(caller.post("/v1/plan", files(file)).await, status, part, file);
+        if status != 200 {
+            assert_response(caller.post("/v1/apply", files(file)).await, status, part, file);
+        }
+    }
+    drop(caller);
+    a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(&world).await;
+    world.stop().await;
+}
+
+async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &TestMesh) {
+    let mut caller = Caller::new(world, "acme-admin");
+    let prune = json!({"files": [{"name": "f", "text": "apps: [{tenant: acme, name: web}]"}], "prune": true});
+    let requests = [
+        ("/v1/set", edit("key", "own", &["limits.streams=2"]), 200, "limits.streams"),
+        ("/v1/rollback", json!({"to": 1}), 200, "in force again"),
+        ("/v1/rollback", json!({"to": 0}), 403, "beyond your roles"),
+        ("/v1/set", edit("key", "own", &["debug=true"]), 403, "debug"),
+        ("/v1/set", edit("model", "m", &["output_cap=9"]), 403, "admin of the mesh"),
+        ("/v1/set", edit("key", "globe", &["debug=true"]), 404, "no key is named"),
+        ("/v1/delete", edit("budget", "globe", &[]), 404, "no budget is named"),
+        ("/v1/delete", edit("provider", "p", &[]), 404, "no provider is named"),
+        ("/v1/delete", edit("budget", "acme", &[]), 403, "whole tenant"),
+        ("/v1/delete", edit("app", "web", &[]), 422, "is used by key own"),
+        ("/v1/apply", prune, 403, "pruning"),
+        ("/v1/keys", json!({"name": "a", "tenant": "acme", "app": "web", "debug": true}), 403, "debug"),
+        (
+            "/v1/keys",
+            json!({"name": "a", "tenant": "acme", "app": "web", "labels": {"team": "a"}}),
+            200,
+            "secret",
+        ),
+        ("/v1/keys/a/rotate", json!({}), 200, "secret"),
+        ("/v1/keys/a/revoke", Value::Null, 200, "is revoked"),
+    ];
+    for (path, body, status, part) in requests {
+        let (request, response) = (format!("{path} {body}"), caller.post(path, body).await);
+        assert!(!response.1.contains(OTHER), "{request}: {response:?}");
+        assert_response(response, status, part, &request);
+    }
+}
+
+#[tokio::test]
+async fn at_level_1_a_rollback_that_would_restore_a_replaced_secret_is_refused() {
+    let world = TestMesh::upgraded_from_level_1().await;
+    drop(world.edge("new", 1, None).await);
+    let mut caller = Caller::new(&world, "op");
+    for secret in ["sk-0123456789abcdef0123456789", "sk-9876543210abcdef9876543210"] {
+        let file = format!("keys: [{{name: k, secret: {secret}}}]");
+        assert_response(caller.post("/v1/apply", files(&file)).await, 200, "key k", &file);
+    }
+    assert_response(
+        caller.post("/v1/rollback", json!({"to": 1})).await,
+        409,
+        "replaced secret of key k",
+        "rollback",
+    );
+    drop(caller);
+    world.stop().await;
+}
