@@ -63,7 +63,8 @@ impl AdminState {
                 .map(|((_role, name), _record)| name.clone())
                 .collect()
         });
-        ChangeAuthority { principal: by.principal.clone(), grants: by.grants_in(current), revoked }
+        let indexed = self.consensus.read(|state| state.indexed_catalog().clone());
+        ChangeAuthority { principal: by.principal.clone(), grants: by.grants_in(current), revoked, indexed }
     }
 
     /// Authorizes a change that no file describes.

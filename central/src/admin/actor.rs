@@ -4,16 +4,22 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use base::Name;
 use central_core::ReplicatedState;
-use central_core::access::{Grants, Permission, Principal};
+use central_core::access::{Grants, Permission, Principal, Reach};
+use http_body_util::Limited;
 use wire::catalog::Catalog;
 
 use super::AdminState;
 use super::error::AdminError;
+
+/// Maximum size of a request by a caller without a role in the whole mesh, in bytes. Parsing files takes about thirty
+/// times their size in memory.
+const MAX_TENANT_BODY_BYTES: usize = 4 * 1024 * 1024;
 
 /// The authenticated caller of one request.
 #[derive(Clone, Debug)]
@@ -80,6 +86,9 @@ async fn run_as(
         admin.consensus.read_index().await?;
     }
     let actor = Actor::new(principal, address, &admin.consensus.read(ReplicatedState::shared_catalog));
+    if actor.grants.reach(Permission::ReadConfig) != Reach::Mesh {
+        request = request.map(|body| Body::new(Limited::new(body, MAX_TENANT_BODY_BYTES)));
+    }
     request.extensions_mut().insert(actor.clone());
     let response = next.run(request).await;
     if is_read {

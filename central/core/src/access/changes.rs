@@ -9,6 +9,7 @@ use base::Name;
 use wire::catalog::{AdminRole, BudgetScope, Catalog, CatalogObject, Change, Model, ObjectId};
 
 use super::{Grants, Permission, Principal, Reach, is_visible, tenant_admin, tenant_of};
+use crate::catalog::IndexedCatalog;
 use crate::yaml::export_object;
 
 /// The reason why a change is refused.
@@ -52,6 +53,8 @@ pub struct ChangeAuthority {
     pub grants: Grants,
     /// The names of revoked operators' certificates.
     pub revoked: BTreeSet<Name>,
+    /// The current or a slightly newer configuration, for its indexes.
+    pub indexed: IndexedCatalog,
 }
 
 impl ChangeAuthority {
@@ -61,8 +64,7 @@ impl ChangeAuthority {
         self.grants.reach(Permission::ReadConfig)
     }
 
-    /// Authorizes the change from `current` to `next`. The cost is proportional to their difference, except that a
-    /// tenant admin's new or changed budget is compared with all budgets.
+    /// Authorizes the change from `current` to `next`. The cost is proportional to their difference.
     ///
     /// # Errors
     /// The [`Denial`] of the first object that the author may not change.
@@ -80,7 +82,7 @@ impl ChangeAuthority {
     ) -> Result<(), Denial> {
         if !self.grants.is_mesh_admin() {
             ids.extend(current.changes_to(next).iter().map(Change::id));
-            let mut rules = tenant_admin::FieldRules::new(next, secrets);
+            let mut rules = tenant_admin::FieldRules::new(next, &self.indexed, secrets);
             for id in &ids {
                 self.authorize_object(id, current, next, &mut rules)?;
             }

@@ -9,9 +9,10 @@ use base::Name;
 use rules::Condition;
 use serde_json::Value;
 use wire::catalog::policy::CallerPolicy;
-use wire::catalog::{Budget, BudgetScope, Catalog, CatalogObject, ObjectId, Tenant, Window};
+use wire::catalog::{Budget, Catalog, CatalogObject, ObjectId, Tenant, Window};
 
 use super::{Denial, Reach, SecretOrigin, is_visible_id, is_visible_name, tenant_of};
+use crate::catalog::IndexedCatalog;
 use crate::yaml::export_object;
 
 /// The fields of apps and keys that cannot widen a tenant's access. A field without a rule needs an admin of the mesh.
@@ -21,15 +22,15 @@ const FREE_FIELDS: [&str; 8] = ["name", "tenant", "app", "limits", "priority", "
 pub(super) struct FieldRules<'a> {
     next: &'a Catalog,
     secrets: SecretOrigin,
-    /// The budgets of whole tenants; filled at its first use.
-    ceilings: Option<Vec<&'a Budget>>,
+    /// A recent configuration, for the budgets of whole tenants.
+    indexed: &'a IndexedCatalog,
     /// The conditions of routing rules that may read labels or the environment; filled at its first use.
     conditions: Option<Vec<Condition>>,
 }
 
 impl<'a> FieldRules<'a> {
-    pub(super) const fn new(next: &'a Catalog, secrets: SecretOrigin) -> Self {
-        Self { next, secrets, ceilings: None, conditions: None }
+    pub(super) const fn new(next: &'a Catalog, indexed: &'a IndexedCatalog, secrets: SecretOrigin) -> Self {
+        Self { next, secrets, indexed, conditions: None }
     }
 
     /// Checks `new`, whose previous version in the same tenant is `old`.
@@ -124,7 +125,7 @@ impl<'a> FieldRules<'a> {
         conditions.iter().any(reads)
     }
 
-    fn budget(&mut self, tenant: &Tenant, old: Option<&Budget>, new: &Budget) -> Result<(), Denial> {
+    fn budget(&self, tenant: &Tenant, old: Option<&Budget>, new: &Budget) -> Result<(), Denial> {
         let (next, reach) = (self.next, only(tenant));
         for threshold in &new.thresholds {
             let keys = threshold.except_keys.iter().map(|key: &Name| ObjectId::Key(key.clone()));
@@ -136,12 +137,8 @@ impl<'a> FieldRules<'a> {
         if old.is_some_and(|old| (old.unit, old.window) == (new.unit, new.window) && new.limit <= old.limit) {
             return Ok(());
         }
-        let ceilings = self.ceilings.get_or_insert_with(|| {
-            next.budgets.values().filter(|budget| matches!(budget.scope, BudgetScope::Tenant(_))).collect()
-        });
-        let exceeded = ceilings.iter().find(|ceiling| {
-            matches!(&ceiling.scope, BudgetScope::Tenant(name) if *name == tenant.name)
-                && ceiling.unit == new.unit
+        let exceeded = self.indexed.tenant_budgets(&tenant.name).into_iter().find(|ceiling| {
+            ceiling.unit == new.unit
                 && seconds(ceiling.window) >= seconds(new.window)
                 && ceiling.limit < new.limit
         });

@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use base::{KeyHash, SharedMap};
+use base::{KeyHash, Name, SharedMap, TenantName};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use wire::catalog::{Catalog, Key, ObjectId, RequestDigest};
+use wire::catalog::{Budget, BudgetScope, Catalog, Key, ObjectId, RequestDigest};
 use wire::codec;
 
 use super::check::changed;
@@ -28,6 +28,8 @@ pub struct IndexedCatalog {
     revoked: Multiset<KeyHash>,
     /// Number of references to each object from tenants, apps, keys, budgets and role bindings.
     references: Multiset<ObjectId>,
+    /// The budgets of whole tenants. The name is optional only so that a search can start at a tenant.
+    tenant_budgets: Multiset<(TenantName, Option<Name>)>,
     size: usize,
 }
 
@@ -85,6 +87,10 @@ impl IndexedCatalog {
         indexed.secrets.update(&old.keys, &new.keys, Key::hashes);
         indexed.mints.update(&old.keys, &new.keys, mint_request);
         indexed.revoked.update(&old.keys, &new.keys, |key| key.revoked.then_some(key.hash));
+        indexed.tenant_budgets.update(&old.budgets, &new.budgets, |budget| match &budget.scope {
+            BudgetScope::Tenant(tenant) => Some((tenant.clone(), Some(budget.name.clone()))),
+            _other => None,
+        });
         indexed
     }
 
@@ -104,6 +110,13 @@ impl IndexedCatalog {
     #[must_use]
     pub const fn size(&self) -> usize {
         self.size
+    }
+
+    /// The budgets that pay for all calls of `tenant`.
+    pub(crate) fn tenant_budgets(&self, tenant: &TenantName) -> Vec<&Budget> {
+        let entries = self.tenant_budgets.0.iter_from(&(tenant.clone(), None)).map(|(entry, _count)| entry);
+        let own = entries.take_while(|(of, _name)| of == tenant);
+        own.filter_map(|(_tenant, name)| self.catalog.budgets.get(name.as_ref()?)).collect()
     }
 
     /// Whether a configured key with this secret is revoked.

@@ -141,6 +141,9 @@ async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &Tes
         assert!(!response.1.contains(OTHER), "{request}: {response:?}");
         assert_response(response, status, part, &request);
     }
+    // The body ends at the limit's first excess byte, so the server reads all of it before it responds.
+    let padding = (4 << 20) + 1 - files("").to_string().len();
+    assert_eq!(caller.post("/v1/plan", files(&" ".repeat(padding))).await.0, 413);
 }
 
 #[tokio::test]
