@@ -17,6 +17,7 @@ mod extract;
 mod identities;
 mod keys;
 mod members;
+mod objects;
 mod openapi;
 mod paging;
 mod propose;
@@ -106,6 +107,7 @@ type ApiResult<T> = Result<axum::Json<T>, AdminError>;
 fn route_table() -> Routes {
     let mut routes = Routes::default();
     table::routes(&mut routes);
+    objects::routes(&mut routes);
     access::routes(&mut routes);
     usage::routes(&mut routes);
     identities::routes(&mut routes);

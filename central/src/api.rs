@@ -9,6 +9,7 @@ mod edit;
 mod identities;
 mod keys;
 mod me;
+mod objects;
 mod refusal;
 mod regions;
 mod registration;
@@ -32,6 +33,7 @@ pub use keys::{
     ApiKeyRow, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyPage, KeyState, RotateKeyRequest,
 };
 pub use me::{HeldRole, MeResponse};
+pub use objects::{ObjectChangeResponse, ObjectsResponse};
 pub use refusal::{RefusalBudget, RefusalLastGrant, RefusalResponse};
 pub use regions::{
     AutoPlacementRequest, FlowRow, LatchRow, PlacementResponse, PoolRow, ProposalResponse, RegionsResponse,

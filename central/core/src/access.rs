@@ -12,4 +12,5 @@ pub use changes::{ChangeAuthority, Denial, SecretOrigin};
 pub use epochs::visible_change_counts;
 pub use grants::{Grant, Grants, Permission, Principal, Reach};
 pub use rollback::{keep_withdrawn, rollback_errors};
+pub(crate) use visibility::tenant_of_budget;
 pub use visibility::{is_visible, is_visible_id, is_visible_name, shown, tenant_of, view};

@@ -17,6 +17,7 @@ mod history;
 pub mod identities;
 pub mod keys;
 pub mod ledger;
+pub mod objects;
 pub mod plan;
 pub mod recovery;
 pub mod regions;

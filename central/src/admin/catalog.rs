@@ -294,7 +294,10 @@ impl AdminState {
     }
 
     /// Returns the credentials that differ from the stored ones in value or source, or are stored under an older sealing key.
-    fn new_credentials(&self, given: &[PlainCredential]) -> Result<Vec<PlainCredential>, AdminError> {
+    pub(super) fn new_credentials(
+        &self,
+        given: &[PlainCredential],
+    ) -> Result<Vec<PlainCredential>, AdminError> {
         if given.is_empty() {
             return Ok(Vec::new());
         }
@@ -314,7 +317,7 @@ impl AdminState {
         Ok(given.iter().filter(|credential| !same(credential)).cloned().collect())
     }
 
-    fn seal_credentials(
+    pub(super) fn seal_credentials(
         &self,
         credentials: &[PlainCredential],
     ) -> Result<Vec<(CredentialId, SealedSecret)>, AdminError> {

@@ -19,6 +19,7 @@ use super::routes::{Content, JSON, Route, Routes};
 use super::signature::Components;
 use super::{SharedState, route_table};
 use crate::api::ErrorResponse;
+pub(super) use schemas::config_name;
 
 /// The error statuses, each with the name of its component and its meaning.
 const ERRORS: [(u16, &str, &str); 12] = [

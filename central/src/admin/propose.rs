@@ -59,10 +59,16 @@ impl AdminState {
             {
                 return Ok(done);
             }
-            let (command, text) = match step(Arc::clone(&current)).await? {
+            // A change of minted keys may have taken effect although the epoch is the same.
+            let planned = step(Arc::clone(&current)).await;
+            let planned =
+                planned.map_err(|rejection| unknown_if_unconfirmed(unconfirmed.as_ref(), rejection))?;
+            let (command, text) = match planned {
                 ChangeStep::Propose(command, text) => (keys::without_epoch(command, &current), text),
                 ChangeStep::Unchanged(text) => {
-                    return Ok(api::ChangeResponse { epoch, changed: false, text });
+                    let changed = unconfirmed.is_some();
+                    let text = unconfirmed.map_or(text, |last| last.text);
+                    return Ok(api::ChangeResponse { epoch, changed, text });
                 }
             };
             let started = self.host.now();

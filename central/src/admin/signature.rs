@@ -19,6 +19,13 @@ use super::routes::{Content, Route};
 pub(super) enum SchemaSource {
     Type(fn(&mut Components) -> Value),
     Literal(Value),
+    /// A copy of a type's schema under `name`, with `part` in the place that the JSON Pointer names.
+    Refined {
+        name: String,
+        base: fn(&mut Components) -> Value,
+        pointer: &'static str,
+        part: Value,
+    },
 }
 
 impl SchemaSource {
@@ -30,6 +37,15 @@ impl SchemaSource {
         match self {
             Self::Type(build) => build(components),
             Self::Literal(schema) => schema.clone(),
+            Self::Refined { name, base, pointer, part } => {
+                let target = base(components);
+                let found = components.schemas.iter().find(|(name, _schema)| reference(name) == target);
+                let mut schema = found.map(|(_name, schema)| schema.clone()).unwrap_or_default();
+                if let Some(place) = schema.pointer_mut(pointer) {
+                    place.clone_from(part);
+                }
+                components.add(name, schema)
+            }
         }
     }
 }
@@ -191,6 +207,13 @@ macro_rules! path_schemas {
 }
 
 path_schemas!(String, u32, u64, Name, TenantName, RegionName, ModelName, SiteName);
+
+/// The route states the schemas, because their number varies.
+impl PathSchemas for Vec<String> {
+    fn schemas() -> Vec<SchemaSource> {
+        Vec::new()
+    }
+}
 
 impl<A: PathSchemas, B: PathSchemas> PathSchemas for (A, B) {
     fn schemas() -> Vec<SchemaSource> {

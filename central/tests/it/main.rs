@@ -7,6 +7,7 @@
 mod acme;
 mod configuration;
 mod levels;
+mod objects;
 mod roles;
 mod upstream_checks;
 mod vault;

@@ -15,6 +15,7 @@ mod ledger;
 mod members;
 mod models;
 mod nodes;
+mod openapi;
 mod pki;
 mod prices;
 mod probe;
@@ -122,6 +123,8 @@ pub(crate) enum Command {
     Validate(ValidateArgs),
     /// Print the JSON Schema of a configuration file, for editors
     Schema(SchemaArgs),
+    /// Print the OpenAPI document of the admin API; needs no mesh
+    Openapi(openapi::OpenapiArgs),
     /// Import prices from public catalogues, and check them for drift
     Prices {
         #[command(subcommand)]

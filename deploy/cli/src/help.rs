@@ -19,7 +19,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Getting started", &["init", "import", "serve", "up", "context", "whoami", "status"]),
     (
         "Configuration",
-        &["get", "plan", "apply", "validate", "schema", "set", "delete", "epochs", "rollback", "keys"],
+        &[
+            "get", "plan", "apply", "validate", "schema", "openapi", "set", "delete", "epochs", "rollback",
+            "keys",
+        ],
     ),
     ("Usage and budgets", &["usage", "receipts", "budgets", "leases", "ledger", "bills", "prices"]),
     (

@@ -65,6 +65,10 @@ fn run(arguments: CliArgs) -> CliResult {
             out::raw(schemas::text(arguments.kind));
             Ok(())
         }
+        Command::Openapi(_arguments) => {
+            out::raw(central::admin::openapi());
+            Ok(())
+        }
         Command::Prices { command } => prices::run(&command),
         Command::Import { command } => litellm::run(&command),
         Command::Doctor(arguments) => doctor::run(&arguments),

@@ -28,7 +28,7 @@ pub fn tenant_of<'a>(catalog: &'a Catalog, object: &'a CatalogObject) -> Option<
     }
 }
 
-fn tenant_of_budget<'a>(catalog: &'a Catalog, budget: &'a Budget) -> Option<&'a TenantName> {
+pub(crate) fn tenant_of_budget<'a>(catalog: &'a Catalog, budget: &'a Budget) -> Option<&'a TenantName> {
     match &budget.scope {
         BudgetScope::Tenant(tenant)
         | BudgetScope::App(tenant, _)

@@ -61,6 +61,24 @@ fn an_operation_has_the_types_and_the_permission_of_its_route() {
 }
 
 #[test]
+fn every_list_of_a_file_has_routes_whose_schema_is_that_of_the_file() {
+    let document: Value = serde_json::from_str(openapi()).unwrap();
+    let file: Value = serde_json::from_str(schemas::CONFIG_SCHEMA).unwrap();
+    for list in file["properties"].as_object().unwrap().keys() {
+        let (kind, routes) = (list.trim_end_matches('s'), &document["paths"][format!("/v1/catalog/{list}")]);
+        let resolved = |schema: &Value| {
+            let target = schema["$ref"].as_str().unwrap_or_else(|| panic!("{list} has no routes"));
+            document.pointer(target.trim_start_matches('#')).unwrap().clone()
+        };
+        let mut expected = file["$defs"][kind].clone();
+        schemas::normalize(&mut expected);
+        assert_eq!(resolved(&routes["post"]["requestBody"]["content"][JSON]["schema"]), expected, "{list}");
+        let page = resolved(&routes["get"]["responses"]["200"]["content"][JSON]["schema"]);
+        assert_eq!(resolved(&page["properties"]["items"]["items"]), expected, "{list}");
+    }
+}
+
+#[test]
 fn the_committed_document_is_current() {
     let committed = include_str!("../../../../docs/openapi.json");
     assert!(committed == openapi(), "run `cargo run -q -- openapi > docs/openapi.json`");

@@ -1,0 +1,170 @@
+//! Single objects in the file format: their kinds and names, pages of them, and the file that writes one.
+
+mod page;
+#[cfg(test)]
+mod tests;
+
+use base::{IdError, Only};
+use serde_json::{Map, Value};
+use settings::escape_controls;
+use wire::catalog::{Catalog, ObjectId};
+
+use crate::access::{self, Reach};
+use crate::yaml::{self, SourceFile, accounts};
+pub use page::{ObjectPage, PageQuery, page};
+
+/// A kind of configured object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub enum ObjectKind {
+    Tenant,
+    App,
+    Key,
+    Provider,
+    Model,
+    Group,
+    Route,
+    Budget,
+    Issuer,
+    RoleBinding,
+}
+
+impl ObjectKind {
+    /// Every kind.
+    pub const ALL: [Self; 10] = [
+        Self::Tenant,
+        Self::App,
+        Self::Key,
+        Self::Provider,
+        Self::Model,
+        Self::Group,
+        Self::Route,
+        Self::Budget,
+        Self::Issuer,
+        Self::RoleBinding,
+    ];
+
+    /// The kind's name. That of its list in a file has an `s` appended.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Tenant => "tenant",
+            Self::App => "app",
+            Self::Key => "key",
+            Self::Provider => "provider",
+            Self::Model => "model",
+            Self::Group => "group",
+            Self::Route => "route",
+            Self::Budget => "budget",
+            Self::Issuer => "issuer",
+            Self::RoleBinding => "role_binding",
+        }
+    }
+
+    /// Whether an object of this kind can belong to one tenant.
+    #[must_use]
+    pub const fn has_tenant(self) -> bool {
+        matches!(self, Self::App | Self::Key | Self::Budget | Self::RoleBinding)
+    }
+
+    /// Parses an object's name. That of an app is `TENANT/APP`.
+    ///
+    /// # Errors
+    /// The reason why no object can have the name.
+    pub fn id(self, name: &str) -> Result<ObjectId, IdError> {
+        Ok(match self {
+            Self::Tenant => ObjectId::Tenant(name.parse()?),
+            Self::App => {
+                let (tenant, app) = name.split_once('/').ok_or(IdError::Word { expected: "TENANT/APP" })?;
+                ObjectId::App(tenant.parse()?, app.parse()?)
+            }
+            Self::Key => ObjectId::Key(name.parse()?),
+            Self::Provider => ObjectId::Provider(name.parse()?),
+            Self::Model => ObjectId::Model(name.parse()?),
+            Self::Group => ObjectId::Group(name.parse()?),
+            Self::Route => ObjectId::Route(name.parse()?),
+            Self::Budget => ObjectId::Budget(name.parse()?),
+            Self::Issuer => ObjectId::Issuer(Only(name.parse()?)),
+            Self::RoleBinding => ObjectId::RoleBinding(Only(name.parse()?)),
+        })
+    }
+
+    /// The object that `fields` define.
+    ///
+    /// # Errors
+    /// A message that names the missing or invalid field.
+    pub fn id_in(self, fields: &Map<String, Value>) -> Result<ObjectId, String> {
+        let text = |field: &str| match fields.get(field) {
+            Some(Value::String(text)) => Ok(text.clone()),
+            Some(Value::Number(number)) => Ok(number.to_string()),
+            _other => Err(format!("{field}: is required, as a string")),
+        };
+        let name = text("name")?;
+        if self != Self::App {
+            return self.id(&name).map_err(|why| format!("name: {why}"));
+        }
+        let tenant = text("tenant")?.parse().map_err(|why: IdError| format!("tenant: {why}"))?;
+        Ok(ObjectId::App(tenant, name.parse().map_err(|why: IdError| format!("name: {why}"))?))
+    }
+
+    /// The file that defines only object `id`. JSON is valid YAML, once its control characters are escaped.
+    #[must_use]
+    pub fn file(self, id: &ObjectId, fields: Map<String, Value>) -> SourceFile {
+        let object = Value::Object(fields).to_string();
+        SourceFile {
+            name: id.to_string(),
+            text: format!("{}s: [{}]\n", self.as_str(), escape_controls(&object)),
+        }
+    }
+}
+
+/// An object's name, which [`ObjectKind::id`] parses.
+#[must_use]
+pub fn name_of(id: &ObjectId) -> String {
+    id.to_string().split_once(' ').map(|(_kind, name)| name.to_owned()).unwrap_or_default()
+}
+
+/// An object in the file format, as far as a caller with `reach` may see it.
+#[must_use]
+pub fn export(catalog: &Catalog, reach: &Reach, id: &ObjectId) -> Option<Value> {
+    let object = catalog.object(id).filter(|object| !accounts::is_limit(object))?;
+    Some(yaml::export_item(catalog, &access::shown(reach, catalog, object)?))
+}
+
+/// The fields of an object after a JSON Merge Patch (RFC 7396). Secrets that the patch does not name are left out, which
+/// keeps them.
+#[must_use]
+pub fn patched(
+    catalog: &Catalog,
+    reach: &Reach,
+    id: &ObjectId,
+    patch: &Map<String, Value>,
+) -> Map<String, Value> {
+    let mut fields = match export(catalog, reach, id) {
+        Some(Value::Object(fields)) => fields,
+        _absent => Map::new(),
+    };
+    if matches!(id, ObjectId::Key(_)) {
+        fields.shift_remove("hash");
+    }
+    merge(&mut fields, patch);
+    fields
+}
+
+fn merge(fields: &mut Map<String, Value>, patch: &Map<String, Value>) {
+    for (name, value) in patch {
+        match value {
+            Value::Null => drop(fields.shift_remove(name)),
+            Value::Object(inner) => {
+                let field = fields.entry(name.as_str()).or_insert(Value::Null);
+                let mut merged = match field.take() {
+                    Value::Object(known) => known,
+                    _replaced => Map::new(),
+                };
+                merge(&mut merged, inner);
+                *field = Value::Object(merged);
+            }
+            other => drop(fields.insert(name.clone(), other.clone())),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Tests of pages, merge patches and the files of single objects.
+
+use std::collections::BTreeSet;
+
+use base::KeyHash;
+use serde_json::json;
+use wire::catalog::{Change, Owner};
+
+use super::*;
+use crate::plan::{PlanContext, resolve};
+
+const FILE: &str = "
+tenants: [{name: a}, {name: a-b}]
+apps: [{tenant: a, name: web}, {tenant: a, name: job}, {tenant: a-b, name: web}]
+keys:
+  - {name: ci-1, tenant: a, app: job, secret: 1-0123456789abcdef0123456789, limits: {streams: 1, concurrency: 2}}
+  - {name: ci-2, tenant: a-b, app: web, secret: 2-0123456789abcdef0123456789}
+  - {name: ci-3, tenant: a, app: job, secret: 3-0123456789abcdef0123456789}
+  - {name: web, tenant: a, app: web, secret: 4-0123456789abcdef0123456789}
+providers: [{name: p, base_url: 'http://127.0.0.1:9', limits: {requests_per_min: 5}}]
+models: [{name: meta/llama, price: {input: 1, output: 2}, provider: p}]
+budgets: [{name: of-key, key: ci-2, unit: requests, window: total, limit: 10}]
+";
+
+fn applied(current: &Catalog, file: SourceFile) -> Catalog {
+    let hash = |secret: &[u8]| KeyHash([secret[0]; 32]);
+    let parsed = yaml::read(&[file], current, &BTreeSet::<KeyHash>::new(), &hash).unwrap();
+    let resolved = resolve(current, parsed, false, &PlanContext::default());
+    assert!(resolved.faults.is_empty(), "{:?}", resolved.faults);
+    Catalog::clone(&resolved.next)
+}
+
+fn catalog() -> Catalog {
+    applied(&Catalog::default(), SourceFile { name: "test.yaml".to_owned(), text: FILE.to_owned() })
+}
+
+/// The names on each page of two.
+fn pages(catalog: &Catalog, reach: &Reach, kind: ObjectKind, query: PageQuery) -> Vec<String> {
+    let (mut query, mut pages) = (PageQuery { limit: 2, ..query }, Vec::new());
+    loop {
+        let ObjectPage { items, next } = page(catalog, reach, kind, &query);
+        let name = |item: &Value| name_of(&kind.id_in(item.as_object().unwrap()).unwrap());
+        pages.push(items.iter().map(name).collect::<Vec<_>>().join(" "));
+        if next.is_none() {
+            return pages;
+        }
+        query.after = next;
+    }
+}
+
+#[test]
+fn pages_list_each_selected_object_once() {
+    let mut catalog = catalog();
+    catalog.apply(Change::set_owner(ObjectKind::Key.id("ci-3").unwrap(), Owner::Api));
+    let list = |kind, query| pages(&catalog, &Reach::Mesh, kind, query);
+    let all = PageQuery::default;
+    assert_eq!(list(ObjectKind::Key, all()), ["ci-1 ci-2", "ci-3 web"]);
+    assert_eq!(list(ObjectKind::App, all()), ["a/job a/web", "a-b/web"]);
+    assert_eq!(list(ObjectKind::App, PageQuery { prefix: "a-b/".to_owned(), ..all() }), ["a-b/web"]);
+    assert_eq!(list(ObjectKind::Key, PageQuery { prefix: "ci-".to_owned(), ..all() }), ["ci-1 ci-2", "ci-3"]);
+    assert_eq!(list(ObjectKind::Key, PageQuery { tenant: "a".parse().ok(), ..all() }), ["ci-1 ci-3", "web"]);
+    assert_eq!(list(ObjectKind::Key, PageQuery { owner: Some(Owner::Api), ..all() }), ["ci-3"]);
+    assert_eq!(list(ObjectKind::Key, PageQuery { after: Some("deleted".to_owned()), ..all() }), ["web"]);
+    assert_eq!(list(ObjectKind::Budget, all()), ["of-key"], "a provider's limit is no budget");
+    assert_eq!(list(ObjectKind::Budget, PageQuery { tenant: "a".parse().ok(), ..all() }), [""]);
+}
+
+#[test]
+fn a_tenant_gets_no_item_and_no_cursor_of_another() {
+    let (catalog, reach) = (catalog(), Reach::Tenants(BTreeSet::from(["a-b".parse().unwrap()])));
+    assert_eq!(pages(&catalog, &reach, ObjectKind::Key, PageQuery::default()), ["ci-2"]);
+    assert_eq!(pages(&catalog, &reach, ObjectKind::Provider, PageQuery::default()), [""]);
+    assert_eq!(export(&catalog, &reach, &ObjectKind::Key.id("web").unwrap()), None);
+}
+
+#[test]
+fn writing_an_exported_object_back_changes_nothing() {
+    let catalog = catalog();
+    for kind in ObjectKind::ALL {
+        let query = PageQuery { limit: 10, ..PageQuery::default() };
+        for item in page(&catalog, &Reach::Mesh, kind, &query).items {
+            let fields = item.as_object().unwrap().clone();
+            let id = kind.id_in(&fields).unwrap();
+            assert_eq!(kind.id(&name_of(&id)).as_ref(), Ok(&id));
+            assert_eq!(applied(&catalog, kind.file(&id, fields)), catalog, "{id}");
+        }
+    }
+}
+
+#[test]
+fn a_patch_merges_maps_removes_nulls_and_keeps_or_replaces_the_secret() {
+    let (catalog, id) = (catalog(), ObjectKind::Key.id("ci-1").unwrap());
+    let key_after = |patch: Value| {
+        let file =
+            ObjectKind::Key.file(&id, patched(&catalog, &Reach::Mesh, &id, patch.as_object().unwrap()));
+        applied(&catalog, file).keys.get("ci-1").unwrap().clone()
+    };
+    let key = key_after(json!({"limits": {"streams": null, "requests_per_s": 7}, "debug": true}));
+    assert_eq!(
+        (key.limits.streams, key.limits.concurrency, key.limits.requests_per_s),
+        (None, Some(2), Some(7))
+    );
+    assert_eq!((key.debug, key.hash), (true, KeyHash([b'1'; 32])));
+    assert_eq!(key_after(json!({"secret": "9-0123456789abcdef0123456789"})).hash, KeyHash([b'9'; 32]));
+}

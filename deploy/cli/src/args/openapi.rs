@@ -1,0 +1,12 @@
+//! Options of `portolan openapi`.
+
+use clap::Args;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  portolan openapi > openapi.json")]
+pub(crate) struct OpenapiArgs {
+    /// No effect: the document is always JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
