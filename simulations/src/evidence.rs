@@ -41,6 +41,8 @@ pub struct Evidence {
     pub tasks: BTreeMap<String, (usize, usize)>,
     /// Open byte streams before load and faults, and at the end.
     pub streams: (usize, usize),
+    /// Each central node's export of the audit log at the end, or why it gave none; empty unless the scenario asks.
+    pub audit: BTreeMap<String, Result<String, String>>,
 }
 
 /// The scenario's settings that invariants need.

@@ -38,6 +38,7 @@ mod overrun;
 mod places;
 mod priced;
 mod receipts;
+mod recorded;
 mod registered;
 mod resident;
 mod rested;
@@ -118,6 +119,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("ended", ended::judge),
     ("resident", resident::judge),
     ("batched", batched::judge),
+    ("recorded", recorded::judge),
     ("registered", registered::judge),
     ("minted", minted::judge),
     ("canary", canary::judge),

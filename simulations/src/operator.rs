@@ -184,6 +184,15 @@ impl SimOperator {
         self.ask_for_bytes(node, Method::GET, "/v1/backup", &()).await
     }
 
+    /// Exports the audit log of the node called `node`.
+    ///
+    /// # Errors
+    /// As [`SimOperator::apply`].
+    pub async fn audit_export(&self, node: &str) -> Result<String, ExchangeError> {
+        let bytes = self.ask_for_bytes(node, Method::GET, "/v1/audit/export", &()).await?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
     /// Sends any request to the node called `node`.
     ///
     /// # Errors

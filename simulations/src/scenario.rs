@@ -126,6 +126,8 @@ pub struct Expectations {
     pub logged: Vec<ExpectedLogLine>,
     /// Where calls must go.
     pub share: Vec<ExpectedShare>,
+    /// Whether the audit log of every central node is exported and checked at the end.
+    pub audit: bool,
 }
 
 impl Default for Expectations {
@@ -141,6 +143,7 @@ impl Default for Expectations {
             refused: Vec::new(),
             logged: Vec::new(),
             share: Vec::new(),
+            audit: false,
             converge_within: DurationRange::exactly(Duration::from_secs(20)),
         }
     }

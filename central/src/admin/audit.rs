@@ -10,7 +10,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
-use base::{NodeId, TenantName};
+use base::{NodeId, TenantName, WallMs};
 use central_core::access::{Grant, Permission, Reach};
 use central_core::audit::{AuditActor, AuditCategory, AuditCheckpoint, AuditEvent, AuditResult};
 use http::header::CONTENT_TYPE;
@@ -23,6 +23,7 @@ use super::error::{AdminError, ErrorText};
 use super::extract::QueryParams;
 use super::paging::{PAGE_LIMITS, QueryReader};
 use super::routes::Routes;
+use super::usage::parse_time;
 use super::{ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::audit::query::AuditFilter;
@@ -36,6 +37,8 @@ const JSON_LINES: &str = "application/x-ndjson";
 
 /// Parts of an export that are queued for the connection.
 const QUEUED_PARTS: usize = 2;
+/// How long the failure of an export waits for room in that queue.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the removal of a member waits until another has copied its audit records.
 const COPY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -56,8 +59,11 @@ pub(super) fn routes(routes: &mut Routes) {
         .query::<String>("object", "Only changes of this object, such as `key ci`, or of this target.")
         .query::<AuditCategory>("category", "Only records of this kind.")
         .query::<AuditResult>("result", "Only records with this outcome.")
-        .query::<u64>("from", "Only records from this time on, in Unix milliseconds.")
-        .query::<u64>("to", "Only records before this time, in Unix milliseconds.");
+        .query::<String>(
+            "since",
+            "Only records from this time on: a day, a timestamp, or an age such as 24h.",
+        )
+        .query::<String>("until", "Only records before this time.");
     routes.get("/v1/audit/checkpoint", checkpoint, Permission::ReadAudit).describe(
         "get_audit_checkpoint",
         "Signs the audit log's present size and root; needs a mesh-wide role.",
@@ -126,6 +132,7 @@ async fn list(
 ) -> ApiResult<api::AuditPage> {
     let mut query = QueryReader::new(pairs)?;
     let (limit, cursor) = (query.page_limit()?, query.take::<u64>("cursor")?);
+    let now = admin.consensus.wall();
     let filter = AuditFilter {
         reach: by.grants.reach(Permission::ReadAudit),
         tenant: query.take::<TenantName>("tenant")?.map(|tenant| tenant.to_string()),
@@ -134,8 +141,8 @@ async fn list(
         object: query.take("object")?,
         category: take_word(&mut query, "category")?,
         result: take_word(&mut query, "result")?,
-        from: query.take("from")?,
-        to: query.take("to")?,
+        since: take_time(&mut query, "since", now)?,
+        until: take_time(&mut query, "until", now)?,
     };
     query.finish()?;
     admin.read_audit_index().await?;
@@ -169,7 +176,7 @@ async fn export(
     drop(admin.host.spawn("audit-export", async move {
         if let Err(error) = audit.export(head, format, &parts).await {
             tracing::warn!(%error, "an export of the audit log ended early");
-            let _is_reported = host.timeout(COPY_TIMEOUT, parts.send(Err(error))).await.is_ok();
+            let _is_reported = host.timeout(FAILURE_TIMEOUT, parts.send(Err(error))).await.is_ok();
         }
     }));
     let body = futures_util::stream::poll_fn(move |context| queue.poll_recv(context));
@@ -186,6 +193,12 @@ fn take_word<T: DeserializeOwned>(
     T::deserialize(word)
         .map(Some)
         .map_err(|why| AdminError::bad_request(settings::redact(&format!("{name}: {why}"))))
+}
+
+/// Parses a time into Unix milliseconds.
+fn take_time(query: &mut QueryReader, name: &'static str, now: WallMs) -> Result<Option<u64>, AdminError> {
+    let time = query.take::<String>(name)?.map(|text| parse_time(&text, now).map(WallMs::as_millis));
+    time.transpose().map_err(|why| AdminError::bad_request(format!("{name}: {why}")))
 }
 
 fn require_mesh_wide(by: &Actor) -> Result<(), AdminError> {
@@ -206,7 +219,7 @@ fn unreadable(error: &io::Error) -> AdminError {
 impl AdminState {
     /// Waits until this node has the record of every acknowledged change.
     async fn read_audit_index(&self) -> Result<(), AdminError> {
-        self.consensus.read_index().await?;
+        self.consensus.read_index_for_change().await?;
         match self.audit.is_enabled() {
             true => Ok(()),
             false => Err(ProposeError::Level { required: 2, in_force: 1 }.into()),

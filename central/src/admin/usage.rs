@@ -232,7 +232,7 @@ pub(super) fn user(name: &str) -> Result<UserHash, String> {
 }
 
 /// Parses an RFC 3339 timestamp, a day (its start in UTC), or an age such as `30m`, `24h` or `7d`.
-fn parse_time(text: &str, now: WallMs) -> Result<WallMs, String> {
+pub(super) fn parse_time(text: &str, now: WallMs) -> Result<WallMs, String> {
     const EXPECTED: &str =
         "must be a day such as 2026-01-31, a timestamp such as 2026-01-31T12:00:00Z, or an age: 30m, 24h, 7d";
     let unit = text.chars().last().unwrap_or_default();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct AuditPage {
     /// Newest first. A page may be short, or empty, and still have a next one.
-    pub records: Vec<AuditRecord>,
+    pub items: Vec<AuditRecord>,
     /// The `cursor` of the next page; null on the last.
     pub next: Option<String>,
     /// The number of records that this node lacks and is fetching from other members.

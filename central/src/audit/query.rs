@@ -31,9 +31,9 @@ pub(crate) struct AuditFilter {
     pub(crate) category: Option<AuditCategory>,
     pub(crate) result: Option<AuditResult>,
     /// In Unix milliseconds, inclusive.
-    pub(crate) from: Option<u64>,
+    pub(crate) since: Option<u64>,
     /// In Unix milliseconds, exclusive.
-    pub(crate) to: Option<u64>,
+    pub(crate) until: Option<u64>,
 }
 
 impl AuditFilter {
@@ -70,8 +70,8 @@ impl AuditFilter {
             && self.object.as_ref().is_none_or(names)
             && self.category.is_none_or(|category| record.category == category)
             && self.result.is_none_or(|result| record.result == result)
-            && self.from.is_none_or(|from| record.time >= from)
-            && self.to.is_none_or(|to| record.time < to)
+            && self.since.is_none_or(|since| record.time >= since)
+            && self.until.is_none_or(|until| record.time < until)
     }
 }
 
@@ -107,7 +107,7 @@ impl AuditLog {
             end = number * CHUNK_RECORDS;
         }
         let next = (end > head.expired).then(|| end.to_string());
-        Ok(AuditPage { records, next, missing: store.missing(head.size) })
+        Ok(AuditPage { items: records, next, missing: store.missing(head.size) })
     }
 
     /// Sends every entry up to `head`, oldest first. The format [`AuditFormat::Jsonl`] ends with a checkpoint.
@@ -167,8 +167,8 @@ mod tests {
             object: None,
             category: None,
             result: None,
-            from: None,
-            to: None,
+            since: None,
+            until: None,
         };
         assert_eq!(filter.select(record(Some("acme"))).unwrap().note, "");
         assert_eq!((filter.select(record(Some("beta"))), filter.select(record(None))), (None, None));

@@ -98,9 +98,9 @@ impl Consensus {
         let is_exempt =
             matches!(command, Command::Attributed(_) | Command::Staged(Only(StagedChange::Part { .. })));
         let Some(scope) = AuditScope::current().filter(|_scope| !is_exempt) else { return Ok(command) };
-        // A member that is replaying its log may not have reached the entry that raised the level.
+        // A new mesh, or a member that is replaying its log, may not have reached the entry that raised the level.
         if self.read(ReplicatedState::level) == FIRST_LEVEL {
-            Box::pin(self.read_index()).await.map_err(|_unconfirmed| ProposeError::NoLeader)?;
+            Box::pin(self.read_index_for_change()).await.map_err(|_unconfirmed| ProposeError::NoLeader)?;
         }
         let has_audit_log = self.read(ReplicatedState::level) > FIRST_LEVEL;
         Ok(if has_audit_log { self.attributed(&scope, command) } else { command })

@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 mod acme;
+mod audit;
 mod configuration;
 mod levels;
 mod objects;

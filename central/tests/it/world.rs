@@ -232,7 +232,12 @@ impl TestMesh {
         (status, serde_json::from_slice(&answer).unwrap())
     }
 
-    async fn exchange(&self, method: Method, path: &str, body: serde_json::Value) -> (StatusCode, Bytes) {
+    pub(crate) async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        body: serde_json::Value,
+    ) -> (StatusCode, Bytes) {
         let stream = self.connect_admin("operator/eu/op").await.unwrap();
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
         let _connection = self.host.spawn("client", async move { drop(connection.await) }).abort_on_drop();

@@ -2,6 +2,7 @@
 
 mod acme;
 mod admin;
+pub(crate) mod audit;
 pub(crate) mod backup;
 mod bills;
 mod budgets;
@@ -223,6 +224,11 @@ pub(crate) enum Command {
     Backup(backup::BackupArgs),
     /// Restore a backup into a stopped central node, which becomes the only member
     Restore(backup::RestoreArgs),
+    /// List, export and verify the audit log
+    Audit {
+        #[command(subcommand)]
+        command: audit::AuditCommand,
+    },
     /// Finalize an upgrade of all nodes: enable the newer protocol and storage version (level)
     Level {
         /// Level to enable; `portolan status` shows the current level

@@ -1,5 +1,6 @@
 //! Operator commands, which call central's admin API.
 
+pub(crate) mod audit;
 pub(crate) mod backup;
 mod bills;
 mod budgets;

@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Configuration",
         &[
             "get", "plan", "apply", "validate", "schema", "openapi", "set", "delete", "epochs", "rollback",
-            "keys",
+            "audit", "keys",
         ],
     ),
     ("Usage and budgets", &["usage", "receipts", "budgets", "leases", "ledger", "bills", "prices"]),

@@ -101,6 +101,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Route { command } => commands::route::run(command),
         Command::Explain(arguments) => commands::explain::run(&arguments),
         Command::ExplainRefusal { request, report } => commands::explain_refusal(request, &report),
+        Command::Audit { command } => commands::audit::run(&command),
         Command::Backup(arguments) => commands::backup::run(&arguments),
         Command::Restore(arguments) => commands::backup::restore::run(&arguments),
         Command::Level { to, report } => commands::level(to, &report),

@@ -95,6 +95,7 @@ impl RunEnvironment {
         let tasks = tasks.collect();
         Evidence {
             facts: self.facts(scenario, schedule),
+            audit: if scenario.expect.audit { self.audit_exports().await } else { BTreeMap::new() },
             records: self.records().await,
             ledger,
             idle,
@@ -192,6 +193,15 @@ impl RunEnvironment {
         let mut names = self.operations.centrals.names();
         names.retain(|name| !self.field.is_out(name));
         names
+    }
+
+    async fn audit_exports(&self) -> BTreeMap<String, Result<String, String>> {
+        let mut exports = BTreeMap::new();
+        for node in self.centrals() {
+            let export = self.operations.operator.audit_export(&node).await;
+            exports.insert(node, export.map_err(|error| format!("{error:?}")));
+        }
+        exports
     }
 
     async fn last_read(&self) -> Option<BTreeSet<u64>> {

@@ -4,6 +4,7 @@
 #![recursion_limit = "256"]
 
 mod agreement;
+mod audit;
 mod changes;
 mod consensus;
 mod disk;

@@ -130,6 +130,9 @@ async fn restored(world: World, twist: Twist) {
         world.heal();
     }
     drill.finish(twist == Twist::EdgeCutOff).await;
+    let epochs = crate::audit::recorded_epochs(&world, &drill.mesh, "central-eu").await;
+    let newest = drill.mesh.operator().status("central-eu").await.unwrap().epoch.0;
+    assert!((1..=newest).all(|epoch| epochs.contains(&epoch)), "an epoch lacks its audit record: {epochs:?}");
     let ended = drill.mesh.ended();
     assert_eq!(ended.len(), usize::from(twist == Twist::EdgeCutOff), "{ended:?}");
     assert!(

@@ -72,7 +72,7 @@ async fn save(admin: &AdminClient, file: &Path, local: bool) -> Result<BackupSum
         download(admin, &host, (file, &partial), local).await?;
         let backup = verify_with_progress(&host, &partial).await.map_err(|error| {
             CliError::local(format!("central sent an unusable backup: {error}"))
-                .hint(format!("{} is unchanged; the node's audit log has the reason", file.display()))
+                .hint(format!("{} is unchanged; the node's log output has the reason", file.display()))
         })?;
         let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
         host.disk().rename(&partial, file).await.map_err(|error| write_failure(file, &error))?;
