@@ -19,7 +19,7 @@ use super::error::AdminError;
 
 /// Maximum size of a request by a caller without a role in the whole mesh, in bytes. Parsing files takes about thirty
 /// times their size in memory.
-const MAX_TENANT_BODY_BYTES: usize = 4 * 1024 * 1024;
+pub(super) const MAX_TENANT_BODY_BYTES: usize = 4 * 1024 * 1024;
 
 /// The authenticated caller of one request.
 #[derive(Clone, Debug)]

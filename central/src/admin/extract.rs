@@ -37,9 +37,10 @@ impl<S: Send + Sync> FromRequest<S> for BufferedBody {
             let why = if error.status() == StatusCode::PAYLOAD_TOO_LARGE {
                 format!(
                     "the request is too large: the limit is {} MiB for the files of one `plan` or `apply`, and {} MiB for \
-                     other requests; split the files and apply them one after the other",
+                     other requests ({} MiB for all with roles only in tenants); split the files and apply them one after the other",
                     MAX_FILES_BODY_BYTES >> 20,
-                    MAX_BODY_BYTES >> 20
+                    MAX_BODY_BYTES >> 20,
+                    super::actor::MAX_TENANT_BODY_BYTES >> 20
                 )
             } else {
                 error.body_text()
