@@ -87,17 +87,14 @@ async fn every_route_admits_exactly_its_roles_and_hides_the_other_tenant() {
         for route in routes.iter().filter(|route| route.path.contains('{')) {
             let (status, body) = route.call(&mut caller, OTHER, &json!({})).await;
             assert!((400..500).contains(&status), "{name}: {} {}: {status} {body}", route.method, route.path);
-            // A PUT may create an object, so it must tell that a name is taken.
-            if route.method != Method::PUT {
-                let absent = route.call(&mut caller, ABSENT, &json!({})).await;
-                assert_eq!(
-                    (status, body.replace(OTHER, ABSENT)),
-                    absent,
-                    "{name}: {} {}",
-                    route.method,
-                    route.path
-                );
-            }
+            let absent = route.call(&mut caller, ABSENT, &json!({})).await;
+            assert_eq!(
+                (status, body.replace(OTHER, ABSENT)),
+                absent,
+                "{name}: {} {}",
+                route.method,
+                route.path
+            );
         }
     }
     assert_eq!(Caller::new(&world, "admin").get("/v1/catalog").await, before);
