@@ -13,6 +13,7 @@ use super::accept::{MeshAcceptor, RelayedCalls};
 use super::{CentralNode, identity, probes};
 use crate::admin::{self, AdminState};
 use crate::audit::AuditLog;
+use crate::config::CentralConfig;
 use crate::identities::NodeIssuer;
 use crate::metrics::{MetricSources, NodeMetrics};
 use crate::publish::{self, EffectPublisher};
@@ -82,24 +83,20 @@ impl NodeTasks {
             calls: calls.clone(),
             draining: stop.clone(),
         };
-        let heartbeats = publish::send_heartbeats(
-            host.clone(),
-            consensus.clone(),
-            sessions.clone(),
-            published,
-            stop.clone(),
-        );
+        let until = stop.clone();
+        let heartbeats =
+            publish::send_heartbeats(host.clone(), consensus.clone(), sessions.clone(), published, until);
         let admin_state = Arc::new(AdminState {
             host: host.clone(),
             consensus: consensus.clone(),
-            overview: overview.clone(),
+            overview,
             audit: AuditLog::new(&host, &consensus, node.keys.clone(), credentials.identity().mesh),
             keys: node.keys,
             vault: node.vault,
             allowed_hosts,
             metrics: Arc::clone(&metrics),
             usage: usage.clone(),
-            regions: Arc::clone(&regions),
+            regions,
             large_files: tokio::sync::Mutex::default(),
             backup_turn: Arc::default(),
             rate_limiter: admin::RateLimiter::new(node.config.admin_requests_per_s),
@@ -109,17 +106,10 @@ impl NodeTasks {
             host.spawn("publish", effect_publisher.run(node.events, publisher)).abort_on_drop(),
             host.spawn("mesh-accept", acceptor.run()).abort_on_drop(),
             host.spawn("pulse", heartbeats).abort_on_drop(),
-            host.spawn("links", maintain_links(overview, stop.clone())).abort_on_drop(),
-            host.spawn("key-pauses", relay.clone().share_pauses(host.clone(), links.clone())).abort_on_drop(),
             node.usage_writer,
         ];
         others.extend(node.acme_issuer.map(|issuer| host.spawn("acme", issuer.run()).abort_on_drop()));
-        others.extend(regions.tasks(&node.config.data));
-        let judge = crate::rollouts::run(host.clone(), consensus.clone(), metrics.rollout_aborts());
-        others.push(host.spawn("rollouts", judge).abort_on_drop());
-        others.extend(identity_tasks.into_iter().chain(start_upstream_tasks(&admin_state)));
-        others.extend(usage.tasks(&consensus, &links));
-        others.extend(admin_state.audit.tasks(node.config.audit_retention));
+        others.extend(identity_tasks.into_iter().chain(start_services(&admin_state, &node.config, stop)));
         let egress = relay.egress().clone();
         let sources = MetricSources { consensus, sessions, links, usage, egress, shipped: None };
         others.extend(start_reporting(&host, node.probes, node.sink, metrics, sources, stop));
@@ -154,6 +144,23 @@ impl NodeTasks {
         }
         drop((others, trace_stopper));
     }
+}
+
+/// Starts the background work of the services that the admin API uses.
+fn start_services(admin: &AdminState, config: &CentralConfig, stop: &StopToken) -> Vec<AbortOnDrop<()>> {
+    let AdminState { host, consensus, overview, .. } = admin;
+    let pauses = overview.relay.clone().share_pauses(host.clone(), overview.links.clone());
+    let mut tasks = vec![
+        host.spawn("links", maintain_links(overview.clone(), stop.clone())).abort_on_drop(),
+        host.spawn("key-pauses", pauses).abort_on_drop(),
+    ];
+    tasks.extend(admin.regions.tasks(&config.data));
+    let judge = crate::rollouts::run(host.clone(), consensus.clone(), admin.metrics.rollout_aborts());
+    tasks.push(host.spawn("rollouts", judge).abort_on_drop());
+    tasks.extend(start_upstream_tasks(admin));
+    tasks.extend(admin.usage.tasks(consensus, &overview.links));
+    tasks.extend(admin.audit.tasks(config.audit_retention));
+    tasks
 }
 
 /// Starts the leader's periodic work for upstreams: credentials from Vault, verification and status feeds.
