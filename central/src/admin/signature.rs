@@ -84,7 +84,7 @@ impl Components {
         nested: Vec<(String, RefOr<Schema>)>,
     ) -> Value {
         for (name, schema) in nested {
-            self.add(&name, json!(schema));
+            self.add_unless_primitive(&name, json!(schema));
         }
         let schema = json!(schema);
         if name != "Vec" {
@@ -96,9 +96,16 @@ impl Components {
         json!({"type": "array", "items": items})
     }
 
-    fn add_unless_primitive(&mut self, name: &str, schema: Value) -> Value {
-        let is_primitive = ["String", "Value"].contains(&name) || name.starts_with(char::is_lowercase);
-        if is_primitive { schema } else { self.add(name, schema) }
+    fn add_unless_primitive(&mut self, name: &str, mut schema: Value) -> Value {
+        if ["String", "Value"].contains(&name) || name.starts_with(char::is_lowercase) {
+            return schema;
+        }
+        // Some generators drop a variant with fields unless it has a name.
+        let variants = schema.get_mut("oneOf").and_then(Value::as_array_mut).into_iter().flatten();
+        for (at, variant) in variants.enumerate().filter(|(_at, one)| one.get("properties").is_some()) {
+            *variant = self.add(&format!("{name}Variant{at}"), variant.take());
+        }
+        self.add(name, schema)
     }
 }
 

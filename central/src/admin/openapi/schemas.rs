@@ -38,7 +38,7 @@ pub(super) fn normalize(value: &mut Value) {
     }
 }
 
-/// A property that has a keyword's name is left alone, because its value is no string.
+/// A property that has a keyword's name is left alone, because its value is a schema.
 fn normalize_keywords(fields: &mut Map<String, Value>) {
     if let Some(Value::String(target)) = fields.get_mut("$ref")
         && let Some(name) = target.strip_prefix("#/$defs/").map(config_name)
@@ -47,6 +47,11 @@ fn normalize_keywords(fields: &mut Map<String, Value>) {
     }
     if let Some(Value::String(text)) = fields.get_mut("description") {
         *text = text.replace("`None`", "`null`").replace("[`", "`").replace("`]", "`").replace('\n', " ");
+    }
+    // Some generators cannot read `"items": false`, which also allows a tuple that is too short.
+    if let Some(length) = fields.get("prefixItems").and_then(Value::as_array).map(Vec::len) {
+        fields.shift_remove("items");
+        fields.extend(["minItems", "maxItems"].map(|bound| (bound.to_owned(), json!(length))));
     }
     // Generators know few formats of integers, so a range takes the place of the others.
     let (format, maximum) = match fields.get("format").and_then(Value::as_str) {

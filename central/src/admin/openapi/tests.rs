@@ -56,6 +56,8 @@ fn an_operation_has_the_types_and_the_permission_of_its_route() {
     assert_eq!(schema(&refund["requestBody"])["$ref"], "#/components/schemas/CrashRefundRequest");
     assert_eq!(schema(&refund["responses"]["200"])["$ref"], "#/components/schemas/DecisionResponse");
     assert_eq!(refund["responses"]["504"]["$ref"], "#/components/responses/Unknown");
+    let pair = &document["components"]["schemas"]["ModelRow"]["properties"]["replicas"]["items"];
+    assert_eq!((pair.get("items"), &pair["minItems"], &pair["maxItems"]), (None, &json!(2), &json!(2)));
     let epochs = schema(&document["paths"]["/v1/epochs"]["get"]["responses"]["200"]);
     assert_eq!(epochs, json!({"type": "array", "items": {"$ref": "#/components/schemas/EpochRow"}}));
 }
