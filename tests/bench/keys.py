@@ -89,12 +89,12 @@ def propagation(mesh: Cluster) -> tuple[float, float]:
     return works, stops
 
 
-def page_ms(admin: AdminConnection, query: str) -> float:
+def page_ms(admin: AdminConnection, query: str, path: str = "/v1/keys") -> float:
     """The longest time in milliseconds for a page of the list."""
     times = []
     for _ in range(SAMPLES):
         began = time.monotonic()
-        admin.call(f"/v1/keys?{query}")
+        admin.call(f"{path}?{query}")
         times.append((time.monotonic() - began) * 1000)
     return max(times)
 
@@ -115,6 +115,10 @@ def measure(binary: str, keys: int, verdicts: Verdicts) -> None:
         for query in ("limit=100", f"cursor=key-{keys // 2:07d}", "tenant=tenant-0", "state=expired"):
             took = page_ms(admin, query)
             verdicts.check(f"a page with {query} in < {PAGE_MS} ms", took < PAGE_MS, f"{took:.1f} ms")
+        for path in ("/v1/catalog/keys", "/v1/catalog/budgets"):
+            for query in (f"cursor=key-{keys // 2:07d}", "prefix=sample-", "tenant=none"):
+                took = page_ms(admin, query, path)
+                verdicts.check(f"a page of {path}?{query} in < {PAGE_MS} ms", took < PAGE_MS, f"{took:.1f} ms")
         after = mesh.query("status")
         changes = (after["epoch"] - before["epoch"], after["term"] - before["term"])
         verdicts.check("no epoch and no election", changes == (0, 0), changes)

@@ -17,7 +17,7 @@ use settings::{SettingError, redact};
 use wire::catalog::{Catalog, CatalogObject, Change};
 
 use super::error::AdminError;
-use super::extract::{BufferedBody, PathParams};
+use super::extract::{BufferedBody, JsonBody, PathParams};
 use super::propose::ChangeStep;
 use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState, parse_json};
 use crate::api;
@@ -69,9 +69,8 @@ pub(super) async fn apply(
 pub(super) async fn roll_back(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(api::RollbackRequest { to }): JsonBody<api::RollbackRequest>,
 ) -> ApiResult<api::ChangeResponse> {
-    let api::RollbackRequest { to } = parse_json(&body)?;
     let done = admin.roll_back(&by, to).await;
     audit(&by, "rollback", &to.to_string(), &done);
     done.map(Json)
@@ -90,9 +89,8 @@ pub(super) async fn revoke(
 pub(super) async fn raise_level(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    BufferedBody(body): BufferedBody,
+    JsonBody(api::LevelRequest { to }): JsonBody<api::LevelRequest>,
 ) -> ApiResult<api::ChangeResponse> {
-    let api::LevelRequest { to } = parse_json(&body)?;
     let done = admin.raise_level(to).await;
     audit(&by, "raise level", &to.to_string(), &done);
     done.map(Json)

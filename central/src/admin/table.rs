@@ -44,13 +44,10 @@ fn configuration_routes(routes: &mut Routes) {
     routes
         .post("/v1/set", edit::set, ChangeConfig)
         .describe("set_fields", "Sets fields of one object, and keeps its other fields and its secrets.");
-    routes
-        .post("/v1/rollback", catalog::roll_back, ChangeConfig)
-        .describe(
-            "roll_back",
-            "Creates an epoch with an earlier one's content; it gives no withdrawn access back.",
-        )
-        .takes::<api::RollbackRequest>();
+    routes.post("/v1/rollback", catalog::roll_back, ChangeConfig).describe(
+        "roll_back",
+        "Creates an epoch with an earlier one's content; it gives no withdrawn access back.",
+    );
     routes
         .post("/v1/keys/{name}/revoke", catalog::revoke, ChangeConfig)
         .describe("revoke_key", "Revokes a key's secret permanently.");
@@ -76,13 +73,10 @@ fn cluster_routes(routes: &mut Routes) {
     routes
         .post("/v1/members/transfer", members::transfer, Administer)
         .describe("transfer_leadership", "Makes a voter the leader.");
-    routes
-        .post("/v1/level", catalog::raise_level, Administer)
-        .describe(
-            "raise_level",
-            "Raises the format level, once all central nodes and attached edges support it.",
-        )
-        .takes::<api::LevelRequest>();
+    routes.post("/v1/level", catalog::raise_level, Administer).describe(
+        "raise_level",
+        "Raises the format level, once all central nodes and attached edges support it.",
+    );
     routes
         .get("/v1/backup", backup::download, Administer)
         .describe("download_backup", "Streams a backup; a failure midway ends it early, so verify the file.")
