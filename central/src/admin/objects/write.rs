@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use base::level::FIRST_LEVEL;
+use bytes::Bytes;
 use central_core::access::{Permission, Reach};
 use central_core::catalog::limits::check_change;
 use central_core::objects::{self, ObjectKind};
@@ -96,16 +97,8 @@ pub(super) async fn handle(
     if note.as_ref().is_some_and(|note| note.len() > MAX_NOTE_BYTES) {
         return Err(AdminError::bad_request(format!("note: may have at most {MAX_NOTE_BYTES} bytes")));
     }
-    let fields = match verb {
-        Verb::Delete => Map::new(),
-        Verb::Create | Verb::Replace | Verb::Patch => match admin
-            .compute(move || parse_json::<Value>(&body))
-            .await??
-        {
-            Value::Object(fields) => fields,
-            _other => return Err(AdminError::bad_request("invalid request body: expected a JSON object")),
-        },
-    };
+    let fields =
+        if verb == Verb::Delete { Map::new() } else { admin.compute(move || parse_object(&body)).await?? };
     let id = match verb {
         Verb::Create => kind.id_in(&fields).map_err(AdminError::bad_request)?,
         Verb::Replace | Verb::Patch | Verb::Delete => parse_name(kind, &name)?,
@@ -121,6 +114,14 @@ pub(super) async fn handle(
     }
     let outcome = std::mem::take(&mut *outcome.lock());
     Ok(write.response(done?, outcome))
+}
+
+/// Parses any value first, because serde's error for another type would quote it.
+fn parse_object(body: &Bytes) -> Result<Map<String, Value>, AdminError> {
+    match parse_json::<Value>(body)? {
+        Value::Object(fields) => Ok(fields),
+        _other => Err(AdminError::bad_request("invalid request body: expected a JSON object")),
+    }
 }
 
 impl ObjectWrite {

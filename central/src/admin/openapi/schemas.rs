@@ -53,13 +53,17 @@ fn normalize_keywords(fields: &mut Map<String, Value>) {
         fields.shift_remove("items");
         fields.extend(["minItems", "maxItems"].map(|bound| (bound.to_owned(), json!(length))));
     }
-    // Generators know few formats of integers, so a range takes the place of the others.
-    let (format, maximum) = match fields.get("format").and_then(Value::as_str) {
-        Some("uint8") => ("int32", u64::from(u8::MAX)),
-        Some("uint16") => ("int32", u64::from(u16::MAX)),
-        Some("uint32") => ("int64", u64::from(u32::MAX)),
+    // Generators know few formats of integers, so a range takes the place of the others. utoipa spells them `u-int8`.
+    let derived = fields.get("format").and_then(Value::as_str).map(|format| format.replace('-', ""));
+    let (format, maximum) = match derived.as_deref() {
+        Some("uint8") => ("int32", Some(u32::from(u8::MAX))),
+        Some("uint16") => ("int32", Some(u32::from(u16::MAX))),
+        Some("uint32") => ("int64", Some(u32::MAX)),
+        Some("uint64") => ("uint64", None),
         _other => return,
     };
     fields.insert("format".to_owned(), json!(format));
-    fields.entry("maximum").or_insert_with(|| json!(maximum));
+    if let Some(maximum) = maximum {
+        fields.entry("maximum").or_insert_with(|| json!(maximum));
+    }
 }
