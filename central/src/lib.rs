@@ -16,6 +16,7 @@ pub mod config;
 pub mod consensus;
 mod http_server;
 mod identities;
+mod key_sets;
 mod ledger_scan;
 mod metrics;
 pub mod node;

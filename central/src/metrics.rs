@@ -80,6 +80,10 @@ impl NodeMetrics {
         self.handles.verification.clone()
     }
 
+    pub(crate) fn issuers(&self) -> telemetry::metrics::IssuerMetrics {
+        self.handles.issuers.clone()
+    }
+
     pub(crate) fn plan(&self) -> PlanMetrics {
         self.handles.plan.clone()
     }

@@ -23,6 +23,7 @@ use wire::catalog::Change;
 use wire::control::{ToEdge, Welcome};
 
 use crate::consensus::Consensus;
+use crate::key_sets::KeySetRequests;
 use reports::ReportBatcher;
 pub(crate) use table::AttachedEdge;
 use table::{OutgoingItem, SessionTable};
@@ -48,6 +49,7 @@ struct SessionsInner {
     consensus: Consensus,
     table: Lock<SessionTable>,
     reports: ReportBatcher,
+    key_set_requests: KeySetRequests,
     /// Whether this node is in contact with a quorum. It may serve sessions only then.
     has_quorum: watch::Sender<bool>,
     /// When an edge that knows more than central was last logged as refused.
@@ -67,6 +69,7 @@ impl EdgeSessions {
                 consensus: consensus.clone(),
                 table: Lock::default(),
                 reports,
+                key_set_requests: KeySetRequests::default(),
                 has_quorum,
                 refusal_logged: Lock::default(),
                 stop,
@@ -121,6 +124,11 @@ impl EdgeSessions {
         if let Some(last) = encoded(&unavailable("an operator declared this edge lost; attach again")) {
             self.shared.table.lock().end(edge, boot, last);
         }
+    }
+
+    /// The requests to fetch an issuer's keys that have reached this node.
+    pub(crate) fn key_set_requests(&self) -> &KeySetRequests {
+        &self.shared.key_set_requests
     }
 
     /// Whether an edge is attached to this node.

@@ -108,7 +108,8 @@ impl FeedPoller {
     }
 }
 
-fn request(url: &str) -> Option<(Origin, Request<Bytes>)> {
+/// The server of `url`, and a request for its JSON document.
+pub(crate) fn request(url: &str) -> Option<(Origin, Request<Bytes>)> {
     let url: http::Uri = url.parse().ok()?;
     let origin = format!("{}://{}", url.scheme()?, url.authority()?).parse().ok()?;
     let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();

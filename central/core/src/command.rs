@@ -108,6 +108,8 @@ pub enum Command {
     Attributed(Only<2, Box<crate::audit::AttributedCommand>>),
     /// A command about the audit log itself.
     Audit(Only<2, Box<crate::audit::AuditCommand>>),
+    /// A central node fetched an issuer's signing keys, which begins no epoch.
+    KeySetFetched(Only<2, Box<crate::KeySetFetch>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

@@ -15,6 +15,7 @@ mod command;
 mod credentials;
 mod history;
 pub mod identities;
+mod key_set;
 pub mod keys;
 pub mod ledger;
 pub mod objects;
@@ -38,6 +39,7 @@ pub use command::{
 };
 pub use credentials::ReplicaOrigin;
 pub use history::{EpochHistory, EpochRecord, MAX_RETAINED_EPOCHS};
+pub use key_set::KeySetFetch;
 pub use registry::{EdgeNode, NodeRegistry};
 pub use shipping::Shipment;
 pub use state::{ReplicatedState, RevocationList};

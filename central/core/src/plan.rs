@@ -177,6 +177,7 @@ fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalo
     rollouts::catalog::carry_over(&mut next, current, |_all| true);
     crate::verification::keep_results(&mut next, current);
     crate::status_feed::keep_outages(&mut next, current);
+    next.keep_fetched_keys(current);
     next
 }
 

@@ -5,6 +5,7 @@ mod audit;
 mod catalog;
 mod crash;
 mod identities;
+mod issuers;
 mod keys;
 mod nodes;
 mod recovery;
@@ -138,6 +139,7 @@ impl ReplicatedState {
             Command::Leave { edge, boot } => self.leave(now, edge, *boot, effects),
             Command::ChangeCatalog(change) => self.change_catalog(now, [], change, effects),
             Command::ChangeKeys(change) => self.change_keys(now, change, effects),
+            Command::KeySetFetched(fetch) => self.record_key_set(now, fetch, effects),
             Command::Staged(staged) => self.stage(now, staged, effects),
             Command::Acme(command) => self.change_acme(command, effects),
             Command::RefreshCredential(refresh) => self.refresh_credential(refresh, effects),

@@ -15,6 +15,7 @@ use crate::admin::{self, AdminState};
 use crate::audit::AuditLog;
 use crate::config::CentralConfig;
 use crate::identities::NodeIssuer;
+use crate::key_sets::KeySetFetcher;
 use crate::metrics::{MetricSources, NodeMetrics};
 use crate::publish::{self, EffectPublisher};
 use crate::regions::RegionScheduler;
@@ -163,16 +164,25 @@ fn start_services(admin: &AdminState, config: &CentralConfig, stop: &StopToken) 
     tasks
 }
 
-/// Starts the leader's periodic work for upstreams: credentials from Vault, verification and status feeds.
-fn start_upstream_tasks(admin: &AdminState) -> [AbortOnDrop<()>; 3] {
+/// Starts the periodic work for other services: credentials from Vault, verification, status feeds and issuers' keys.
+fn start_upstream_tasks(admin: &AdminState) -> [AbortOnDrop<()>; 4] {
     let poller = FeedPoller {
         host: admin.host.clone(),
         consensus: admin.consensus.clone(),
         egress: admin.overview.relay.egress().clone(),
         metrics: admin.metrics.verification(),
     };
+    let fetcher = KeySetFetcher {
+        host: admin.host.clone(),
+        consensus: admin.consensus.clone(),
+        egress: admin.overview.relay.egress().clone(),
+        allowed_hosts: Arc::clone(&admin.allowed_hosts),
+        requests: admin.overview.sessions.key_set_requests().clone(),
+        metrics: admin.metrics.issuers(),
+    };
     [
         start_vault_refresh(admin),
+        admin.host.spawn("key-sets", fetcher.run()).abort_on_drop(),
         admin.host.spawn("verification", admin.verifier().run_schedule()).abort_on_drop(),
         admin.host.spawn("status-feeds", poller.run()).abort_on_drop(),
     ]

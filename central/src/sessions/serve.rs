@@ -287,6 +287,7 @@ fn handle_message(session: &ActiveSession, message: ToCentral) {
             let report = RolloutCommand::Report { edge: session.edge.clone(), boot: session.boot, reports };
             queue_settlement(session, Command::Rollout(base::Only(Box::new(report))));
         }
+        ToCentral::UnknownSigningKey(base::Only(issuer)) => sessions.key_set_requests.add(issuer),
         ToCentral::Hello(_again) => tracing::debug!(edge = %session.edge, "an edge sent a second hello"),
         // Handled by `read`, which ends the session.
         ToCentral::Bye => {}

@@ -211,6 +211,7 @@ impl Central {
             | ToCentral::Applied { .. }
             | ToCentral::Health(_)
             | ToCentral::Bye
+            | ToCentral::UnknownSigningKey(_)
             | ToCentral::Rollouts(_) => return,
         };
         if !self.deaf {

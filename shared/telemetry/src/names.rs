@@ -94,6 +94,8 @@ metrics! {
     VERIFICATION_PASSED = "portolan_verification_passed", "1 if a model's latest verification passed, 0 otherwise, by model";
     VERIFICATION_TIME = "portolan_verification_timestamp_seconds", "End of a model's latest verification as Unix time in seconds, by model";
     VERIFICATION_BLOCKED = "portolan_verification_blocked", "1 while a model that must pass verification takes no traffic for that reason, 0 otherwise, by model";
+    ISSUER_KEY_FETCHES = "portolan_issuer_key_fetches", "Fetches of an issuer's signing keys by this node, by issuer and result (ok, failed)";
+    ISSUER_KEYS_EXPIRY = "portolan_issuer_keys_expiry_timestamp_seconds", "Unix time at which an issuer's signing keys stop working unless they are fetched again, by issuer; 0 before the first fetch";
     STATUS_FEED_POLLS = "portolan_status_feed_polls", "Polls of a status feed by this node, by provider and result (ok, unreachable, stale, malformed)";
     STATUS_FEED_OUTAGE = "portolan_status_feed_outage", "1 while a provider's status feed reports an outage, 0 otherwise, by provider";
     ACME_EXPIRY = "portolan_acme_expiry_timestamp_seconds", "Expiry of an ACME certificate as Unix time in seconds, or 0 while this node has none, by certificate; an edge reports the one that it serves";

@@ -21,7 +21,7 @@ mod credit;
 mod dialect;
 mod diff;
 pub mod errors;
-mod issuer;
+pub mod issuer;
 mod key_lifecycle;
 pub mod mapping;
 pub mod network;

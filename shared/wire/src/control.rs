@@ -101,6 +101,8 @@ pub enum ToCentral {
     Bye,
     /// The counts of running rollouts.
     Rollouts(Only<2, Vec<crate::rollout::RolloutReport>>),
+    /// A token named a signing key that the edge does not have for this issuer.
+    UnknownSigningKey(Only<2, Name>),
 }
 
 /// A control message from central to an edge.

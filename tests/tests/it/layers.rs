@@ -38,6 +38,7 @@ const CENTRAL: Layers = &[
         "identities",
         "verification",
         "status_feeds",
+        "key_sets",
         "audit",
     ],
     &["consensus"],

@@ -12,7 +12,7 @@ use base::Code;
 use toml::{Table, Value};
 
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
-const PURE: [&str; 16] = [
+const PURE: [&str; 17] = [
     "shared/canary",
     "shared/audio",
     "shared/rules",
@@ -21,6 +21,7 @@ const PURE: [&str; 16] = [
     "shared/wire",
     "shared/dialect",
     "shared/signing",
+    "shared/jwt",
     "shared/tokens",
     "shared/upstream",
     "shared/geo",

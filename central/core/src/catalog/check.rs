@@ -4,6 +4,7 @@
 
 pub(super) mod changed;
 mod copies;
+mod issuers;
 mod lora;
 mod registry;
 mod role_bindings;
@@ -61,6 +62,7 @@ pub fn check(catalog: &Catalog) -> Vec<CatalogProblem> {
     checker.unique_secrets();
     checker.serving();
     catalog.budgets.values().for_each(|budget| checker.budget(budget));
+    catalog.issuers.values().for_each(|issuer| checker.issuer(issuer));
     catalog.role_bindings.values().for_each(|binding| checker.role_binding(binding));
     checker.problems
 }

@@ -26,7 +26,7 @@ pub struct IndexedCatalog {
     mints: Multiset<RequestDigest>,
     /// Number of revoked keys with each secret.
     revoked: Multiset<KeyHash>,
-    /// Number of references to each object from tenants, apps, keys, budgets and role bindings.
+    /// Number of references to each object from tenants, apps, keys, budgets, issuers and role bindings.
     references: Multiset<ObjectId>,
     /// The budgets of whole tenants. The name is optional only so that a search can start at a tenant.
     tenant_budgets: Multiset<(TenantName, Option<Name>)>,
@@ -83,6 +83,7 @@ impl IndexedCatalog {
         indexed.references.update(&old.apps, &new.apps, references::of_app);
         indexed.references.update(&old.keys, &new.keys, references::of_key);
         indexed.references.update(&old.budgets, &new.budgets, references::of_budget);
+        indexed.references.update(&old.issuers.0, &new.issuers.0, references::of_issuer);
         indexed.references.update(&old.role_bindings.0, &new.role_bindings.0, references::of_role_binding);
         indexed.secrets.update(&old.keys, &new.keys, Key::hashes);
         indexed.mints.update(&old.keys, &new.keys, mint_request);

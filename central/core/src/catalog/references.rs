@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wire::catalog::issuer::{AppChoice, Issuer};
 use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Key, ObjectId, RoleBinding, Tenant};
 
 /// The form in which references name the object `id`.
@@ -42,7 +43,8 @@ pub(crate) fn referrers(
 
 fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
     match object {
-        CatalogObject::Provider(_) | CatalogObject::Issuer(_) => Vec::new(),
+        CatalogObject::Provider(_) => Vec::new(),
+        CatalogObject::Issuer(issuer) => of_issuer(issuer),
         CatalogObject::RoleBinding(binding) => of_role_binding(binding),
         CatalogObject::Tenant(tenant) => of_tenant(tenant),
         CatalogObject::App(app) => of_app(app),
@@ -82,6 +84,18 @@ pub(super) fn of_app(app: &App) -> Vec<ObjectId> {
 pub(super) fn of_key(key: &Key) -> Vec<ObjectId> {
     let owners = [ObjectId::Tenant(key.tenant.clone()), ObjectId::App(key.tenant.clone(), key.app.clone())];
     owners.into_iter().chain(key.models.iter().flatten().cloned().map(ObjectId::Model)).collect()
+}
+
+pub(super) fn of_issuer(issuer: &Issuer) -> Vec<ObjectId> {
+    let mut ids = Vec::new();
+    for mapping in issuer.clients.iter() {
+        ids.extend(mapping.tenants.iter().cloned().map(ObjectId::Tenant));
+        if let AppChoice::Fixed(app) = &mapping.app {
+            ids.extend(mapping.tenants.iter().map(|tenant| ObjectId::App(tenant.clone(), app.clone())));
+        }
+        ids.extend(mapping.models.iter().flatten().cloned().map(ObjectId::Model));
+    }
+    ids
 }
 
 pub(super) fn of_role_binding(binding: &RoleBinding) -> Vec<ObjectId> {

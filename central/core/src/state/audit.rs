@@ -57,6 +57,9 @@ impl ReplicatedState {
             return reply;
         }
         subject.is_change |= identities.is_some_and(|before| before != self.identities.0);
+        // A fetch that finds the same keys changes only their time.
+        let is_confirmation = matches!(command, Command::KeySetFetched(_)) && !subject.is_change;
+        let has_new_catalog = !is_confirmation && !Arc::ptr_eq(&catalog, self.catalog.shared());
         let before = records.len();
         if let Command::Audit(audit) = command
             && let AuditCommand::Record(events) = &*audit.0
@@ -65,7 +68,7 @@ impl ReplicatedState {
                 let record = self.new_record(now.stamp.revision, now.at, event.clone());
                 records.push(self.audit.append(record));
             }
-        } else if subject.is_change || !Arc::ptr_eq(&catalog, self.catalog.shared()) {
+        } else if subject.is_change || has_new_catalog {
             self.record_change(now, (context, subject), &catalog, records);
         }
         // A decision is recognized by its own ID, and its reply can be large.

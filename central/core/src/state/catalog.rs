@@ -186,6 +186,7 @@ impl ReplicatedState {
 
     pub(super) fn candidate(&self, mut next: Catalog) -> CandidateCatalog {
         self.mark_check_results(&mut next);
+        next.keep_fetched_keys(&self.catalog);
         let (mut budget_ids, unnumbered) = (self.budgets.clone(), next.budgets.clone());
         for changed in self.catalog.budgets.diff(&unnumbered) {
             if let Some(budget) = next.budgets.get_mut(changed.key) {

@@ -43,6 +43,8 @@ pub struct CentralMetrics {
     pub acme: super::AcmeMetrics,
     /// Model verification and status feeds.
     pub verification: super::VerificationMetrics,
+    /// The signing keys of issuers.
+    pub issuers: super::IssuerMetrics,
     /// Raft term.
     pub term: Gauge,
     /// 1 on the leader.
@@ -109,6 +111,7 @@ impl CentralMetrics {
             rollout_aborts: Counter::default(),
             acme: super::AcmeMetrics::default(),
             verification: super::VerificationMetrics::default(),
+            issuers: super::IssuerMetrics::default(),
             term: Gauge::default(),
             is_leader: Gauge::default(),
             committed: Gauge::default(),
@@ -144,6 +147,7 @@ impl CentralMetrics {
         register(&mut registry, names::ROLLOUT_ABORTS, &metrics.rollout_aborts);
         metrics.acme.register(&mut registry);
         metrics.verification.register(&mut registry);
+        metrics.issuers.register(&mut registry);
         register(&mut registry, names::PROPOSAL_SECONDS, &metrics.proposal);
         register(&mut registry, names::RAFT_TERM, &metrics.term);
         register(&mut registry, names::RAFT_LEADER, &metrics.is_leader);

@@ -46,6 +46,10 @@ impl ReplicatedState {
                 catalog_subject(change)
             }
             Command::ChangeKeys(_) => subject("keys.change", false),
+            Command::KeySetFetched(fetch) => AuditSubject {
+                note: format!("signing keys {}", fetch.key_ids()),
+                ..AuditSubject::new("issuer.keys", &fetch.issuer, fetch.changes_keys(&self.catalog))
+            },
             Command::Rollback { to, .. } => {
                 AuditSubject::new("config.rollback", format!("epoch {to}"), false)
             }

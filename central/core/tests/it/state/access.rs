@@ -39,7 +39,10 @@ fn put_binding(tenant: Option<&str>, groups: &[&str]) -> Change {
 }
 
 fn put_issuer() -> Change {
-    Change::Put(CatalogObject::Issuer(Only(Issuer { name: "idp".parse().unwrap() })))
+    Change::Put(CatalogObject::Issuer(Only(Issuer::new(
+        "idp".parse().unwrap(),
+        "https://idp.example".to_owned(),
+    ))))
 }
 
 #[test]

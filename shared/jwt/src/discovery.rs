@@ -1,0 +1,78 @@
+//! OpenID Connect Discovery 1.0, and the rules for the URLs that keys come from.
+
+use std::net::IpAddr;
+
+use serde_json::Value;
+
+const MAX_URL_BYTES: usize = 2_048;
+
+/// The endpoints in an issuer's discovery document. Each must pass [`check_url`] before it is used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names of the specifications")]
+pub struct Discovery {
+    pub jwks_uri: String,
+    pub authorization_endpoint: Option<String>,
+    pub device_authorization_endpoint: Option<String>,
+    pub token_endpoint: Option<String>,
+}
+
+impl Discovery {
+    /// Reads the document of the issuer whose `iss` is `url`.
+    ///
+    /// # Errors
+    /// A message that repeats nothing of the document.
+    pub fn read(document: &[u8], url: &str) -> Result<Self, String> {
+        let document: Value = serde_json::from_slice(document).unwrap_or_default();
+        let text = |name: &str| document.get(name).and_then(Value::as_str).map(str::to_owned);
+        let jwks_uri = text("jwks_uri").ok_or("is not a JSON object with `jwks_uri`")?;
+        if text("issuer").as_deref() != Some(url) {
+            return Err(
+                "names another `issuer`; `url` must equal it exactly, also in a final slash".to_owned()
+            );
+        }
+        Ok(Self {
+            jwks_uri,
+            authorization_endpoint: text("authorization_endpoint"),
+            device_authorization_endpoint: text("device_authorization_endpoint"),
+            token_endpoint: text("token_endpoint"),
+        })
+    }
+}
+
+/// The URL of the discovery document of the issuer whose `iss` is `url`.
+#[must_use]
+pub fn discovery_url(url: &str) -> String {
+    format!("{}/.well-known/openid-configuration", url.trim_end_matches('/'))
+}
+
+/// Checks a URL of an issuer. Whoever can alter its responses can forge tokens, so plain HTTP needs a loopback host or
+/// `allows_http`.
+///
+/// # Errors
+/// A message with a hint. It does not repeat the URL.
+pub fn check_url(url: &str, allows_http: bool) -> Result<(), &'static str> {
+    let is_allowed = |byte: u8| byte.is_ascii_graphic() && !b"\"<>\\^`{|}#".contains(&byte);
+    if url.len() > MAX_URL_BYTES || !url.bytes().all(is_allowed) {
+        return Err("must be a URL of at most 2048 characters, without spaces or a fragment");
+    }
+    let parts = url.split_once("://").filter(|(scheme, _rest)| matches!(*scheme, "https" | "http"));
+    let (scheme, rest) = parts.ok_or("must begin with https://")?;
+    let host = host_of(rest.split(['/', '?']).next().unwrap_or_default())
+        .ok_or("must have a host, a valid port if any, and no user or password")?;
+    let is_loopback =
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    if scheme == "http" && !is_loopback && !allows_http {
+        return Err("must begin with https://; on a trusted network, set `allow_http: true`");
+    }
+    Ok(())
+}
+
+fn host_of(authority: &str) -> Option<&str> {
+    let (host, port) = match authority.strip_prefix('[') {
+        Some(bracketed) => bracketed.split_once(']')?,
+        None => authority.split_at(authority.find(':').unwrap_or(authority.len())),
+    };
+    let is_port = |digits: &str| digits.parse::<u16>().is_ok_and(|port| port > 0);
+    let has_valid_port = port.is_empty() || port.strip_prefix(':').is_some_and(is_port);
+    (has_valid_port && !host.is_empty() && !authority.contains('@')).then_some(host)
+}

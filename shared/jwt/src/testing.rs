@@ -1,0 +1,46 @@
+//! A signer of tokens for tests.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::signature::{Ed25519KeyPair, KeyPair as _};
+use serde_json::{Value, json};
+use wire::catalog::issuer::{KeyMaterial, PublicKey};
+
+/// An Ed25519 key that is derived from a number, which is also its `kid`.
+#[derive(Debug)]
+pub struct TestSigner {
+    id: String,
+    pair: Ed25519KeyPair,
+}
+
+impl TestSigner {
+    /// The key with this number.
+    ///
+    /// # Panics
+    /// Never: any 32 bytes are a seed.
+    #[must_use]
+    #[cfg_attr(not(test), expect(clippy::unwrap_used, reason = "any 32 bytes are a seed"))]
+    pub fn new(number: u8) -> Self {
+        Self { id: number.to_string(), pair: Ed25519KeyPair::from_seed_unchecked(&[number; 32]).unwrap() }
+    }
+
+    /// The key that verifies its tokens.
+    #[must_use]
+    pub fn public_key(&self) -> PublicKey {
+        let material = KeyMaterial::Ed25519(self.pair.public_key().as_ref().to_vec());
+        PublicKey { id: Some(self.id.clone()), algorithm: None, material }
+    }
+
+    /// A token with the algorithm `EdDSA` and this key's `kid`.
+    #[must_use]
+    pub fn sign(&self, claims: &Value) -> String {
+        self.sign_with_header(&json!({ "alg": "EdDSA", "kid": self.id }), claims)
+    }
+
+    /// A token with any header.
+    #[must_use]
+    pub fn sign_with_header(&self, header: &Value, claims: &Value) -> String {
+        let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        format!("{message}.{}", URL_SAFE_NO_PAD.encode(self.pair.sign(message.as_bytes())))
+    }
+}

@@ -1,0 +1,183 @@
+//! The checks of a token. The signature comes last, so that only a token that is right in every other way costs a
+//! verification or a fetch of keys.
+
+use std::time::Duration;
+
+use base::WallMs;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::Value;
+use wire::catalog::issuer::{Issuer, PublicKey, SignatureAlgorithm};
+
+use crate::{Claims, MAX_TOKEN_BYTES, TokenError, signature};
+
+/// The time by which `nbf` and `iat` may be in the future. `exp` has no such allowance.
+const CLOCK_SKEW: Duration = Duration::from_secs(60);
+
+/// The limit of OpenID Connect.
+const MAX_SUBJECT_BYTES: usize = 255;
+
+/// The use that a token is presented for. Each has its own audiences.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// A client's request to an edge.
+    Client,
+    /// An operator's request to the admin API.
+    SignIn,
+}
+
+/// A token that passed every check.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct VerifiedToken<'a> {
+    pub issuer: &'a Issuer,
+    /// The claim `sub`: 1 to 255 bytes without control characters. It identifies its holder only within the issuer.
+    pub subject: String,
+    /// The claim `exp`.
+    pub expires: WallMs,
+    pub claims: Claims,
+}
+
+/// Whether `credential` has the outline of a JWT: an encoded JSON object, and two dots.
+#[must_use]
+pub fn looks_like_token(credential: &[u8]) -> bool {
+    matches!(credential, [b'e', b'y' | b'w', ..]) && credential.splitn(3, |byte| *byte == b'.').count() == 3
+}
+
+/// Verifies a token in compact serialization against the one of `issuers` that it names.
+///
+/// # Errors
+/// [`TokenError`] for the first check that fails.
+pub fn verify<'a>(
+    token: &[u8],
+    issuers: impl IntoIterator<Item = &'a Issuer>,
+    purpose: Purpose,
+    now: WallMs,
+) -> Result<VerifiedToken<'a>, TokenError> {
+    if token.len() > MAX_TOKEN_BYTES {
+        return Err(TokenError::TooLong);
+    }
+    let DecodedToken { header, claims, message, tag } = decode(token).ok_or(TokenError::Malformed)?;
+    let url = claims.text("iss").ok_or(TokenError::Issuer)?;
+    let issuer = issuers.into_iter().find(|issuer| issuer.url == url).ok_or(TokenError::Issuer)?;
+    let algorithm = header.get("alg").and_then(Value::as_str).and_then(SignatureAlgorithm::from_name);
+    let algorithm =
+        algorithm.filter(|named| issuer.algorithms.contains(named)).ok_or(TokenError::Algorithm)?;
+    check_use(&header, &claims, issuer, purpose)?;
+    let expires = check_times(&claims, now)?;
+    let subject = check_subject(&claims, issuer)?.to_owned();
+    let key = find_key(&header, issuer, algorithm, now)?;
+    if !signature::is_valid(key, algorithm, message, &tag) {
+        return Err(TokenError::Signature);
+    }
+    Ok(VerifiedToken { issuer, subject, expires, claims })
+}
+
+/// The parts of a token, none of which is checked yet.
+struct DecodedToken<'a> {
+    header: Value,
+    claims: Claims,
+    /// The signed bytes.
+    message: &'a [u8],
+    tag: Vec<u8>,
+}
+
+fn decode(token: &[u8]) -> Option<DecodedToken<'_>> {
+    let object = |part: &[u8]| {
+        let json = URL_SAFE_NO_PAD.decode(part).ok()?;
+        serde_json::from_slice::<Value>(&json).ok().filter(Value::is_object)
+    };
+    // A third dot is part of the signature, which then does not decode.
+    let mut parts = token.splitn(3, |byte| *byte == b'.');
+    let (header, claims, tag) = (parts.next()?, parts.next()?, parts.next()?);
+    let message = token.get(..header.len() + 1 + claims.len())?;
+    let (header, claims) = (object(header)?, Claims(object(claims)?));
+    // No extension is understood (RFC 7515, section 4.1.11).
+    if header.get("crit").is_some() {
+        return None;
+    }
+    Some(DecodedToken { header, claims, message, tag: URL_SAFE_NO_PAD.decode(tag).ok()? })
+}
+
+/// Checks the audience and the type, so that a token for one use serves no other.
+fn check_use(header: &Value, claims: &Claims, issuer: &Issuer, purpose: Purpose) -> Result<(), TokenError> {
+    let (audiences, id_token_client) = match (purpose, &issuer.sign_in) {
+        (Purpose::Client, _) => (issuer.audiences.as_slice(), None),
+        (Purpose::SignIn, Some(sign_in)) => {
+            let client = Some(&sign_in.client_id).filter(|client| **client == sign_in.audience);
+            (std::slice::from_ref(&sign_in.audience), client)
+        }
+        (Purpose::SignIn, None) => return Err(TokenError::Issuer),
+    };
+    let is_other_party = |client: &String| claims.get("azp").is_some_and(|party| party != client.as_str());
+    if !claims.texts("aud").any(|given| audiences.iter().any(|audience| audience == given))
+        || id_token_client.is_some_and(is_other_party)
+    {
+        return Err(TokenError::Audience);
+    }
+    let media_type = header.get("typ").map_or(Some("jwt"), Value::as_str).ok_or(TokenError::Type)?;
+    let media_type = media_type.to_ascii_lowercase();
+    let is_of_type = match media_type.strip_prefix("application/").unwrap_or(&media_type) {
+        "at+jwt" => true,
+        "jwt" => !(purpose == Purpose::Client && issuer.requires_at_jwt),
+        _other => false,
+    };
+    // A token with `cnf` is bound to a key of its holder, of which there is no proof here (RFC 7800).
+    if !is_of_type || claims.get("cnf").is_some() || (id_token_client.is_none() && is_id_token(claims)) {
+        return Err(TokenError::Type);
+    }
+    Ok(())
+}
+
+/// Recognizes the marks of OpenID Connect, Keycloak and Amazon Cognito. An ID token need not have any.
+fn is_id_token(claims: &Claims) -> bool {
+    claims.get("at_hash").or_else(|| claims.get("c_hash")).is_some()
+        || claims.text("typ") == Some("ID")
+        || claims.text("token_use") == Some("id")
+}
+
+/// Returns the expiry.
+fn check_times(claims: &Claims, now: WallMs) -> Result<WallMs, TokenError> {
+    let expires = claims.time("exp")?.ok_or(TokenError::Claims)?;
+    let begins = claims.time("nbf")?.max(claims.time("iat")?);
+    if now >= expires {
+        return Err(TokenError::Expired);
+    }
+    if begins.is_some_and(|begins| begins > now.plus(CLOCK_SKEW)) {
+        return Err(TokenError::NotYetValid);
+    }
+    Ok(expires)
+}
+
+fn check_subject<'a>(claims: &'a Claims, issuer: &Issuer) -> Result<&'a str, TokenError> {
+    let subject = claims.text("sub").ok_or(TokenError::Claims)?;
+    let id = claims.get("jti").map(|id| id.as_str().ok_or(TokenError::Claims)).transpose()?;
+    if !(1..=MAX_SUBJECT_BYTES).contains(&subject.len()) || subject.chars().any(char::is_control) {
+        return Err(TokenError::Claims);
+    }
+    if issuer.deny.subjects.contains(subject) || id.is_some_and(|id| issuer.deny.token_ids.contains(id)) {
+        return Err(TokenError::Denied);
+    }
+    Ok(subject)
+}
+
+/// Finds one key, so that a token costs at most one verification. A token may omit `kid` if only one key suits it.
+fn find_key<'a>(
+    header: &Value,
+    issuer: &'a Issuer,
+    algorithm: SignatureAlgorithm,
+    now: WallMs,
+) -> Result<&'a PublicKey, TokenError> {
+    if now >= issuer.keys_valid_until() {
+        return Err(TokenError::StaleKeys(issuer.name.clone()));
+    }
+    let id = header.get("kid").map(|id| id.as_str().ok_or(TokenError::Malformed)).transpose()?;
+    let mut suited = issuer.keys().iter().filter(|key| signature::suits(key, algorithm));
+    let found = match id {
+        Some(_) => suited.find(|key| key.id.as_deref() == id),
+        None => suited.next().filter(|_first| suited.next().is_none()),
+    };
+    found.ok_or_else(|| TokenError::UnknownKey {
+        refresh: issuer.has_remote_keys().then(|| issuer.name.clone()),
+    })
+}
