@@ -1,4 +1,4 @@
-//! The admin API server: JSON over HTTPS, authenticated by a mesh certificate with the operator role (mTLS).
+//! The admin API server: JSON over HTTPS, authenticated by an operator's certificate (mTLS) or a bearer token.
 //!
 //! Any node serves it. The receiving node proposes a change to the log together with its origin, for the audit log, and
 //! logs one line (target `audit`) with the operator, the action and the outcome.
@@ -9,13 +9,16 @@ mod access;
 mod actor;
 mod audit;
 mod backup;
+mod bearer;
 mod catalog;
+mod connections;
 mod credit;
 mod edit;
 mod error;
 mod extract;
 mod identities;
 mod keys;
+mod listener;
 mod members;
 mod objects;
 mod openapi;
@@ -34,27 +37,22 @@ mod signature;
 mod staging;
 mod table;
 mod tenant_filter;
+mod tokens;
 mod usage;
 mod verification;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::from_fn_with_state;
-use base::Role;
 use bytes::Bytes;
-use mesh::{NodeCredentials, NodeIdentity, tls};
-use runtime::{ByteStream, Elapsed, Host, StopToken, StreamListener};
+use runtime::Host;
 use serde::de::DeserializeOwned;
-use tokio_rustls::TlsAcceptor;
 
 use crate::allowed_hosts::AllowedHosts;
 use crate::audit::AuditLog;
 use crate::consensus::Consensus;
-use crate::http_server::{accept_loop, serve_http1};
 use crate::metrics::NodeMetrics;
 use crate::regions::RegionScheduler;
 use crate::seal::SealKeys;
@@ -62,7 +60,9 @@ use crate::status::StatusCollector;
 use crate::usage::UsageService;
 use crate::vault::VaultClient;
 use actor::Actor;
+pub(crate) use bearer::BearerState;
 use error::AdminError;
+pub(crate) use listener::serve;
 pub use openapi::openapi;
 pub(crate) use rate_limit::RateLimiter;
 use routes::Routes;
@@ -73,8 +73,6 @@ const MAX_FILES_BODY_BYTES: usize = 256 * 1024 * 1024;
 
 /// Maximum size of any other request, in bytes.
 const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
-
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// State shared by the admin handlers.
 #[derive(Debug)]
@@ -95,6 +93,7 @@ pub(crate) struct AdminState {
     /// Held while a backup is sent, which keeps the encoded state in memory.
     pub(crate) backup_turn: Arc<tokio::sync::Mutex<()>>,
     pub(crate) rate_limiter: RateLimiter,
+    pub(crate) bearers: BearerState,
     /// The node's data directory.
     pub(crate) data: std::path::PathBuf,
 }
@@ -109,6 +108,8 @@ fn route_table() -> Routes {
     table::routes(&mut routes);
     objects::routes(&mut routes);
     access::routes(&mut routes);
+    bearer::routes(&mut routes);
+    tokens::routes(&mut routes);
     usage::routes(&mut routes);
     identities::routes(&mut routes);
     keys::routes(&mut routes);
@@ -128,47 +129,6 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .layer(from_fn_with_state(Arc::clone(&admin), rate_limit::enforce))
         .layer(from_fn_with_state(Arc::clone(&admin), audit::record_request))
         .with_state(admin)
-}
-
-/// Serves the admin API until `stop`, then finishes the requests in progress.
-pub(crate) async fn serve(
-    admin: Arc<AdminState>,
-    listener: Box<dyn StreamListener>,
-    credentials: &NodeCredentials,
-    stop: StopToken,
-) -> Result<(), rustls::Error> {
-    const OPERATORS: &[Role] = &[Role::Operator];
-    let config = tls::server_config(credentials, OPERATORS, &[b"http/1.1"])?;
-    let acceptor = TlsAcceptor::from(Arc::new(config));
-    let (host, router) = (admin.host.clone(), routes(Arc::clone(&admin)));
-    let handle_connection = move |stream, peer, stop| {
-        serve_operator(Arc::clone(&admin), acceptor.clone(), router.clone(), stream, peer, stop)
-    };
-    accept_loop(&host, listener, stop, handle_connection).await;
-    Ok(())
-}
-
-async fn serve_operator(
-    admin: Arc<AdminState>,
-    acceptor: TlsAcceptor,
-    router: Router,
-    stream: ByteStream,
-    peer: SocketAddr,
-    stop: StopToken,
-) {
-    let stream = match admin.host.timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return tracing::warn!(%error, "admin connection rejected: TLS handshake failed"),
-        Err(Elapsed) => return tracing::debug!("admin TLS handshake timed out"),
-    };
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let Some(Ok(operator)) = certificate.map(|der| NodeIdentity::from_certificate(der)) else {
-        return tracing::warn!("an operator's certificate has no identity");
-    };
-    let directory = admin.overview.links.endpoint().directory().clone();
-    let router = actor::authenticate(router, admin, operator.node, peer);
-    let certificate = certificate.map(|der| der.to_vec()).unwrap_or_default();
-    serve_http1(identities::refuse_revoked(router, directory, certificate), stream, stop).await;
 }
 
 fn parse_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {

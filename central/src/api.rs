@@ -15,6 +15,7 @@ mod regions;
 mod registration;
 mod rollouts;
 mod route;
+mod sign_in;
 mod usage;
 mod verification;
 
@@ -48,6 +49,9 @@ pub use rollouts::{
     StartRolloutRequest,
 };
 pub use route::RouteExplainRequest;
+pub use sign_in::{
+    AdminTokenPage, AdminTokenRow, CreateAdminTokenRequest, CreatedAdminToken, SignInIssuer, SignInResponse,
+};
 pub use usage::{
     ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageResponse, UsageRow,
 };
@@ -121,7 +125,7 @@ pub struct RollbackRequest {
 /// Body of every error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ErrorResponse {
-    /// Stable error code: such as `bad_request`, `forbidden`, `not_found`, `conflict`, `invalid` or `unavailable`.
+    /// Stable error code: such as `bad_request`, `unauthenticated`, `forbidden`, `not_found`, `conflict`, `invalid` or `unavailable`.
     pub code: String,
     /// The cause and the fix.
     pub message: String,

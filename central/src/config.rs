@@ -20,6 +20,7 @@ use wire::control::NodeAddr;
 use crate::acme::config::AcmeConfig;
 use crate::allowed_hosts::AllowedHosts;
 use crate::consensus::timing::MAX_RTT_MS;
+use crate::listener_certificate::CertificateFiles;
 use crate::usage::{ClickHouseConfig, UsageRetention};
 use crate::vault::VaultConfig;
 
@@ -55,6 +56,8 @@ pub struct CentralConfig {
     pub admin: SocketAddr,
     /// The rate limit of each caller of the admin API at this node.
     pub admin_requests_per_s: u32,
+    /// The admin listener's certificate for clients that do not know the mesh's CA.
+    pub admin_tls: Option<CertificateFiles>,
     /// Cleartext listen address for `/metrics`, `/healthz` and `/readyz`; `None` disables it.
     pub metrics: Option<SocketAddr>,
     /// File with the keys that encrypt provider credentials. Without it, this node neither encrypts nor decrypts any.
@@ -154,7 +157,11 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         let listen = admin.required("listen", address);
         let requests_per_s = admin.or("requests_per_s", whole::<u32>, DEFAULT_ADMIN_REQUESTS_PER_S);
         check_range(admin, "requests_per_s", requests_per_s, 1, MAX_ADMIN_REQUESTS_PER_S);
-        Some((listen?, requests_per_s?))
+        let tls = admin.mapping("tls", |tls| {
+            let (certificate, key) = (tls.required("certificate", path), tls.required("key", path));
+            Some(CertificateFiles { certificate: certificate?, key: key? })
+        });
+        Some((listen?, requests_per_s?, tls?))
     });
     let metrics = fields.mapping("metrics", |metrics| metrics.required("listen", address));
     let seal_keys = fields.optional("seal_keys", path);
@@ -177,12 +184,14 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     check_range(fields, "round_trip_ms", round_trip_ms, 1, MAX_RTT_MS);
     check_range(fields, "drain_s", drain_s, 0, MAX_DRAIN_S);
     let (retention, clickhouse) = usage?.unwrap_or_default();
+    let (admin, admin_requests_per_s, admin_tls) = admin?;
     Some(CentralConfig {
         data: data?,
         id: NodeId(id?),
         mesh: mesh?,
-        admin: admin?.0,
-        admin_requests_per_s: admin?.1,
+        admin,
+        admin_requests_per_s,
+        admin_tls,
         metrics: metrics?,
         seal_keys: seal_keys?,
         upstream_authorities: upstream_authorities?,

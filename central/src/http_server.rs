@@ -30,30 +30,37 @@ pub(crate) async fn accept_loop<F>(
     F: Future<Output = ()> + Send + 'static,
 {
     let slots = Arc::new(tokio::sync::Semaphore::new(MAX_CONNECTIONS));
-    loop {
-        let accepted = tokio::select! {
-            biased;
-            () = stop.requested() => break,
-            accepted = listener.accept() => accepted,
-        };
-        match accepted {
-            Ok((stream, peer)) => {
-                let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else { continue };
-                let serving = handle_connection(stream, peer, stop.clone());
-                drop(host.spawn("admin-connection", async move {
-                    serving.await;
-                    drop(slot);
-                }));
-            }
-            Err(error) => {
-                tracing::warn!(%error, "failed to accept a connection");
-                host.sleep(ACCEPT_RETRY_DELAY).await;
-            }
-        }
+    while let Some((stream, peer)) = accept_next(host, &*listener, &stop).await {
+        let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else { continue };
+        let serving = handle_connection(stream, peer, stop.clone());
+        drop(host.spawn("admin-connection", async move {
+            serving.await;
+            drop(slot);
+        }));
     }
     drop(listener);
     // All permits are available once every connection has ended.
     drop(slots.acquire_many(u32::try_from(MAX_CONNECTIONS).unwrap_or(u32::MAX)).await);
+}
+
+/// The next connection; `None` after `stop`.
+pub(crate) async fn accept_next(
+    host: &Host,
+    listener: &dyn StreamListener,
+    stop: &StopToken,
+) -> Option<(ByteStream, SocketAddr)> {
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = stop.requested() => return None,
+            accepted = listener.accept() => accepted,
+        };
+        match accepted {
+            Ok(connection) => return Some(connection),
+            Err(error) => tracing::warn!(%error, "failed to accept a connection"),
+        }
+        host.sleep(ACCEPT_RETRY_DELAY).await;
+    }
 }
 
 /// Serves HTTP/1.1 on one stream. On `stop`, closes it after the current request.

@@ -18,6 +18,7 @@ mod http_server;
 mod identities;
 mod key_sets;
 mod ledger_scan;
+pub mod listener_certificate;
 mod metrics;
 pub mod node;
 mod publish;

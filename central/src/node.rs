@@ -28,6 +28,7 @@ use crate::config::CentralConfig;
 use crate::consensus::{
     ApplyEvent, Consensus, ConsensusOptions, ConsensusStartError, LogStoreError, MemberChange,
 };
+use crate::listener_certificate::ListenerCertificate;
 use crate::metrics::NodeMetrics;
 use crate::relay::ProviderRelay;
 use crate::seal::{SealError, SealKeys};
@@ -146,6 +147,7 @@ pub struct CentralNode {
     keys: Option<Arc<SealKeys>>,
     vault: Option<Arc<VaultClient>>,
     admin: Box<dyn StreamListener>,
+    admin_certificate: Option<Arc<ListenerCertificate>>,
     probes: Option<Box<dyn StreamListener>>,
     metrics: Arc<NodeMetrics>,
     usage: UsageService,
@@ -184,6 +186,7 @@ impl CentralNode {
         let endpoint = MeshEndpoint::bind(host, config.mesh.listen, credentials.clone())?;
         identity::prepare(host, &endpoint, &config).await;
         let admin = listen(host, config.admin, "operators").await?;
+        let admin_certificate = admin_certificate(host, &config).await?;
         let probes = match config.metrics {
             Some(at) => Some(listen(host, at, "metrics").await?),
             None => None,
@@ -223,6 +226,7 @@ impl CentralNode {
             keys,
             vault,
             admin,
+            admin_certificate,
             probes,
             metrics,
             usage,
@@ -350,6 +354,15 @@ async fn tls_with_cas(host: &Host, authorities: Option<&Path>) -> Result<Upstrea
         None => bytes::Bytes::new(),
     };
     UpstreamTls::new(host, &extra).map_err(|error| CentralNodeError::Tls(error.to_string()))
+}
+
+/// The admin listener's own certificate, if one is configured.
+async fn admin_certificate(
+    host: &Host,
+    config: &CentralConfig,
+) -> Result<Option<Arc<ListenerCertificate>>, CentralNodeError> {
+    let Some(files) = &config.admin_tls else { return Ok(None) };
+    ListenerCertificate::load(host, files.clone()).await.map(Some).map_err(CentralNodeError::Tls)
 }
 
 /// The Vault client, if one is configured.

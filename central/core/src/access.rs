@@ -6,11 +6,13 @@ mod grants;
 mod plans;
 mod rollback;
 mod tenant_admin;
+mod tokens;
 mod visibility;
 
 pub use changes::{ChangeAuthority, Denial, SecretOrigin};
 pub use epochs::visible_change_counts;
-pub use grants::{Grant, Grants, Permission, Principal, Reach};
+pub use grants::{Grant, Grants, Permission, Principal, Reach, TokenIdentity};
 pub use rollback::{keep_withdrawn, rollback_errors};
+pub use tokens::{AdminToken, AdminTokenCommand, AdminTokenRejection, AdminTokens};
 pub(crate) use visibility::tenant_of_budget;
 pub use visibility::{is_visible, is_visible_id, is_visible_name, shown, tenant_of, view};

@@ -107,6 +107,9 @@ pub enum CommandRejection {
     /// A model server may not register, or a registration token cannot be issued.
     #[error("{}", .0.0)]
     Registration(Only<2, wire::registration::RegistrationRefusal>),
+    /// An admin API token cannot be created.
+    #[error("{}", .0.0)]
+    AdminToken(Only<2, crate::access::AdminTokenRejection>),
 }
 
 /// An action that central nodes must take because of a log entry.

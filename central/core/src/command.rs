@@ -110,6 +110,8 @@ pub enum Command {
     Audit(Only<2, Box<crate::audit::AuditCommand>>),
     /// A central node fetched an issuer's signing keys, which begins no epoch.
     KeySetFetched(Only<2, Box<crate::KeySetFetch>>),
+    /// A change of the admin API's tokens.
+    AdminToken(Only<2, crate::access::AdminTokenCommand>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

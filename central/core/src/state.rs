@@ -1,6 +1,7 @@
 //! The replicated state and [`ReplicatedState::apply`], the only way to change it.
 
 mod acme;
+mod admin_tokens;
 mod audit;
 mod catalog;
 mod crash;
@@ -65,6 +66,7 @@ pub struct ReplicatedState {
     rollouts: Since<2, crate::rollouts::RolloutRecords>,
     key_records: Since<2, crate::keys::KeyRecords>,
     audit: Since<2, crate::audit::AuditState>,
+    admin_tokens: Since<2, crate::access::AdminTokens>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -150,6 +152,7 @@ impl ReplicatedState {
             Command::RaiseLevel { to } => self.raise_level(*to, effects),
             Command::SetMembers(members) => self.set_members(now, members, effects),
             Command::Identity(command) => self.change_identities(now, command, effects),
+            Command::AdminToken(command) => self.change_admin_tokens(now, command),
             Command::Joined(members) => self.joined(members),
             Command::Decide(decision) => self.decide(now, decision, effects),
             Command::Recover(command) => self.recover(now, command, effects),

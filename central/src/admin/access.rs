@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use axum::{Extension, Json};
 use base::Role;
-use central_core::access::{self, ChangeAuthority, Denial, Permission, Principal, Reach, SecretOrigin};
+use central_core::access::{
+    self, ChangeAuthority, Denial, Grants, Permission, Principal, Reach, SecretOrigin,
+};
 use central_core::plan::{ResolvedChange, edit};
 use settings::redact;
 use wire::catalog::{Catalog, ObjectId};
@@ -28,19 +30,22 @@ async fn me(Extension(by): ActorExtension) -> Json<api::MeResponse> {
         Principal::User { groups, .. } => groups.clone(),
         Principal::Certificate(_) | Principal::Token(_) => Vec::new(),
     };
-    let roles = by
-        .grants
-        .iter()
-        .map(|grant| api::HeldRole { role: grant.role.as_str().to_owned(), tenant: grant.tenant.clone() });
     let permissions = Permission::ALL.into_iter().filter(|permission| by.grants.allows(*permission));
     let response = api::MeResponse {
         name: by.name.clone(),
         method: by.principal.method().to_owned(),
         groups,
-        roles: roles.collect(),
+        roles: held_roles(&by.grants),
         permissions: permissions.map(|permission| permission.as_str().to_owned()).collect(),
     };
     std::future::ready(Json(response)).await
+}
+
+pub(super) fn held_roles(grants: &Grants) -> Vec<api::HeldRole> {
+    grants
+        .iter()
+        .map(|grant| api::HeldRole { role: grant.role.as_str().to_owned(), tenant: grant.tenant.clone() })
+        .collect()
 }
 
 impl From<Denial> for AdminError {

@@ -70,18 +70,23 @@ pub(super) fn authenticate(
     }))
 }
 
+/// Whether a request changes nothing.
+pub(super) fn is_read(request: &Request) -> bool {
+    request.method().is_safe() || request.uri().path() == super::route::EXPLAIN_PATH
+}
+
 /// Runs a request with the roles of `principal`.
 ///
 /// A node that has just started, or was cut off, may lack the binding that narrows a certificate. So it catches up before
 /// a write. A read may need no quorum, so its response is withheld if the handler's own catching up revealed fewer roles.
-async fn run_as(
+pub(super) async fn run_as(
     admin: &AdminState,
     principal: Principal,
     address: SocketAddr,
     mut request: Request,
     next: Next,
 ) -> Result<Response, AdminError> {
-    let is_read = request.method().is_safe() || request.uri().path() == super::route::EXPLAIN_PATH;
+    let is_read = is_read(&request);
     if !is_read && !admin.overview.sessions.has_quorum() {
         admin.consensus.read_index().await?;
     }

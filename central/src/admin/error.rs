@@ -40,6 +40,11 @@ impl AdminError {
         Self::new(status, "bad_request", why)
     }
 
+    /// The request has no valid credentials. The message is the same for every cause.
+    pub(super) fn unauthenticated() -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", "the bearer token is missing or not valid")
+    }
+
     /// The caller's roles do not permit the request.
     pub(super) fn forbidden(message: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, "forbidden", message)
@@ -158,6 +163,7 @@ impl From<CommandRejection> for AdminError {
             CommandRejection::Conflict { .. }
             | CommandRejection::InvalidSteering(_)
             | CommandRejection::Registration(_)
+            | CommandRejection::AdminToken(_)
             | CommandRejection::Unreported(_)
             | CommandRejection::Identity(_) => Self::conflict(refusal.to_string()),
             CommandRejection::Invalid(_) => Self::invalid(refusal.to_string(), Vec::new()),

@@ -1,7 +1,9 @@
 //! Admin handlers for the CA that central signs with, join tokens, and the revocation and removal of nodes.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
@@ -9,10 +11,10 @@ use axum::response::IntoResponse as _;
 use axum::{Extension, Json, Router};
 use base::{KeyHash, Name, Only, RegionName, Role, WallMs};
 use central_core::access::Permission;
+use central_core::audit::{AuditActor, AuditEvent};
 use central_core::identities::{IdentityCommand, IdentityRejection, TokenRecord, TokenTerms};
 use central_core::{Command, CommandReply, ReplicatedState};
 use http::StatusCode;
-use mesh::PeerDirectory;
 use mesh::join::{JoinToken, hash, token_id};
 use mesh::pki::{self, IssuedCertificate};
 use wire::identity::IssuerTerms;
@@ -62,9 +64,18 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 /// Checks the operator's certificate at each request, because a connection may outlast its revocation.
-pub(super) fn refuse_revoked(router: Router, directory: PeerDirectory, certificate: Vec<u8>) -> Router {
+pub(super) fn refuse_revoked(
+    router: Router,
+    admin: Arc<AdminState>,
+    certificate: Vec<u8>,
+    (name, peer): (Name, SocketAddr),
+) -> Router {
     router.layer(middleware::from_fn(move |request: Request, next: Next| {
-        let checked = directory.check_certificate(&certificate);
+        let checked = admin.overview.links.endpoint().directory().check_certificate(&certificate);
+        if checked.is_err() {
+            let why = format!("certificate {name} is revoked");
+            admin.audit.record(AuditEvent::sign_in(AuditActor::anonymous(Some(peer)), Err(&why)));
+        }
         async move {
             let Err(why) = checked else { return next.run(request).await };
             tracing::warn!(target: "audit", %why, "refused");

@@ -24,7 +24,7 @@ pub(super) use schemas::config_name;
 /// The error statuses, each with the name of its component and its meaning.
 const ERRORS: [(u16, &str, &str); 12] = [
     (400, "BadRequest", "`bad_request`: the request is malformed."),
-    (401, "Unauthenticated", "The request has no valid credentials."),
+    (401, "Unauthenticated", "`unauthenticated`: the bearer token is missing or not valid."),
     (403, "Forbidden", "`forbidden`: no role permits this. `revoked`: the certificate is revoked."),
     (404, "NotFound", "`not_found`: there is no such object, or it is another tenant's."),
     (409, "Conflict", "`conflict`: the request conflicts with the current state."),
@@ -101,6 +101,9 @@ fn operation(route: &Route, components: &mut Components) -> Value {
     set("summary", json!(route.summary));
     set("tags", json!([resource]));
     set("x-permission", json!(route.permission.as_str()));
+    if route.is_public {
+        set("security", json!([]));
+    }
     let parameters = parameters(route, components);
     if !parameters.is_empty() {
         set("parameters", json!(parameters));

@@ -32,6 +32,8 @@ pub(super) struct Route {
     /// In axum's syntax: `{name}` is one segment, and `{*name}` the rest of the path.
     pub(super) path: String,
     pub(super) permission: Permission,
+    /// Whether a request without an actor is served.
+    pub(super) is_public: bool,
     /// The `operationId`, after which generated clients name their functions. It never changes.
     pub(super) id: String,
     pub(super) summary: String,
@@ -107,6 +109,7 @@ impl Routes {
             method,
             path: path.to_owned(),
             permission,
+            is_public: false,
             id: String::new(),
             summary: String::new(),
             path_params: Vec::new(),
@@ -129,10 +132,11 @@ impl Routes {
     /// The router, in which each route checks its permission before it reads anything of the request.
     pub(super) fn into_router(self) -> Router<Arc<AdminState>> {
         let mut router = Router::new();
-        for Route { handler, path, permission, .. } in self.0 {
+        for Route { handler, path, permission, is_public, .. } in self.0 {
             let guard = middleware::from_fn(move |request: Request, next: Next| async move {
                 let checked = match request.extensions().get::<Actor>() {
                     Some(actor) => actor.require(permission),
+                    None if is_public => Ok(()),
                     None => Err(AdminError::forbidden("the request is not authenticated")),
                 };
                 match checked {
@@ -210,6 +214,12 @@ impl Route {
     pub(super) fn status(&mut self, status: StatusCode) -> &mut Self {
         let statuses = if status.is_success() { &mut self.successes } else { &mut self.errors };
         statuses.push(status);
+        self
+    }
+
+    /// Serves the route without credentials. The layer in [`super::bearer`] must let its path through.
+    pub(super) const fn public(&mut self) -> &mut Self {
+        self.is_public = true;
         self
     }
 

@@ -272,6 +272,7 @@ fn is_idempotent(command: &Command) -> bool {
         // Records are always attributed, and the ID of their context makes a repetition harmless.
         Command::Audit(_) => true,
         Command::Register(_)
+        | Command::AdminToken(_)
         | Command::Reports(_)
         | Command::Receipts { .. }
         | Command::FinalReport { .. }

@@ -101,6 +101,7 @@ impl NodeTasks {
             large_files: tokio::sync::Mutex::default(),
             backup_turn: Arc::default(),
             rate_limiter: admin::RateLimiter::new(node.config.admin_requests_per_s),
+            bearers: admin::BearerState::default(),
             data: node.config.data.clone(),
         });
         let mut others = vec![
@@ -116,7 +117,8 @@ impl NodeTasks {
         others.extend(start_reporting(&host, node.probes, node.sink, metrics, sources, stop));
         let (rotating, until, closed) = (credentials.clone(), stop.clone(), stop.clone());
         others.push(host.spawn("credentials", async move { rotating.watch(until).await }).abort_on_drop());
-        let serving = async move { admin::serve(admin_state, node.admin, &credentials, closed).await };
+        let listener = (node.admin, node.admin_certificate);
+        let serving = async move { admin::serve(admin_state, listener, &credentials, closed).await };
         Self { admin: host.spawn("admin", serving), calls, level, trace_stopper, _others: others }
     }
 

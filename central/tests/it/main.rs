@@ -10,6 +10,7 @@ mod configuration;
 mod levels;
 mod objects;
 mod roles;
+mod sign_in;
 mod upstream_checks;
 mod vault;
 mod world;

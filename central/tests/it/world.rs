@@ -252,10 +252,20 @@ impl TestMesh {
     pub(crate) async fn connect_admin(&self, who: &str) -> Result<TlsStream<ByteStream>, String> {
         let expect = ExpectedPeer::role(Role::Central);
         let config = tls::client_config(&self.credentials(who), &expect, &[b"http/1.1"]).unwrap();
-        let stream = self.host.connect("127.0.0.1", self.admin.port()).await.unwrap();
+        let stream = self.dial_admin().await;
         let name = ServerName::try_from(tls::SERVER_NAME).unwrap();
         let connector = TlsConnector::from(Arc::new(config));
         connector.connect(name, stream).await.map_err(|error| error.to_string())
+    }
+
+    /// Opens a TCP connection to the admin listener.
+    pub(crate) async fn dial_admin(&self) -> ByteStream {
+        self.host.connect("127.0.0.1", self.admin.port()).await.unwrap()
+    }
+
+    /// The certificate of the mesh's CA, in PEM.
+    pub(crate) fn authority(&self) -> &str {
+        &self.authority.certificate
     }
 
     fn credentials(&self, who: &str) -> NodeCredentials {
@@ -316,6 +326,7 @@ fn config(dir: &TempDir) -> CentralConfig {
         mesh: CentralMeshConfig { listen: LOOPBACK, advertise: None, credentials: dir.path().to_owned() },
         admin: LOOPBACK,
         admin_requests_per_s: central::config::DEFAULT_ADMIN_REQUESTS_PER_S,
+        admin_tls: None,
         metrics: None,
         seal_keys: Some(dir.path().join("seal.keys")),
         upstream_authorities: None,

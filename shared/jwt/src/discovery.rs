@@ -14,6 +14,7 @@ pub struct Discovery {
     pub authorization_endpoint: Option<String>,
     pub device_authorization_endpoint: Option<String>,
     pub token_endpoint: Option<String>,
+    pub revocation_endpoint: Option<String>,
 }
 
 impl Discovery {
@@ -35,6 +36,7 @@ impl Discovery {
             authorization_endpoint: text("authorization_endpoint"),
             device_authorization_endpoint: text("device_authorization_endpoint"),
             token_endpoint: text("token_endpoint"),
+            revocation_endpoint: text("revocation_endpoint"),
         })
     }
 }

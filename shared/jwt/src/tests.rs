@@ -128,15 +128,17 @@ fn a_header_chooses_neither_its_algorithm_nor_its_key() {
 #[test]
 fn tokens_of_clients_and_of_operators_are_not_interchangeable() {
     let (client_id, groups_claim) = ("cli".to_owned(), "groups".to_owned());
-    let sign_in = SignIn { audience: client_id.clone(), client_id, groups_claim, scopes: Vec::new() };
+    let sign_in = SignIn { audience: "admin".to_owned(), client_id, groups_claim, scopes: Vec::new() };
     let both = Issuer { sign_in: Some(sign_in), ..issuer() };
-    let id_token = token(&json!({ "aud": "cli", "azp": "cli", "at_hash": "x", "groups": ["a", 1, "b"] }));
-    let verified = verify(id_token.as_bytes(), [&both], Purpose::SignIn, NOW).unwrap();
+    let of_operator = token(&json!({ "aud": "admin", "azp": "cli", "groups": ["a", 1, "b"] }));
+    let verified = verify(of_operator.as_bytes(), [&both], Purpose::SignIn, NOW).unwrap();
     assert_eq!(verified.claims.texts("groups").collect::<Vec<_>>(), ["a", "b"]);
-    assert_eq!(outcome(&id_token, &both, Purpose::Client), "audience");
-    assert_eq!(outcome(&id_token, &issuer(), Purpose::SignIn), "issuer");
-    assert_eq!(outcome(&token(&json!({})), &both, Purpose::SignIn), "audience");
-    assert_eq!(outcome(&token(&json!({ "aud": "cli", "azp": "other" })), &both, Purpose::SignIn), "audience");
+    assert_eq!(outcome(&of_operator, &both, Purpose::Client), "audience");
+    assert_eq!(outcome(&of_operator, &issuer(), Purpose::SignIn), "issuer");
+    for audience in [json!(AUDIENCE), json!(["admin", AUDIENCE]), json!("cli"), json!(["admin", "cli"])] {
+        assert_eq!(outcome(&token(&json!({ "aud": audience })), &both, Purpose::SignIn), "audience");
+    }
+    assert_eq!(outcome(&token(&json!({ "aud": "admin", "at_hash": "x" })), &both, Purpose::SignIn), "type");
 }
 
 #[test]

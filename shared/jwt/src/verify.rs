@@ -101,18 +101,17 @@ fn decode(token: &[u8]) -> Option<DecodedToken<'_>> {
 
 /// Checks the audience and the type, so that a token for one use serves no other.
 fn check_use(header: &Value, claims: &Claims, issuer: &Issuer, purpose: Purpose) -> Result<(), TokenError> {
-    let (audiences, id_token_client) = match (purpose, &issuer.sign_in) {
-        (Purpose::Client, _) => (issuer.audiences.as_slice(), None),
+    let has = |audience: &String| claims.texts("aud").any(|given| given == audience);
+    let is_for_clients = issuer.audiences.iter().any(has);
+    let is_addressed = match (purpose, &issuer.sign_in) {
+        (Purpose::Client, _) => is_for_clients,
+        // An ID token is addressed to the OAuth client. Edges see clients' tokens, and must not become operators.
         (Purpose::SignIn, Some(sign_in)) => {
-            let client = Some(&sign_in.client_id).filter(|client| **client == sign_in.audience);
-            (std::slice::from_ref(&sign_in.audience), client)
+            has(&sign_in.audience) && !has(&sign_in.client_id) && !is_for_clients
         }
         (Purpose::SignIn, None) => return Err(TokenError::Issuer),
     };
-    let is_other_party = |client: &String| claims.get("azp").is_some_and(|party| party != client.as_str());
-    if !claims.texts("aud").any(|given| audiences.iter().any(|audience| audience == given))
-        || id_token_client.is_some_and(is_other_party)
-    {
+    if !is_addressed {
         return Err(TokenError::Audience);
     }
     let media_type = header.get("typ").map_or(Some("jwt"), Value::as_str).ok_or(TokenError::Type)?;
@@ -123,7 +122,7 @@ fn check_use(header: &Value, claims: &Claims, issuer: &Issuer, purpose: Purpose)
         _other => false,
     };
     // A token with `cnf` is bound to a key of its holder, of which there is no proof here (RFC 7800).
-    if !is_of_type || claims.get("cnf").is_some() || (id_token_client.is_none() && is_id_token(claims)) {
+    if !is_of_type || claims.get("cnf").is_some() || is_id_token(claims) {
         return Err(TokenError::Type);
     }
     Ok(())

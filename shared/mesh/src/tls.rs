@@ -56,15 +56,35 @@ pub fn client_config(
 /// Builds the TLS configuration of a join. It presents no certificate, and accepts only a central node whose certificate is
 /// signed by the CA with the SHA-256 `authority`.
 pub(crate) fn join_config(host: &Host, authority: [u8; 32]) -> Result<ClientConfig, rustls::Error> {
-    let provider = Arc::new(provider::default_provider());
-    let (trust, expect) = (Trust::Pinned(authority), ExpectedPeer::role(Role::Central));
+    config_without_certificate(host, Trust::Pinned(authority), &[join::ALPN])
+}
+
+/// Builds the TLS configuration of a client that presents no certificate, and accepts only a central node whose
+/// certificate one of `roots` signed.
+///
+/// # Errors
+/// When the provider lacks TLS 1.3.
+pub fn anonymous_config(
+    host: &Host,
+    roots: RootCertStore,
+    alpn: &[&[u8]],
+) -> Result<ClientConfig, rustls::Error> {
+    config_without_certificate(host, Trust::Roots(roots), alpn)
+}
+
+fn config_without_certificate(
+    host: &Host,
+    trust: Trust,
+    alpn: &[&[u8]],
+) -> Result<ClientConfig, rustls::Error> {
+    let (provider, expect) = (Arc::new(provider::default_provider()), ExpectedPeer::role(Role::Central));
     let verifier = ServerIdentityVerifier { trust, expect, provider: provider.clone() };
     let mut config = ClientConfig::builder_with_details(provider, Arc::new(HostTime(host.clone())))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
-    config.alpn_protocols = vec![join::ALPN.to_vec()];
+    config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
     config.resumption = Resumption::disabled();
     Ok(config)
 }
@@ -79,12 +99,32 @@ pub fn server_config(
     roles: &'static [Role],
     alpn: &[&[u8]],
 ) -> Result<ServerConfig, rustls::Error> {
+    build_server_config(credentials, roles, alpn, alpn.contains(&join::ALPN))
+}
+
+/// As [`server_config`], but a client may omit its certificate, and the caller must then authenticate it otherwise.
+///
+/// # Errors
+/// When the provider lacks TLS 1.3.
+pub fn optional_auth_server_config(
+    credentials: &NodeCredentials,
+    roles: &'static [Role],
+    alpn: &[&[u8]],
+) -> Result<ServerConfig, rustls::Error> {
+    build_server_config(credentials, roles, alpn, true)
+}
+
+fn build_server_config(
+    credentials: &NodeCredentials,
+    roles: &'static [Role],
+    alpn: &[&[u8]],
+    is_optional: bool,
+) -> Result<ServerConfig, rustls::Error> {
     let provider = Arc::new(provider::default_provider());
-    let admits_joins = alpn.contains(&join::ALPN);
     let verifier = ClientIdentityVerifier {
         credentials: credentials.clone(),
         roles,
-        admits_joins,
+        is_optional,
         provider: provider.clone(),
     };
     let mut config =
@@ -146,6 +186,8 @@ impl ResolvesServerCert for OwnCertificate {
 enum Trust {
     /// Those of the node's `ca.pem`.
     Credentials(NodeCredentials),
+    /// Those that a client without credentials was given.
+    Roots(RootCertStore),
     /// The one with this SHA-256, among the certificates that the server presents.
     Pinned([u8; 32]),
 }
@@ -177,6 +219,7 @@ impl ServerCertVerifier for ServerIdentityVerifier {
                 let keyring = credentials.keyring();
                 peer(&keyring, certificate, verify(&keyring.roots, intermediates))
             }
+            Trust::Roots(roots) => verified(certificate, verify(roots, intermediates)),
             Trust::Pinned(fingerprint) => {
                 let mut roots = RootCertStore::empty();
                 let pinned = intermediates.iter().find(|der| join::hash(der).0 == *fingerprint);
@@ -219,13 +262,13 @@ impl ServerCertVerifier for ServerIdentityVerifier {
 struct ClientIdentityVerifier {
     credentials: NodeCredentials,
     roles: &'static [Role],
-    admits_joins: bool,
+    is_optional: bool,
     provider: Arc<CryptoProvider>,
 }
 
 impl ClientCertVerifier for ClientIdentityVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        !self.admits_joins
+        !self.is_optional
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

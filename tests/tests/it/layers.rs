@@ -42,7 +42,7 @@ const CENTRAL: Layers = &[
         "audit",
     ],
     &["consensus"],
-    &["api", "receipt_feed", "audit_store", "http_server", "seal", "allowed_hosts"],
+    &["api", "receipt_feed", "audit_store", "http_server", "listener_certificate", "seal", "allowed_hosts"],
 ];
 
 #[test]

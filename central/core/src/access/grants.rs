@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use wire::catalog::{AdminRole, Catalog, RoleBinding};
 
 /// An authenticated caller of the admin API.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Principal {
     /// The holder of an operator's certificate with this name.
     Certificate(Name),
@@ -21,8 +21,39 @@ pub enum Principal {
         /// The values of the issuer's group claim.
         groups: Vec<String>,
     },
-    /// The holder of the admin API token with this name.
-    Token(Name),
+    /// The holder of an admin API token.
+    Token(Box<TokenIdentity>),
+}
+
+/// The parts of an admin API token that decide its roles.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenIdentity {
+    /// Unique in the mesh.
+    pub name: Name,
+    /// The token's only role. With `None`, it has the roles of the bindings that name it.
+    pub grant: Option<Grant>,
+    /// Never a token. A user has the groups that it had when it created the token.
+    pub creator: Principal,
+}
+
+impl TokenIdentity {
+    /// The tenant of the token's own role.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&TenantName> {
+        self.grant.as_ref()?.tenant.as_ref()
+    }
+
+    /// The token's roles, without those that its creator lacks in `catalog`. So a token loses a role with its creator,
+    /// and taking a name that a binding lists gains nothing.
+    #[must_use]
+    pub fn roles(&self, catalog: &Catalog) -> Grants {
+        let given = match &self.grant {
+            Some(grant) => Grants(BTreeSet::from([grant.clone()])),
+            None => Grants::bound(catalog, |binding| binding.tokens.contains(&self.name)),
+        };
+        let of_creator = Grants::of(&self.creator, catalog);
+        given.0.into_iter().filter(|grant| of_creator.covers(grant)).collect()
+    }
 }
 
 impl Principal {
@@ -36,6 +67,28 @@ impl Principal {
         }
     }
 
+    /// Whether both are the same certificate, user or token, whatever their groups.
+    #[must_use]
+    pub fn is_same_caller(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::User { issuer, subject, .. }, Self::User { issuer: at, subject: known_as, .. }) => {
+                issuer == at && subject == known_as
+            }
+            _others => self == other,
+        }
+    }
+
+    /// The principal without the groups that no binding of `catalog` names.
+    #[must_use]
+    pub fn with_bound_groups(&self, catalog: &Catalog) -> Self {
+        let mut principal = self.clone();
+        if let Self::User { groups, .. } = &mut principal {
+            groups
+                .retain(|group| catalog.role_bindings.values().any(|binding| binding.groups.contains(group)));
+        }
+        principal
+    }
+
     fn is_named_by(&self, binding: &RoleBinding) -> bool {
         match self {
             Self::Certificate(name) => binding.certificates.contains(name),
@@ -44,7 +97,7 @@ impl Principal {
                     && (binding.subjects.contains(subject)
                         || binding.groups.iter().any(|group| groups.contains(group)))
             }
-            Self::Token(name) => binding.tokens.contains(name),
+            Self::Token(token) => binding.tokens.contains(&token.name),
         }
     }
 }
@@ -55,7 +108,7 @@ impl fmt::Display for Principal {
         match self {
             Self::Certificate(name) => write!(f, "{name}"),
             Self::User { issuer, subject, .. } => write!(f, "user:{issuer}:{subject}"),
-            Self::Token(name) => write!(f, "token:{name}"),
+            Self::Token(token) => write!(f, "token:{}", token.name),
         }
     }
 }
@@ -170,13 +223,19 @@ impl Grants {
     /// The roles that `catalog` gives to `principal`. A certificate that no binding names is an admin of the mesh.
     #[must_use]
     pub fn of(principal: &Principal, catalog: &Catalog) -> Self {
-        let bindings = catalog.role_bindings.values().filter(|binding| principal.is_named_by(binding));
-        let grants: Self =
-            bindings.map(|binding| Grant { role: binding.role, tenant: binding.tenant.clone() }).collect();
+        if let Principal::Token(token) = principal {
+            return token.roles(catalog);
+        }
+        let grants = Self::bound(catalog, |binding| principal.is_named_by(binding));
         if grants.0.is_empty() && matches!(principal, Principal::Certificate(_)) {
             return Self(BTreeSet::from([Grant { role: AdminRole::Admin, tenant: None }]));
         }
         grants
+    }
+
+    fn bound(catalog: &Catalog, applies: impl Fn(&RoleBinding) -> bool) -> Self {
+        let bindings = catalog.role_bindings.values().filter(|binding| applies(binding));
+        bindings.map(|binding| Grant { role: binding.role, tenant: binding.tenant.clone() }).collect()
     }
 
     /// The roles, in a fixed order.

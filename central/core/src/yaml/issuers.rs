@@ -17,7 +17,7 @@ use super::ReadContext;
 const MAX_CLAIM_BYTES: usize = 512;
 
 const DEFAULT_GROUPS_CLAIM: &str = "groups";
-const DEFAULT_SCOPES: [&str; 1] = ["openid"];
+const DEFAULT_SCOPES: [&str; 2] = ["openid", "offline_access"];
 
 pub(super) fn read(
     fields: &mut FieldReader<'_, '_>,
@@ -141,13 +141,12 @@ fn app(fields: &mut FieldReader<'_, '_>) -> Option<AppChoice> {
 
 fn sign_in(fields: &mut FieldReader<'_, '_>) -> Option<SignIn> {
     let client_id = fields.required("client_id", claim);
-    let audience = fields.optional("audience", claim);
+    let audience = fields.required("audience", claim);
     let groups_claim = fields.or("groups_claim", claim, DEFAULT_GROUPS_CLAIM.to_owned());
     let scopes = fields.list("scopes", claim);
-    let client_id = client_id?;
     Some(SignIn {
-        audience: audience?.unwrap_or_else(|| client_id.clone()),
-        client_id,
+        client_id: client_id?,
+        audience: audience?,
         groups_claim: groups_claim?,
         scopes: scopes?.unwrap_or_else(|| DEFAULT_SCOPES.map(str::to_owned).to_vec()),
     })

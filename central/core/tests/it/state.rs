@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 mod access;
+mod admin_tokens;
 mod audit;
 mod crashes;
 mod identities;

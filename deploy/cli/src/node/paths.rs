@@ -209,6 +209,12 @@ pub(crate) fn of_central(config: &mut CentralConfig) -> PathFields<'_> {
         ("seal_keys", config.seal_keys.as_mut()),
         ("upstream_authorities", config.upstream_authorities.as_mut()),
     ]);
+    if let Some(tls) = &mut config.admin_tls {
+        fields.extend(named([
+            ("admin.tls.certificate", Some(&mut tls.certificate)),
+            ("admin.tls.key", Some(&mut tls.key)),
+        ]));
+    }
     if let Some(sink) = &mut config.clickhouse {
         fields.extend(named([
             ("usage.clickhouse.password_file", sink.password_file.as_mut()),

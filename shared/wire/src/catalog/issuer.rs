@@ -242,7 +242,7 @@ pub enum AppChoice {
 pub struct SignIn {
     /// The ID of the public OAuth client that operators sign in with.
     pub client_id: String,
-    /// The `aud` of tokens for the admin API. If it is `client_id`, these are ID tokens.
+    /// The `aud` of access tokens for the admin API; never `client_id`.
     pub audience: String,
     /// The claim that lists a user's groups.
     pub groups_claim: String,

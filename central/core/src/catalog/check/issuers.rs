@@ -96,6 +96,10 @@ impl Checker<'_> {
             let message = "may list neither `sign_in.audience` nor `sign_in.client_id`; give clients their own audience";
             self.add(id, "audiences", message);
         }
+        if sign_in.audience == sign_in.client_id {
+            let message = "must differ from `client_id`, the audience of ID tokens; register the admin API at the issuer";
+            self.add(id, "sign_in.audience", message);
+        }
         self.at_most(id, "sign_in.scopes", sign_in.scopes.len(), MAX_SHORT_LIST);
     }
 

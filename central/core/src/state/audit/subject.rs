@@ -5,7 +5,7 @@ use data_encoding::HEXLOWER;
 use wire::catalog::ObjectId;
 use wire::regions::OrderKind;
 
-use crate::access::tenant_of;
+use crate::access::{AdminTokenCommand, tenant_of};
 use crate::acme::AcmeChange;
 use crate::audit::{AuditCommand, DiffOperation, ObjectDiff};
 use crate::identities::IdentityCommand;
@@ -64,6 +64,7 @@ impl ReplicatedState {
                 AuditSubject::new("placement.replicas", region, false)
             }
             Command::Identity(identity) => identity_subject(identity),
+            Command::AdminToken(command) => self.admin_token_subject(command),
             Command::Acme(acme) => match &acme.change {
                 AcmeChange::Account(_) => subject("acme.account", true),
                 AcmeChange::Certificate(name, _) => AuditSubject::new("acme.certificate", name, true),
@@ -116,6 +117,25 @@ impl ReplicatedState {
             }
         };
         AuditSubject { note: format!("decision {}: {}", decision.id, decision.reason), ..subject }
+    }
+
+    fn admin_token_subject(&self, command: &AdminTokenCommand) -> AuditSubject {
+        let (action, changed) = match command {
+            AdminTokenCommand::Create(hash, token) => {
+                ("admin_token.create", self.admin_tokens().get(hash).is_none().then_some(&**token))
+            }
+            AdminTokenCommand::Revoke(hash) => {
+                ("admin_token.revoke", self.admin_tokens().get(hash).filter(|token| token.revoked.is_none()))
+            }
+            AdminTokenCommand::Used(_) => ("admin_token.use", None),
+        };
+        let Some(token) = changed else { return AuditSubject::new(action, "", false) };
+        let role = token.identity.grant.as_ref().map_or("by bindings", |grant| grant.role.as_str());
+        AuditSubject {
+            tenant: token.identity.tenant().cloned(),
+            note: format!("role {role}, for {} s", token.expires.since(token.created).as_secs()),
+            ..AuditSubject::new(action, &token.identity.name, true)
+        }
     }
 
     fn budget_tenant(&self, budget: &Name) -> Option<TenantName> {

@@ -1,0 +1,111 @@
+//! The admin listener: TLS, and the choice between a client's certificate and its bearer tokens.
+//!
+//! A client may omit its certificate only while the mesh has an issuer for sign-in or an admin API token.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use base::Role;
+use mesh::{NodeCredentials, NodeIdentity, tls};
+use runtime::{ByteStream, Elapsed, StopToken, StreamListener};
+use tokio::sync::mpsc;
+use tokio_rustls::TlsAcceptor;
+
+use super::connections::{ConnectionSlot, ConnectionTable, Holder};
+use super::{AdminState, actor, bearer, identities};
+use crate::http_server::{accept_next, serve_http1};
+use crate::listener_certificate::ListenerCertificate;
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The parts that all connections share.
+struct AdminServer {
+    admin: Arc<AdminState>,
+    router: Router,
+    with_certificate: TlsAcceptor,
+    with_optional_certificate: TlsAcceptor,
+    stop: StopToken,
+}
+
+/// Serves the admin API until `stop`, then finishes the requests in progress.
+pub(crate) async fn serve(
+    admin: Arc<AdminState>,
+    (listener, certificate): (Box<dyn StreamListener>, Option<Arc<ListenerCertificate>>),
+    credentials: &NodeCredentials,
+    stop: StopToken,
+) -> Result<(), rustls::Error> {
+    const OPERATORS: &[Role] = &[Role::Operator];
+    const PROTOCOLS: &[&[u8]] = &[b"http/1.1"];
+    let acceptor = |mut config: rustls::ServerConfig| {
+        if let Some(certificate) = &certificate {
+            config.cert_resolver = certificate.resolver(credentials.identity().node, config.cert_resolver);
+        }
+        TlsAcceptor::from(Arc::new(config))
+    };
+    let host = admin.host.clone();
+    let server = Arc::new(AdminServer {
+        with_certificate: acceptor(tls::server_config(credentials, OPERATORS, PROTOCOLS)?),
+        with_optional_certificate: acceptor(tls::optional_auth_server_config(
+            credentials,
+            OPERATORS,
+            PROTOCOLS,
+        )?),
+        router: super::routes(Arc::clone(&admin)),
+        admin,
+        stop: stop.clone(),
+    });
+    let _reloading =
+        certificate.map(|certificate| host.spawn("admin-certificate", certificate.watch()).abort_on_drop());
+    let (table, (running, mut ended)) = (ConnectionTable::default(), mpsc::channel::<()>(1));
+    while let Some((stream, peer)) = accept_next(&host, &*listener, &stop).await {
+        let ((slot, evicted), server, running) =
+            (table.admit(peer.ip()), Arc::clone(&server), running.clone());
+        drop(host.spawn("admin-connection", async move {
+            tokio::select! {
+                biased;
+                () = evicted.requested() => tracing::debug!(%peer, "closed an admin connection to admit another"),
+                () = server.serve_connection(stream, peer, slot) => {}
+            }
+            drop(running);
+        }));
+    }
+    drop((listener, running));
+    // The channel closes when the last connection has ended.
+    ended.recv().await;
+    Ok(())
+}
+
+impl AdminServer {
+    async fn serve_connection(&self, stream: ByteStream, peer: SocketAddr, slot: ConnectionSlot) {
+        let (admin, router) = (Arc::clone(&self.admin), self.router.clone());
+        let is_open = admin.accepts_bearers();
+        let acceptor = if is_open { &self.with_optional_certificate } else { &self.with_certificate };
+        let stream = match admin.host.timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) if admin.bearers.may_warn(admin.host.now()) => {
+                return tracing::warn!(%error, %peer, "admin connection rejected: TLS handshake failed");
+            }
+            Ok(Err(error)) => return tracing::debug!(%error, %peer, "admin TLS handshake failed"),
+            Err(Elapsed) => return tracing::debug!("admin TLS handshake timed out"),
+        };
+        let certificate =
+            stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|der| der.to_vec());
+        let Some(certificate) = certificate else {
+            let router = bearer::authenticate(router, admin, Arc::new(slot), peer);
+            return serve_http1(router, stream, self.stop.clone()).await;
+        };
+        let Ok(operator) = NodeIdentity::from_certificate(&certificate) else {
+            return tracing::warn!("an operator's certificate has no identity");
+        };
+        let directory = admin.overview.links.endpoint().directory().clone();
+        let is_revoked = directory.check_certificate(&certificate).is_err();
+        if !is_revoked && !slot.promote(Holder::Certificate(operator.node.to_string())) {
+            return;
+        }
+        let router = actor::authenticate(router, Arc::clone(&admin), operator.node.clone(), peer);
+        let router = identities::refuse_revoked(router, admin, certificate, (operator.node, peer));
+        serve_http1(router, stream, self.stop.clone()).await;
+    }
+}
