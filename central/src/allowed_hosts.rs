@@ -213,4 +213,14 @@ models:
             assert!(AllowedHosts::new([invalid]).is_err(), "{invalid}");
         }
     }
+
+    #[test]
+    fn a_mutated_url_is_allowed_only_if_the_host_that_is_dialled_is_listed() {
+        let hosts = AllowedHosts::new(["models.example", "10.0.0.0/8", "fd12::/64"]).unwrap();
+        let samples = ["https://a.models.example:8443/v1", "http://10.1.2.3/x", "http://[fd12::1]:80"];
+        fuzzing::check_text(&samples, |url| {
+            let (Ok(()), Ok(origin)) = (hosts.check_url(url), url.parse::<egress::Origin>()) else { return };
+            assert_eq!(check_host(origin.host(), &hosts.networks, &hosts.domains), Ok(()));
+        });
+    }
 }

@@ -370,4 +370,13 @@ mod tests {
         assert!(read("request", "req_1").unwrap_err().contains("32 hexadecimal digits"));
         assert_eq!(read("by", "tenant,day").unwrap().by, [Dimension::Tenant, Dimension::Day]);
     }
+
+    #[test]
+    fn a_mutated_age_is_refused_or_in_the_past() {
+        let now = WallMs::from_millis(1_700_000_000_000);
+        fuzzing::check_text(&["7d", "90m", "2023-11-15T00:13:20.5+02:00", "2023-11-14"], |text| {
+            let time = parse_time(text, now);
+            assert!(!text.ends_with(['m', 'h', 'd']) || time.ok().is_none_or(|time| time <= now));
+        });
+    }
 }

@@ -85,4 +85,17 @@ mod tests {
         }
         assert_eq!((fill("*", ".."), fill("a/.*", "."), fill("*", "/a")), (None, None, None));
     }
+
+    #[test]
+    fn no_mutated_match_leaves_its_place_in_a_url() {
+        fuzzing::check_text(&["meta/llama-3.1:8b@q4", "-mini"], |part| {
+            for name in ["*", "org/*", "gpt-4o*"].into_iter().filter_map(|template| fill(template, part)) {
+                assert!(name.split('/').all(|segment| !["", ".", ".."].contains(&segment)), "{name}");
+                assert!(
+                    name.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#%\\".contains(&byte)),
+                    "{name}"
+                );
+            }
+        });
+    }
 }

@@ -146,6 +146,28 @@ mod tests {
         assert!(assembler.partial.capacity() < 1024);
     }
 
+    #[test]
+    fn a_mutated_stream_gives_the_same_frames_and_error_byte_by_byte() {
+        let read = |bytes: &[u8], step: usize| {
+            let (mut assembler, mut found) = (FrameAssembler::default(), Vec::new());
+            for chunk in bytes.chunks(step) {
+                assembler.push(Bytes::copy_from_slice(chunk));
+                loop {
+                    match assembler.next() {
+                        Ok(Some(frame)) => found.push((frame.kind, frame.payload)),
+                        Ok(None) => break,
+                        Err(error) => return (found, Err(error)),
+                    }
+                }
+                assert!(assembler.partial.len() <= bytes.len());
+            }
+            (found, Ok(assembler.is_at_boundary()))
+        };
+        let frames =
+            [frame(FrameKind::DATA, b"hello"), frame(SKIPPED, b"new"), frame(FrameKind::MESSAGE_END, b"")];
+        fuzzing::check(&[frames.concat()], |bytes| assert_eq!(read(bytes, 1), read(bytes, usize::MAX)));
+    }
+
     fn frame(kind: FrameKind, payload: &[u8]) -> Vec<u8> {
         let mut bytes = FrameHeader { kind, len: payload.len() }.bytes().to_vec();
         bytes.extend_from_slice(payload);

@@ -2,6 +2,7 @@
 
 mod calls;
 mod joining;
+mod malformed;
 mod reconnecting;
 mod refusals;
 mod rotation;

@@ -89,3 +89,30 @@ fn only_a_bearer_token_that_a_header_can_carry_is_taken() {
     assert_eq!(lasts(r#""t","expires_in":18446744073709551615"#), Some(Duration::from_secs(86_400)));
     assert_eq!([r#""""#, r#""a\r\nb: c""#, r#""t","token_type":"mac""#].map(lasts), [None; 3]);
 }
+
+#[test]
+fn a_mutated_token_response_gives_nothing_or_a_header_value_with_a_bounded_lifetime() {
+    let samples = [
+        r#"{"access_token":"t","token_type":"Bearer","expires_in":"3599","expires_on":1700003600}"#,
+        r#"{"accessToken":"t","expireTime":"2023-11-14T23:13:20Z","error":"invalid_client"}"#,
+        r#"{"AccessKeyId":"a","SecretAccessKey":"s","Token":"t","Expiration":"2023-11-14T23:13:20Z"}"#,
+        "<AccessKeyId>a</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken>\
+         <Expiration>2023-11-14T23:13:20Z</Expiration><Code>Denied</Code>",
+    ];
+    let now = WallMs::from_millis(1_700_000_000_000);
+    fuzzing::check(&samples, |body| {
+        let tokens = [
+            oauth2::token(body),
+            identity::azure_managed_token(body, now),
+            identity::google_impersonated_token(body, now),
+            identity::aws_metadata_credential(body, now),
+            identity::aws_sts_credential(body, now),
+        ];
+        for (token, lifetime) in tokens.into_iter().flatten() {
+            assert!(!token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()));
+            assert!((1..=86_400).contains(&lifetime.as_secs()));
+        }
+        let codes = [identity::error_code(body), oauth2::error(body).map(str::to_owned)];
+        assert!(codes.iter().flatten().all(|code| code.len() <= 48 && !code.contains(char::is_numeric)));
+    });
+}

@@ -245,4 +245,13 @@ mod tests {
             TraceContext::parse("01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-more").is_some()
         );
     }
+
+    #[test]
+    fn a_mutated_traceparent_is_refused_or_reads_back() {
+        fuzzing::check_text(&["01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-more"], |header| {
+            let Some(context) = TraceContext::parse(header) else { return };
+            assert!(header.contains(&format!("-{:032x}-{:016x}-", context.trace, context.span)));
+            assert_eq!(TraceContext::parse(&context.to_string()), Some(context));
+        });
+    }
 }

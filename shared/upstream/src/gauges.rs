@@ -106,4 +106,18 @@ mod tests {
             ServerLoad::default()
         );
     }
+
+    #[test]
+    fn a_mutated_report_never_gives_more_than_full_memory() {
+        let samples = [
+            "vllm:num_requests_running{model=\"m\"} 3.0\nvllm:kv_cache_usage_perc{engine=\"0\"} 0.25",
+            "nv_gpu_memory_used_bytes{gpu=\"x\"} 1e9\nnv_gpu_memory_total_bytes 4e9",
+            r#"JSON {"mem_utilization": 0.25, "named_metrics": {"num_requests_waiting": 5.0}}"#,
+        ];
+        fuzzing::check_text(&samples, |text| {
+            for load in [ServerLoad::from_prometheus(text, "m"), ServerLoad::from_orca(text)] {
+                assert!(load.memory_percent.is_none_or(|percent| percent <= 100));
+            }
+        });
+    }
 }

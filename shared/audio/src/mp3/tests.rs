@@ -99,3 +99,14 @@ fn frames_of_random_content_decode_in_every_format() {
         }
     }
 }
+
+#[test]
+fn mutated_tags_and_headers_give_the_same_length_in_any_chunks() {
+    let ape = b"APETAGEX\xd0\x07\0\0\x04\0\0\0\x01\0\0\0\0\0\0\xa0\0\0\0\0\0\0\0\0item";
+    let tagged = [&b"ID3\x04\0\0\0\0\0\x02ab"[..], &PLAIN[..3 * 144], &ape[..]].concat();
+    fuzzing::check(&[tagged, VBR[..1_500].to_vec()], |file| {
+        let info = scan(file, usize::MAX).ok();
+        assert_eq!(scan(file, 100).ok(), info);
+        assert!(info.is_none() || !decode(file, 100).is_empty());
+    });
+}

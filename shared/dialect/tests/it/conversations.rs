@@ -5,6 +5,7 @@
 
 mod caching;
 mod history;
+mod mutated;
 mod passthrough;
 mod reasoning;
 

@@ -5,6 +5,7 @@ mod conversations;
 mod docs;
 mod gemini;
 mod parsers;
+mod responses;
 
 /// Returns `text` with each JSON object in it compact and its members sorted. Fixtures do not fix the order of members.
 fn sort_members(mut text: &str) -> String {

@@ -242,4 +242,14 @@ mod tests {
             assert!(matches!(errors.as_slice(), [ProxyError::InvalidUrl("ALL_PROXY")]), "{url}: {errors:?}");
         }
     }
+
+    #[test]
+    fn a_mutated_response_opens_a_tunnel_only_with_its_status() {
+        fuzzing::check(&["HTTP/1.1 200 OK\r\n\r\n", "HTTP/1.0 407 Denied\r\nvia: 200\r\n\r\n"], |head| {
+            let Some(status) = status_of(head) else { return };
+            let text = String::from_utf8_lossy(head);
+            let second = text.split(|c: char| c.is_ascii_whitespace()).nth(1).unwrap();
+            assert!(text.starts_with("HTTP/1.") && second.ends_with(&status.to_string()));
+        });
+    }
 }

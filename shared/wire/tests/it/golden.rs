@@ -1,5 +1,5 @@
 //! Golden bytes of level 1. A released encoding never changes: when one of these tests fails, add a new type or variant
-//! beside the old one instead of editing it.
+//! beside the old one instead of editing it. Each encoding also seeds a fuzz test of its decoder.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 
@@ -280,6 +280,14 @@ fn golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, messa
     let expected = read(&path);
     assert_eq!(hex, expected.trim(), "the encoding of {name} changed");
     assert_eq!(&wire::codec::decode::<T>(&bytes).unwrap(), message);
+    fuzzing::check(&[bytes], reencodes_if_it_decodes::<T>);
+}
+
+/// Whatever a node accepts from a peer, it can pass on or store, and read again.
+fn reencodes_if_it_decodes<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
+    let Ok(message) = wire::codec::decode::<T>(bytes) else { return };
+    let encoded = wire::codec::encode(&message).unwrap();
+    assert_eq!(wire::codec::encode(&wire::codec::decode::<T>(&encoded).unwrap()).unwrap(), encoded);
 }
 
 #[expect(clippy::disallowed_methods, reason = "a test reads its golden file")]
