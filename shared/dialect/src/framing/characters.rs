@@ -69,7 +69,11 @@ impl CharacterJoiner {
     /// Whether a half is left in what `event` ends: the choice with its index, or else the whole response.
     #[must_use]
     pub fn is_incomplete_at(&self, event: &[u8]) -> bool {
-        self.halves.iter().any(|half| half.indexes.starts_with(&indexes(event)))
+        if self.halves.is_empty() {
+            return false;
+        }
+        let ended = indexes(event);
+        self.halves.iter().any(|half| half.indexes.starts_with(&ended))
     }
 
     fn join_text(
