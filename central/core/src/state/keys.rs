@@ -1,6 +1,6 @@
 //! Applies changes of minted keys and their budgets, which begin no epoch.
 
-use wire::catalog::{Catalog, Change, ObjectId};
+use wire::catalog::{BudgetScope, Catalog, Change, ObjectId};
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
 use crate::keys::{KeyChange, KeyRecords};
@@ -58,8 +58,15 @@ impl ReplicatedState {
     fn complete_minted(&self, now: ApplyTime, id: &ObjectId, next: &mut Catalog, budget_ids: &mut BudgetIds) {
         if let ObjectId::Budget(name) = id {
             match (next.budgets.get_mut(name), self.catalog.budgets.get(name)) {
-                (Some(budget), _before) => budget.id = budget_ids.id_for(budget),
-                // A later key of this name, perhaps of another tenant, must not inherit the spending.
+                (Some(budget), _before) => {
+                    // An epoch that removed an earlier key of this name, perhaps another tenant's, kept its budget's ID.
+                    if matches!(&budget.scope, BudgetScope::Key(key) if !self.catalog.keys.contains_key(key))
+                    {
+                        budget_ids.forget(budget);
+                    }
+                    budget.id = budget_ids.id_for(budget);
+                }
+                // A later key of this name must not inherit the spending.
                 (None, Some(removed)) => budget_ids.forget(removed),
                 (None, None) => {}
             }

@@ -280,6 +280,18 @@ fn a_replaced_secret_does_not_outlive_its_expiry_and_a_key_minted_again_has_a_ne
 }
 
 #[test]
+fn a_minted_key_inherits_no_spending_from_another_tenants_pruned_key() {
+    let other = "tenants: [{name: beta}]\napps: [{tenant: beta, name: web}]\n\
+                 keys: [{name: a, tenant: beta, app: web, secret: sk-0123456789abcdef0123456789}]\n\
+                 budgets: [{name: a.budget, key: a, unit: usd, window: total, limit: 5}]\n";
+    let mut mesh = Mesh::with(other);
+    let of_other = mesh.state.catalog().budgets["a.budget"].id;
+    mesh.apply(ACME, true);
+    mesh.mint("a", 1);
+    assert_ne!(mesh.state.catalog().budgets["a.budget"].id, of_other);
+}
+
+#[test]
 fn recovery_revokes_a_minted_secret_that_an_edge_dropped_but_none_that_it_never_had() {
     let mut mesh = Mesh::with(ACME);
     mesh.mint("dropped", 1);
