@@ -58,8 +58,8 @@ impl AuditLog {
         ]
     }
 
-    /// Queues the record of a refusal, a sign-in or a sensitive read. Equal events share a record, and those beyond the
-    /// limits are only counted, so any caller may cause this at any rate.
+    /// Queues the record of a refusal, a sign-in or a sensitive read. Equal events share a record. Refusals and sign-ins
+    /// beyond the limits are only counted, so any caller may cause them at any rate.
     pub(crate) fn record(&self, event: AuditEvent) {
         if self.is_enabled() {
             self.events.lock().push(event);

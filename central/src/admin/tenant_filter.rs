@@ -72,7 +72,7 @@ pub(super) fn filter_explanation(reach: &Reach, catalog: &Catalog, explanation: 
         for report in candidates.iter_mut().filter_map(Value::as_object_mut) {
             report.retain(|field, _value| ["model", "rank", "excluded"].contains(&field.as_str()));
             if let Some(Value::Object(reason)) = report.get_mut("excluded") {
-                reason.remove("detail");
+                reason.shift_remove("detail");
             }
         }
     }

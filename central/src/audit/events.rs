@@ -1,4 +1,4 @@
-//! The queue of refusals, sign-ins and sensitive reads, with limits on the records that they add per minute.
+//! The queue of refusals, sign-ins and sensitive reads, with limits on the records that the first two add per minute.
 //!
 //! Callers without credentials have a limit of their own, so that they cannot displace the events of operators.
 
@@ -65,6 +65,10 @@ impl EventQueue {
             *used += u32::from(has_room);
             has_room
         };
+        // Only admins and auditors of the mesh cause these, and none of them may hide one behind a flood.
+        if matches!(event.category, AuditCategory::Read | AuditCategory::Change) {
+            return true;
+        }
         if event.actor.is_anonymous() {
             return claim(&mut self.anonymous, MAX_ANONYMOUS);
         }
@@ -119,5 +123,18 @@ mod tests {
             queue.push(refusal(operator(&number.to_string()), 0));
         }
         assert_eq!((queue.pending.len(), queue.by_operator.len()), (240, 240));
+    }
+
+    #[test]
+    fn no_flood_hides_the_download_of_a_backup() {
+        let mut queue = EventQueue::default();
+        let read = |action| AuditEvent::new(AuditCategory::Read, operator("ann"), "GET /", action);
+        for number in 0..300 {
+            queue.push(refusal(operator(&number.to_string()), 0));
+            queue.push(read("audit.export"));
+            queue.take(false);
+        }
+        queue.push(read("backup.download"));
+        assert_eq!(queue.take(false), [read("backup.download")]);
     }
 }

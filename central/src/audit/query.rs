@@ -41,7 +41,9 @@ impl AuditFilter {
     fn select(&self, mut record: AuditRecord) -> Option<AuditRecord> {
         if let Reach::Tenants(tenants) = &self.reach {
             tenants.iter().find(|tenant| record.tenant.as_deref() == Some(tenant.as_str()))?;
-            // A change's note and a budget's exceptions may name other tenants.
+            // The author's roles, a change's note and a budget's exceptions may name other tenants.
+            let is_own = |scope: &str| tenants.iter().any(|tenant| tenant.as_str() == scope);
+            record.actor.roles.retain(|role| role.split_once('@').is_none_or(|(_role, scope)| is_own(scope)));
             if record.category == AuditCategory::Change {
                 record.note.clear();
             }
@@ -172,6 +174,9 @@ mod tests {
         };
         assert_eq!(filter.select(record(Some("acme"))).unwrap().note, "");
         assert_eq!((filter.select(record(Some("beta"))), filter.select(record(None))), (None, None));
+        let mut of_both = record(Some("acme"));
+        of_both.actor.roles = ["viewer", "admin@acme", "admin@beta"].map(str::to_owned).to_vec();
+        assert_eq!(filter.select(of_both).unwrap().actor.roles, ["viewer", "admin@acme"]);
         filter.tenant = Some("beta".to_owned());
         assert_eq!(filter.select(record(Some("beta"))), None);
         filter.reach = Reach::Mesh;

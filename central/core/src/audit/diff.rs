@@ -34,7 +34,11 @@ pub(crate) fn between(old: &Catalog, new: &Catalog) -> TenantDiffs {
     for (index, id) in ids.iter().enumerate() {
         let (before, after) = (old.object(id), new.object(id));
         let mut add = |tenant: Option<TenantName>, versions: [Option<&CatalogObject>; 2]| {
-            diffs.entry(tenant).or_default().push(object_diff(id, versions, index < MAX_DETAILED_OBJECTS));
+            let mut diff = object_diff(id, versions, index < MAX_DETAILED_OBJECTS);
+            if diff.operation == DiffOperation::Update {
+                diff.fields.extend(owner_diff(id, old, new));
+            }
+            diffs.entry(tenant).or_default().push(diff);
         };
         let from = before.as_ref().map(|object| tenant_of(old, object).cloned());
         let to = after.as_ref().map(|object| tenant_of(new, object).cloned());
@@ -87,6 +91,12 @@ fn object_diff(id: &ObjectId, [before, after]: [Option<&CatalogObject>; 2], is_d
         diff.fields.truncate(fitting);
     }
     diff
+}
+
+/// The owner is no field of the object, but decides who may replace a key's secret.
+fn owner_diff(id: &ObjectId, old: &Catalog, new: &Catalog) -> Option<FieldDiff> {
+    let [old, new] = [old, new].map(|catalog| catalog.owner(id).as_str());
+    (old != new).then(|| FieldDiff { field: "owner".to_owned(), old: old.into(), new: new.into() })
 }
 
 /// Lists the differing fields in the order of their names. Lists are compared whole.

@@ -105,3 +105,11 @@ fn a_large_change_names_every_object_in_records_of_bounded_size() {
     let changes: Vec<_> = records(&outcome).into_iter().flat_map(|record| record.changes).collect();
     assert_eq!((changes.len(), changes.iter().filter(|change| change.truncated).count()), (1_200, 200));
 }
+
+#[test]
+fn the_record_of_a_takeover_names_both_owners() {
+    let mut log = at_level_2();
+    log.change(base_objects());
+    let taken = log.change(vec![Change::set_owner(key(false).id(), wire::catalog::Owner::Api)]);
+    assert!(taken.records[0].line().contains(r#""fields":[{"field":"owner","old":"files","new":"api"}]"#));
+}
