@@ -247,3 +247,30 @@ proptest! {
         prop_assert_eq!(verify(&token, [&issuer()], Purpose::Client, NOW).is_ok(), is_same);
     }
 }
+
+#[test]
+fn signed_claims_that_were_mutated_verify_only_with_the_issuer_the_audience_and_a_future_expiry() {
+    let (signer, issuer) = (TestSigner::new(1), issuer());
+    fuzzing::check(&[claims(&json!({ "nbf": 1_000, "iat": 1_000.5 })).to_string()], |text| {
+        let Ok(claims) = serde_json::from_slice::<Value>(text) else { return };
+        if outcome(&signer.sign(&claims), &issuer, Purpose::Client) == "ok" {
+            assert_eq!((&claims["iss"], &claims["aud"]), (&json!(URL), &json!(AUDIENCE)));
+            assert!(claims["sub"].is_string() && claims["exp"].as_f64().unwrap() > 1_000.0);
+        }
+    });
+}
+
+#[test]
+fn a_mutated_document_of_an_issuer_is_refused_or_reads_back() {
+    let elliptic = r#"{"keys":[{"kty":"EC","crv":"P-256","use":"sig","alg":"ES256","x":"AQID","y":"BAUG"}]}"#;
+    let discovery = json!({ "issuer": URL, "jwks_uri": "https://keys.example.com:8443/jwks" }).to_string();
+    let samples = [write_key_set(&[TestSigner::new(1).public_key()]), elliptic.to_owned(), discovery];
+    fuzzing::check(&samples, |document| {
+        if let Ok(keys) = read_key_set(document) {
+            assert_eq!(read_key_set(write_key_set(&keys).as_bytes()), Ok(keys));
+        }
+        if let Ok(Discovery { jwks_uri, .. }) = Discovery::read(document, URL) {
+            assert!(check_url(&jwks_uri, false).is_err() || jwks_uri.starts_with("https://"));
+        }
+    });
+}
