@@ -13,6 +13,7 @@ mod edit;
 pub(crate) mod identities;
 pub(crate) mod keys;
 mod ledger;
+pub(crate) mod login;
 mod members;
 mod models;
 mod nodes;
@@ -69,7 +70,8 @@ pub(crate) struct CliArgs {
 
 const NOTES: &str = "\
 Commands find the mesh by their flags (--mesh, --admin, --credentials, --context), then by PORTOLAN_MESH,
-PORTOLAN_ADMIN, PORTOLAN_CREDENTIALS and PORTOLAN_CONTEXT, then by the current context.
+PORTOLAN_ADMIN, PORTOLAN_CREDENTIALS and PORTOLAN_CONTEXT, then by the current context. PORTOLAN_TOKEN replaces
+the certificate or session, unless --credentials is given.
 `portolan COMMAND --help` shows a command's options and examples.
 
 Exit codes: 0 success; 1 local error; 2 invalid arguments; 3 invalid files or configuration (nothing was changed);
@@ -165,6 +167,15 @@ pub(crate) enum Command {
     Set(SetArgs),
     /// Delete objects; refused while another object refers to them
     Delete(DeleteArgs),
+    /// Sign in at the mesh's identity provider, and save the session in a context
+    Login(login::LoginArgs),
+    /// End the session of `portolan login`
+    Logout(login::LogoutArgs),
+    /// Manage the tokens with which automation calls the admin API
+    AdminTokens {
+        #[command(subcommand)]
+        command: login::AdminTokensCommand,
+    },
     /// Show your identity, roles and permissions
     Whoami(ReportArgs),
     /// List epochs (configuration versions), newest first

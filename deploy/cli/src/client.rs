@@ -1,7 +1,8 @@
-//! Client for central's admin API: JSON over HTTPS, authenticated with the operator's certificate (mTLS).
+//! Client for central's admin API: JSON over HTTPS, with the operator's certificate (mTLS) or a bearer token.
 //!
 //! Any central node can serve a request. Nodes are tried in the given order until one is reachable and available.
 
+mod bearer;
 mod download;
 
 use std::error::Error;
@@ -22,6 +23,9 @@ use serde::de::DeserializeOwned;
 use tokio_rustls::TlsConnector;
 
 use crate::failure::{CliError, ExitReason};
+pub(crate) use bearer::Bearer;
+
+const ALPN: &[&[u8]] = &[b"http/1.1"];
 
 /// Timeout for connecting to a node, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,8 +40,19 @@ const MAX_RESPONSE_BYTES: usize = 512 * 1024 * 1024;
 pub(crate) struct AdminClient {
     host: Host,
     nodes: Vec<String>,
-    tls: TlsConnector,
+    /// Tried in order until one accepts the server's certificate.
+    trust: Vec<ServerTrust>,
+    /// `None` if the client has a certificate.
+    bearer: Option<Bearer>,
     response_timeout: Duration,
+}
+
+/// A way to verify a central node.
+enum ServerTrust {
+    /// By its identity in the mesh.
+    Mesh(TlsConnector),
+    /// By a listener certificate for the host in its address.
+    HostName(TlsConnector),
 }
 
 /// A request to one node failed; the next node may succeed.
@@ -87,14 +102,19 @@ impl AdminClient {
         credentials: &NodeCredentials,
     ) -> Result<Self, CliError> {
         let expect = ExpectedPeer::role(base::Role::Central);
-        let tls = tls::client_config(credentials, &expect, &[b"http/1.1"]).map_err(CliError::local)?;
+        let tls = tls::client_config(credentials, &expect, ALPN).map_err(CliError::local)?;
+        Ok(Self::with_trust(host, nodes, vec![ServerTrust::Mesh(TlsConnector::from(Arc::new(tls)))], None))
+    }
+
+    fn with_trust(host: &Host, nodes: &[String], trust: Vec<ServerTrust>, bearer: Option<Bearer>) -> Self {
         let nodes = nodes.iter().map(|node| node.trim_start_matches("https://").trim_end_matches('/'));
-        Ok(Self {
+        Self {
             host: host.clone(),
             nodes: nodes.map(str::to_owned).collect(),
-            tls: TlsConnector::from(Arc::new(tls)),
+            trust,
+            bearer,
             response_timeout: RESPONSE_TIMEOUT,
-        })
+        }
     }
 
     /// The same client, for a request that takes longer than a commit.
@@ -131,8 +151,13 @@ impl AdminClient {
         body: Bytes,
     ) -> Result<T, CliError> {
         let (mut tried, mut certificates) = (Vec::new(), 0);
+        let mut token = self.token(None).await?;
         for node in &self.nodes {
-            match self.exchange(node, &method, path, body.clone()).await {
+            let mut outcome = self.exchange(node, &method, path, body.clone(), token.as_deref()).await;
+            if matches!(outcome, Ok((StatusCode::UNAUTHORIZED, _))) && self.renew(&mut token).await? {
+                outcome = self.exchange(node, &method, path, body.clone(), token.as_deref()).await;
+            }
+            match outcome {
                 Ok((status, response)) if status.is_success() => {
                     let malformed =
                         |error| CliError::local(format!("{node} sent an unexpected response: {error}"));
@@ -148,7 +173,7 @@ impl AdminClient {
                 }
             }
         }
-        Err(no_node_error(&tried, certificates))
+        Err(no_node_error(&tried, certificates, self.bearer.is_some()))
     }
 
     async fn exchange(
@@ -157,6 +182,7 @@ impl AdminClient {
         method: &Method,
         path: &str,
         body: Bytes,
+        token: Option<&str>,
     ) -> Result<(StatusCode, Bytes), NodeRequestError> {
         let stream = self.host.timeout(CONNECT_TIMEOUT, self.connect(node)).await.map_err(timed_out)??;
         let timeout = self.response_timeout + Duration::from_secs((body.len() / BYTES_PER_SECOND) as u64);
@@ -165,7 +191,7 @@ impl AdminClient {
                 hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
             let connection =
                 self.host.spawn("admin connection", async move { drop(connection.await) }).abort_on_drop();
-            let request = Request::builder()
+            let request = bearer::authorize(Request::builder(), token)
                 .method(method)
                 .uri(path)
                 .header(http::header::HOST, node)
@@ -190,22 +216,40 @@ impl AdminClient {
         let parts = node.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let (host, port) =
             parts.ok_or_else(|| NodeRequestError::new("the address must have the form HOST:PORT"))?;
-        let stream = self.host.connect(host, port).await.map_err(|error| NodeRequestError::from(&error))?;
-        let name = ServerName::try_from(tls::SERVER_NAME).map_err(|error| NodeRequestError::from(&error))?;
-        self.tls.connect(name, stream).await.map_err(|error| NodeRequestError::from(&error))
+        let mut failure = NodeRequestError::new("no CA is trusted");
+        for trust in &self.trust {
+            let (connector, name) = match trust {
+                ServerTrust::Mesh(connector) => (connector, tls::SERVER_NAME),
+                ServerTrust::HostName(connector) => (connector, host.trim_matches(['[', ']'])),
+            };
+            let name =
+                ServerName::try_from(name.to_owned()).map_err(|error| NodeRequestError::from(&error))?;
+            let stream =
+                self.host.connect(host, port).await.map_err(|error| NodeRequestError::from(&error))?;
+            match connector.connect(name, stream).await {
+                Ok(stream) => return Ok(stream),
+                Err(error) => failure = NodeRequestError::from(&error),
+            }
+            if !failure.is_certificate_error {
+                break;
+            }
+        }
+        Err(failure)
     }
 }
 
 /// The error after every node was `tried`, of which `certificates` failed on a certificate.
-fn no_node_error(tried: &[String], certificates: usize) -> CliError {
+fn no_node_error(tried: &[String], certificates: usize, is_bearer: bool) -> CliError {
     if certificates > 0 && certificates == tried.len() {
         let message = format!(
             "central and this command do not accept each other's certificates\n  {}",
             tried.join("\n  ")
         );
-        return CliError::new(ExitReason::Refused, message).hint(
-                "inspect the certificate with `portolan pki show`; issue an operator certificate for this mesh with `portolan pki issue --role operator`",
-            );
+        return CliError::new(ExitReason::Refused, message).hint(if is_bearer {
+            "give the mesh's ca.pem with --ca; central demands a certificate until it has an issuer with `sign_in`, or an admin token"
+        } else {
+            "inspect the certificate with `portolan pki show`; issue an operator certificate for this mesh with `portolan pki issue --role operator`"
+        });
     }
     let message = format!("no central node is available\n  {}", tried.join("\n  "));
     CliError::new(ExitReason::Unreachable, message)
@@ -221,7 +265,11 @@ fn response_error(status: StatusCode, response: &[u8]) -> CliError {
         StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => ExitReason::Invalid,
         _other => ExitReason::Refused,
     };
-    CliError::new(exit, error_message(status, response))
+    let error = CliError::new(exit, error_message(status, response));
+    if status == StatusCode::UNAUTHORIZED {
+        return error.hint("check PORTOLAN_TOKEN, or sign in again with `portolan login`");
+    }
+    error
 }
 
 /// Extracts the message and validation errors from an error response.

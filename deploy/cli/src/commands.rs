@@ -1,5 +1,6 @@
 //! Operator commands, which call central's admin API.
 
+pub(crate) mod admin_tokens;
 pub(crate) mod audit;
 pub(crate) mod backup;
 mod bills;
@@ -12,6 +13,7 @@ pub(crate) mod identities;
 pub(crate) mod keys;
 mod leases;
 mod ledger;
+pub(crate) mod login;
 mod members;
 mod operator;
 mod placement;
@@ -34,9 +36,9 @@ use serde::Serialize;
 use crate::args::{self, AdminArgs, BillsCommand, LedgerCommand, ReportArgs};
 use crate::client::AdminClient;
 use crate::confirm::confirm;
-use crate::context::resolve;
+use crate::context::{Identity, MeshAccess, resolve};
 use crate::failure::{CliError, CliResult};
-use crate::{node, out};
+use crate::{environment, node, out};
 
 pub(crate) fn status(report: &ReportArgs, all: bool) -> CliResult {
     with_admin(&report.reach, |admin| async move { status::show(&admin, report.json, all).await })
@@ -173,10 +175,17 @@ pub(crate) fn with_admin<F: Future<Output = CliResult>>(
     work: impl FnOnce(AdminClient) -> F,
 ) -> CliResult {
     node::block_on(async {
-        let host = Host::real();
-        let (nodes, credentials) = resolve(reach)?;
-        let credentials = operator::load_credentials(&host, &credentials).await?;
-        work(AdminClient::new(&host, &nodes, &credentials)?).await
+        let MeshAccess { admin: nodes, identity } = resolve(reach)?;
+        let admin = match identity {
+            Identity::Certificate(dir) => {
+                let host = Host::real();
+                AdminClient::new(&host, &nodes, &operator::load_credentials(&host, &dir).await?)?
+            }
+            Identity::Bearer(bearer, ca) => {
+                AdminClient::without_certificate(&environment::node_host(), &nodes, ca.as_deref(), bearer)?
+            }
+        };
+        work(admin).await
     })
 }
 

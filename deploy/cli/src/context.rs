@@ -1,10 +1,12 @@
 //! Selects the mesh that an operator command talks to.
 //!
 //! The admin addresses and the credentials each come from the first source that has them: the flags, the environment,
-//! then the context. `--context` is a flag, so it also disables the environment.
+//! then the context. `--context` is a flag, so it also disables the environment. The exception is `PORTOLAN_TOKEN`,
+//! which yields only to `--credentials`: a job that was given a token must not act as whoever has files on its machine.
 
 mod command;
 mod file;
+pub(crate) mod session;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -12,23 +14,38 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 
 use crate::args::AdminArgs;
+use crate::client::Bearer;
 use crate::failure::{CliError, ExitReason};
 use crate::files::MESH_INFO_FILE;
 use crate::{environment, files};
 pub(crate) use command::run;
 use file::{Connection, ContextFile};
+use session::StoredSession;
 
 const MESH: &str = "PORTOLAN_MESH";
 const ADMIN: &str = "PORTOLAN_ADMIN";
 const CREDENTIALS: &str = "PORTOLAN_CREDENTIALS";
 const CONTEXT: &str = "PORTOLAN_CONTEXT";
-const VARIABLES: [&str; 4] = [MESH, ADMIN, CREDENTIALS, CONTEXT];
+const CA: &str = "PORTOLAN_CA";
+pub(crate) const TOKEN: &str = "PORTOLAN_TOKEN";
+const VARIABLES: [&str; 6] = [MESH, ADMIN, CREDENTIALS, CONTEXT, CA, TOKEN];
 
 /// Looks up an environment variable that is set and not empty.
-type Variables<'a> = &'a dyn Fn(&str) -> Option<OsString>;
+pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<OsString>;
 
-/// The admin addresses and the directory of the operator's credentials.
-type MeshAccess = (Vec<String>, PathBuf);
+/// The admin addresses of a mesh, and the way to authenticate there.
+pub(crate) struct MeshAccess {
+    pub(crate) admin: Vec<String>,
+    pub(crate) identity: Identity,
+}
+
+/// An operator's credentials.
+pub(crate) enum Identity {
+    /// The directory of a certificate.
+    Certificate(PathBuf),
+    /// A token, and the file of the CAs that verify central.
+    Bearer(Bearer, Option<PathBuf>),
+}
 
 /// The fields of `mesh.json` that are needed to reach the admin API.
 #[derive(Deserialize)]
@@ -42,49 +59,89 @@ pub(crate) fn resolve(reach: &AdminArgs) -> Result<MeshAccess, CliError> {
     select(reach, &environment::variable)?.ok_or_else(|| {
         CliError::local("no mesh was specified").hint(
             "add --mesh DIR for the data directory of `portolan serve` or `portolan up`, or --admin HOST:PORT,… and \
-             --credentials DIR; `portolan context add` saves them",
+             --credentials DIR; `portolan context add` saves them, and `portolan login` needs no credentials",
         )
     })
 }
 
 /// The data directory by which the mesh is selected, if it is; its process need not be running.
 pub(crate) fn mesh_directory(reach: &AdminArgs) -> Result<Option<PathBuf>, CliError> {
-    Ok(merge(reach, &environment::variable)?.mesh)
+    Ok(merge(reach, &environment::variable, token(reach, &environment::variable).is_none())?.0.mesh)
 }
 
-/// Merges the sources until one completes the settings or names a data directory, which supplies the rest.
-fn merge(reach: &AdminArgs, variables: Variables<'_>) -> Result<Connection, CliError> {
-    let AdminArgs { mesh, admin, credentials, context } = reach;
-    let mut found = Connection { mesh: mesh.clone(), admin: admin.clone(), credentials: credentials.clone() };
+fn token(reach: &AdminArgs, variables: Variables<'_>) -> Option<String> {
+    let given = variables(TOKEN).filter(|_token| reach.credentials.is_none())?;
+    Some(given.to_string_lossy().trim().to_owned())
+}
+
+/// Merges the sources until one completes the settings or names a data directory, which supplies the rest. Also returns
+/// the name of the context, if one was used.
+fn merge(
+    reach: &AdminArgs,
+    variables: Variables<'_>,
+    needs_credentials: bool,
+) -> Result<(Connection, Option<String>), CliError> {
+    let AdminArgs { mesh, admin, credentials, ca, context } = reach;
+    let ca = ca.clone().or_else(|| variables(CA).filter(|_path| context.is_none()).map(PathBuf::from));
+    let mut found = Connection {
+        mesh: mesh.clone(),
+        admin: admin.clone(),
+        credentials: credentials.clone(),
+        ca,
+        session: None,
+    };
     if !found.is_complete() && context.is_none() {
         found.fill(from_environment(variables, &found)?);
     }
-    if !found.is_complete() {
-        let named = context.clone().or_else(|| Some(variables(CONTEXT)?.to_string_lossy().into_owned()));
-        let file = file_path(variables).map(|path| ContextFile::read(&path)).transpose()?.unwrap_or_default();
-        if let Some(name) = named.as_ref().or(file.current.as_ref()) {
-            found.fill(file.get(name)?.clone());
-        }
+    let named = context.clone().or_else(|| Some(variables(CONTEXT)?.to_string_lossy().into_owned()));
+    if found.is_complete() || !(needs_credentials || found.admin.is_empty() || named.is_some()) {
+        return Ok((found, None));
     }
-    Ok(found)
+    let file = file_path(variables).map(|path| ContextFile::read(&path)).transpose()?.unwrap_or_default();
+    let name = named.or_else(|| file.current.clone());
+    if let Some(name) = &name {
+        found.fill(file.get(name)?.clone());
+    }
+    Ok((found, name))
+}
+
+/// As [`merge`], with the settings of a data directory in place of its path.
+fn locate(
+    reach: &AdminArgs,
+    variables: Variables<'_>,
+    needs_credentials: bool,
+) -> Result<(Connection, Option<String>), CliError> {
+    let (mut found, context) = merge(reach, variables, needs_credentials)?;
+    if let Some(dir) = found.mesh.take() {
+        let MeshInfo { admin, operator } = read_mesh_info(&dir)?;
+        found.fill(Connection { admin, credentials: Some(operator), ..Connection::default() });
+    }
+    Ok((found, context))
 }
 
 /// Finds the selected mesh; `None` if no flag, variable or context names one.
 fn select(reach: &AdminArgs, variables: Variables<'_>) -> Result<Option<MeshAccess>, CliError> {
-    let mut found = merge(reach, variables)?;
-    if let Some(dir) = found.mesh.take() {
-        let MeshInfo { admin, operator } = read_mesh_info(&dir)?;
-        found.fill(Connection { mesh: None, admin, credentials: Some(operator) });
-    }
+    let token = token(reach, variables);
+    let (found, context) = locate(reach, variables, token.is_none())?;
+    let (ca, admin) = (found.authorities(), found.admin);
+    let identity = match (token, found.credentials, context.filter(|_name| found.session.is_some())) {
+        (Some(token), _, _) => Some(Identity::Bearer(Bearer::Fixed(token), ca)),
+        (None, Some(dir), _) => Some(Identity::Certificate(dir)),
+        (None, None, Some(name)) => {
+            let session = StoredSession::new(required_file_path(variables)?, name, admin.clone());
+            Some(Identity::Bearer(Bearer::Session(session), ca))
+        }
+        (None, None, None) => None,
+    };
     let missing = |message: &str, hint: String| Err(CliError::new(ExitReason::Usage, message).hint(hint));
-    match (found.admin.is_empty(), found.credentials) {
-        (false, Some(credentials)) => Ok(Some((found.admin, credentials))),
+    match (admin.is_empty(), identity) {
+        (false, Some(identity)) => Ok(Some(MeshAccess { admin, identity })),
         (true, None) => Ok(None),
         (false, None) => missing(
             "admin addresses need credentials",
-            format!("add --credentials DIR, or set {CREDENTIALS}"),
+            format!("run `portolan login`, add --credentials DIR, or set {CREDENTIALS} or {TOKEN}"),
         ),
-        (true, Some(_credentials)) => {
+        (true, Some(_identity)) => {
             missing("credentials need admin addresses", format!("add --admin HOST:PORT,…, or set {ADMIN}"))
         }
     }
@@ -100,7 +157,8 @@ fn from_environment(variables: Variables<'_>, flags: &Connection) -> Result<Conn
         let message = format!("{MESH} and {ADMIN} are both set and may name different meshes");
         return Err(CliError::new(ExitReason::Usage, message).hint("unset one, or choose with a flag"));
     }
-    Ok(Connection { mesh, admin, credentials: variables(CREDENTIALS).map(PathBuf::from) })
+    let credentials = variables(CREDENTIALS).map(PathBuf::from);
+    Ok(Connection { mesh, admin, credentials, ..Connection::default() })
 }
 
 /// The path of the contexts file. The XDG specification says to ignore a relative `XDG_CONFIG_HOME`.
@@ -110,13 +168,33 @@ fn file_path(variables: Variables<'_>) -> Option<PathBuf> {
     Some(dir.join("portolan/contexts.toml"))
 }
 
+fn required_file_path(variables: Variables<'_>) -> Result<PathBuf, CliError> {
+    file_path(variables).ok_or_else(|| {
+        CliError::local("there is no directory for contexts").hint("set XDG_CONFIG_HOME or HOME")
+    })
+}
+
 impl Connection {
+    /// Whether all of `addresses` are its own.
+    fn lists(&self, addresses: &[String]) -> bool {
+        addresses.iter().all(|address| self.admin.contains(address))
+    }
+
+    /// The file of the CAs that verify central for a client without a certificate.
+    fn authorities(&self) -> Option<PathBuf> {
+        self.ca.clone().or_else(|| Some(self.credentials.as_ref()?.join(mesh::CA_FILE)))
+    }
+
     const fn is_complete(&self) -> bool {
         self.mesh.is_some() || (!self.admin.is_empty() && self.credentials.is_some())
     }
 
     /// Takes the settings that are still missing from `source`.
     fn fill(&mut self, source: Self) {
+        // A session's token goes only to the addresses at which it was obtained.
+        let is_same_mesh = source.lists(&self.admin);
+        self.session = source.session.filter(|_session| is_same_mesh);
+        self.ca = self.ca.take().or(source.ca);
         if self.admin.is_empty() {
             self.admin = source.admin;
         }
@@ -161,7 +239,14 @@ mod tests {
             let variables =
                 |name: &str| set.iter().find(|one| one.0 == name).map(|one| OsString::from(one.1));
             match select(&reach, &variables) {
-                Ok(Some((admin, credentials))) => format!("{} {}", admin.join("+"), credentials.display()),
+                Ok(Some(MeshAccess { admin, identity })) => match identity {
+                    Identity::Certificate(dir) => format!("{} {}", admin.join("+"), dir.display()),
+                    Identity::Bearer(bearer, ca) => {
+                        let token =
+                            if let Bearer::Fixed(token) = &bearer { token.as_str() } else { "session" };
+                        format!("{} {token} {}", admin.join("+"), ca.unwrap_or_default().display())
+                    }
+                },
                 Ok(None) => "none".to_owned(),
                 Err(error) => error.message().to_owned(),
             }
@@ -188,5 +273,18 @@ mod tests {
         assert_eq!(chosen(&["--credentials", "/f"], &[]), "a:1 /f");
         assert_eq!(chosen(&["--admin", "f:1", "--credentials", "/f"], &[(MESH, "/gone")]), "f:1 /f");
         assert!(chosen(&[], &[(MESH, dir), (ADMIN, "e:1")]).contains("both set"));
+
+        let token = (TOKEN, "t\n");
+        assert_eq!(chosen(&[], &[token]), "a:1 t /a/ca.pem");
+        assert_eq!(chosen(&["--mesh", dir], &[token]), "m:1 t /m/ca.pem");
+        assert_eq!(chosen(&["--admin", "f:1"], &[token]), "f:1 t ");
+        assert_eq!(chosen(&["--admin", "f:1"], &[token, (CA, "/c")]), "f:1 t /c");
+        assert_eq!(chosen(&["--credentials", "/f"], &[token]), "a:1 /f");
+
+        let session = "client_id = '', token_endpoint = '', access_token = '', renew_at = 0, expires = 0";
+        let context = format!("admin = ['s:1', 's:2'], ca = '/s', session = {{{session}}}");
+        write("portolan/contexts.toml", &format!("current = 's'\n[contexts]\ns = {{{context}}}"));
+        assert_eq!(chosen(&["--admin", "s:2"], &[]), "s:2 session /s");
+        assert_eq!(chosen(&["--admin", "f:1"], &[]), "admin addresses need credentials");
     }
 }

@@ -40,12 +40,12 @@ async fn examine(arguments: &Doctor) -> Result<Findings, CliError> {
     if let Some(dir) = served {
         targets::serve_directory(&host, &dir, arguments.data.is_none(), &mut findings).await;
     } else if checks_mesh {
-        let (admin, credentials) = crate::context::resolve(reach).map_err(|failure| {
+        let access = crate::context::resolve(reach).map_err(|failure| {
             failure.hint(
                 "name what to check: --data DIR, --config FILE, --mesh DIR, or --admin and --credentials",
             )
         })?;
-        cluster::check(&host, (&admin, &credentials), false, &mut findings).await;
+        cluster::check(&host, access, false, &mut findings).await;
     }
     Ok(findings)
 }

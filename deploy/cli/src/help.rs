@@ -16,12 +16,23 @@ use crate::out;
 
 /// The headings of the top-level help, and their commands in order.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Getting started", &["init", "import", "serve", "up", "context", "whoami", "status"]),
+    ("Getting started", &["init", "import", "serve", "up", "context", "login", "logout", "whoami", "status"]),
     (
         "Configuration",
         &[
-            "get", "plan", "apply", "validate", "schema", "openapi", "set", "delete", "epochs", "rollback",
-            "audit", "keys",
+            "get",
+            "plan",
+            "apply",
+            "validate",
+            "schema",
+            "openapi",
+            "set",
+            "delete",
+            "epochs",
+            "rollback",
+            "audit",
+            "keys",
+            "admin-tokens",
         ],
     ),
     ("Usage and budgets", &["usage", "receipts", "budgets", "leases", "ledger", "bills", "prices"]),

@@ -20,6 +20,7 @@ mod join;
 mod litellm;
 mod models;
 mod node;
+mod oauth;
 mod out;
 mod pki;
 mod prices;
@@ -89,6 +90,9 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Set(options) => commands::edit::set(&options),
         Command::Delete(options) => commands::edit::delete(&options),
         Command::Epochs(report) => commands::epochs(&report),
+        Command::Login(options) => commands::login::login(&options),
+        Command::Logout(options) => commands::login::logout(&options),
+        Command::AdminTokens { command } => commands::admin_tokens::run(&command),
         Command::Whoami(report) => commands::whoami::whoami(&report),
         Command::Rollback { epoch, confirm, report } => commands::rollback(epoch, confirm.yes, &report),
         Command::Keys { command } => commands::keys::run(&command),

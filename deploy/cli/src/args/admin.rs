@@ -31,6 +31,14 @@ pub(crate) struct AdminArgs {
     pub(crate) credentials: Option<PathBuf>,
     #[arg(
         long,
+        value_name = "FILE",
+        conflicts_with = "credentials",
+        help_heading = CONNECTION,
+        help = "CA that verifies central for a token or a sign-in; default: the system's CAs [env: PORTOLAN_CA]"
+    )]
+    pub(crate) ca: Option<PathBuf>,
+    #[arg(
+        long,
         value_name = "NAME",
         help_heading = CONNECTION,
         help = "Context to use instead of the current one [env: PORTOLAN_CONTEXT]"

@@ -55,8 +55,14 @@ impl AdminClient {
     /// Begins a `GET` at the first node that is available.
     pub(crate) async fn download(&self, path: &str) -> Result<Download, CliError> {
         let (mut tried, mut certificates) = (Vec::new(), 0);
+        let mut token = self.token(None).await?;
         for node in &self.nodes {
-            match self.begin_download(node, path).await {
+            let mut begun = self.begin_download(node, path, token.as_deref()).await;
+            let is_refused = begun.as_ref().is_ok_and(|download| download.status == StatusCode::UNAUTHORIZED);
+            if is_refused && self.renew(&mut token).await? {
+                begun = self.begin_download(node, path, token.as_deref()).await;
+            }
+            match begun {
                 Ok(download) if download.status.is_success() => return Ok(download),
                 Ok(download) => {
                     let (status, body) = (download.status, download.error_body().await);
@@ -74,17 +80,24 @@ impl AdminClient {
                 }
             }
         }
-        Err(no_node_error(&tried, certificates))
+        Err(no_node_error(&tried, certificates, self.bearer.is_some()))
     }
 
-    async fn begin_download(&self, node: &str, path: &str) -> Result<Download, NodeRequestError> {
+    async fn begin_download(
+        &self,
+        node: &str,
+        path: &str,
+        token: Option<&str>,
+    ) -> Result<Download, NodeRequestError> {
         let stream = self.host.timeout(CONNECT_TIMEOUT, self.connect(node)).await.map_err(timed_out)??;
         let begin = async {
             let (mut sender, connection) =
                 hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
             let connection =
                 self.host.spawn("admin connection", async move { drop(connection.await) }).abort_on_drop();
-            let request = Request::get(path).header(http::header::HOST, node).body(Empty::<Bytes>::new())?;
+            let request = super::bearer::authorize(Request::get(path), token)
+                .header(http::header::HOST, node)
+                .body(Empty::<Bytes>::new())?;
             let (head, body) = sender.send_request(request).await?.into_parts();
             let (host, node) = (self.host.clone(), node.to_owned());
             let download = Download { host, node, status: head.status, body, _connection: connection };

@@ -1,6 +1,6 @@
 //! `portolan whoami`: the identity and the roles that central sees.
 
-use central::api::MeResponse;
+use central::api::{HeldRole, MeResponse};
 
 use crate::args::ReportArgs;
 use crate::failure::CliResult;
@@ -17,25 +17,31 @@ pub(crate) fn whoami(report: &ReportArgs) -> CliResult {
     })
 }
 
-fn lines(me: &MeResponse) -> Vec<String> {
-    let roles = me.roles.iter().map(|held| match &held.tenant {
+/// The roles with their scopes, in one line.
+pub(super) fn roles(held: &[HeldRole]) -> String {
+    let roles = held.iter().map(|held| match &held.tenant {
         Some(tenant) => format!("{} of tenant {tenant}", held.role),
         None => format!("{} of the mesh", held.role),
     });
-    let mut roles = roles.collect::<Vec<_>>().join(", ");
+    roles.collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn lines(me: &MeResponse) -> Vec<String> {
+    let mut roles = roles(&me.roles);
     if roles.is_empty() {
         roles.push_str("none; ask an admin for a role binding");
     }
     let mut lines = vec![format!("Name         {} ({})", me.name, me.method)];
-    lines.extend((!me.groups.is_empty()).then(|| format!("Groups       {}", me.groups.join(", "))));
+    lines.extend(
+        (!me.groups.is_empty())
+            .then(|| format!("Groups       {}", settings::escape_controls(&me.groups.join(", ")))),
+    );
     lines.extend([format!("Roles        {roles}"), format!("Permissions  {}", me.permissions.join(", "))]);
     lines
 }
 
 #[cfg(test)]
 mod tests {
-    use central::api::HeldRole;
-
     use super::*;
 
     #[test]

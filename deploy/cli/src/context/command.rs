@@ -10,15 +10,14 @@ use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{environment, files, out};
 
 pub(crate) fn run(options: ContextArgs) -> CliResult {
-    let path = super::file_path(&environment::variable).ok_or_else(|| {
-        CliError::local("there is no directory for contexts").hint("set XDG_CONFIG_HOME or HOME")
-    })?;
+    let path = super::required_file_path(&environment::variable)?;
     let file = apply(&path, options.command)?;
     let is_current = |name: &String| file.current.as_ref() == Some(name);
     if options.json {
         let row = |(name, to): (&String, &Connection)| {
             let current = is_current(name);
-            json!({"name": name, "current": current, "mesh": to.mesh, "admin": to.admin, "credentials": to.credentials})
+            json!({"name": name, "current": current, "mesh": to.mesh, "admin": to.admin, "credentials": to.credentials,
+                "ca": to.ca, "signed_in": to.session.is_some()})
         };
         out::json(&file.contexts.iter().map(row).collect());
         return Ok(());
@@ -32,7 +31,7 @@ pub(crate) fn run(options: ContextArgs) -> CliResult {
             name.clone(),
             shown(&to.mesh),
             to.admin.join(","),
-            shown(&to.credentials),
+            if to.session.is_some() { "signed in".to_owned() } else { shown(&to.credentials) },
         ]);
     }
     if table.is_empty() {
@@ -51,8 +50,12 @@ fn apply(path: &Path, command: ContextCommand) -> Result<ContextFile, CliError> 
     match command {
         ContextCommand::Add { name, mesh, admin, credentials, select } => {
             admin.iter().try_for_each(|address| check_address(address))?;
-            let connection =
-                Connection { mesh: directory(mesh)?, admin, credentials: directory(credentials)? };
+            let connection = Connection {
+                mesh: directory(mesh)?,
+                admin,
+                credentials: directory(credentials)?,
+                ..Connection::default()
+            };
             ContextFile::update(path, |file| {
                 if select || file.contexts.is_empty() {
                     file.current = Some(name.to_string());
@@ -77,7 +80,7 @@ fn apply(path: &Path, command: ContextCommand) -> Result<ContextFile, CliError> 
     }
 }
 
-fn check_address(address: &str) -> CliResult {
+pub(super) fn check_address(address: &str) -> CliResult {
     let bare = address.trim_start_matches("https://").trim_end_matches('/');
     match bare.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok() => {

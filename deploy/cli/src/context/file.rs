@@ -1,4 +1,4 @@
-//! The file of named contexts. It holds addresses and paths, and no secret.
+//! The file of named contexts. It holds the tokens of `portolan login`, so only its owner may read it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::files::{self, ReadAccess};
+use crate::oauth::Session;
 
 /// Connection settings from one source: flags, the environment or a context. Any of them may be absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +19,11 @@ pub(super) struct Connection {
     pub(super) admin: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) credentials: Option<PathBuf>,
+    /// The CAs that verify central for a client without credentials.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ca: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) session: Option<Session>,
 }
 
 /// The content of `contexts.toml`.
@@ -45,13 +51,23 @@ impl ContextFile {
 
     /// Changes the file under a lock, so that concurrent commands lose no context.
     pub(super) fn update(path: &Path, change: impl FnOnce(&mut Self) -> CliResult) -> Result<Self, CliError> {
+        let _lock = Self::lock(path)?;
+        let mut file = Self::read(path)?;
+        change(&mut file)?;
+        file.write(path).map(|()| file)
+    }
+
+    /// Waits for the lock of the file, and holds it until the result is dropped.
+    pub(super) fn lock(path: &Path) -> Result<std::fs::File, CliError> {
         path.parent().map_or(Ok(()), files::make_private_dir)?;
         let lock = files::append(&path.with_extension("lock"))?;
         lock.lock().map_err(|error| CliError::local(format!("cannot lock {}: {error}", path.display())))?;
-        let mut file = Self::read(path)?;
-        change(&mut file)?;
-        files::write(path, &toml::to_string(&file).map_err(CliError::local)?, ReadAccess::Owner)?;
-        Ok(file)
+        Ok(lock)
+    }
+
+    /// Replaces the file. The caller holds its lock.
+    pub(super) fn write(&self, path: &Path) -> CliResult {
+        files::write(path, &toml::to_string(self).map_err(CliError::local)?, ReadAccess::Owner)
     }
 
     pub(super) fn get(&self, name: &str) -> Result<&Connection, CliError> {

@@ -1,7 +1,6 @@
 //! Checks of a running mesh: its nodes, their clocks, and the upstreams in its configuration.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use bytes::Bytes;
 use central::api::{CatalogResponse, ClocksResponse, StatusResponse};
@@ -13,6 +12,7 @@ use serde_json::Value;
 use super::findings::{Area, Findings, Severity};
 use super::machine::{self, DIAL_TIMEOUT};
 use crate::client::AdminClient;
+use crate::context::{Identity, MeshAccess};
 use crate::failure::CliResult;
 
 /// A larger difference between two clocks, in milliseconds, is a warning: records and budget windows disagree.
@@ -22,19 +22,23 @@ const SKEW_PROBLEM_MS: u64 = 60_000;
 /// Upstream servers that are dialled.
 const MAX_UPSTREAMS: usize = 64;
 
-/// Checks the mesh at the `admin` addresses. `is_local` is whether this machine is the one that calls upstreams.
-pub(super) async fn check(
-    host: &Host,
-    (admin, credentials): (&[String], &Path),
-    is_local: bool,
-    findings: &mut Findings,
-) {
-    let renew = "issue another with `portolan pki issue --role operator`";
-    let Some(credentials) = machine::credentials(host, (credentials, None), renew, findings).await else {
-        return;
+/// Checks the mesh of `access`. `is_local` is whether this machine is the one that calls upstreams.
+pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findings: &mut Findings) {
+    let admin = match access.identity {
+        Identity::Certificate(dir) => {
+            let renew = "issue another with `portolan pki issue --role operator`";
+            let Some(credentials) = machine::credentials(host, (dir.as_path(), None), renew, findings).await
+            else {
+                return;
+            };
+            AdminClient::new(host, &access.admin, &credentials)
+        }
+        Identity::Bearer(bearer, ca) => {
+            AdminClient::without_certificate(host, &access.admin, ca.as_deref(), bearer)
+        }
     };
     let checked: CliResult = async {
-        let admin = AdminClient::new(host, admin, &credentials)?;
+        let admin = admin?;
         let status: StatusResponse = admin.get("/v1/status").await?;
         nodes(&status, findings);
         listener_certificates(&status, findings);

@@ -11,6 +11,7 @@ use settings::{HostPort, ValueKind};
 use super::cluster;
 use super::findings::{Area, Findings, Severity};
 use super::machine::{self, Protocol};
+use crate::context::{Identity, MeshAccess};
 use crate::failure::CliResult;
 use crate::files;
 use crate::node;
@@ -147,7 +148,11 @@ pub(super) async fn serve_directory(
                     findings.ok(Area::Configuration, format!("process {} serves at {}", info.pid, info.url));
                 }
             }
-            cluster::check(host, (&info.admin, &info.operator), true, findings).await;
+            let access = MeshAccess {
+                admin: info.admin.clone(),
+                identity: Identity::Certificate(info.operator.clone()),
+            };
+            cluster::check(host, access, true, findings).await;
         }
         Ok(None) | Err(_) if is_running => {
             findings.problem(Area::Reachability, "the gateway has not finished starting", "see its log");

@@ -1,0 +1,70 @@
+//! Options of `portolan login`, `logout` and `admin-tokens`.
+
+use base::{Name, TenantName};
+use clap::{Args, Subcommand};
+
+use super::regions::seconds;
+use super::{ConfirmArgs, ReportArgs};
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  portolan login prod --admin central-eu:7500,central-us:7500 --ca ca.pem\n  portolan login"
+)]
+pub(crate) struct LoginArgs {
+    /// Context to store the session in; it becomes the current one [default: the selected context, or "default"]
+    pub(crate) name: Option<Name>,
+    /// Issuer to sign in at, if the mesh has several
+    #[arg(long, value_name = "NAME")]
+    pub(crate) issuer: Option<Name>,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  portolan logout\n  portolan logout --context prod")]
+pub(crate) struct LogoutArgs {
+    /// Context to use instead of the current one
+    #[arg(long, value_name = "NAME")]
+    pub(crate) context: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum AdminTokensCommand {
+    /// Create a token within your own roles; its secret is printed once and never stored
+    #[command(after_help = "Examples:\n  portolan admin-tokens create dashboards --role viewer\n  \
+        portolan admin-tokens create acme-ci --role admin --tenant acme --expires-in 90d --json")]
+    Create(CreateAdminTokenArgs),
+    /// List tokens with their roles, expiry and last use
+    #[command(after_help = "Examples:\n  portolan admin-tokens list")]
+    List(ReportArgs),
+    /// Permanently revoke a token
+    #[command(after_help = "Examples:\n  portolan admin-tokens revoke dashboards --yes")]
+    Revoke {
+        /// Name of the token
+        name: Name,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+        #[command(flatten)]
+        report: ReportArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateAdminTokenArgs {
+    /// Name of the token, unique in the mesh
+    pub(crate) name: Name,
+    /// The token's only role [default: the roles of the bindings that name the token]
+    #[arg(long, value_parser = ["viewer", "operator", "finance", "auditor", "admin", "member"])]
+    pub(crate) role: Option<String>,
+    /// Tenant of the role [default: the whole mesh]
+    #[arg(long, requires = "role")]
+    pub(crate) tenant: Option<TenantName>,
+    /// Lifetime of the token, at most 366d
+    #[arg(long, default_value = "30d", value_name = "DURATION", value_parser = seconds)]
+    pub(crate) expires_in: u64,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}

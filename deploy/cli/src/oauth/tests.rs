@@ -1,0 +1,110 @@
+//! Tests the OAuth client against scripted responses.
+
+use std::sync::Arc;
+
+use runtime::{AbortOnDrop, Lock};
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::*;
+
+/// An issuer on loopback that gives scripted responses in order.
+pub(crate) struct ScriptedIssuer {
+    url: String,
+    /// The bodies of the requests.
+    pub(crate) forms: Arc<Lock<Vec<String>>>,
+    _server: AbortOnDrop<()>,
+}
+
+impl ScriptedIssuer {
+    /// `script` gets the issuer's URL. A response with `error` has the status 400.
+    pub(crate) async fn start(host: &Host, script: impl FnOnce(&str) -> Vec<Value>) -> Self {
+        let listener = host.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let (responses, forms) = (script(&url), Arc::<Lock<Vec<String>>>::default());
+        let seen = Arc::clone(&forms);
+        let server = host.spawn("issuer", async move {
+            for response in responses {
+                let (mut stream, mut head) = (listener.accept().await.unwrap().0, String::new());
+                while !head.ends_with("\r\n\r\n") {
+                    head.push(char::from(stream.read_u8().await.unwrap().to_ascii_lowercase()));
+                }
+                let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+                let mut form = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+                stream.read_exact(&mut form).await.unwrap();
+                seen.lock().push(String::from_utf8(form).unwrap());
+                let (status, body) =
+                    (if response["error"].is_null() { 200 } else { 400 }, response.to_string());
+                let reply = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+                stream.write_all(reply.as_bytes()).await.unwrap();
+            }
+        });
+        Self { url, forms, _server: server.abort_on_drop() }
+    }
+
+    /// A session with the tokens `a1` and `r1`, whose access token has expired.
+    pub(crate) fn session(&self) -> Session {
+        Session {
+            client_id: "cli".to_owned(),
+            token_endpoint: format!("{}/token", self.url),
+            access_token: "a1".to_owned(),
+            refresh_token: Some("r1".to_owned()),
+            ..Session::default()
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_sign_in_asks_for_the_audience_and_sends_nothing_to_an_endpoint_without_tls() {
+    let host = Host::real();
+    let server = ScriptedIssuer::start(&host, |url| {
+        let document = |token: &str| json!({"issuer": url, "jwks_uri": url, "token_endpoint": token, "device_authorization_endpoint": format!("{url}/device")});
+        let code = json!({"device_code": "d", "user_code": "AB-CD", "verification_uri": "https://login.test", "expires_in": "600"});
+        vec![document(url), code, document("http://login.test/token")]
+    })
+    .await;
+    let issuer = SignInIssuer {
+        name: "corp".parse().unwrap(),
+        url: server.url.clone(),
+        allow_http: false,
+        client_id: "cli".to_owned(),
+        audience: "urn:admin".to_owned(),
+        scopes: vec!["openid".to_owned(), "groups".to_owned()],
+    };
+    let client = IssuerClient::new(&host).unwrap();
+    let grant = client.begin_device_flow(&issuer).await.unwrap();
+    assert_eq!((grant.code(), grant.interval.as_secs(), grant.lifetime.as_secs()), ("AB-CD", 5, 600));
+    assert_eq!(
+        server.forms.lock()[1],
+        "client_id=cli&scope=openid%20groups&audience=urn%3Aadmin&resource=urn%3Aadmin"
+    );
+    let refused = client.begin_device_flow(&issuer).await.err().unwrap();
+    assert!(refused.message().contains("`token_endpoint` must begin with https://"), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn polling_backs_off_and_ends_with_a_verdict_or_with_the_code() {
+    // The result, and the seconds that it took. The last response repeats.
+    async fn outcome(script: &[(u16, &str)]) -> (String, u64) {
+        let (host, mut polls) = (Host::real(), 0_usize);
+        let ask = || {
+            let (status, error) = script[polls.min(script.len() - 1)];
+            polls += 1;
+            let body = json!({"error": error}).to_string();
+            std::future::ready(read_response(status.try_into().unwrap(), body.as_bytes()))
+        };
+        let started = host.now();
+        let result = poll(&host, Duration::from_secs(2), Duration::from_secs(60), ask).await;
+        (result.err().map(|error| error.message).unwrap_or_default(), host.now().since(started).as_secs())
+    }
+    let pending = (400, "authorization_pending");
+    assert_eq!(outcome(&[pending, (400, "slow_down"), (503, "down"), (200, "")]).await, (String::new(), 23));
+    assert_eq!(
+        outcome(&[(400, "access_denied\n")]).await,
+        ("the issuer answered access_denied\\n".to_owned(), 2)
+    );
+    assert_eq!(
+        outcome(&[pending]).await,
+        ("the code has expired; run `portolan login` again".to_owned(), 60)
+    );
+}
