@@ -7,6 +7,7 @@ mod admin_tokens;
 mod audit;
 mod crashes;
 mod identities;
+mod issuers;
 mod recovery;
 mod registration;
 
