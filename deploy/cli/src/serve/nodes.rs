@@ -110,9 +110,10 @@ fn central_config(
         true => String::new(),
         false => format!("seal_keys = {}\n", quoted(&dir.seal_keys())?),
     };
+    // A dotted key, unlike an inline table, lets the file add `[admin.tls]`.
     let head = format!(
         "{acme}{seal_keys}data = {data}\nid = 1\nmesh = {{ listen = \"{listen}\", credentials = {credentials} }}\n\
-         admin = {{ listen = \"{admin}\" }}\n\
+         admin.listen = \"{admin}\"\n\
          members = [{{ id = 1, name = \"{name}\", region = \"{region}\", mesh = \"{advertise}\" }}]\n",
         data = quoted(&dir.data(Role::Central))?,
         listen = state.central.listen,

@@ -1,0 +1,129 @@
+#!/usr/bin/env bash
+# Runs the configuration and the commands of docs/sign-in.md against oidc-provider; only the addresses and the group differ.
+# It also renews a session, rotates the provider's signing key, and stops the provider.
+# shellcheck source=tests/real/peers/lib.sh
+source "$(dirname "$0")/peers/lib.sh"
+# shellcheck source=tests/real/peers/oidc.sh
+source "$PEERS/oidc.sh"
+cd "$PEERS/../../.."
+[ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
+executable=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}")
+page=$PWD/docs/sign-in.md
+install_oidc
+
+work=$(mktemp -d)
+gateway='' login=''
+end() { [ -z "$1" ] || { kill -TERM "$1" 2>/dev/null && wait "$1"; } || true; }
+cleanup() {
+    local status=$?
+    end "$login"
+    end "$gateway"
+    stop_oidc
+    if [ "$status" = 0 ]; then rm -rf "$work"; else echo "FAIL; logs are kept in $work"; fi
+}
+trap cleanup EXIT
+cd "$work"
+read -r oidc_port admin_port gateway_port < <(python3 -c '
+import socket
+held = [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]
+print(*(one.getsockname()[1] for one in held))')
+issuer=http://127.0.0.1:$oidc_port admin=127.0.0.1:$admin_port contexts=$work/config/portolan/contexts.toml
+unset "${!PORTOLAN_@}"
+mkdir bin
+ln -s "$executable" bin/portolan
+export XDG_CONFIG_HOME=$work/config PATH=$work/bin:$PATH
+
+check() { # a description, then a command
+    "${@:2}" >/dev/null || die "FAIL $1"
+    echo "PASS $1"
+}
+await() {
+    for _ in $(seq 150); do
+        if "$@" >/dev/null 2>&1; then return 0; fi
+        sleep 0.2
+    done
+    return 1
+}
+block() { # a language, and a text of the block
+    awk -v fence="\`\`\`$1" -v wanted="$2" '
+        $0 == fence { inside = 1; text = ""; next }
+        inside && /^```/ { inside = 0; if (index(text, wanted)) { printf "%s", text; exit } }
+        inside { text = text $0 "\n" }' "$page" |
+        sed "s|https://login.example.com|$issuer|; s/central-eu:7500/$admin/; s/groups: \[platform\]/groups: [ann-team]/"
+}
+run_block() { timeout 60 bash -euc "$(block sh "$1" | grep . || echo false)"; }
+sign_in() { # a user, then the command that signs in
+    rm -f login.log
+    "${@:2}" >login.out 2>login.log &
+    login=$!
+    await grep -q '^Open ' login.log &&
+        isolated python3 "$PEERS/oidc/approve.py" "$(awk '/^Open / { print $2 }' login.log)" "$1" &&
+        wait "$login" && login=''
+}
+is_user() { portolan whoami --json | jq -e ".name == \"user:corp:$1\" and [.roles[].role] == $2"; }
+stored() { sed -n "s/^$1 = \"\(.*\)\"$/\1/p" "$contexts"; }
+with_token() { PORTOLAN_TOKEN=$1 portolan "${@:2}" --admin "$admin" --ca ca.pem; }
+fails_with() { # an exit code, a text of the error, then a command
+    local status=0
+    "${@:3}" 2>error.log || status=$?
+    [ "$status" = "$1" ] && grep -q "$2" error.log
+}
+is_refused() { fails_with 5 'missing or not valid' with_token "$1" whoami; }
+provider() { curl -sS --noproxy '*' "$issuer/token" "$@"; }
+refresh() { provider -d "client_id=portolan-cli&grant_type=refresh_token&refresh_token=$1"; }
+is_audited() { [[ $(portolan audit list --category sign_in --mesh data --json) == *"$1"* ]]; }
+key_id() { jq -rR 'split(".")[0] | gsub("-"; "+") | gsub("_"; "/") | @base64d | fromjson | .kid' <<<"$1"; }
+
+start_oidc "$oidc_port"
+echo 'tenants: [{name: acme}]' >portolan.yaml
+portolan serve -f portolan.yaml --data data --listen "127.0.0.1:$gateway_port" --admin-listen "$admin" >serve.log 2>&1 &
+gateway=$!
+check "the mesh starts" await portolan status --mesh data
+cp "$(jq -r .operator data/mesh.json)/ca.pem" .
+check "without an issuer, TLS demands a certificate" fails_with 5 'certificate' portolan login --admin "$admin" --ca ca.pem
+block yaml issuers: >sign-in.yaml
+check "the page's configuration applies" portolan apply -f sign-in.yaml --mesh data --yes
+
+check "the page's commands sign in" sign_in ann run_block 'portolan login prod'
+check "the user's group makes it an admin" is_user ann '["admin"]'
+check "only the user can read the session" test "$(stat -c %a "$contexts")" = 600
+check "a streamed response works with a session" portolan backup signed-in.backup
+check "the page's token commands work" run_block 'admin-tokens create'
+check "the revoked token is refused" is_refused "$(cat dashboards.token)"
+check "a client's token is refused" is_refused \
+    "$(provider -u search:search-secret -d 'grant_type=client_credentials&resource=https://llm.example.com' | jq -er .access_token)"
+
+first=$(stored access_token)
+sed -i 's/^renew_at = .*/renew_at = 0/' "$contexts"
+readers=()
+for _ in 1 2 3; do
+    portolan whoami >/dev/null &
+    readers+=($!)
+done
+for reader in "${readers[@]}"; do wait "$reader" || die "FAIL concurrent commands share one renewal"; done
+check "a session that is due is renewed" test "$(stored access_token)" != "$first"
+sed -i 's/^access_token = .*/access_token = "outdated"/' "$contexts"
+check "a refused access token is renewed" is_user ann '["admin"]'
+refresh_token=$(stored refresh_token)
+check "the page's command signs out" run_block 'portolan logout'
+check "the provider has revoked the refresh token" test "$(refresh "$refresh_token" | jq -r .error)" = invalid_grant
+check "commands then need a sign-in" fails_with 2 'portolan login' portolan whoami
+
+stop_oidc
+check "with the provider down, a known key still works" with_token "$first" status
+check "with the provider down, a certificate works" portolan status --mesh data
+rotate_oidc_key
+start_oidc "$oidc_port"
+check "a sign-in works after the provider changed its key" sign_in bob timeout 60 portolan login
+check "its token has the new key" test "$(key_id "$(stored access_token)")" != "$(key_id "$first")"
+check "the earlier key works while it is published" with_token "$first" status
+check "a user without a binding has no role" is_user bob '[]'
+check "and is forbidden to read" fails_with 5 'lacks the permission' portolan get
+id_token=$(refresh "$(stored refresh_token)" | jq -er .id_token)
+check "an ID token is refused" is_refused "$id_token"
+
+check "the page's command lists sign-ins" env PORTOLAN_TOKEN="$first" bash -euc "$(block sh 'audit list')"
+check "sign-ins are in the audit log" await is_audited user:corp:bob
+check "refusals are in it with their reason" await is_audited 'token dashboards is revoked'
+if grep -rlF -e "$first" -e "$(cat dashboards.token)" serve.log data; then die "FAIL a token is in a log or in the data"; fi
+echo "PASS no token is in a log or in the data directory"
