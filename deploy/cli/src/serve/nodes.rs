@@ -134,7 +134,7 @@ fn central_config(
 struct SettingsFile {
     name: String,
     text: String,
-    /// The top-level keys.
+    /// The top-level keys, without an `admin` that holds only `tls`.
     keys: Vec<settings::FieldKey>,
 }
 
@@ -144,7 +144,10 @@ impl SettingsFile {
         let text = files::read(path)?;
         // The node's parser reports syntax errors.
         let keys = match settings::toml(&text).map(|root| root.kind) {
-            Ok(ValueKind::Map(fields)) => fields.into_iter().map(|(key, _value)| key).collect(),
+            Ok(ValueKind::Map(fields)) => {
+                let others = fields.into_iter().filter(|(key, value)| !is_only_admin_tls(key, &value.kind));
+                others.map(|(key, _value)| key).collect()
+            }
             Ok(_) | Err(_) => Vec::new(),
         };
         let file = Self { name: path.display().to_string(), text, keys };
@@ -172,6 +175,11 @@ impl SettingsFile {
     }
 }
 
+fn is_only_admin_tls(key: &settings::FieldKey, value: &ValueKind) -> bool {
+    key.name == "admin"
+        && matches!(value, ValueKind::Map(fields) if fields.iter().all(|(key, _value)| key.name == "tls"))
+}
+
 /// Reports `faults` at their positions in the user's file, which follows `head_lines` generated lines.
 fn invalid(mut faults: Vec<SettingError>, head_lines: usize) -> CliError {
     for fault in &mut faults {
@@ -186,4 +194,20 @@ fn quoted(path: &Path) -> Result<String, CliError> {
     let absolute = std::path::absolute(path).map_err(|error| failed(&error))?;
     // JSON's escapes are valid in TOML.
     serde_json::to_string(&absolute).map_err(|error| failed(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_may_give_the_admin_listener_a_certificate_but_no_address() {
+        let dir = tempfile::tempdir().unwrap();
+        let is_read = |text: &str| {
+            let path = dir.path().join("central.toml");
+            files::write(&path, text, files::ReadAccess::All).unwrap();
+            SettingsFile::read(Some(&path)).is_ok()
+        };
+        assert_eq!(["[admin.tls]\nkey = 'k'", "[admin]\nlisten = 'a:1'"].map(is_read), [true, false]);
+    }
 }
