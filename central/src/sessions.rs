@@ -8,6 +8,7 @@ pub(crate) mod claims;
 mod recovery;
 mod reports;
 mod serve;
+pub(crate) mod spend;
 mod table;
 mod update;
 

@@ -8,6 +8,7 @@ pub(crate) mod feedback;
 mod files;
 mod grpc;
 pub(crate) mod info;
+mod key_info;
 mod kserve;
 mod realtime;
 mod registration;
@@ -60,6 +61,7 @@ impl EndpointRequest {
             Endpoint::StoredResponses => responses::handle(&self).await,
             Endpoint::Registration => Box::pin(registration::handle(&self, body)).await,
             Endpoint::Resume => stored::resume(&self).await,
+            Endpoint::KeyInfo => key_info::handle(&self).await,
         }
     }
 

@@ -10,6 +10,7 @@
 mod hold;
 mod journal;
 mod session;
+mod spend;
 pub(crate) mod spool;
 mod waiters;
 mod writer;
@@ -54,6 +55,7 @@ struct BudgetsInner {
     state: Lock<BudgetsState>,
     fast: Arc<FastPath>,
     intents: IntentLog,
+    spend: spend::SpendCache,
     /// Calls that wait, plus holds that are not settled.
     open: AtomicU32,
     /// Whether the spool was at its receipt limit at the last update.
@@ -169,6 +171,7 @@ impl Budgets {
                 host: host.clone(),
                 fast: wallet.fast_path(),
                 intents,
+                spend: spend::SpendCache::default(),
                 open: AtomicU32::new(0),
                 backlogged: AtomicBool::new(spool.is_full()),
                 state: Lock::new(BudgetsState { wallet, spool, waiting: HoldWaiters::default() }),

@@ -4,6 +4,7 @@
 //! errors appear at once, each with its position and a hint. Unknown keys are errors. The node's identity comes from
 //! its certificate, and the models and tenants from central.
 
+mod clients;
 mod cors;
 pub mod placement;
 mod read;
@@ -16,6 +17,7 @@ use settings::{HostPort, SettingError};
 use telemetry::record::{RecordSampling, RecordSink};
 use wire::catalog::{Limits, Model};
 
+pub use clients::{AddressSource, ClientSettings};
 pub use cors::CorsOrigins;
 
 /// All errors found in a configuration file.
@@ -94,6 +96,8 @@ pub struct IngressConfig {
     pub metrics: bool,
     /// Whether the listener answers ACME HTTP-01 challenges instead of the API.
     pub challenges_only: bool,
+    /// Client certificates and trusted proxies.
+    pub clients: ClientSettings,
 }
 
 /// The source of a listener's certificate.

@@ -4,10 +4,14 @@
 //! configuration is fresh enough for its tenant. Keys are looked up by SHA-256, so lookup timing reveals nothing about
 //! any key. The plaintext key never leaves [`extract_key`].
 
+pub(crate) mod peer;
+
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use base::{KeyHash, Mono, RegionName, WallMs};
+use edge_core::plan::RouteTable;
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use percent_encoding::percent_decode_str;
@@ -15,7 +19,8 @@ use ring::digest;
 use wire::catalog::storage::TenantStorage;
 use wire::catalog::{Model, Residency, UNKNOWN_COUNTRY};
 
-use crate::ingress::ClientLocation;
+use crate::ingress::{CertificateRefusal, ClientLocation};
+use crate::snapshot::rules::RuleTable;
 use crate::snapshot::{ConfigSnapshot, Principal, SnapshotStore};
 
 const SCHEME: &str = "bearer ";
@@ -60,6 +65,11 @@ pub(crate) enum AuthError {
     /// Data residency excludes this region, for the tenant or for clients in this country.
     #[error("data residency does not allow this region")]
     ResidencyDenied,
+    #[error("the client certificate is refused")]
+    Certificate(CertificateRefusal),
+    /// Holds the client's address, if it is known.
+    #[error("an allow-list excludes the client's address")]
+    AddressDenied(Option<IpAddr>),
 }
 
 /// An authenticated client, with the configuration snapshot that applies to its whole call.
@@ -113,6 +123,16 @@ impl Caller {
     /// The tenant's settings for stored responses and provider ids.
     pub(crate) fn storage(&self) -> Option<&TenantStorage> {
         self.snapshot.catalog().tenants.get(&self.principal.tenant).map(|tenant| &*tenant.storage.0)
+    }
+
+    /// The model names that the tenant is offered.
+    pub(crate) fn offers(&self) -> &RouteTable {
+        &self.snapshot.view(&self.principal.tenant).offers
+    }
+
+    /// The rules of those routes.
+    pub(crate) fn rules(&self) -> &RuleTable {
+        &self.snapshot.view(&self.principal.tenant).rules
     }
 
     pub(crate) fn has_other_tenants(&self) -> bool {

@@ -7,13 +7,16 @@ mod acme;
 mod aliases;
 mod body;
 mod certificate;
+mod client_certificate;
 mod decompress;
+mod forwarded;
 pub(crate) mod headers;
 mod http;
 mod http3;
 mod io;
 mod listener;
 mod paths;
+mod proxy_protocol;
 pub(crate) mod quic;
 mod response;
 mod shares;
@@ -21,6 +24,7 @@ mod stalls;
 mod unread;
 
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -31,6 +35,7 @@ pub(crate) use acme::AcmeSlots;
 pub(crate) use aliases::resolve_alias;
 pub(crate) use body::{BodyError, BodyLimits, RequestBody};
 pub use certificate::{TlsError, check_tls_files};
+pub(crate) use client_certificate::{CertificateRefusal, ClientCertificate};
 pub(crate) use decompress::ContentCoding;
 pub use listener::BindError;
 pub(crate) use listener::Listeners;
@@ -63,6 +68,17 @@ pub(crate) struct ConnectionInfo {
     pub(crate) location: ClientLocation,
     /// The connection's slot in a tenant's share; `None` if there is no connection.
     pub(crate) share: Option<Arc<shares::ConnectionShare>>,
+    /// `None` if no client is connected, as for a batch.
+    pub(crate) peer: Option<ClientPeer>,
+}
+
+/// The address and the certificate of a connected client.
+#[derive(Clone, Debug)]
+pub(crate) struct ClientPeer {
+    /// Behind a trusted proxy, the address that it states; `None` if it states none.
+    pub(crate) address: Option<IpAddr>,
+    /// Not verified yet.
+    pub(crate) certificate: Option<Arc<ClientCertificate>>,
 }
 
 /// A client's location, from its IP address.

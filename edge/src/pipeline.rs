@@ -191,8 +191,7 @@ impl AdmissionGuard<'_> {
         let extended =
             routing::substitutes::extended_offer(caller, &call).inspect(|offer| call.add_issuers(offer));
         if let Some(offer) = extended.or_else(|| call.offer(caller).cloned()) {
-            let with_canaries =
-                routing::rollouts::with_canaries(&offer, caller.snapshot().offers()).map(Box::new);
+            let with_canaries = routing::rollouts::with_canaries(&offer, caller.offers()).map(Box::new);
             call.count_tokens(&edge.token_counter, host, with_canaries.as_deref().unwrap_or(&offer)).await;
             arrival.stale_slot = details.fingerprint.and_then(|fingerprint| {
                 StaleCacheSlot::of(edge, arrival, fingerprint, &offer, call.applied_rule())

@@ -11,6 +11,7 @@ pub(crate) mod isolated;
 mod principals;
 pub(crate) mod rollouts;
 pub(crate) mod rules;
+pub(crate) mod views;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use base::{Epoch, KeyHash, ModelName, Mono, Name, RegionName, SharedMap, Stamp};
-use edge_core::plan::{ResolvedRoute, RouteTable};
+use base::{Epoch, KeyHash, ModelName, Mono, Name, RegionName, SharedMap, Stamp, TenantName};
+use edge_core::plan::RouteTable;
 use runtime::Lock;
 use tokio::sync::watch;
 use wire::catalog::{Budget, BudgetScope, Catalog};
@@ -36,9 +37,8 @@ pub struct ConfigSnapshot {
     catalog: Catalog,
     principals: PrincipalIndex,
     serving_stamp: Stamp,
-    offers: Arc<RouteTable>,
+    views: views::TenantViews,
     has_outages: bool,
-    rules: Arc<rules::RuleTable>,
     model_budgets: Arc<ModelBudgets>,
     model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
     rollouts: Arc<rollouts::RolloutTrackers>,
@@ -81,15 +81,9 @@ impl ConfigSnapshot {
         self.principals.find(hash)
     }
 
-    /// The route that a model name resolves to.
-    #[must_use]
-    pub fn offer(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
-        self.offers.find(name)
-    }
-
-    /// The rules of all routes.
-    pub(crate) fn rules(&self) -> &rules::RuleTable {
-        &self.rules
+    /// The routes and rules that a tenant is offered.
+    pub(crate) fn view(&self, tenant: &TenantName) -> &views::ServingView {
+        self.views.of(&self.catalog, tenant)
     }
 
     /// Whether any provider's status feed reports an outage.
@@ -113,10 +107,10 @@ impl ConfigSnapshot {
         self.model_limiters.get(model)
     }
 
-    /// All model names that clients can request.
+    /// All model names, private ones included. A client's call uses its tenant's view instead.
     #[must_use]
-    pub fn offers(&self) -> &RouteTable {
-        &self.offers
+    pub fn all_offers(&self) -> &RouteTable {
+        &self.views.whole.offers
     }
 
     /// Compiles the snapshot that follows this one.
@@ -125,20 +119,20 @@ impl ConfigSnapshot {
             stamp,
             principals: self.principals.successor(&self.catalog, &catalog, now),
             serving_stamp: self.serving_stamp,
-            offers: Arc::clone(&self.offers),
+            views: self.views.clone(),
             has_outages: self.has_outages,
-            rules: Arc::clone(&self.rules),
             model_budgets: Arc::clone(&self.model_budgets),
             model_limiters: Arc::clone(&self.model_limiters),
             rollouts: Arc::clone(&self.rollouts),
             catalog,
         };
         let (old, new) = (&self.catalog, &next.catalog);
-        if !old.has_same_serving(new) {
+        if old.has_same_serving(new) {
+            next.views.update_tenants(old, new);
+        } else {
             let models = new.models.values().map(|model| (model.name.clone(), model.limits));
             next.model_limiters = Arc::new(carry_over(models, &self.model_limiters, now));
-            next.offers = Arc::new(RouteTable::compile(new, home));
-            next.rules = Arc::new(self.rules.successor(new, &next.offers));
+            next.views = self.views.with_offers(new, RouteTable::compile(new, home));
             next.rollouts = Arc::new(self.rollouts.successor(new));
             next.has_outages = new.providers.values().any(|provider| provider.policy.outage().is_some());
             next.serving_stamp = stamp;

@@ -4,11 +4,13 @@
 //! here and stored nowhere; upstream credentials are passed on to be sealed. This module takes file contents and does
 //! no I/O.
 
+mod access;
 pub(crate) mod accounts;
 mod apis;
 mod auth;
 mod budgets;
 mod callers;
+mod certificates;
 mod continuation;
 pub(crate) mod defaults;
 mod errors;

@@ -206,6 +206,8 @@ fn check_rotatable(
 ) -> Result<(), AdminError> {
     let why = if !catalog.is_minted(&ObjectId::Key(key.name.clone())) {
         "is owned by files; change its secret there, or hand it to the API with `owner: api`"
+    } else if key.certificate().is_some() {
+        "has no secret; issue a new certificate instead"
     } else if key.revoked {
         "is revoked; create a new key"
     } else if expires.is_some_and(|expires| expires <= now) {

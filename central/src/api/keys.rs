@@ -29,6 +29,9 @@ pub struct CreateKeyRequest {
     /// The names that the key may request; all by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub models: Option<Vec<ModelName>>,
+    /// The address ranges of its clients, in CIDR notation; any by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allowed_ips: Option<Vec<String>>,
     /// Attributes for routing rules and for filters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
@@ -64,6 +67,7 @@ impl CreateKeyRequest {
             expires: None,
             expires_in_s: None,
             models: None,
+            allowed_ips: None,
             labels: None,
             limits: None,
             budget: None,

@@ -16,7 +16,7 @@ use crate::identities::NodeIssuer;
 use crate::regions::RegionScheduler;
 use crate::relay::ProviderRelay;
 use crate::sessions::EdgeSessions;
-use crate::sessions::claims;
+use crate::sessions::{claims, spend};
 use crate::status::StatusCollector;
 use crate::usage::UsageService;
 
@@ -132,6 +132,7 @@ impl MeshAcceptor {
             StreamPurpose::Detour(_) => self.detour(connection, sender, receiver).await,
             StreamPurpose::Identity(_) => self.issuer.serve(connection, sender, receiver).await,
             StreamPurpose::Registration(_) => self.regions.serve_registration(peer, sender, receiver).await,
+            StreamPurpose::Spend(_) => spend::serve(&self.consensus, &self.sessions, sender, receiver).await,
             StreamPurpose::Ping(_) => MeshConnection::pong(sender).await,
             StreamPurpose::Rpc => self.consensus.serve_rpc(connection, sender, receiver).await,
             StreamPurpose::Status => self.overview.serve(connection, sender).await,
@@ -197,6 +198,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Acme(_)
         | StreamPurpose::Identity(_)
         | StreamPurpose::Registration(_)
+        | StreamPurpose::Spend(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
         StreamPurpose::KeyPauses(_)
         | StreamPurpose::Ping(_)

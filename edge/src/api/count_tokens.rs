@@ -63,7 +63,7 @@ async fn count(
         return Err(RouteError::Forbidden.into());
     }
     rules::check(&call)?;
-    let offer = caller.snapshot().offers().filled(call.model(), &offer).map_err(RouteError::from)?;
+    let offer = caller.offers().filled(call.model(), &offer).map_err(RouteError::from)?;
     if offer.candidates().all(|candidate| candidate.not_live.is_some()) {
         return Err(crate::pipeline::routing::access::not_live(&offer).into());
     }

@@ -13,7 +13,7 @@ use wire::catalog::policy::registry::BillingUnit;
 use wire::catalog::{Model, Operation};
 
 use crate::identity::{AuthError, Caller};
-use crate::ingress::ResponseBody;
+use crate::ingress::{ConnectionInfo, ResponseBody};
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
@@ -24,9 +24,14 @@ type SentKey = Result<KeyHash, AuthError>;
 const DEFAULT_OWNER: &str = "portolan";
 
 /// Lists the model names that the client may use.
-pub(crate) fn models(edge: &Edge, key: SentKey, api: ClientApi) -> Result<Response<ResponseBody>, Rejection> {
-    let caller = edge.identify(key)?;
-    let names = caller.snapshot().offers().names().map(|name| name.as_str());
+pub(crate) fn models(
+    edge: &Edge,
+    key: SentKey,
+    connection: &ConnectionInfo,
+    api: ClientApi,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let caller = edge.identify_client(key, connection)?;
+    let names = caller.offers().names().map(|name| name.as_str());
     let models: Vec<_> = names.filter_map(|name| listed(&caller, name)).collect();
     Ok(json(match api {
         ClientApi::Openai | ClientApi::Responses => openai::models_list(&models),
@@ -39,11 +44,12 @@ pub(crate) fn models(edge: &Edge, key: SentKey, api: ClientApi) -> Result<Respon
 pub(crate) fn model(
     edge: &Edge,
     key: SentKey,
+    connection: &ConnectionInfo,
     api: ClientApi,
     name: &str,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    let caller = edge.identify(key)?;
-    let name = caller.snapshot().offers().resolve(name);
+    let caller = edge.identify_client(key, connection)?;
+    let name = caller.offers().resolve(name);
     let model = listed(&caller, name).ok_or(crate::pipeline::routing::RouteError::ModelNotFound)?;
     Ok(json(match api {
         ClientApi::Openai | ClientApi::Responses => openai::model(&model),
@@ -56,8 +62,8 @@ pub(crate) fn model(
 /// A route or group has the largest limits of its
 /// models, since a request goes to a model that it fits.
 fn listed<'a>(caller: &'a Caller, name: &'a str) -> Option<ListedModel<'a>> {
-    let offer = caller.snapshot().offer(name).filter(|_offer| caller.principal().may_use_model(name))?;
-    let offer = caller.snapshot().offers().filled(name, offer).ok()?;
+    let offer = caller.offers().find(name).filter(|_offer| caller.principal().may_use_model(name))?;
+    let offer = caller.offers().filled(name, offer).ok()?;
     let (residency, is_anywhere) = (caller.residency(), caller.residency().regions().is_none());
     let models =
         || offer.candidates().chain(crate::pipeline::routing::rules::reachable_targets(caller, name));
@@ -70,12 +76,7 @@ fn listed<'a>(caller: &'a Caller, name: &'a str) -> Option<ListedModel<'a>> {
     allowed().next().is_some().then(|| ListedModel {
         name,
         owner: owner(caller, name),
-        details: caller
-            .snapshot()
-            .offers()
-            .model(name)
-            .map(|candidate| details(&candidate.model))
-            .unwrap_or_default(),
+        details: caller.offers().model(name).map(|candidate| details(&candidate.model)).unwrap_or_default(),
         chats: offers(Operation::Chat),
         embeds: offers(Operation::Embeddings),
         context: allowed().filter_map(|candidate| candidate.model.context).max().map(|tokens| tokens.0),
@@ -96,7 +97,7 @@ fn details(model: &Model) -> Vec<(&'static str, &str)> {
 
 /// The provider of a model that only a provider serves.
 fn owner<'a>(caller: &'a Caller, name: &str) -> &'a str {
-    let model = caller.snapshot().catalog().models.get(name);
+    let model = caller.offers().model(name).map(|candidate| &candidate.model);
     let provider = model.filter(|model| model.replicas.is_empty()).and_then(|model| model.provider.as_ref());
     provider.map_or(DEFAULT_OWNER, |provider| provider.as_str())
 }

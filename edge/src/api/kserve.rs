@@ -65,7 +65,7 @@ pub(super) fn server_metadata(endpoint: &EndpointRequest) -> Result<ServerMetada
 /// Metadata of the first model of that name that takes tensors.
 pub(super) fn metadata(endpoint: &EndpointRequest, name: &str) -> Result<ModelMetadata, Rejection> {
     let caller = endpoint.caller()?;
-    let offer = caller.snapshot().offer(name).filter(|_offer| caller.principal().may_use_model(name));
+    let offer = caller.offers().find(name).filter(|_offer| caller.principal().may_use_model(name));
     let mut models = offer
         .into_iter()
         .flat_map(|offer| offer.candidates())

@@ -46,6 +46,7 @@ pub(crate) async fn handle(
     // Only Gemini's API has keys in its URLs.
     let query = ingress::query(&head.uri).filter(|_pair| form.api == ClientApi::Gemini);
     let key = identity::extract_key(&head.headers, query);
+    let key = edge.key_or_certificate(key, &connection);
     // The pipeline records its own failures.
     let mut is_recorded = false;
     let handled = match path_match {
@@ -81,8 +82,8 @@ pub(crate) async fn handle(
             };
             Box::pin(endpoint_request.handle(endpoint, body)).await
         }
-        Ok(PathMatch::Models) => info::models(&edge, key, form.api),
-        Ok(PathMatch::Model(name)) => info::model(&edge, key, form.api, &name),
+        Ok(PathMatch::Models) => info::models(&edge, key, &connection, form.api),
+        Ok(PathMatch::Model(name)) => info::model(&edge, key, &connection, form.api, &name),
         Ok(PathMatch::Health) => Ok(info::health()),
         Ok(PathMatch::Ready) => Ok(info::ready(&edge)),
         Ok(PathMatch::Metrics) => info::metrics(&edge, &head.headers),

@@ -153,6 +153,7 @@ fn ingress(fields: &mut FieldReader<'_, '_>) -> Option<IngressConfig> {
             "excludes `tls`: a CA asks for HTTP-01 challenges in cleartext on port 80",
         );
     }
+    let clients = super::clients::read(fields, tls != Some(None));
     let tls = tls?;
     Some(IngressConfig {
         listen: listen?,
@@ -161,6 +162,7 @@ fn ingress(fields: &mut FieldReader<'_, '_>) -> Option<IngressConfig> {
         public_port: public_port?,
         metrics: metrics?,
         challenges_only: challenges_only?,
+        clients: clients?,
     })
 }
 

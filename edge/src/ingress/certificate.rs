@@ -15,7 +15,8 @@ use rustls::{ServerConfig, version};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::config::TlsFiles;
+use super::client_certificate;
+use crate::config::{ClientSettings, TlsFiles};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -117,20 +118,20 @@ impl ListenerCertificate {
     }
 
     /// TLS over TCP: HTTP/2 or HTTP/1.1, chosen by ALPN.
-    pub(crate) fn tcp_config(&self) -> Result<ServerConfig, rustls::Error> {
+    pub(crate) fn tcp_config(&self, clients: &ClientSettings) -> Result<ServerConfig, rustls::Error> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&version::TLS13, &version::TLS12])?
-            .with_no_client_auth()
+            .with_client_cert_verifier(client_certificate::verifier(clients.certificates))
             .with_cert_resolver(Arc::new(self.clone()));
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(config)
     }
 
     /// TLS for QUIC: HTTP/3, without early data, because a replayed call would be billed twice.
-    pub(crate) fn quic_config(&self) -> Result<ServerConfig, rustls::Error> {
+    pub(crate) fn quic_config(&self, clients: &ClientSettings) -> Result<ServerConfig, rustls::Error> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&version::TLS13])?
-            .with_no_client_auth()
+            .with_client_cert_verifier(client_certificate::verifier(clients.certificates))
             .with_cert_resolver(Arc::new(self.clone()));
         config.alpn_protocols = vec![b"h3".to_vec()];
         Ok(config)
@@ -151,7 +152,7 @@ pub async fn check_tls_files(host: &Host, files: &TlsFiles) -> Result<(), TlsErr
     certified(files, &read(host, files).await?).map(drop)
 }
 
-fn provider() -> Arc<CryptoProvider> {
+pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,12 +20,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsAcceptor;
 
-use super::ConnectionInfo;
 use super::io::{ClientIo, HttpVersion};
 use super::listener::ListenerContext;
 use super::paths::HEADER_READ_FACTOR;
 use super::response::UpgradeHandler;
 use super::unread::UnreadBody;
+use super::{ConnectionInfo, proxy_protocol};
 
 /// Interval and timeout of keep-alive pings on an idle HTTP/2 connection.
 const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(20));
@@ -78,18 +79,30 @@ where
 /// State that is needed only briefly or by one protocol is boxed to keep the task small, since there is one per
 /// connection.
 pub(super) async fn serve(
-    stream: ByteStream,
+    mut stream: ByteStream,
+    peer: IpAddr,
     tls: Option<TlsAcceptor>,
     listener: Arc<ListenerContext>,
     stop: StopToken,
     _permit: OwnedSemaphorePermit,
 ) {
+    let address = if listener.expects_proxy_header(peer) {
+        let Some(stated) = handshake(&listener, &stop, Box::pin(proxy_protocol::read(&mut stream))).await
+        else {
+            return;
+        };
+        stated
+    } else {
+        Some(peer)
+    };
+    let listener = listener.for_peer(address);
     let mut io = ClientIo::new(stream, &listener.host, listener.limits.stall_timeout);
     match tls {
         Some(tls) => {
             if let Some(stream) = handshake(&listener, &stop, Box::pin(tls.accept(io))).await {
                 let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
                 let version = if is_http2 { HttpVersion::Http2 } else { HttpVersion::Http1 };
+                let listener = listener.with_chain(stream.get_ref().1.peer_certificates());
                 serve_http(Box::new(stream), version, &listener, &stop).await;
             }
         }

@@ -13,6 +13,7 @@ use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{EndpointConfig, ServerConfig, TransportConfig, VarInt};
 use ring::{hkdf, hmac};
 use runtime::{Elapsed, Host, QuicRuntime, StopToken};
+use rustls_pki_types::CertificateDer;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::RequestBody;
@@ -22,7 +23,7 @@ use super::listener::{BindError, ListenerContext};
 use super::paths::HEADER_READ_FACTOR;
 use super::quic::{self, StreamStopSignals};
 use super::response::ResponseBody;
-use crate::config::NodeLimits;
+use crate::config::{ClientSettings, NodeLimits};
 
 /// A connection without a packet for this long is closed.
 const QUIC_IDLE_TIMEOUT_MS: u32 = 30_000;
@@ -48,11 +49,12 @@ pub(super) fn endpoint(
     host: &Host,
     at: std::net::SocketAddr,
     certificate: &ListenerCertificate,
+    clients: &ClientSettings,
     limits: &NodeLimits,
 ) -> Result<quinn::Endpoint, BindError> {
     let failed = |why: String| BindError::Quic { at, why };
     let socket = host.datagram(at).map_err(|source| BindError::Unavailable { at, source })?;
-    let tls = certificate.quic_config().map_err(|error| failed(error.to_string()))?;
+    let tls = certificate.quic_config(clients).map_err(|error| failed(error.to_string()))?;
     let crypto = QuicServerConfig::try_from(tls).map_err(|error| failed(error.to_string()))?;
     let mut secret = [0; 64];
     host.fill_random(&mut secret);
@@ -87,9 +89,17 @@ pub(super) async fn serve(
     stop: StopToken,
     _permit: OwnedSemaphorePermit,
 ) {
+    // The handshake proves this address. A later one may be spoofed until its path is validated.
+    let peer = incoming.remote_address().ip();
     let Ok(connecting) = incoming.accept() else { return };
     let Some(connection) = handshake(&listener, &stop, async { Ok(connecting.await?) }).await else { return };
-    let listener = listener.for_peer(connection.remote_address());
+    // QUIC carries no PROXY header, so such a proxy's client is unknown.
+    let address = Some(peer).filter(|peer| !listener.expects_proxy_header(*peer));
+    let listener = {
+        let identity = connection.peer_identity();
+        let chain = identity.as_ref().and_then(|any| any.downcast_ref::<Vec<CertificateDer<'static>>>());
+        listener.for_peer(address).with_chain(chain.map(Vec::as_slice))
+    };
     let _open = ConnectionGauge::new(&listener.http3.connections);
     let signals = StreamStopSignals::default();
     let quic = quic::H3Connection::new(connection.clone(), signals.clone());

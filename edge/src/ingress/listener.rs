@@ -1,28 +1,36 @@
 //! Client listeners: bound early, served until shutdown, and limited to the node's maximum number of connections.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ::http::HeaderValue;
+use base::Mono;
 use geodns::GeoLocator;
 use runtime::{Host, JoinError, StopToken, StreamListener};
 use rustls::ServerConfig;
+use rustls_pki_types::CertificateDer;
 use telemetry::metrics::{EdgeMetrics, GeoMetrics};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
 use super::certificate::{CertificateReloader, ListenerCertificate, TlsError};
 use super::shares::TenantShares;
-use super::{AcmeSlots, ClientLocation, ConnectionInfo, RequestHandler, http, http3};
-use crate::config::{IngressConfig, NodeLimits, TlsFiles, TlsSource};
+use super::{
+    AcmeSlots, ClientCertificate, ClientLocation, ClientPeer, ConnectionInfo, RequestHandler, forwarded,
+    http, http3,
+};
+use crate::config::{AddressSource, ClientSettings, IngressConfig, NodeLimits, TlsFiles, TlsSource};
 
 /// Attempts to find an ephemeral port that is free for both TCP and UDP.
 const PORT_TRIES: u32 = 16;
 
 /// Delay after `accept` fails, for example when file descriptors run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Least time between two warnings about refused connections, so that a flood cannot fill the log.
+const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A listener cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -53,24 +61,70 @@ pub(super) struct ListenerContext {
     pub(super) http3: Arc<ConnectionInfo>,
     geo: Option<(GeoLocator, GeoMetrics)>,
     shares: TenantShares,
+    clients: Arc<ClientSettings>,
 }
 
 impl ListenerContext {
-    /// The context for a connection from `peer`. Also counts the connection by country.
-    pub(super) fn for_peer(self: &Arc<Self>, peer: SocketAddr) -> Arc<Self> {
-        let country = self.geo.as_ref().and_then(|(places, metrics)| {
-            let country = places.locate(peer.ip()).country;
+    /// Whether a TCP connection from `peer` begins with a header of the PROXY protocol.
+    pub(super) fn expects_proxy_header(&self, peer: IpAddr) -> bool {
+        self.clients.address_source == AddressSource::ProxyProtocol && self.clients.trusts(peer)
+    }
+
+    /// The context for a connection from `address`. Also counts the connection by country.
+    pub(super) fn for_peer(self: &Arc<Self>, address: Option<IpAddr>) -> Arc<Self> {
+        let address = address.map(|address| address.to_canonical());
+        let country = self.country(address);
+        if let Some((_places, metrics)) = &self.geo {
             metrics.record_connection(country.as_ref().map(|country| country.as_str()));
-            country
+        }
+        let share = Some(self.shares.connection());
+        let mut context = self.with_connections(|info| {
+            info.location = country.map_or(ClientLocation::Unknown, ClientLocation::Country);
+            (info.share, info.peer) = (share.clone(), Some(ClientPeer { address, certificate: None }));
         });
-        let (location, share) = (
-            country.map_or(ClientLocation::Unknown, ClientLocation::Country),
-            Some(self.shares.connection()),
-        );
+        let reads_headers = self.clients.address_source != AddressSource::ProxyProtocol;
+        if let Some(proxy) = address.filter(|address| reads_headers && self.clients.trusts(*address)) {
+            context.handler = self.handler_behind(proxy);
+        }
+        Arc::new(context)
+    }
+
+    /// A connection's context with the certificate chain of its handshake.
+    pub(super) fn with_chain(self: Arc<Self>, chain: Option<&[CertificateDer<'_>]>) -> Arc<Self> {
+        let Some(certificate) = chain.and_then(ClientCertificate::parse).map(Arc::new) else { return self };
+        Arc::new(self.with_connections(|info| {
+            if let Some(peer) = &mut info.peer {
+                peer.certificate = Some(Arc::clone(&certificate));
+            }
+        }))
+    }
+
+    fn with_connections(&self, edit: impl Fn(&mut ConnectionInfo)) -> Self {
         let [http1, http2, http3] = [&self.http1, &self.http2, &self.http3].map(|via| {
-            Arc::new(ConnectionInfo { location, share: share.clone(), ..ConnectionInfo::clone(via) })
+            let mut info = ConnectionInfo::clone(via);
+            edit(&mut info);
+            Arc::new(info)
         });
-        Arc::new(Self { http1, http2, http3, ..Self::clone(self) })
+        Self { http1, http2, http3, ..self.clone() }
+    }
+
+    /// A proxy's connection carries many clients, so each request has its own address and location.
+    fn handler_behind(self: &Arc<Self>, proxy: IpAddr) -> RequestHandler {
+        let listener = Arc::clone(self);
+        Arc::new(move |request, via| {
+            let address = forwarded::client_address(&listener.clients, proxy, request.headers());
+            let mut info = ConnectionInfo::clone(via);
+            info.location =
+                listener.country(address).map_or(ClientLocation::Unknown, ClientLocation::Country);
+            if let Some(peer) = &mut info.peer {
+                peer.address = address;
+            }
+            (listener.handler)(request, &Arc::new(info))
+        })
+    }
+
+    fn country(&self, address: Option<IpAddr>) -> Option<geo::Country> {
+        self.geo.as_ref()?.0.locate(address?).country
     }
 }
 
@@ -96,6 +150,7 @@ struct BoundListener {
     public_port: u16,
     metrics: bool,
     challenges_only: bool,
+    clients: Arc<ClientSettings>,
 }
 
 impl Listeners {
@@ -178,16 +233,17 @@ async fn bind(
     let mut tries = if at.port() == 0 && quic.is_some() { PORT_TRIES } else { 1 };
     let (tcp, udp, at) = loop {
         tries -= 1;
-        match bind_pair(host, at, quic, limits).await {
+        match bind_pair(host, at, quic, &ingress.clients, limits).await {
             Err(BindError::Unavailable { .. }) if tries > 0 => {}
             done => break done?,
         }
     };
-    let tls = certificate.as_ref().map(ListenerCertificate::tcp_config).transpose()?;
+    let tls = certificate.as_ref().map(|certificate| certificate.tcp_config(&ingress.clients)).transpose()?;
     let tls = tls.map(Arc::new);
     let public_port = ingress.public_port.unwrap_or_else(|| at.port());
     let (metrics, challenges_only) = (ingress.metrics, ingress.challenges_only);
-    Ok(BoundListener { tcp, udp, at, reloader, tls, public_port, metrics, challenges_only })
+    let clients = Arc::new(ingress.clients.clone());
+    Ok(BoundListener { tcp, udp, at, reloader, tls, public_port, metrics, challenges_only, clients })
 }
 
 async fn load(host: &Host, files: &TlsFiles, at: SocketAddr) -> Result<CertificateReloader, BindError> {
@@ -202,13 +258,14 @@ async fn bind_pair(
     host: &Host,
     at: SocketAddr,
     quic: Option<&ListenerCertificate>,
+    clients: &ClientSettings,
     limits: &NodeLimits,
 ) -> Result<BoundSockets, BindError> {
     let taken = |source| BindError::Unavailable { at, source };
     let tcp = host.listen(at).await.map_err(taken)?;
     let at = tcp.local_addr().map_err(taken)?;
     let udp = match quic {
-        Some(certificate) => Some(http3::endpoint(host, at, certificate, limits)?),
+        Some(certificate) => Some(http3::endpoint(host, at, certificate, clients, limits)?),
         None => None,
     };
     Ok((tcp, udp, at))
@@ -233,6 +290,7 @@ impl BoundListener {
                 connections: metrics.connections(http),
                 location: ClientLocation::Unknown,
                 share: None,
+                peer: None,
             })
         };
         ListenerContext {
@@ -244,6 +302,7 @@ impl BoundListener {
             http3: via("3", None),
             geo: geo.map(|places| (places, metrics.geo.clone())),
             shares,
+            clients: Arc::clone(&self.clients),
         }
     }
 }
@@ -255,6 +314,7 @@ async fn accept_tcp(
     stop: StopToken,
 ) {
     let tls = bound.tls.clone().map(TlsAcceptor::from);
+    let mut quiet_until = Mono::ZERO;
     loop {
         let accepted = tokio::select! {
             biased;
@@ -263,9 +323,11 @@ async fn accept_tcp(
         };
         match accepted {
             Ok((stream, peer)) => {
-                let Some(permit) = try_acquire_slot(&slots) else { continue };
-
-                let serving = http::serve(stream, tls.clone(), context.for_peer(peer), stop.clone(), permit);
+                let Some(permit) = try_acquire_slot(&slots, &context.host, &mut quiet_until) else {
+                    continue;
+                };
+                let serving =
+                    http::serve(stream, peer.ip(), tls.clone(), Arc::clone(&context), stop.clone(), permit);
                 drop(context.host.spawn("connection", serving));
             }
             Err(error) => {
@@ -282,6 +344,7 @@ async fn accept_quic(
     slots: Arc<Semaphore>,
     stop: StopToken,
 ) {
+    let mut quiet_until = Mono::ZERO;
     loop {
         let accepted = tokio::select! {
             biased;
@@ -297,7 +360,7 @@ async fn accept_quic(
             }
             continue;
         }
-        match try_acquire_slot(&slots) {
+        match try_acquire_slot(&slots, &context.host, &mut quiet_until) {
             Some(permit) => {
                 let serving = http3::serve(incoming, Arc::clone(&context), stop.clone(), permit);
                 drop(context.host.spawn("connection", serving));
@@ -307,9 +370,15 @@ async fn accept_quic(
     }
 }
 
-fn try_acquire_slot(slots: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+/// Warns of a refusal unless an earlier warning has set `quiet_until` ahead.
+fn try_acquire_slot(
+    slots: &Arc<Semaphore>,
+    host: &Host,
+    quiet_until: &mut Mono,
+) -> Option<OwnedSemaphorePermit> {
     let permit = Arc::clone(slots).try_acquire_owned().ok();
-    if permit.is_none() {
+    if permit.is_none() && host.now() >= *quiet_until {
+        *quiet_until = host.now() + WARNING_INTERVAL;
         tracing::warn!("connection refused: the node is at its connection limit");
     }
     permit

@@ -52,6 +52,7 @@ pub(crate) enum Endpoint {
     StoredResponses,
     Registration,
     Resume,
+    KeyInfo,
 }
 
 /// The API, operation and model that a call's path specifies.
@@ -239,6 +240,7 @@ pub(crate) fn match_endpoint(head: &Parts) -> Option<Endpoint> {
             Endpoint::ChatSocket
         }
         "/v1/realtime" => Endpoint::Realtime,
+        "/v1/key" => Endpoint::KeyInfo,
         "/v1/feedback" => Endpoint::Feedback,
         _any if below("/v1/files") => Endpoint::Files,
         _any if below("/v1/batches") => Endpoint::Batches,
@@ -317,6 +319,7 @@ mod tests {
             connections: Gauge::default(),
             location: crate::ingress::ClientLocation::Unknown,
             share: None,
+            peer: None,
         };
         let uri = uri(target);
         match_path(method, &uri, form(&uri, &HeaderMap::new()), &connection)

@@ -247,6 +247,7 @@ mod tests {
             public_port: None,
             metrics: false,
             challenges_only: false,
+            clients: crate::config::ClientSettings::default(),
         };
         let responder = AcmeResponder::new(AcmeSlots::new(&[listener]), None);
         let (old, current, renewed) = (pair(1), pair(2), pair(3));

@@ -180,6 +180,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::KeyPauses(_)
             | StreamPurpose::Identity(_)
             | StreamPurpose::Registration(_)
+            | StreamPurpose::Spend(_)
             | StreamPurpose::Detour(_)
             | StreamPurpose::Regions => {
                 tracing::warn!(peer = %connection.peer(), "rejected a kind of stream that edges do not serve");

@@ -91,6 +91,14 @@ pub(crate) fn arrive(
     headers: HeaderMap,
 ) -> Result<Arrival, Rejection> {
     let (started, at) = (edge.host.now(), edge.host.wall());
+    // Bad credentials must not use up the node's request rate. Their refusal needs no slot, since it never waits.
+    let limits = &edge.node_limits.limits;
+    if limits.requests_per_s.or(limits.requests_per_min).is_some()
+        && edge.authenticate(key, connection).is_err()
+    {
+        let no_permits = LimitPermits::empty(&edge.limit_queue);
+        return from_head(edge, (request, started, at), key, target, connection, (headers, no_permits));
+    }
     let cost = Cost { is_new_call: true, ..Cost::default() };
     let limit_request = LimitRequest { level: LimitLevel::Node, limiter: Arc::clone(&edge.limiter), cost };
     let (mut pass, _allowance) = LimitPermits::acquire(&edge.limit_queue, &[limit_request], started)

@@ -124,6 +124,17 @@ impl From<AuthError> for Rejection {
                 Code::ResidencyDenied,
                 "Your tenant's data residency does not allow this region to serve the request, or not from your location. Use the address that your operator gave you for your regions.",
             ),
+            AuthError::Certificate(refusal) => Self::new(Code::InvalidKey, refusal.message()),
+            AuthError::AddressDenied(Some(address)) => Self::new(
+                Code::Forbidden,
+                format!(
+                    "Requests from {address} are not allowed. Ask your operator to add it to `allowed_ips`."
+                ),
+            ),
+            AuthError::AddressDenied(None) => Self::new(
+                Code::Forbidden,
+                "Only some addresses are allowed, and the proxy did not state yours. Ask your operator.",
+            ),
             AuthError::Stale => Self::new(
                 Code::ConfigStale,
                 "This node could not refresh its configuration for longer than your tenant allows.",

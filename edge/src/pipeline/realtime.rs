@@ -120,7 +120,7 @@ impl RealtimeRelay {
                 socket.send(message).await.map_err(|_gone| errors::truncated(Code::CallerGone))?;
             }
             if let Some(open) = self.state.view() {
-                edge.identify(open.arrival.key)?;
+                edge.identify_client(open.arrival.key, &open.arrival.connection)?;
             }
         }
         Err(Rejection::new(

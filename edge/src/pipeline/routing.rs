@@ -141,7 +141,7 @@ impl<'a> RoutingContext<'a> {
 pub(crate) fn route(context: &RoutingContext<'_>) -> Result<CallRoute, RouteError> {
     let RoutingContext { caller, call, .. } = *context;
     // The name: exact, dated or wildcard.
-    let offer = caller.snapshot().offer(call.model()).ok_or(RouteError::ModelNotFound)?;
+    let offer = caller.offers().find(call.model()).ok_or(RouteError::ModelNotFound)?;
 
     // The key's models.
     if !caller.principal().may_use_model(call.model()) {
@@ -153,7 +153,7 @@ pub(crate) fn route(context: &RoutingContext<'_>) -> Result<CallRoute, RouteErro
     let offer = call.rule_offer().unwrap_or(offer);
 
     // The wildcard's match, and the tenant's substitutes.
-    let offer = caller.snapshot().offers().filled(call.model(), offer)?;
+    let offer = caller.offers().filled(call.model(), offer)?;
     let offer = &*substitutes::add(&offer, context);
 
     // The rollout's arm.

@@ -85,10 +85,40 @@ impl Edge {
         key: Result<KeyHash, identity::AuthError>,
         connection: &ConnectionInfo,
     ) -> Result<identity::Caller, identity::AuthError> {
-        self.identify(key)?.with_location(connection.location, &self.region)
+        self.identify_client(key, connection)?.with_location(connection.location, &self.region)
     }
 
-    /// Authenticates `key` by this edge's configuration and clocks.
+    /// The key that a request sent, or else the one that its connection's certificate authenticates.
+    pub(crate) fn key_or_certificate(
+        &self,
+        sent: Result<KeyHash, identity::AuthError>,
+        connection: &ConnectionInfo,
+    ) -> Result<KeyHash, identity::AuthError> {
+        let Some(certificate) = connection.peer.as_ref().and_then(|peer| peer.certificate.as_ref()) else {
+            return sent;
+        };
+        identity::peer::key_or_certificate(
+            sent,
+            certificate,
+            &self.snapshots,
+            (self.host.now(), self.host.wall()),
+        )
+    }
+
+    /// Authenticates `key`, and checks the client's address and certificate.
+    pub(crate) fn identify_client(
+        &self,
+        key: Result<KeyHash, identity::AuthError>,
+        connection: &ConnectionInfo,
+    ) -> Result<identity::Caller, identity::AuthError> {
+        let caller = self.identify(key)?;
+        if let Some(peer) = &connection.peer {
+            identity::peer::check(peer, (&key?, caller.principal().as_ref()), || self.host.wall())?;
+        }
+        Ok(caller)
+    }
+
+    /// Authenticates `key` by this edge's configuration and clocks, for a client whose connection is already checked.
     pub(crate) fn identify(
         &self,
         key: Result<KeyHash, identity::AuthError>,

@@ -98,7 +98,11 @@ pub(crate) fn sample(edge: &Arc<Edge>, call: &ParsedCall, state: &mut CallState)
 /// The shadow of the route that the call names, or else of the model that serves it.
 fn settings<'a>(open: &'a OpenCall, call: &ParsedCall) -> Option<&'a ShadowTraffic> {
     let snapshot = open.caller.snapshot();
-    let route = snapshot.offer(call.model()).and_then(|offer| snapshot.catalog().routes.get(offer.name()));
+    let route =
+        open.caller.offers().find(call.model()).and_then(|offer| snapshot.catalog().routes.get(offer.name()));
+    // A private route may have the name of the model that another tenant calls.
+    let route =
+        route.filter(|route| snapshot.catalog().offers_route(route, Some(&open.caller.principal().tenant)));
     let of_model = || open.attempt.as_ref()?.0.candidate.model.policy.shadow.as_ref();
     route.and_then(|route| route.policy.shadow.as_ref()).or_else(of_model)
 }
@@ -114,7 +118,7 @@ impl ShadowCopy {
         // A rule that confines a call to some replicas must not be undone by its copy.
         let may_leave = !original.has_stored_state && call.replica_tags().is_empty();
         let body = call.body_to_copy().filter(|_body| may_leave).ok_or(DropReason::Ineligible)?;
-        let candidate = snapshot.offers().model(settings.model.as_str()).ok_or(DropReason::Ineligible)?;
+        let candidate = open.caller.offers().model(settings.model.as_str()).ok_or(DropReason::Ineligible)?;
         if competes(open, call, &candidate.model) {
             return Err(DropReason::SharedUpstream);
         }
@@ -165,9 +169,7 @@ impl ShadowCopy {
         let own = Bytes::copy_from_slice(&body);
         drop(body);
         let mut call = convert::read(&arrival.target, own).map_err(|_unreadable| DropReason::Ineligible)?;
-        if call.may_have_effects()
-            || call.resolve(caller.snapshot().offers(), arrival.native_responses).is_err()
-        {
+        if call.may_have_effects() || call.resolve(caller.offers(), arrival.native_responses).is_err() {
             return Err(DropReason::Ineligible);
         }
         let offer = Arc::new(ResolvedRoute::of_model(candidate));

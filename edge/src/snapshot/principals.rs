@@ -1,12 +1,14 @@
 //! Compiles each API key into a principal with its limiters and budgets, so that a call needs one lookup.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantName, WallMs};
 use edge_core::limits::Limiter;
 use runtime::Lock;
+use wire::catalog::policy::CallerPolicy;
 use wire::catalog::{Budget, BudgetScope, Catalog, Key, Limits, TenantSteering};
 use wire::idempotency::IdempotencyFallback;
 
@@ -42,6 +44,8 @@ pub struct Principal {
     pub steering: Arc<TenantSteering>,
     /// The tenant's substitutes and scenario restrictions.
     pub tenant_policy: Arc<wire::catalog::policy::TenantPolicy>,
+    /// The policies of its app and key that have an IP allow-list.
+    address_policies: Vec<Arc<CallerPolicy>>,
     pub tenant_limiter: SharedLimiter,
     pub app_limiter: SharedLimiter,
     pub key_limiter: SharedLimiter,
@@ -71,6 +75,7 @@ impl Principal {
             priority,
             steering: Arc::default(),
             tenant_policy: Arc::default(),
+            address_policies: Vec::new(),
             tenant_limiter: unlimited(),
             app_limiter: unlimited(),
             key_limiter: unlimited(),
@@ -78,6 +83,15 @@ impl Principal {
             scenarios: Arc::default(),
             models: None,
         }
+    }
+
+    /// Whether a client's address, which may be unknown, is within the allow-lists of the tenant, the app and the key.
+    pub(crate) fn allows_address(&self, address: Option<IpAddr>) -> bool {
+        let allows = |policy: &CallerPolicy| {
+            let is_listed = |address| policy.allowed_ips.iter().any(|range| range.contains(address));
+            policy.allowed_ips.is_empty() || address.is_some_and(is_listed)
+        };
+        allows(&self.tenant_policy.caller) && self.address_policies.iter().all(|policy| allows(policy))
     }
 
     /// Whether the key may use this model name.
@@ -125,6 +139,10 @@ impl PrincipalIndex {
         }
         for app in old.apps.diff(&new.apps) {
             set_limiter(&mut next.app_limiters, app.key, app.new.map(|new| new.limits), now);
+            let [before, after] = [app.old, app.new].map(|form| address_policy(form?.policy.0.as_ref()));
+            if before != after {
+                affected.tenants.insert(&app.key.0);
+            }
         }
         for key in old.keys.diff(&new.keys) {
             set_limiter(&mut next.key_limiters, key.key, key.new.map(|new| new.limits), now);
@@ -219,6 +237,7 @@ impl PrincipalIndex {
 
     fn principal(&self, catalog: &Catalog, key: &Key) -> Option<Principal> {
         let tenant = catalog.tenants.get(&key.tenant)?;
+        let app = catalog.apps.get(&(key.tenant.clone(), key.app.clone()))?;
         Some(Principal {
             tenant: key.tenant.clone(),
             app: key.app.clone(),
@@ -233,6 +252,10 @@ impl PrincipalIndex {
             weight: tenant.weight,
             steering: Arc::clone(&tenant.steering),
             tenant_policy: Arc::clone(&tenant.policy),
+            address_policies: [app.policy.0.as_ref(), key.policy.0.as_ref()]
+                .into_iter()
+                .filter_map(address_policy)
+                .collect(),
             priority: tenant.priority.max(key.priority),
             tenant_limiter: Arc::clone(self.tenant_limiters.get(&key.tenant)?),
             app_limiter: Arc::clone(self.app_limiters.get(&(key.tenant.clone(), key.app.clone()))?),
@@ -257,6 +280,11 @@ impl PrincipalIndex {
         .map(Arc::clone)
         .collect()
     }
+}
+
+/// The policy of an app or key, if it has an IP allow-list.
+fn address_policy(policy: Option<&Arc<CallerPolicy>>) -> Option<Arc<CallerPolicy>> {
+    policy.filter(|policy| !policy.allowed_ips.is_empty()).cloned()
 }
 
 /// Changes the value of `key`, which starts as the default. The entry stays if `change` returns true.

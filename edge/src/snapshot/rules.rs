@@ -15,6 +15,8 @@ use wire::catalog::{Catalog, Route, RouteStrategy};
 #[derive(Debug, Default)]
 pub(crate) struct RuleTable {
     by_name: BTreeMap<ModelName, Arc<ResolvedRules>>,
+    /// Of a tenant's view: the rules of the routes that it shares with the public view.
+    public: Option<Arc<Self>>,
 }
 
 /// The rules of one route.
@@ -43,10 +45,15 @@ pub(crate) struct ResolvedRule {
 
 impl RuleTable {
     /// The table for `catalog`, whose routes are `offers`. Unchanged conditions are not compiled again.
-    pub(super) fn successor(&self, catalog: &Catalog, offers: &RouteTable) -> Self {
+    pub(super) fn successor(
+        &self,
+        catalog: &Catalog,
+        offers: &RouteTable,
+        public: Option<Arc<Self>>,
+    ) -> Self {
         let mut by_name = BTreeMap::new();
         for route in catalog.routes.values().filter(|route| !route.policy.rules.rules.is_empty()) {
-            let Some(offer) = offers.find(route.name.as_str()) else { continue };
+            let Some(offer) = offers.own_route(&route.name) else { continue };
             let known =
                 self.find(route.name.as_str()).filter(|known| known.source.rules == route.policy.rules);
             let conditions = known.map_or_else(|| compile(route), |known| Arc::clone(&known.conditions));
@@ -65,16 +72,16 @@ impl RuleTable {
                 by_name.insert(name.clone(), Arc::clone(&resolved));
             }
         }
-        Self { by_name }
+        Self { by_name, public }
     }
 
     /// The rules of the route of this name or alias, if it has any.
     pub(crate) fn find(&self, name: &str) -> Option<&Arc<ResolvedRules>> {
-        self.by_name.get(name)
+        self.by_name.get(name).or_else(|| self.public.as_ref()?.by_name.get(name))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_name.is_empty()
+        self.by_name.is_empty() && self.public.as_ref().is_none_or(|public| public.is_empty())
     }
 }
 

@@ -13,7 +13,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use quinn::crypto::rustls::QuicClientConfig;
 use runtime::{ByteStream, Host, QuicRuntime};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsConnector;
 
@@ -68,26 +68,40 @@ pub(super) struct TestClient {
     secure: SocketAddr,
     roots: Arc<rustls::RootCertStore>,
     key: &'static str,
+    /// A certificate and its private key, in PEM.
+    certificate: Option<(String, String)>,
 }
 
 impl TestClient {
     pub(super) fn new(host: &Host, plain: SocketAddr, secure: SocketAddr, authority: &str) -> Self {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
-        Self { host: host.clone(), plain, secure, roots: Arc::new(roots), key: "sk-test" }
+        Self { host: host.clone(), plain, secure, roots: Arc::new(roots), key: "sk-test", certificate: None }
     }
 
     pub(super) fn with_key(&self, key: &'static str) -> Self {
         Self { key, ..self.clone() }
     }
 
+    pub(super) fn with_certificate(&self, certificate: (String, String)) -> Self {
+        Self { certificate: Some(certificate), key: "", ..self.clone() }
+    }
+
     fn tls(&self, alpn: &[u8]) -> rustls::ClientConfig {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut tls = rustls::ClientConfig::builder_with_provider(provider)
+        let builder = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
-            .with_root_certificates(Arc::clone(&self.roots))
-            .with_no_client_auth();
+            .with_root_certificates(Arc::clone(&self.roots));
+        let mut tls = match &self.certificate {
+            Some((certificate, key)) => {
+                let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+                builder
+                    .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap())
+                    .unwrap()
+            }
+            None => builder.with_no_client_auth(),
+        };
         tls.alpn_protocols = vec![alpn.to_vec()];
         tls
     }

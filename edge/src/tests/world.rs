@@ -210,6 +210,7 @@ fn config(dir: &Path) -> Config {
         public_port: None,
         metrics: true,
         challenges_only: false,
+        clients: crate::config::ClientSettings::default(),
     };
     let tls =
         TlsSource::Files(TlsFiles { certificate: dir.join("listener.pem"), key: dir.join("listener.key") });

@@ -3,6 +3,7 @@
 //! Newtypes keep units apart, so a token count cannot be added to money. This crate does no I/O, reads no clock and
 //! uses no randomness.
 
+mod address_range;
 mod error_code;
 mod extras;
 mod ids;
@@ -19,6 +20,7 @@ mod units;
 mod usage;
 pub mod wildcard;
 
+pub use address_range::AddressRange;
 pub use error_code::{Blame, Code, Elsewhere};
 pub use extras::ChargeableExtras;
 pub use ids::{

@@ -4,5 +4,6 @@
 mod address;
 mod heartbeats;
 
-pub use address::{AddressError, AddressRange, check_host, parse_domain};
+pub use address::{AddressError, check_host, parse_domain};
+pub use base::AddressRange;
 pub use heartbeats::{ExpiryTracker, HeartbeatEvidence, HeartbeatTracker, MAX_UNCONFIRMED};

@@ -24,6 +24,7 @@ pub mod regions;
 pub mod registration;
 pub mod responses;
 pub mod rollout;
+pub mod spend;
 pub mod stored;
 pub mod verification;
 

@@ -1,6 +1,7 @@
 //! The parts of the configuration that a rollback keeps, so that it gives back no access that was withdrawn.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use base::Name;
 use wire::catalog::{Catalog, CatalogObject, Change, Key, ObjectId};
@@ -8,12 +9,21 @@ use wire::catalog::{Catalog, CatalogObject, Change, Key, ObjectId};
 use crate::EpochHistory;
 use crate::catalog::{CatalogProblem, IndexedCatalog};
 
-/// Gives `old`, the content of an earlier epoch, the current issuers and role bindings, and the newest secret of each
-/// key. A key whose name has passed to another tenant comes back revoked. Returns the keys whose secrets were replaced.
+/// Gives `old`, the content of an earlier epoch, the current issuers, role bindings and trust in client certificates,
+/// and the newest secret of each key. A key whose name has passed to another tenant comes back revoked.
+/// Returns the keys whose secrets were replaced.
 pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHistory) -> Vec<Name> {
     for change in old.changes_to(current) {
         if matches!(change.id(), ObjectId::Issuer(_) | ObjectId::RoleBinding(_)) {
             old.apply(change);
+        }
+    }
+    for tenant in current.tenants.values() {
+        let trust = &tenant.policy.certificates;
+        if old.tenants.get(&tenant.name).is_some_and(|old| old.policy.certificates != *trust)
+            && let Some(old) = old.tenants.get_mut(&tenant.name)
+        {
+            Arc::make_mut(&mut old.policy.0).certificates.clone_from(trust);
         }
     }
     let mut last_versions: BTreeMap<&Name, &Key> = BTreeMap::new();
@@ -44,7 +54,7 @@ pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHisto
 pub fn rollback_errors(next: &IndexedCatalog) -> Vec<String> {
     let is_kept = |problem: &&CatalogProblem| match &problem.object {
         ObjectId::Issuer(_) | ObjectId::RoleBinding(_) => true,
-        ObjectId::Key(_) => problem.field == "secret",
+        ObjectId::Key(_) => matches!(problem.field.as_str(), "secret" | "certificate"),
         _other => false,
     };
     let error = |problem: &CatalogProblem| {

@@ -16,7 +16,8 @@ use crate::catalog::IndexedCatalog;
 use crate::yaml::export_object;
 
 /// The fields of apps and keys that cannot widen a tenant's access. A field without a rule needs an admin of the mesh.
-const FREE_FIELDS: [&str; 8] = ["name", "tenant", "app", "limits", "priority", "revoked", "expires", "owner"];
+const FREE_FIELDS: [&str; 9] =
+    ["name", "tenant", "app", "limits", "priority", "revoked", "expires", "owner", "allowed_ips"];
 
 /// Checks the objects of one change.
 pub(super) struct FieldRules<'a> {

@@ -55,20 +55,33 @@ pub fn is_visible_id(reach: &Reach, catalog: &Catalog, id: &ObjectId) -> bool {
             is_own(catalog.role_bindings.get(name).and_then(|binding| binding.tenant.as_ref()))
         }
         ObjectId::Model(_) | ObjectId::Group(_) | ObjectId::Route(_) => {
-            !tenants.is_empty() && is_offered(catalog, id)
+            tenants.iter().any(|tenant| is_offered(catalog, tenant, id))
         }
         ObjectId::Provider(_) | ObjectId::Issuer(_) => false,
     }
 }
 
-/// Whether a model, group or route is offered to clients.
-fn is_offered(catalog: &Catalog, id: &ObjectId) -> bool {
+/// Whether a model, group or route is offered to the clients of `tenant`.
+fn is_offered(catalog: &Catalog, tenant: &TenantName, id: &ObjectId) -> bool {
+    let list = catalog.tenants.get(tenant).map_or(&[][..], |tenant| tenant.policy.models.as_slice());
+    // The list may name a part of a pattern.
+    let is_listed = |name: &ModelName| {
+        list.is_empty()
+            || list.iter().any(|listed| listed.covers(name.as_str()) || name.covers(listed.as_str()))
+    };
     match id {
-        ObjectId::Model(name) => {
-            catalog.models.get(name).is_some_and(|model| model.policy.lifecycle.status != ModelStatus::Draft)
-        }
-        ObjectId::Group(name) => catalog.groups.contains_key(name),
-        ObjectId::Route(name) => catalog.routes.contains_key(name),
+        ObjectId::Model(name) => catalog.models.get(name).is_some_and(|model| {
+            model.policy.lifecycle.status != ModelStatus::Draft
+                && catalog.offers_model(model, Some(tenant))
+                && is_listed(name)
+        }),
+        ObjectId::Group(name) => catalog
+            .groups
+            .get(name)
+            .is_some_and(|group| catalog.offers_group(group, Some(tenant)) && is_listed(name)),
+        ObjectId::Route(name) => catalog.routes.get(name).is_some_and(|route| {
+            catalog.offers_route(route, Some(tenant)) && route.aliases.iter().chain([name]).any(is_listed)
+        }),
         _other => false,
     }
 }
@@ -100,7 +113,12 @@ pub fn shown(reach: &Reach, catalog: &Catalog, object: CatalogObject) -> Option<
     if !is_visible(reach, catalog, &object) {
         return None;
     }
-    let is_known = |name: &ModelName| is_visible_name(reach, catalog, name.as_str());
+    // A pattern that matches the name of a hidden target must not reveal it.
+    let is_known = |name: &ModelName| {
+        [ObjectId::Model(name.clone()), ObjectId::Group(name.clone())]
+            .iter()
+            .any(|id| is_visible_id(reach, catalog, id))
+    };
     Some(match object {
         CatalogObject::Model(model) => CatalogObject::Model(public_model(model)),
         CatalogObject::Group(ModelGroup { name, mut models, .. }) => {

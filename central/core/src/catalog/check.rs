@@ -2,6 +2,7 @@
 //!
 //! A check that looks up one object from a tenant, app, key or budget needs that reference in `references` too.
 
+mod access;
 pub(super) mod changed;
 mod copies;
 mod issuers;
@@ -114,6 +115,8 @@ impl Checker<'_> {
         }
         self.grants(tenant);
         self.substitutes_and_scenarios(&id, tenant);
+        self.tenant_models(&id, tenant);
+        self.private_substitutes(tenant);
     }
 
     fn grants(&mut self, tenant: &Tenant) {
@@ -152,6 +155,7 @@ impl Checker<'_> {
         catalog.groups.values().for_each(|group| self.group(group));
         catalog.routes.values().for_each(|route| self.route(route));
         self.copies();
+        self.audiences();
     }
 
     fn limits(&mut self, id: &ObjectId, limits: &Limits) {
@@ -206,8 +210,9 @@ impl Checker<'_> {
         let keys = self.catalog.keys.values();
         for (hash, key) in keys.flat_map(|key| key.hashes().map(move |hash| (hash, key))) {
             if let Some(other) = seen.insert(hash, &key.name) {
-                let message = format!("key {other} has the same secret; give each key its own");
-                self.add(&ObjectId::Key(key.name.clone()), "secret", message);
+                let field = if key.certificate().is_some() { "certificate" } else { "secret" };
+                let message = format!("key {other} has the same {field}; give each key its own");
+                self.add(&ObjectId::Key(key.name.clone()), field, message);
             }
         }
     }

@@ -32,7 +32,7 @@ pub(crate) fn referrers(
         return found;
     }
     for object in catalog.objects() {
-        for id in of_object(&object) {
+        for id in of_object(&object).into_iter().chain(of_audience(&object)) {
             if let Some(referrers) = found.get_mut(&id) {
                 referrers.insert(object.id());
             }
@@ -66,12 +66,23 @@ fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
     }
 }
 
+fn of_audience(object: &CatalogObject) -> impl Iterator<Item = ObjectId> {
+    let audience = match object {
+        CatalogObject::Model(model) => Some(&model.policy.audience),
+        CatalogObject::Group(group) => Some(&group.policy.audience),
+        CatalogObject::Route(route) => Some(&route.policy.audience),
+        _other => None,
+    };
+    audience.into_iter().flat_map(|audience| &audience.0).cloned().map(ObjectId::Tenant)
+}
+
 pub(super) fn of_tenant(tenant: &Tenant) -> Vec<ObjectId> {
     let grants = tenant.storage.grants.iter();
     let providers = grants.clone().filter_map(|grant| grant.provider.clone()).map(ObjectId::Provider);
     let (substitutes, scenarios) = (&tenant.policy.substitutes, &tenant.policy.scenarios);
     let substituted = substitutes.iter().flat_map(|(name, with)| with.models.iter().chain([name]));
-    let named = substituted.chain(scenarios.listed.values().flatten()).chain(&scenarios.others).cloned();
+    let named = substituted.chain(scenarios.listed.values().flatten()).chain(&scenarios.others);
+    let named = named.chain(&tenant.policy.models).cloned();
     providers
         .chain(grants.filter_map(|grant| grant.model.clone()).chain(named).map(ObjectId::Model))
         .collect()

@@ -12,7 +12,8 @@ use wire::catalog::{
 };
 
 use super::{
-    accounts, apis, auth, errors, groups, mapping, network, overrides, prices, response, serving, traits,
+    access, accounts, apis, auth, errors, groups, mapping, network, overrides, prices, response, serving,
+    traits,
 };
 
 /// The whole configuration, as one file.
@@ -54,13 +55,16 @@ pub fn object(object: &CatalogObject) -> Value {
         CatalogObject::Provider(provider) => provider_json(provider),
         CatalogObject::Model(model) => {
             let own = with_fields(model_json(model), super::inference::to_json(&model.policy.inference));
+            let own = with_fields(own, access::audience_json(&model.policy.audience));
             with_fields(own, super::registry::to_json(&model.policy))
         }
         CatalogObject::Group(group) => {
-            with_fields(groups::to_json(group), super::strategies::to_json(group.policy.selection))
+            let own = with_fields(groups::to_json(group), access::audience_json(&group.policy.audience));
+            with_fields(own, super::strategies::to_json(group.policy.selection))
         }
         CatalogObject::Route(route) => {
             let own = super::rules::extended(route_json(route), &route.policy.rules);
+            let own = with_fields(own, access::audience_json(&route.policy.audience));
             with_fields(own, super::strategies::to_json(route.policy.selection))
         }
         CatalogObject::Budget(budget) => budget_json(budget),
@@ -92,6 +96,8 @@ fn tenant_json(tenant: &Tenant) -> Value {
         "weight": tenant.weight,
         "priority": tenant.priority.as_str(),
         "idempotency_fallback": tenant.idempotency_fallback.as_str(),
+        "models": access::list_json(&tenant.policy.models),
+        "client_certificates": tenant.policy.certificates.as_ref().map(super::certificates::to_json),
         "allow_shadow": tenant.policy.allows_shadow.then_some(true),
         "store_responses": tenant.storage.discards_responses.then_some(false),
         "provider_ids": super::storage::grants_json(&tenant.storage),
@@ -121,7 +127,8 @@ fn key_json(key: &Key) -> Value {
         "name": key.name,
         "tenant": key.tenant,
         "app": key.app,
-        "hash": hash_text(key.hash),
+        "hash": key.certificate().is_none().then(|| hash_text(key.hash)),
+        "certificate": key.certificate(),
         "limits": limits_json(&key.limits),
         "models": key.models,
         "debug": key.debug,

@@ -17,6 +17,7 @@ pub(super) fn read(
     _context: &mut ReadContext<'_>,
 ) -> Option<CatalogObject> {
     let (name, emphasis) = (fields.required("name", word), score_weights(fields));
+    let audience = super::access::audience(fields);
     let members = models::named_items(fields, "models", ModelRating::default(), rating);
     let ratings: BTreeMap<_, _> =
         members.iter().flatten().filter(|(_, rating)| *rating != ModelRating::default()).cloned().collect();
@@ -33,7 +34,7 @@ pub(super) fn read(
         super::learning::read(fields, emphasis != Some(None), members.as_ref().map_or(0, Vec::len))?.into();
     let weights =
         ratings.iter().filter(|_| is_weighted).map(|(model, rating)| (model.clone(), rating.weight));
-    let policy = GroupPolicy { selection: selection?, weights: weights.collect() };
+    let policy = GroupPolicy { selection: selection?, weights: weights.collect(), audience: audience? };
     Some(CatalogObject::Group(ModelGroup {
         name: name?,
         models: members?.into_iter().map(|(model, _)| model).collect(),

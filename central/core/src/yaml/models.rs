@@ -170,7 +170,9 @@ fn model_policy(fields: &mut FieldReader<'_, '_>) -> Option<ModelPolicy> {
     let continuation = fields.mapping("continuation", super::continuation::read);
     let shadow = fields.mapping("shadow", super::shadow::read);
     let inference = super::inference::read(fields);
+    let audience = super::access::audience(fields);
     Some(ModelPolicy {
+        audience: audience?,
         inference: inference?,
         continuation: continuation?,
         shadow: shadow?,
@@ -279,6 +281,7 @@ pub(super) fn route(
         (fields.optional("stale_if_error_s", positive), fields.optional("last_resort", word));
     let rules = super::rules::read(fields, context.source);
     let shadow = fields.mapping("shadow", super::shadow::read);
+    let audience = super::access::audience(fields)?;
     Some(CatalogObject::Route(Route {
         name: name?,
         aliases: aliases?.unwrap_or_default(),
@@ -286,7 +289,8 @@ pub(super) fn route(
         targets: targets?.into_iter().map(|(model, weight)| RouteTarget { model, weight }).collect(),
         stale_if_error_s: stale_if_error_s?,
         last_resort: last_resort?,
-        policy: Arc::new(RoutePolicy { rules: rules?, selection: strategy?.1, shadow: shadow? }).into(),
+        policy: Arc::new(RoutePolicy { rules: rules?, selection: strategy?.1, shadow: shadow?, audience })
+            .into(),
     }))
 }
 

@@ -3,6 +3,7 @@
 use base::{KeyHash, Name, Priority, TenantName};
 use settings::{FieldReader, SettingValue, flag, text, whole, word};
 use wire::catalog::policy::TenantPolicy;
+use wire::catalog::policy::certificates::certificate_key;
 use wire::catalog::{App, CatalogObject, Key, Limits, ObjectId, Tenant};
 use wire::idempotency::IdempotencyFallback;
 
@@ -36,6 +37,8 @@ pub(super) fn tenant(
     let (substitutes, scenarios) =
         (super::substitutes::substitutes(fields), super::substitutes::scenarios(fields));
     let allows_shadow = fields.or("allow_shadow", flag, false);
+    let models = super::access::models(fields);
+    let certificates = fields.mapping("client_certificates", super::certificates::trust);
     Some(CatalogObject::Tenant(Tenant {
         name: name?,
         limits: limits?,
@@ -51,6 +54,8 @@ pub(super) fn tenant(
                 substitutes: substitutes?,
                 scenarios: scenarios?,
                 allows_shadow: allows_shadow?,
+                models: models?,
+                certificates: certificates?,
             }
             .into(),
         ),
@@ -93,7 +98,11 @@ pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_
     let name: Option<Name> = fields.required("name", word);
     let owner = owner(fields, context);
     let known = name.as_ref().and_then(|name| context.current.keys.get(name));
-    let hash = secret(fields, context, known.map(|key| key.hash));
+    let certificate = fields.optional("certificate", super::certificates::name);
+    let hash = match &certificate {
+        Some(None) => secret(fields, context, known.map(|key| key.hash)),
+        given => certificate_hash(fields, context, given.as_ref().and_then(Option::as_deref)),
+    };
     let limits = limits(fields);
     let models = fields.list("models", word);
     let debug = fields.or("debug", flag, false);
@@ -118,7 +127,10 @@ pub(super) fn key(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_
         policy: policy?,
         lifecycle: base::Since(lifecycle),
     };
-    key.edit_lifecycle(|lifecycle| lifecycle.expires = expires);
+    key.edit_lifecycle(|lifecycle| {
+        lifecycle.expires = expires;
+        lifecycle.certificate = certificate.flatten().or_else(|| lifecycle.certificate.take());
+    });
     Some(CatalogObject::Key(key))
 }
 
@@ -195,6 +207,19 @@ fn secret(
             known
         }
     }
+}
+
+/// The hash of a key that has `certificate`, whose `name` is `None` if it is invalid.
+fn certificate_hash(
+    fields: &mut FieldReader<'_, '_>,
+    context: &ReadContext<'_>,
+    name: Option<&str>,
+) -> Option<KeyHash> {
+    if let Some(other) = fields.skip(&["secret", "hash"]).first() {
+        fields.missing(other, "and `certificate` exclude each other; remove one");
+        return None;
+    }
+    Some(certificate_key((context.hash)(name?.as_bytes())))
 }
 
 fn check_secret(secret: &str) -> Result<(), String> {

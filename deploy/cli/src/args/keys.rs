@@ -1,6 +1,6 @@
 //! Options of `portolan keys`.
 
-use base::{ModelName, Name, TenantName, WallMs};
+use base::{AddressRange, ModelName, Name, TenantName, WallMs};
 use clap::{Args, Subcommand};
 
 use super::regions::seconds;
@@ -45,6 +45,9 @@ pub(crate) struct CreateKeyArgs {
     /// Model, group or route that the key may request; repeatable [default: all]
     #[arg(long = "model", value_name = "NAME", value_delimiter = ',')]
     pub(crate) models: Vec<ModelName>,
+    /// Address or CIDR range from which the key works; repeatable [default: any]
+    #[arg(long = "allow-ip", value_name = "CIDR", value_delimiter = ',')]
+    pub(crate) allowed_ips: Vec<AddressRange>,
     /// Label for routing rules and filters; repeatable
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
     pub(crate) labels: Vec<(String, String)>,

@@ -61,6 +61,8 @@ fn create_request(options: &CreateKeyArgs) -> CreateKeyRequest {
         expires: options.issue.expires,
         expires_in_s: options.issue.expires_in,
         models: (!options.models.is_empty()).then(|| options.models.clone()),
+        allowed_ips: (!options.allowed_ips.is_empty())
+            .then(|| options.allowed_ips.iter().map(ToString::to_string).collect()),
         labels: Some(options.labels.iter().cloned().collect()),
         limits: Some(limits),
         budget,

@@ -2,10 +2,11 @@
 
 mod arrange;
 mod substitutes;
+mod views;
 mod wildcards;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -404,14 +405,20 @@ fn with_base_servers(model: &Model, catalog: &Catalog) -> Model {
     }
 }
 
-/// All model names that clients can request.
+/// The model names that clients can request: all of them, or those in one tenant's view.
 #[derive(Debug, Default)]
 pub struct RouteTable {
     by_name: BTreeMap<ModelName, Arc<ResolvedRoute>>,
     /// Models and groups, also those that a route shadows.
     targets: BTreeMap<ModelName, ResolvedTarget>,
     models: BTreeMap<ModelName, Arc<ModelCandidate>>,
-    wildcards: Wildcards,
+    /// The routes in `by_name`, without their aliases.
+    routes: BTreeSet<ModelName>,
+    wildcards: Arc<Wildcards>,
+    /// Of a tenant's view: the public table, which has every name that is not in this one.
+    public: Option<Arc<Self>>,
+    /// Of a tenant's view: the names and patterns that it may request; empty for all.
+    listed: Vec<ModelName>,
 }
 
 impl RouteTable {
@@ -432,25 +439,36 @@ impl RouteTable {
             table.targets.insert(model.name.clone(), ResolvedTarget::of_model(Arc::clone(&candidate)));
             table.models.insert(model.name.clone(), candidate);
         }
-        for group in catalog.groups.values() {
-            let members = group.models.iter().filter_map(|model| table.models.get(model).cloned());
-            table.targets.insert(group.name.clone(), ResolvedTarget::of_group(group, members.collect()));
-        }
-        for (name, target) in &table.targets {
-            table.by_name.insert(name.clone(), Arc::new(ResolvedRoute::single(name, target.clone())));
-        }
-        for route in catalog.routes.values() {
-            let resolved = Arc::new(table.resolve_route(route));
-            for name in std::iter::once(&route.name).chain(&route.aliases) {
-                table.by_name.insert(name.clone(), Arc::clone(&resolved));
-            }
-        }
-        table.wildcards = Wildcards::compile(&table, catalog, home);
+        table.add_groups(catalog.groups.values());
+        table.add_routes(catalog.routes.values());
+        table.wildcards = Arc::new(Wildcards::compile(&table, catalog, home));
         table
     }
 
+    /// Adds groups with those of their models that the table has, and makes all its targets requestable.
+    fn add_groups<'a>(&mut self, groups: impl Iterator<Item = &'a ModelGroup>) {
+        for group in groups {
+            let members =
+                group.models.iter().filter_map(|model| self.model(model.as_str()).cloned()).collect();
+            self.targets.insert(group.name.clone(), ResolvedTarget::of_group(group, members));
+        }
+        for (name, target) in &self.targets {
+            self.by_name.insert(name.clone(), Arc::new(ResolvedRoute::single(name, target.clone())));
+        }
+    }
+
+    fn add_routes<'a>(&mut self, routes: impl Iterator<Item = &'a Route>) {
+        for route in routes {
+            let resolved = Arc::new(self.resolve_route(route));
+            self.routes.insert(route.name.clone());
+            for name in std::iter::once(&route.name).chain(&route.aliases) {
+                self.by_name.insert(name.clone(), Arc::clone(&resolved));
+            }
+        }
+    }
+
     fn resolve_route(&self, route: &Route) -> ResolvedRoute {
-        let single = |name| Some(Arc::new(ResolvedRoute::single(name, self.targets.get(name)?.clone())));
+        let single = |name| Some(Arc::new(ResolvedRoute::single(name, self.target(name)?.clone())));
         ResolvedRoute {
             name: route.name.clone(),
             strategy: route.strategy,
@@ -466,10 +484,7 @@ impl RouteTable {
 
     fn resolve_targets(&self, targets: &[RouteTarget]) -> Vec<ResolvedTarget> {
         let resolve = |target: &RouteTarget| {
-            Some(ResolvedTarget {
-                weight: u64::from(target.weight),
-                ..self.targets.get(&target.model)?.clone()
-            })
+            Some(ResolvedTarget { weight: u64::from(target.weight), ..self.target(&target.model)?.clone() })
         };
         targets.iter().filter_map(resolve).collect()
     }
@@ -477,7 +492,7 @@ impl RouteTable {
     /// The model of this name, live or not, even if a route shadows it.
     #[must_use]
     pub fn model(&self, name: &str) -> Option<&Arc<ModelCandidate>> {
-        self.models.get(name)
+        self.models.get(name).or_else(|| self.public.as_ref()?.models.get(name))
     }
 
     /// A copy of `route` with other targets, which are models or groups. It keeps its name, cache and last resort.
@@ -496,7 +511,13 @@ impl RouteTable {
     /// called yet; see [`Self::filled`].
     #[must_use]
     pub fn find(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
-        self.by_name.get(name).or_else(|| self.by_name.get(self.wildcards.longest_match(name)?))
+        self.find_unlisted(name).filter(|_route| self.is_listed(name))
+    }
+
+    /// Like [`Self::find`], for a name that the configuration gives. The tenant's `models` need not list it.
+    #[must_use]
+    pub fn find_unlisted(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
+        self.exact(name).or_else(|| self.exact(self.longest_match(name)?.as_str()))
     }
 
     /// Returns `requested` itself, unless it is unknown and is a known name followed by a date (`-20250101`,
@@ -511,13 +532,15 @@ impl RouteTable {
             date.bytes().zip(pattern.bytes()).all(fits).then_some(base)
         };
         let base = ["-20######", "-20##-##-##"].into_iter().find_map(undated);
-        base.filter(|base| !self.by_name.contains_key(requested) && self.by_name.contains_key(*base))
-            .unwrap_or(requested)
+        let is_known = |name: &str| self.exact(name).is_some() && self.is_listed(name);
+        base.filter(|base| !is_known(requested) && is_known(base)).unwrap_or(requested)
     }
 
     /// All names except patterns, sorted.
     pub fn names(&self) -> impl Iterator<Item = &ModelName> {
-        self.by_name.keys().filter(|name| !name.is_pattern())
+        let public = self.public.iter().flat_map(|public| public.by_name.keys());
+        let names: BTreeSet<_> = self.by_name.keys().chain(public).collect();
+        names.into_iter().filter(|name| !name.is_pattern() && self.is_listed(name.as_str()))
     }
 }
 

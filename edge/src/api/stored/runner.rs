@@ -360,6 +360,7 @@ fn batch_endpoint(objects: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointReq
         connections: Gauge::default(),
         location: ClientLocation::Stored,
         share: None,
+        peer: None,
     });
     EndpointRequest {
         edge: Arc::clone(&objects.edge),

@@ -176,6 +176,7 @@ impl<'a> ModelCaller<'a> {
             connections: Gauge::default(),
             location: ClientLocation::Stored,
             share: None,
+            peer: None,
         });
         let arrival = arrival::arrive(self.edge, request, Ok(ISOLATED_KEY), target, &connection, headers)?;
         let arrival = Arrival { tap: Some(Arc::clone(tap)), ..arrival };

@@ -46,7 +46,7 @@ impl ParsedCall {
 
     /// The route of the requested name, with the targets that its rule leaves.
     pub(crate) fn offer<'a>(&'a self, caller: &'a Caller) -> Option<&'a Arc<ResolvedRoute>> {
-        self.rule_offer().or_else(|| caller.snapshot().offer(self.model()))
+        self.rule_offer().or_else(|| caller.offers().find(self.model()))
     }
 
     /// The route with the targets that its rule leaves, if a rule applies.

@@ -42,7 +42,7 @@ impl ExplainedRequest {
     pub(super) fn new(edge: &Edge, mut query: RouteQuery) -> Result<Self, String> {
         let mut headers = headers(&query.headers)?;
         let connection = Arc::new(connection(query.country.as_deref())?);
-        let path = query.path.take().unwrap_or_else(|| default_path(edge, &query.model).to_owned());
+        let path = query.path.take().unwrap_or_else(|| default_path(edge, &query).to_owned());
         let mut uri: Uri =
             path.parse().map_err(|error| format!("the path {path:?} is not valid: {error}"))?;
         ingress::resolve_alias(&mut uri);
@@ -114,13 +114,15 @@ fn connection(country: Option<&str>) -> Result<ConnectionInfo, String> {
         connections: Gauge::default(),
         location,
         share: None,
+        peer: None,
     })
 }
 
 /// The path of chat, or else of the first operation that the name offers.
-fn default_path(edge: &Edge, model: &str) -> &'static str {
+fn default_path(edge: &Edge, query: &RouteQuery) -> &'static str {
     let snapshot = edge.snapshots.load();
-    let offer = snapshot.offer(snapshot.offers().resolve(model));
+    let offers = snapshot.principal(&query.key).map(|principal| &snapshot.view(&principal.tenant).offers);
+    let offer = offers.and_then(|offers| offers.find(offers.resolve(&query.model)));
     let models = offer.iter().flat_map(|offer| offer.candidates());
     let operations = models.flat_map(|candidate| candidate.model.operations.iter().copied());
     let operation =

@@ -5,8 +5,9 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
-use base::{Code, RequestId, Role};
+use base::{Code, Mono, RateBucket, RequestId, Role};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::Lock;
 use wire::frame::FrameKind;
@@ -22,13 +23,33 @@ use crate::rejection::Rejection;
 /// The oldest is evicted first. Each takes less than a kilobyte, plus a few bytes per budget.
 const MAX_REFUSALS: usize = 4_096;
 
+/// Most records and spans per second of calls without a known caller, so that they crowd out no others.
+const ANONYMOUS_PER_SECOND: u64 = 100;
+
 /// The most recent refusals. Cheap to clone.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct RefusalLog {
     entries: Arc<Lock<VecDeque<RefusalRecord>>>,
+    anonymous: Arc<Lock<RateBucket>>,
+}
+
+impl Default for RefusalLog {
+    fn default() -> Self {
+        let anonymous = RateBucket::new(ANONYMOUS_PER_SECOND, Duration::from_secs(1));
+        Self { entries: Arc::default(), anonymous: Arc::new(Lock::new(anonymous)) }
+    }
 }
 
 impl RefusalLog {
+    fn admits_anonymous(&self, now: Mono) -> bool {
+        let mut rate = self.anonymous.lock();
+        let is_admitted = rate.available_at(1, now) <= now;
+        if is_admitted {
+            rate.take(1, now);
+        }
+        is_admitted
+    }
+
     fn push(&self, refusal: RefusalRecord) {
         let mut entries = self.entries.lock();
         if entries.len() >= MAX_REFUSALS {
@@ -120,11 +141,13 @@ pub(crate) fn observe_rejection(
     details: &RequestDetails,
     end: (Code, u16),
 ) {
-    observe::record_rejected(edge, arrival, caller, details, end);
+    if caller.is_some() || edge.refusals.admits_anonymous(arrival.started) {
+        observe::record_rejected(edge, arrival, caller, details, end);
+        spans::refused(edge, arrival, details, end);
+    }
     if let (Some(caller), (Code::CallerGone, status)) = (caller, end) {
         failures::refused(edge, arrival, (caller, details), status, None);
     }
-    spans::refused(edge, arrival, details, end);
     edge.metrics.refused(arrival.operation, caller, details, observe::outcome(end.0));
 }
 
@@ -149,6 +172,16 @@ mod tests {
             attached: true,
             budgets: Vec::new(),
         }
+    }
+
+    #[test]
+    fn anonymous_refusals_are_recorded_at_a_bounded_rate() {
+        let refusals = RefusalLog::default();
+        let admitted = |seconds| {
+            let now = Mono::ZERO + Duration::from_secs(seconds);
+            (0..10_000).filter(|_call| refusals.admits_anonymous(now)).count()
+        };
+        assert_eq!([admitted(1), admitted(1), admitted(9)], [100, 0, 100]);
     }
 
     #[test]

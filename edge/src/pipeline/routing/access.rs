@@ -23,7 +23,7 @@ pub(super) fn retain_usable(
         is_beyond_key.then_some(ExclusionReason::SubstituteBeyondKey)
     });
     if !is_any && offer.candidates().next().is_some() {
-        let message = "Your tenant replaces this model with others that the API key may not use. Ask your operator to add them to the key's `models`.";
+        let message = "Your tenant replaces this model with others that the API key may not use. Ask your operator to add them to the `models` of the key and of the tenant.";
         return Err(RouteError::Refused(Code::Forbidden, message.to_owned()));
     }
     if is_any && !left.require(|candidate, ()| candidate.not_live.map(ExclusionReason::NotLive)) {
@@ -65,7 +65,7 @@ fn retain_in_scenario(
     let is_requested_name = allowed.iter().any(|name| name.covers(call.model()) || name == offer.name());
     let leads_to = |name: &ModelName, candidate: &ModelCandidate| {
         // All names of a wildcard model share its index.
-        let route = caller.snapshot().offer(name.as_str()).filter(|_route| candidate.matched.is_none());
+        let route = caller.offers().find_unlisted(name.as_str()).filter(|_route| candidate.matched.is_none());
         name.covers(candidate.served_name().as_str())
             || route.is_some_and(|route| route.candidates().any(|other| other.index == candidate.index))
     };

@@ -3,13 +3,12 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use base::WallMs;
-use edge_core::plan::ModelCandidate;
+use edge_core::plan::{ModelCandidate, RouteTable};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use wire::catalog::policy::lifecycle::{Lifecycle, ModelStatus};
 
 use super::CallRoute;
 use crate::ingress::headers;
-use crate::snapshot::ConfigSnapshot;
 
 /// RFC 9745.
 const DEPRECATION: HeaderName = HeaderName::from_static("deprecation");
@@ -21,12 +20,7 @@ const MAX_DATE_S: u64 = 253_402_300_799;
 
 impl CallRoute {
     /// Adds the headers for a response of `served`. A model without these features adds none.
-    pub(crate) fn announce(
-        &self,
-        served: &ModelCandidate,
-        snapshot: &ConfigSnapshot,
-        headers: &mut HeaderMap,
-    ) {
+    pub(crate) fn announce(&self, served: &ModelCandidate, offers: &RouteTable, headers: &mut HeaderMap) {
         let (name, is_substitute) = (self.offer.name(), self.offer.is_substitute(served));
         if is_substitute || name.is_pattern() {
             set(headers, headers::MODEL, served.served_name().as_str());
@@ -36,7 +30,7 @@ impl CallRoute {
         }
         // The deprecation of one of a route's models is the operator's concern, not the client's.
         let requested = if is_substitute {
-            snapshot.offers().model(name.as_str()).map(AsRef::as_ref)
+            offers.model(name.as_str()).map(AsRef::as_ref)
         } else {
             (served.model.name == *name || name.is_pattern()).then_some(served)
         };

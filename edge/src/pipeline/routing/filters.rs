@@ -237,7 +237,7 @@ fn first_embedding_model(
     RoutingContext { caller, call, .. }: &RoutingContext<'_>,
 ) -> Option<Arc<ModelCandidate>> {
     let operation = Some(call.operation()).filter(|operation| *operation == Operation::Embeddings)?;
-    let offers = caller.snapshot().offers();
+    let offers = caller.offers();
     let offer = offers.filled(call.model(), offers.find(call.model())?).ok()?;
     offer.candidates().find(|candidate| candidate.model.operations.contains(&operation)).cloned()
 }

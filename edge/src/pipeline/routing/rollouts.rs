@@ -70,7 +70,8 @@ pub(super) fn assign(
     let (snapshot, trace) = (context.caller.snapshot(), context.trace);
     let (mut extended, mut calls, mut user) = (None::<ResolvedRoute>, Vec::<RolloutCall>::new(), None);
     for (baseline, rollout) in applicable(offer) {
-        let found = snapshot.rollouts().of(rollout).zip(snapshot.offers().model(rollout.canary.as_str()));
+        let found =
+            snapshot.rollouts().of(rollout).zip(context.caller.offers().model(rollout.canary.as_str()));
         let Some((tracker, canary)) =
             found.filter(|_| calls.iter().all(|call| call.baseline != baseline.index))
         else {

@@ -71,15 +71,14 @@ pub(crate) fn apply(
     caller: &Caller,
     mut call: ParsedCall,
 ) -> Result<ParsedCall, Rejection> {
-    let snapshot = caller.snapshot();
-    if snapshot.rules().is_empty() {
+    let (offers, rules) = (caller.offers(), caller.rules());
+    if rules.is_empty() {
         return Ok(call);
     }
-    let name = snapshot.offers().resolve(call.model());
-    let configured = snapshot.offers().pattern_of(name).map_or(name, base::ModelName::as_str);
-    let Some(route) =
-        snapshot.rules().find(configured).filter(|_rules| caller.principal().may_use_model(name))
-    else {
+    let name = offers.resolve(call.model());
+    let configured = offers.pattern_of(name).map_or(name, base::ModelName::as_str);
+    let is_allowed = || offers.find(name).is_some() && caller.principal().may_use_model(name);
+    let Some(route) = rules.find(configured).filter(|_rules| is_allowed()) else {
         return Ok(call);
     };
     let chosen = RuleChoice { edge, arrival, caller, call: &call, route }.select();
@@ -146,21 +145,21 @@ pub(crate) fn reachable_targets<'a>(
     caller: &'a Caller,
     name: &str,
 ) -> impl Iterator<Item = &'a Arc<ModelCandidate>> + use<'a> {
-    let targets =
-        caller.snapshot().rules().find(name).into_iter().flat_map(|rules| rules.all_targets.candidates());
+    let targets = caller.rules().find(name).into_iter().flat_map(|rules| rules.all_targets.candidates());
     targets.filter(move |candidate| is_reachable(caller, candidate))
 }
 
-/// Whether the caller's key reaches a model without rules, through any name on its list.
+/// Whether the caller's key and its tenant each reach a model without rules, through any name on their lists.
 pub(super) fn is_reachable(caller: &Caller, candidate: &ModelCandidate) -> bool {
     let (snapshot, principal) = (caller.snapshot(), caller.principal());
     let leads_to_it = |name: &base::ModelName| {
-        let offer = snapshot.offers().find(name.as_str());
+        let offer = caller.offers().find_unlisted(name.as_str());
         offer.is_some_and(|offer| offer.candidates().any(|other| other.index == candidate.index))
     };
     let listed = || snapshot.catalog().keys.get(&principal.key).and_then(|key| key.models.as_ref());
-    principal.may_use_model(candidate.model.name.as_str())
-        || listed().is_some_and(|names| names.iter().any(leads_to_it))
+    caller.offers().is_within_list(candidate)
+        && (principal.may_use_model(candidate.model.name.as_str())
+            || listed().is_some_and(|names| names.iter().any(leads_to_it)))
 }
 
 /// The choice of a rule for one call.
@@ -269,7 +268,7 @@ impl<'r> RuleChoice<'_, 'r> {
     /// Whether a call for embeddings would get vectors that are not comparable with those of the route's own targets.
     fn is_other_space(&self, candidate: &ModelCandidate) -> bool {
         let own = || {
-            let offer = self.caller.snapshot().offers().find(self.route.all_targets.name().as_str())?;
+            let offer = self.caller.offers().find_unlisted(self.route.all_targets.name().as_str())?;
             offer.candidates().find(|own| own.model.operations.contains(&Operation::Embeddings))
         };
         self.call.operation() == Operation::Embeddings

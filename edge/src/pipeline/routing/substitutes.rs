@@ -19,7 +19,7 @@ use crate::pipeline::convert::ParsedCall;
 /// The call's route with every model that its wildcard match and its tenant's substitutes add, for the stages before
 /// routing. `None` if they add nothing.
 pub(crate) fn extended_offer(caller: &Caller, call: &ParsedCall) -> Option<Arc<ResolvedRoute>> {
-    let (offers, rules) = (caller.snapshot().offers(), &caller.principal().tenant_policy.substitutes);
+    let (offers, rules) = (caller.offers(), &caller.principal().tenant_policy.substitutes);
     if rules.is_empty() && offers.pattern_of(call.model()).is_none() {
         return None;
     }
@@ -34,7 +34,7 @@ pub(super) fn add<'a>(
 ) -> Cow<'a, Arc<ResolvedRoute>> {
     let RoutingContext { caller, call, trace, .. } = *context;
     let rules = &caller.principal().tenant_policy.substitutes;
-    let substituted = || caller.snapshot().offers().substituted(call.model(), offer, rules);
+    let substituted = || caller.offers().substituted(call.model(), offer, rules);
     let Some(route) = (!rules.is_empty()).then(substituted).flatten() else { return Cow::Borrowed(offer) };
     let gate = route.substitute_gate();
     for model in route.candidates().filter(|model| route.is_substitute(model)) {

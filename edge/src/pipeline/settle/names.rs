@@ -36,7 +36,7 @@ impl OpenCall {
     pub(super) fn receipt_names(&self) -> (Option<ModelName>, Option<ModelName>) {
         let candidate = self.attempt.as_ref().map(|(attempt, _bound)| &attempt.candidate);
         let overflow = self.requested_model.as_ref().and_then(|name| {
-            let pattern = self.caller.snapshot().offers().pattern_of(name.as_str())?;
+            let pattern = self.caller.offers().pattern_of(name.as_str())?;
             let (tenant, now) = (&self.caller.principal().tenant, self.edge.host.now());
             (self.times.head.is_none() || !self.edge.model_names.admits(tenant, name, now)).then_some(pattern)
         });

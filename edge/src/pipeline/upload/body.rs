@@ -64,9 +64,8 @@ pub(crate) async fn read_call(
     call.measure_audio(&edge.host, caller.snapshot().catalog()).await?;
     let mut call = rules::apply(edge, arrival, caller, call)?;
     details.rule = call.rule().cloned();
-    call.resolve(caller.snapshot().offers(), arrival.native_responses)?;
-    let is_cached =
-        caller.snapshot().offer(call.model()).is_some_and(|offer| offer.stale_if_error().is_some());
+    call.resolve(caller.offers(), arrival.native_responses)?;
+    let is_cached = caller.offers().find(call.model()).is_some_and(|offer| offer.stale_if_error().is_some());
     details.fingerprint =
         (is_cached || arrival.idempotency_key.is_some()).then(|| idempotency::fingerprint(target, &content));
     (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());

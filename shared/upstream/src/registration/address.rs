@@ -1,9 +1,9 @@
 //! The addresses that a registering server may announce. The check reads text only: it resolves no name and opens no
 //! socket.
 
-use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::str::FromStr;
+use std::net::IpAddr;
+
+use base::AddressRange;
 
 /// Unspecified, link-local, multicast and reserved ranges, and the metadata services of clouds outside them.
 const FORBIDDEN_RANGES: [AddressRange; 14] = [
@@ -50,60 +50,6 @@ pub enum AddressError {
     OutsideDomains,
 }
 
-/// A range of IP addresses, written in CIDR notation or as one address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AddressRange {
-    first: IpAddr,
-    prefix: u32,
-}
-
-impl AddressRange {
-    const fn v4([a, b, c, d]: [u8; 4], prefix: u32) -> Self {
-        Self { first: IpAddr::V4(Ipv4Addr::new(a, b, c, d)), prefix }
-    }
-
-    const fn v6(a: u16, b: u16, last: u16, prefix: u32) -> Self {
-        Self { first: IpAddr::V6(Ipv6Addr::new(a, b, 0, 0, 0, 0, 0, last)), prefix }
-    }
-
-    fn contains(self, address: IpAddr) -> bool {
-        self.first.is_ipv4() == address.is_ipv4()
-            && (bits(self.first) ^ bits(address)).leading_zeros() >= self.prefix
-    }
-}
-
-/// An address's bits, aligned at the most significant one.
-fn bits(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
-        IpAddr::V6(address) => address.to_bits(),
-    }
-}
-
-impl FromStr for AddressRange {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let malformed = || format!("{text:?} is not an address range; write it as 10.0.0.0/8 or fd12::/64");
-        let (address, prefix) =
-            text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
-        let first: IpAddr = address.parse().map_err(|_bad| malformed())?;
-        let width = if first.is_ipv4() { 32 } else { 128 };
-        let prefix = prefix.map_or(Some(width), |prefix| prefix.parse().ok());
-        let prefix = prefix.filter(|prefix| *prefix <= width).ok_or_else(malformed)?;
-        if bits(first).checked_shl(prefix).is_some_and(|rest| rest != 0) {
-            return Err(format!("{text:?} has bits set beyond its prefix; write the range's first address"));
-        }
-        Ok(Self { first, prefix })
-    }
-}
-
-impl fmt::Display for AddressRange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.first, self.prefix)
-    }
-}
-
 /// Parses a DNS domain and converts it to lower case.
 ///
 /// # Errors
@@ -140,7 +86,7 @@ pub fn check_host(host: &str, networks: &[String], domains: &[String]) -> Result
     let ranges = networks.iter().filter_map(|range| range.parse::<AddressRange>().ok());
     let mut matching = ranges.filter(|range| range.contains(address));
     if address.is_loopback() {
-        return matching.any(|range| range.first.is_loopback()).then_some(()).ok_or(AddressError::Loopback);
+        return matching.any(|range| range.first().is_loopback()).then_some(()).ok_or(AddressError::Loopback);
     }
     if FORBIDDEN_RANGES.iter().any(|range| range.contains(address)) {
         return Err(AddressError::Forbidden);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Key;
 
-/// The expiry and the origin of a key. Files set only `expires`.
+/// The expiry and the origin of a key. Files set only `expires` and `certificate`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyLifecycle {
     /// Edges refuse the key from this time on, by their own clocks.
@@ -18,6 +18,8 @@ pub struct KeyLifecycle {
     pub mint: Option<MintRecord>,
     /// Present if the current secret was set outside an epoch.
     pub issue: Option<SecretIssue>,
+    /// The name in the client certificates that take the place of a secret.
+    pub certificate: Option<String>,
 }
 
 /// A replaced secret that stays valid for a while.
@@ -80,6 +82,12 @@ impl Key {
     #[must_use]
     pub fn issue(&self) -> Option<&SecretIssue> {
         self.lifecycle.as_ref()?.issue.as_ref()
+    }
+
+    /// The name in the key's client certificates; `None` if it has a secret.
+    #[must_use]
+    pub fn certificate(&self) -> Option<&str> {
+        self.lifecycle.as_ref()?.certificate.as_deref()
     }
 
     /// The hashes of the current and of the replaced secret.

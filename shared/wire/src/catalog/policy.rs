@@ -1,6 +1,8 @@
 //! Routing and lifecycle settings of configured objects. All of them need format level 2, and every default means off.
 
+pub mod audience;
 pub mod caller;
+pub mod certificates;
 pub mod group;
 pub mod inference;
 pub mod lifecycle;

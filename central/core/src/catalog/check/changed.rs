@@ -17,6 +17,9 @@ pub(in crate::catalog) fn problems(old: &Catalog, new: &Catalog) -> Vec<CatalogP
         checker.serving();
         // A model that a grant names may have moved to another provider.
         new.tenants.values().for_each(|tenant| checker.grants(tenant));
+        new.tenants.values().for_each(|tenant| checker.private_substitutes(tenant));
+    } else if old.tenants.diff(&new.tenants).any(|tenant| tenant.new.is_none()) {
+        checker.audiences();
     }
     changed(&old.budgets, &new.budgets).for_each(|budget| checker.budget(budget));
     changed(&old.issuers.0, &new.issuers.0).for_each(|issuer| checker.issuer(issuer));

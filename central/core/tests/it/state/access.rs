@@ -1,8 +1,11 @@
 //! A rollback gives back no access that was withdrawn.
 
+use std::sync::Arc;
+
 use base::{Epoch, KeyHash, Only};
 use central_core::access::{Grants, Principal};
 use central_core::{Command, CommandRejection, CommandReply};
+use wire::catalog::policy::certificates::CertificateTrust;
 use wire::catalog::{AdminRole, App, CatalogObject, Change, Issuer, Key, Limits, ObjectId, RoleBinding};
 
 use super::{Log, base_objects, key, tenant};
@@ -43,6 +46,23 @@ fn put_issuer() -> Change {
         "idp".parse().unwrap(),
         "https://idp.example".to_owned(),
     ))))
+}
+
+#[test]
+fn a_rollback_keeps_revoked_client_certificates() {
+    let trusting = |revoked: &[&str]| {
+        let CatalogObject::Tenant(mut acme) = tenant("acme") else { panic!() };
+        let revoked = revoked.iter().map(|serial| (*serial).to_owned()).collect();
+        Arc::make_mut(&mut acme.policy.0).certificates =
+            Some(CertificateTrust { authorities: vec![vec![1]], revoked });
+        vec![Change::Put(CatalogObject::Tenant(acme))]
+    };
+    let mut log = log();
+    log.change(trusting(&[]));
+    log.change([trusting(&["a1b"]), vec![put_key(7, "acme")]].concat());
+    assert!(matches!(roll_back(&mut log, 2), CommandReply::Changed(_)));
+    let trust = log.state.catalog().tenants["acme"].policy.certificates.clone();
+    assert!(trust.unwrap().revoked.contains("a1b"));
 }
 
 #[test]

@@ -109,7 +109,7 @@ impl ResolvedRoute {
 
 /// Collects the substitutes of one route.
 struct Substitution<'a> {
-    targets: &'a BTreeMap<ModelName, ResolvedTarget>,
+    table: &'a RouteTable,
     rules: &'a BTreeMap<ModelName, Substitutes>,
     found: RouteSubstitutes,
 }
@@ -118,7 +118,7 @@ impl Substitution<'_> {
     /// Notes the substitutes of `name`. Returns them if they always take its place.
     fn visit(&mut self, name: &str) -> Option<Vec<ResolvedTarget>> {
         let Substitutes { models, when } = self.rules.get(name)?;
-        let targets: Vec<_> = models.iter().filter_map(|name| self.targets.get(name).cloned()).collect();
+        let targets: Vec<_> = models.iter().filter_map(|name| self.table.target(name).cloned()).collect();
         let candidates = targets.iter().flat_map(|target| &target.candidates);
         if when.contains(&SubstituteWhen::Always) {
             self.found.unconditional.extend(candidates.map(|candidate| candidate.index));
@@ -167,7 +167,7 @@ impl RouteTable {
             return None;
         }
         let found = RouteSubstitutes::default();
-        let (mut walk, mut copy) = (Substitution { targets: &self.targets, rules, found }, route.clone());
+        let (mut walk, mut copy) = (Substitution { table: self, rules, found }, route.clone());
         match walk.visit(requested).or_else(|| walk.visit(route.name.as_str())) {
             Some(targets) => {
                 (copy.targets, copy.strategy, copy.selection) =

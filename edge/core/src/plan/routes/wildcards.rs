@@ -2,7 +2,7 @@
 //!
 //! A wildcard model is instantiated for each call and keeps its name and index, so no table grows with the names that
 //! callers send. A name that a configured model already has at the same provider goes to that model instead, with its
-//! price, status, limits and budgets.
+//! price, status, limits and budgets. No pattern leads to the upstream name of a model that the table lacks.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -26,8 +26,8 @@ pub(super) struct Wildcards {
     patterns: Vec<ModelName>,
     /// Wildcard models by index.
     templates: BTreeMap<usize, Template>,
-    /// The other models of the wildcard models' providers, by upstream name.
-    configured: BTreeMap<Name, BTreeMap<String, Arc<ModelCandidate>>>,
+    /// The other models of the wildcard models' providers, by upstream name, in order of preference.
+    configured: BTreeMap<Name, BTreeMap<String, Vec<Arc<ModelCandidate>>>>,
 }
 
 /// A wildcard model as configured. Its traits depend on the name that fills it.
@@ -36,6 +36,21 @@ struct Template {
     model: Model,
     provider: Option<Provider>,
     home: RegionName,
+    /// The private models at its provider or its servers.
+    private: Vec<Arc<ModelCandidate>>,
+}
+
+impl Template {
+    /// Whether `upstream` is the name of `other`, or matches a narrower pattern than this one's.
+    fn yields_to(&self, other: &Model, upstream: &str) -> bool {
+        let (own, theirs) = (self.model.upstream_name(), other.upstream_name());
+        match theirs.split_once(wildcard::WILDCARD).filter(|_parts| other.name.is_pattern()) {
+            Some((before, after)) => {
+                theirs.len() > own.len() && upstream.starts_with(before) && upstream.ends_with(after)
+            }
+            None => theirs.eq_ignore_ascii_case(upstream),
+        }
+    }
 }
 
 impl Wildcards {
@@ -47,9 +62,12 @@ impl Wildcards {
         {
             let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name)).cloned();
             wildcards.configured.extend(model.provider.clone().map(|name| (name, BTreeMap::new())));
-            wildcards
-                .templates
-                .insert(index, Template { model: model.clone(), provider, home: home.clone() });
+            let is_private = |other: &&Arc<ModelCandidate>| {
+                !catalog.offers_model(&other.model, None) && other.model.shares_upstream(model)
+            };
+            let private = table.models.values().filter(is_private).cloned().collect();
+            let template = Template { model: model.clone(), provider, home: home.clone(), private };
+            wildcards.templates.insert(index, template);
         }
         // Among models of one upstream name: a live one, and then the one that has this name.
         let rank = |one: &ModelCandidate| {
@@ -60,26 +78,31 @@ impl Wildcards {
             let Some(of_provider) = provider.and_then(|name| wildcards.configured.get_mut(name)) else {
                 continue;
             };
-            let upstream = candidate.model.upstream_name();
-            if of_provider.get(upstream).is_none_or(|other| rank(candidate) > rank(other)) {
-                of_provider.insert(upstream.to_owned(), Arc::clone(candidate));
-            }
+            let same = of_provider.entry(candidate.model.upstream_name().to_owned()).or_default();
+            same.insert(same.partition_point(|other| rank(other) >= rank(candidate)), Arc::clone(candidate));
         }
         wildcards
     }
 
-    pub(super) fn longest_match(&self, name: &str) -> Option<&ModelName> {
-        self.patterns.iter().find(|pattern| pattern.covers(name))
-    }
-
-    /// The wildcard model `pattern` with `part` in place of its `*`; `None` if that is no valid name.
-    fn instantiate(&self, pattern: &ModelCandidate, part: &str) -> Option<Arc<ModelCandidate>> {
-        let Template { model, provider, home } = self.templates.get(&pattern.index)?;
+    /// The wildcard model `pattern` with `part` in place of its `*`; `None` if that is no valid name in `table`.
+    fn instantiate(
+        &self,
+        table: &RouteTable,
+        pattern: &ModelCandidate,
+        part: &str,
+    ) -> Option<Arc<ModelCandidate>> {
+        let template = self.templates.get(&pattern.index)?;
+        let Template { model, provider, home, private } = template;
         let upstream = wildcard::fill(model.upstream_name(), part)?;
         let matched: ModelName = [model.name.wildcard_prefix()?, part].concat().parse().ok()?;
+        let is_offered = |other: &ModelCandidate| table.model(other.model.name.as_str()).is_some();
         let configured = model.provider.as_ref().and_then(|name| self.configured.get(name)?.get(&upstream));
+        let configured = configured.into_iter().flatten().find(|other| is_offered(other));
         if let Some(configured) = configured.filter(|_| pattern.not_live.is_none()) {
             return Some(Arc::clone(configured));
+        }
+        if private.iter().any(|other| template.yields_to(&other.model, &upstream) && !is_offered(other)) {
+            return None;
         }
         let model = Model { upstream_model: Some(upstream), ..model.clone() };
         let usage = ModelUse { is_scored: pattern.is_scored, is_measured: pattern.is_measured };
@@ -92,11 +115,16 @@ impl Wildcards {
 }
 
 impl RouteTable {
+    pub(super) fn longest_match(&self, name: &str) -> Option<&ModelName> {
+        let mut patterns = self.wildcards.patterns.iter();
+        patterns.find(|pattern| pattern.covers(name) && self.exact(pattern.as_str()).is_some())
+    }
+
     /// The pattern that resolves `name`; `None` if the name is configured itself, or unknown.
     #[must_use]
     pub fn pattern_of(&self, name: &str) -> Option<&ModelName> {
-        let is_exact = || !name.ends_with(wildcard::WILDCARD) && self.by_name.contains_key(name);
-        self.wildcards.longest_match(name).filter(|_pattern| !is_exact())
+        let is_exact = || !name.ends_with(wildcard::WILDCARD) && self.exact(name).is_some();
+        self.longest_match(name).filter(|_pattern| !is_exact())
     }
 
     /// `route` for one call that requests `name`, with the matched part in its wildcard models.
@@ -113,7 +141,7 @@ impl RouteTable {
         let is_valid = name.parse::<ModelName>().is_ok_and(|name| !name.is_pattern());
         let (part, mut route) = (part.filter(|_| is_valid).ok_or(InvalidName)?, ResolvedRoute::clone(route));
         for candidate in route.candidates_mut().filter(|candidate| candidate.model.name.is_pattern()) {
-            *candidate = self.wildcards.instantiate(candidate, part).ok_or(InvalidName)?;
+            *candidate = self.wildcards.instantiate(self, candidate, part).ok_or(InvalidName)?;
         }
         Ok(Cow::Owned(Arc::new(route)))
     }

@@ -12,4 +12,6 @@ pub struct CallerPolicy {
     /// The overrides that requests may use. A key has those that all lists of its tenant, app and itself allow, and none
     /// if there is no list.
     pub overrides: Option<std::collections::BTreeSet<super::overrides::Override>>,
+    /// The addresses that clients may have; empty for any. A key is bound by the lists of its tenant, app and itself.
+    pub allowed_ips: Vec<base::AddressRange>,
 }

@@ -9,4 +9,6 @@ pub struct GroupPolicy {
     pub selection: super::strategy::Selection,
     /// The weights other than 1, for the strategy `weighted`.
     pub weights: std::collections::BTreeMap<base::ModelName, u32>,
+    /// The tenants that may use it.
+    pub audience: super::audience::Audience,
 }

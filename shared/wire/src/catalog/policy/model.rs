@@ -25,4 +25,6 @@ pub struct ModelPolicy {
     pub registry: super::registry::RegistryEntry,
     /// Tensor mapping and batching.
     pub inference: super::inference::InferencePolicy,
+    /// The tenants that may use it.
+    pub audience: super::audience::Audience,
 }

@@ -11,4 +11,6 @@ pub struct RoutePolicy {
     pub shadow: Option<super::shadow::ShadowTraffic>,
     /// The order of the targets, if it is neither listed nor weighted.
     pub selection: super::strategy::Selection,
+    /// The tenants that may use it.
+    pub audience: super::audience::Audience,
 }

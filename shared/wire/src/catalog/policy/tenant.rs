@@ -13,4 +13,8 @@ pub struct TenantPolicy {
     pub substitutes: std::collections::BTreeMap<base::ModelName, super::substitutes::Substitutes>,
     /// The models that each scenario may use.
     pub scenarios: super::substitutes::ScenarioModels,
+    /// The names and patterns that it may request; empty for all that are offered to it.
+    pub models: Vec<base::ModelName>,
+    /// Present if its keys may authenticate by client certificate.
+    pub certificates: Option<super::certificates::CertificateTrust>,
 }

@@ -1,0 +1,31 @@
+//! Tells an edge the spend of some accounts, from this node's copy of the ledger. Nothing is written to the log.
+
+use base::BudgetId;
+use mesh::{FrameReceiver, FrameSender, MeshError};
+use wire::frame::FrameKind;
+use wire::spend::{AccountSpend, MAX_ACCOUNTS, SpendReply};
+
+use super::EdgeSessions;
+use crate::consensus::Consensus;
+
+/// Serves one request.
+pub(crate) async fn serve(
+    consensus: &Consensus,
+    sessions: &EdgeSessions,
+    mut sender: FrameSender,
+    mut receiver: FrameReceiver,
+) -> Result<(), MeshError> {
+    let accounts: Vec<BudgetId> = receiver.expect(FrameKind::RPC_REQUEST).await?;
+    let reply: SpendReply = sessions.has_quorum().then(|| {
+        consensus.read(|state| {
+            // An account has no row until it asks for credit in the open window.
+            let spend = |&account: &BudgetId| match state.ledger().current_row(account) {
+                Some(row) => AccountSpend { account, window: row.window, spent: row.spent },
+                None => AccountSpend { account, ..AccountSpend::default() },
+            };
+            accounts.iter().take(MAX_ACCOUNTS).map(spend).collect()
+        })
+    });
+    sender.send(FrameKind::RPC_REPLY, &reply).await?;
+    sender.finish()
+}

@@ -1,0 +1,154 @@
+//! `GET /v1/key`: tells a client its own limits and spend. The request counts against no limit of the client and no budget.
+
+use std::time::Duration;
+
+use base::{Amount, BudgetId, Mono, NanoUsd, Only, Unit, WallMs};
+use bytes::Bytes;
+use http::header::CACHE_CONTROL;
+use http::{HeaderValue, Method};
+use mesh::MeshError;
+use serde_json::{Value, json};
+use wire::catalog::{Budget, BudgetMode, Limits, Window};
+use wire::control::{NodeAddr, StreamPurpose};
+use wire::frame::FrameKind;
+use wire::spend::SpendReply;
+
+use super::{EndpointRequest, info};
+use crate::identity::Caller;
+use crate::ingress::headers;
+use crate::pipeline::HandlerResult;
+use crate::pipeline::services::Edge;
+use crate::snapshot::SharedLimiter;
+
+/// Time that one central node has before the next is asked.
+const NODE_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// The format level from which central answers requests for spend.
+const SPEND_LEVEL: u16 = 2;
+
+pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
+    endpoint.require_method(&Method::GET)?;
+    let (edge, caller) = (&*endpoint.edge, endpoint.caller()?);
+    let (principal, attribution) = (caller.principal(), headers::parse_attribution(&endpoint.head.headers)?);
+    let user = attribution.user;
+    let of_scenario = attribution.scenario.as_ref().and_then(|scenario| principal.scenarios.get(scenario));
+    let budgets: Vec<_> = principal.budgets.iter().chain(of_scenario.into_iter().flatten()).collect();
+    let accounts: Vec<BudgetId> = budgets
+        .iter()
+        .map(|budget| if budget.is_per_user() { budget.id.of_user(user) } else { budget.id })
+        .collect();
+
+    let mut is_reachable = edge.budgets.is_attached();
+    if is_reachable && edge.host.formats().in_force() >= SPEND_LEVEL {
+        let fetch = |accounts| Box::pin(ask_central(edge, accounts));
+        is_reachable = edge.budgets.spend_cache().refresh(&edge.host, &accounts, fetch).await;
+    }
+
+    let budgets: Vec<_> =
+        budgets.iter().zip(&accounts).map(|(budget, account)| budget_json(edge, budget, *account)).collect();
+    let key = caller.snapshot().catalog().keys.get(&principal.key);
+    let body = json!({
+        "object": "key",
+        "name": principal.key,
+        "tenant": principal.tenant,
+        "app": principal.app,
+        "expires_at": principal.valid_until.map(seconds),
+        "models": key.and_then(|key| key.models.as_ref()),
+        "edge": edge.node,
+        "central_reachable": is_reachable,
+        "limits": limits_json(edge, &caller),
+        "budgets": budgets,
+    });
+    let mut response = info::json(Bytes::from(body.to_string()));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(response)
+}
+
+/// Asks the connected central nodes, nearest first, until one answers.
+async fn ask_central(edge: &Edge, accounts: Vec<BudgetId>) -> SpendReply {
+    let links = edge.dispatcher.links();
+    for link in links.central().iter().filter(|link| link.rtt.is_some()) {
+        match edge.host.timeout(NODE_TIMEOUT, ask(edge, link.address(), &accounts)).await {
+            Ok(Ok(Some(figures))) => return Some(figures),
+            failed => tracing::debug!(node = %link.node, ?failed, "failed to read the spend of accounts"),
+        }
+    }
+    None
+}
+
+async fn ask(edge: &Edge, node: NodeAddr, accounts: &[BudgetId]) -> Result<SpendReply, MeshError> {
+    let connection = edge.dispatcher.mesh().connect(&node).await?;
+    let (mut sender, mut receiver) = connection.open(StreamPurpose::Spend(Only(()))).await?;
+    sender.send(FrameKind::RPC_REQUEST, &accounts).await?;
+    sender.finish()?;
+    receiver.expect(FrameKind::RPC_REPLY).await
+}
+
+fn budget_json(edge: &Edge, budget: &Budget, account: BudgetId) -> Value {
+    let known = edge.budgets.known_spend(budget, account);
+    let spent = known.map(|(spent, _age)| spent);
+    let shown = |amount: Amount| match budget.unit {
+        Unit::NanoUsd => json!(settings::decimal::text(NanoUsd(amount.0))),
+        Unit::Tokens | Unit::InputTokens | Unit::OutputTokens | Unit::Requests => json!(amount.0),
+    };
+    let window = match budget.window {
+        Window::Rolling { seconds } => json!(format!("rolling {seconds}s")),
+        fixed => json!(fixed),
+    };
+    json!({
+        "name": budget.name,
+        "scope": budget.scope.level(),
+        "mode": if budget.mode == BudgetMode::Strict { "strict" } else { "soft" },
+        "unit": budget.unit.as_str(),
+        "window": window,
+        "limit": shown(budget.limit),
+        "spent": spent.map(shown),
+        "remaining": spent.map(|spent| shown(Amount(budget.limit.0.saturating_sub(spent.0)))),
+        "resets_at": budget.window_end(budget.window_at(edge.host.wall())).map(seconds),
+        "age_ms": known.map(|(_spent, age)| millis(age)),
+    })
+}
+
+/// The limits of the key, its app and its tenant at this edge.
+fn limits_json(edge: &Edge, caller: &Caller) -> Vec<Value> {
+    let (principal, catalog, now) = (caller.principal(), caller.snapshot().catalog(), edge.host.now());
+    let app = catalog.apps.get(&(principal.tenant.clone(), principal.app.clone()));
+    let levels = [
+        ("key", catalog.keys.get(&principal.key).map(|key| key.limits), &principal.key_limiter),
+        ("app", app.map(|app| app.limits), &principal.app_limiter),
+        (
+            "tenant",
+            catalog.tenants.get(&principal.tenant).map(|tenant| tenant.limits),
+            &principal.tenant_limiter,
+        ),
+    ];
+    levels
+        .into_iter()
+        .flat_map(|(scope, limits, limiter)| level_json(scope, limits.unwrap_or_default(), limiter, now))
+        .collect()
+}
+
+fn level_json(scope: &str, limits: Limits, limiter: &SharedLimiter, now: Mono) -> Vec<Value> {
+    let limiter = limiter.lock().clone();
+    let entry = |name: &str, limit: u64, remaining: u64, reset: Option<Duration>| {
+        let reset_ms = reset.map(millis);
+        json!({ "scope": scope, "name": name, "limit": limit, "remaining": remaining, "reset_ms": reset_ms })
+    };
+    let rates = limiter.rate_statuses(now);
+    let rates = rates.map(|(kind, rate)| entry(kind.as_str(), rate.limit, rate.remaining, Some(rate.reset)));
+    let (calls, streams) = limiter.in_progress();
+    let slots = [("concurrency", limits.concurrency, calls), ("streams", limits.streams, streams)];
+    let slots = slots.into_iter().filter_map(|(name, limit, used)| {
+        limit.map(|limit| entry(name, limit.into(), limit.saturating_sub(used).into(), None))
+    });
+    rates.chain(slots).collect()
+}
+
+/// Unix seconds, as elsewhere in OpenAI's API.
+const fn seconds(at: WallMs) -> u64 {
+    at.as_millis() / 1_000
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

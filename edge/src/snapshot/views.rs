@@ -1,0 +1,80 @@
+//! The routes and rules that each tenant is offered. A tenant's own view is compiled at its first call.
+
+use std::sync::{Arc, OnceLock};
+
+use base::{SharedMap, TenantName};
+use edge_core::plan::RouteTable;
+use wire::catalog::Catalog;
+
+use super::rules::RuleTable;
+
+/// Routes with their rules.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ServingView {
+    pub(crate) offers: Arc<RouteTable>,
+    pub(crate) rules: Arc<RuleTable>,
+}
+
+/// The views of one configuration. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TenantViews {
+    /// Everything, for the mesh's own calls.
+    pub(super) whole: ServingView,
+    /// For tenants without an entry in `own`.
+    public: ServingView,
+    /// For tenants that have a list of models, or that a model, group or route names.
+    own: SharedMap<TenantName, Arc<OnceLock<ServingView>>>,
+}
+
+impl TenantViews {
+    /// The views of `catalog`, whose routes are `offers`.
+    pub(super) fn with_offers(&self, catalog: &Catalog, offers: RouteTable) -> Self {
+        let rules = Arc::new(self.whole.rules.successor(catalog, &offers, None));
+        let whole = ServingView { offers: Arc::new(offers), rules };
+        let mut views = Self { public: whole.clone(), whole, own: SharedMap::new() };
+        for tenant in catalog.tenants_with_private_offers() {
+            views.own.insert(tenant.clone(), Arc::default());
+        }
+        if !views.own.is_empty() {
+            views.public = views.with_rules(catalog, views.whole.offers.public_view(catalog), None);
+            views.own.insert(TenantName::mesh(), Arc::new(OnceLock::from(views.whole.clone())));
+        }
+        for tenant in catalog.tenants.values().filter(|tenant| !tenant.policy.models.is_empty()) {
+            views.own.insert(tenant.name.clone(), Arc::default());
+        }
+        views
+    }
+
+    /// Discards the views of tenants whose list of models differs between two catalogs with the same routes.
+    pub(super) fn update_tenants(&mut self, old: &Catalog, new: &Catalog) {
+        for tenant in old.tenants.diff(&new.tenants) {
+            let [before, after] = [tenant.old, tenant.new]
+                .map(|form| form.map_or(&[][..], |form| form.policy.models.as_slice()));
+            if before != after {
+                self.own.insert(tenant.key.clone(), Arc::default());
+            }
+        }
+    }
+
+    /// The view of `tenant` in `catalog`, which is the configuration of these views.
+    pub(super) fn of(&self, catalog: &Catalog, tenant: &TenantName) -> &ServingView {
+        let compile = || match catalog.tenants.get(tenant) {
+            Some(tenant) => {
+                let offers = self.whole.offers.tenant_view(catalog, &self.public.offers, tenant);
+                self.with_rules(catalog, offers, Some(Arc::clone(&self.public.rules)))
+            }
+            None => self.public.clone(),
+        };
+        self.own.get(tenant).map_or(&self.public, |view| view.get_or_init(compile))
+    }
+
+    fn with_rules(
+        &self,
+        catalog: &Catalog,
+        offers: RouteTable,
+        public: Option<Arc<RuleTable>>,
+    ) -> ServingView {
+        let rules = Arc::new(self.whole.rules.successor(catalog, &offers, public));
+        ServingView { offers: Arc::new(offers), rules }
+    }
+}
