@@ -97,6 +97,16 @@ async fn users_keep_their_arm_and_records_name_it() {
 }
 
 #[tokio::test]
+async fn another_tenants_private_canary_is_never_tried() {
+    let setup = Setup::start(|_, catalog| {
+        let canary = Arc::make_mut(&mut catalog.models.get_mut("new").unwrap().policy.0);
+        canary.audience.0.insert("other".parse().unwrap());
+    })
+    .await;
+    assert_eq!(setup.call("front", "").await, (200, [1, 0]));
+}
+
+#[tokio::test]
 async fn a_rollout_on_a_route_leaves_other_names_alone() {
     let setup = Setup::start(|rollout, _| rollout.scope = Some("front".parse().unwrap())).await;
     assert_eq!(setup.call("front", "").await, (200, [0, 1]));

@@ -125,3 +125,17 @@ async fn a_call_that_a_rule_confines_to_tagged_replicas_is_not_copied() {
     shows(&world, r#"portolan_shadow_samples_total{shadow="new",result="ineligible"}"#).await;
     assert!(shadow.asked().is_empty());
 }
+
+#[tokio::test]
+async fn another_tenants_private_model_gets_no_copy() {
+    let (world, shadow, _central) = start("here", 1_000_000, Behaviour::Complete).await;
+    let mut private = world.edge.snapshots.load().catalog().clone();
+    Arc::make_mut(&mut private.models.get_mut("new").unwrap().policy.0)
+        .audience
+        .0
+        .insert("other".parse().unwrap());
+    world.install(2, private).await;
+    assert_eq!(world.caller().chat(CHAT).await.text(), COMPLETION);
+    shows(&world, r#"portolan_shadow_samples_total{shadow="new",result="ineligible"} 1"#).await;
+    assert!(shadow.asked().is_empty());
+}

@@ -111,6 +111,20 @@ async fn a_batch_waits_where_its_budget_ends_and_every_line_has_one_result() {
 }
 
 #[tokio::test]
+async fn a_batch_runs_under_an_allow_list_although_no_client_is_connected() {
+    let stage = TwoEdgeSetup::start(PRICE).await;
+    for world in [&stage.here, &stage.there] {
+        let mut catalog = world.edge.snapshots.load().catalog().clone();
+        let policy = std::sync::Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy.0);
+        policy.caller.allowed_ips = vec!["127.0.0.1".parse().unwrap()];
+        world.install(2, catalog).await;
+    }
+    let batch = submit(&stage, &line("a", "m")).await;
+    stage.asked().await.answer(JSON).1.say(COMPLETION);
+    comes_to(&stage, &batch, "request_counts", json!({"total": 1, "completed": 1, "failed": 0})).await;
+}
+
+#[tokio::test]
 async fn outside_its_hours_a_batch_makes_no_call() {
     let night = u8::try_from((runtime::Host::real().wall().as_millis() / 3_600_000 + 12) % 24).unwrap();
     let stage =

@@ -43,6 +43,18 @@ async fn exactly_a_hundred_of_a_thousand(mesh: &Mesh) {
 
     let row = settled(mesh, "hundred").await;
     assert_eq!(row["receipts"].as_u64(), Some(100 * CENT), "{row}");
+
+    let (client, url) = (mesh.client(), mesh.url("eu"));
+    until("the whole spend in the key's own report", async || {
+        let answer = client.ask(&url, get("/v1/key", &story.key())).await.ok()?;
+        let info: Value = serde_json::from_slice(&answer.body).ok()?;
+        let budget = &info["budgets"][0];
+        (info["central_reachable"] == true
+            && budget["spent"] == budget["limit"]
+            && budget["spent"].is_string())
+        .then_some(())
+    })
+    .await;
 }
 
 /// Holds are 1.5 to 20 times what a call costs in the end; refused callers come back until the budget is gone.
