@@ -27,6 +27,7 @@ use http::Method;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
 
+use crate::identity::verifier::SentToken;
 use crate::identity::{AuthError, Caller};
 use crate::ingress::{CallTarget, ConnectionInfo, Endpoint, PathError, RequestBody, headers};
 use crate::pipeline::arrival::{self, Arrival};
@@ -42,6 +43,8 @@ pub(crate) struct EndpointRequest {
     pub(crate) objects: Arc<StoredObjects>,
     pub(crate) request: RequestId,
     pub(crate) key: Result<KeyHash, AuthError>,
+    /// The JWT that `key` came from. A batch has none, and so outlives the token that created it.
+    pub(crate) token: Option<SentToken>,
     pub(crate) connection: Arc<ConnectionInfo>,
     pub(crate) head: Parts,
 }
@@ -77,9 +80,15 @@ impl EndpointRequest {
             headers.remove(framing_header);
         }
         let (debug, uri) = (headers::requests_debug(&headers, &self.head.uri), self.head.uri.clone());
-        let arrival = arrival::arrive(&edge, request, self.key, target, &self.connection, headers);
+        let arrival = arrival::arrive(&edge, request, self.current_key(), target, &self.connection, headers);
+        let token = self.token.clone();
         async move {
-            pipeline::call(&edge, Arrival { debug, uri, ..arrival? }, RequestBody::Buffered(Some(body))).await
+            pipeline::call(
+                &edge,
+                Arrival { debug, uri, token, ..arrival? },
+                RequestBody::Buffered(Some(body)),
+            )
+            .await
         }
         .boxed()
     }
@@ -91,9 +100,14 @@ impl EndpointRequest {
 
     /// Authenticates the client against the current configuration.
     pub(crate) fn caller(&self) -> Result<Caller, Rejection> {
-        let caller = self.edge.authenticate(self.key, &self.connection)?;
+        let caller = self.edge.authenticate(self.current_key(), &self.connection)?;
         self.connection.count_connection(&caller)?;
         Ok(caller)
+    }
+
+    /// The client's key, unless it came from a token that has ended since.
+    fn current_key(&self) -> Result<KeyHash, AuthError> {
+        self.edge.token_verifier.confirm(self.key, self.token.as_ref())
     }
 
     /// The tenant's share of the body memory budget, or the whole budget if the client is unknown.

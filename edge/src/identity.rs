@@ -2,9 +2,11 @@
 //!
 //! Reads the key from wherever each API's clients send it, and checks that it exists, is valid now, and that the
 //! configuration is fresh enough for its tenant. Keys are looked up by SHA-256, so lookup timing reveals nothing about
-//! any key. The plaintext key never leaves [`extract_key`].
+//! any key. The plaintext key never leaves [`extract_credential`]. [`verifier`] resolves a JWT to a hash that is looked up
+//! in the same way.
 
 pub(crate) mod peer;
+pub(crate) mod verifier;
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -20,8 +22,10 @@ use wire::catalog::storage::TenantStorage;
 use wire::catalog::{Model, Residency, UNKNOWN_COUNTRY};
 
 use crate::ingress::{CertificateRefusal, ClientLocation};
+use crate::snapshot::external::ExternalCaller;
 use crate::snapshot::rules::RuleTable;
 use crate::snapshot::{ConfigSnapshot, Principal, SnapshotStore};
+use verifier::SentToken;
 
 const SCHEME: &str = "bearer ";
 
@@ -34,7 +38,7 @@ const AZURE_KEY_HEADER: &str = "api-key";
 /// Browsers cannot set WebSocket headers, so OpenAI's clients send the key as a subprotocol with this prefix.
 pub(crate) const KEY_PROTOCOL: &str = "openai-insecure-api-key.";
 
-/// Longer values are rejected without being hashed.
+/// Longer values are rejected without being hashed, unless they look like a JWT.
 const MAX_KEY_BYTES: usize = 512;
 
 /// The reason why a client is not authenticated or not allowed at this edge.
@@ -57,6 +61,11 @@ pub(crate) enum AuthError {
     /// A rotation replaced the secret, and its overlap is over.
     #[error("the secret was replaced")]
     Replaced,
+    #[error("the JWT is not valid")]
+    InvalidToken,
+    /// During a flood of bad tokens, the queue of new tokens is full.
+    #[error("too many JWTs wait for their verification")]
+    TooManyTokens,
     #[error("there is no configuration yet")]
     NoConfiguration,
     /// The configuration is older than the tenant allows.
@@ -72,6 +81,13 @@ pub(crate) enum AuthError {
     AddressDenied(Option<IpAddr>),
 }
 
+/// The credential in a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Credential {
+    Key(KeyHash),
+    Token(SentToken),
+}
+
 /// An authenticated client, with the configuration snapshot that applies to its whole call.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
@@ -80,12 +96,19 @@ pub(crate) struct Caller {
     residency: Residency,
     /// Provider ids in the call that only a grant allows.
     granted_ids: Vec<String>,
+    /// Set if the client has no API key.
+    external: Option<ExternalCaller>,
 }
 
 impl Caller {
     /// The regions that the call must stay in; always includes this edge's.
     pub(crate) const fn residency(&self) -> &Residency {
         &self.residency
+    }
+
+    /// The client's subject and end user, if it has no API key.
+    pub(crate) const fn external(&self) -> Option<ExternalCaller> {
+        self.external
     }
 
     /// Narrows the residency by the client's location.
@@ -177,6 +200,7 @@ pub(crate) fn identify(
         }
         Some(principal) => Ok(Caller {
             residency: principal.steering.residency.clone(),
+            external: principal.external_key.as_ref().and_then(|_key| ExternalCaller::of(&key)),
             principal,
             snapshot,
             granted_ids: Vec::new(),
@@ -184,35 +208,46 @@ pub(crate) fn identify(
     }
 }
 
-/// The hash of the key that a client sent, in a header or in the `key` parameter of `query`.
+/// The key or token that a client sent, in a header or in the `key` parameter of `query`.
 ///
 /// # Errors
-/// [`AuthError`] if the key is missing, malformed or ambiguous.
-pub(crate) fn extract_key<'a>(
+/// [`AuthError`] if it is missing, malformed or ambiguous.
+pub(crate) fn extract_credential<'a>(
     headers: &HeaderMap,
     query: impl Iterator<Item = &'a str>,
-) -> Result<KeyHash, AuthError> {
+) -> Result<Credential, AuthError> {
     let plain =
         KEY_HEADERS.iter().flat_map(|name| headers.get_all(*name)).map(|value| Cow::from(value.as_bytes()));
     let in_query = query.filter_map(|pair| pair.strip_prefix("key="));
     let in_query = in_query.map(|key| Cow::from(percent_decode_str(key)));
-    let mut known = bearer(headers)?.map(hash);
+    let mut known = bearer(headers)?.map(credential).transpose()?;
     let in_protocol = protocols(headers)
         .filter_map(|protocol| protocol.strip_prefix(KEY_PROTOCOL))
         .map(|key| Cow::from(key.as_bytes()));
     for key in plain.chain(in_query).chain(in_protocol) {
         let key = key.trim_ascii();
-        if key.len() > MAX_KEY_BYTES {
-            return Err(AuthError::Malformed);
-        }
         // Some clients send the header empty when they have no key of that kind.
-        if !key.is_empty() && *known.get_or_insert_with(|| hash(key)) != hash(key) {
+        if key.is_empty() {
+            continue;
+        }
+        let sent = credential(key)?;
+        if *known.get_or_insert_with(|| sent.clone()) != sent {
             return Err(AuthError::Conflicting);
         }
     }
     let azure = || headers.get(AZURE_KEY_HEADER).map(|value| value.as_bytes().trim_ascii());
-    let azure = || azure().filter(|key| (1..=MAX_KEY_BYTES).contains(&key.len())).map(hash);
+    let azure = || azure().filter(|key| !key.is_empty()).and_then(|key| credential(key).ok());
     known.or_else(azure).ok_or(AuthError::Missing)
+}
+
+fn credential(sent: &[u8]) -> Result<Credential, AuthError> {
+    if jwt::looks_like_token(sent) {
+        Ok(Credential::Token(SentToken(sent.into())))
+    } else if sent.len() <= MAX_KEY_BYTES {
+        Ok(Credential::Key(hash(sent)))
+    } else {
+        Err(AuthError::Malformed)
+    }
 }
 
 /// The subprotocols that a WebSocket's handshake offers.
@@ -235,7 +270,7 @@ fn bearer(headers: &HeaderMap) -> Result<Option<&[u8]>, AuthError> {
     let value = value.as_bytes();
     let (scheme, key) = value.split_at_checked(SCHEME.len()).ok_or(AuthError::Malformed)?;
     let key = key.trim_ascii();
-    if !scheme.eq_ignore_ascii_case(SCHEME.as_bytes()) || key.is_empty() || key.len() > MAX_KEY_BYTES {
+    if !scheme.eq_ignore_ascii_case(SCHEME.as_bytes()) || key.is_empty() {
         return Err(AuthError::Malformed);
     }
     Ok(Some(key))
@@ -390,7 +425,10 @@ mod tests {
     }
 
     fn by(pairs: &[(&str, &str)], query: &'static str) -> Result<KeyHash, AuthError> {
-        extract_key(&headers(pairs), query.split('&'))
+        extract_credential(&headers(pairs), query.split('&')).map(|credential| match credential {
+            Credential::Key(key) => key,
+            Credential::Token(_) => panic!("a key was taken for a token"),
+        })
     }
 
     fn headers(pairs: &[(&str, &str)]) -> HeaderMap {

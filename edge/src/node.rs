@@ -247,6 +247,7 @@ impl BoundEdge {
             cors: config.cors.clone(),
             debug: config.debug,
             shadows: crate::pipeline::shadow::ShadowLoad::default(),
+            token_verifier: crate::identity::verifier::TokenVerifier::new(&host, &snapshots),
             snapshots: snapshots.clone(),
             limiter: Arc::new(Lock::new(Limiter::new(config.node_limits.limits))),
             limit_queue: LimitQueue::new(&host, &config.node_limits, &metrics),

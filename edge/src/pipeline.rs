@@ -103,6 +103,9 @@ pub(crate) async fn call(
             ));
         }
     };
+    if let Some(user) = caller.external().and_then(|external| external.user) {
+        arrival.attribution.user = user.0;
+    }
     if observe::debug::is_requested(edge, &arrival, &caller) {
         arrival.route_trace = RouteTrace::recording();
     }

@@ -7,10 +7,12 @@
 //! A snapshot shares with its predecessor everything that a change leaves alone, so compiling costs in proportion to the change.
 
 pub(crate) mod budgets;
+pub(crate) mod external;
 pub(crate) mod isolated;
 mod principals;
 pub(crate) mod rollouts;
 pub(crate) mod rules;
+mod token_cache;
 pub(crate) mod views;
 
 use std::collections::BTreeMap;
@@ -29,6 +31,8 @@ use wire::control::NodeAddr;
 use budgets::ModelBudgets;
 pub use principals::{Principal, SharedLimiter};
 use principals::{PrincipalIndex, carry_over};
+use token_cache::KeyRequests;
+pub use token_cache::TokenCache;
 
 /// One configuration, compiled for one region.
 #[derive(Debug, Default)]
@@ -36,6 +40,7 @@ pub struct ConfigSnapshot {
     stamp: Stamp,
     catalog: Catalog,
     principals: PrincipalIndex,
+    issuers_version: u64,
     serving_stamp: Stamp,
     views: views::TenantViews,
     has_outages: bool,
@@ -81,6 +86,11 @@ impl ConfigSnapshot {
         self.principals.find(hash)
     }
 
+    /// A number that changes with every change of issuers that can affect a token.
+    const fn issuers_version(&self) -> u64 {
+        self.issuers_version
+    }
+
     /// The routes and rules that a tenant is offered.
     pub(crate) fn view(&self, tenant: &TenantName) -> &views::ServingView {
         self.views.of(&self.catalog, tenant)
@@ -118,6 +128,8 @@ impl ConfigSnapshot {
         let mut next = Self {
             stamp,
             principals: self.principals.successor(&self.catalog, &catalog, now),
+            issuers_version: self.issuers_version
+                + u64::from(token_cache::have_issuers_changed(&self.catalog, &catalog)),
             serving_stamp: self.serving_stamp,
             views: self.views.clone(),
             has_outages: self.has_outages,
@@ -170,6 +182,7 @@ struct SnapshotStoreInner {
     confirmed_at: AtomicI64,
     changes: watch::Sender<u64>,
     installing: Lock<()>,
+    key_requests: KeyRequests,
 }
 
 impl SnapshotStore {
@@ -183,6 +196,7 @@ impl SnapshotStore {
             confirmed_at: AtomicI64::new(i64::MIN),
             changes: watch::channel(0).0,
             installing: Lock::default(),
+            key_requests: KeyRequests::default(),
         }))
     }
 
@@ -205,6 +219,11 @@ impl SnapshotStore {
         self.load()
             .principal(key)
             .is_some_and(|principal| principal.steering.of_work_in(self.home()).allows(to))
+    }
+
+    /// The requests to central for issuers' keys.
+    pub(crate) fn key_requests(&self) -> &KeyRequests {
+        &self.0.key_requests
     }
 
     /// The addresses of the mesh's nodes.

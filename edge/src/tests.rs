@@ -21,6 +21,7 @@ mod framing;
 mod golden;
 mod inference;
 mod instances;
+mod jwts;
 mod learning;
 mod lifecycle;
 mod limits;

@@ -30,7 +30,7 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
     endpoint.require_method(&Method::GET)?;
     let (edge, caller) = (&*endpoint.edge, endpoint.caller()?);
     let (principal, attribution) = (caller.principal(), headers::parse_attribution(&endpoint.head.headers)?);
-    let user = attribution.user;
+    let user = caller.external().and_then(|external| external.user).map_or(attribution.user, |user| user.0);
     let of_scenario = attribution.scenario.as_ref().and_then(|scenario| principal.scenarios.get(scenario));
     let budgets: Vec<_> = principal.budgets.iter().chain(of_scenario.into_iter().flatten()).collect();
     let accounts: Vec<BudgetId> = budgets
@@ -46,7 +46,7 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
 
     let budgets: Vec<_> =
         budgets.iter().zip(&accounts).map(|(budget, account)| budget_json(edge, budget, *account)).collect();
-    let key = caller.snapshot().catalog().keys.get(&principal.key);
+    let key = principal.definition(caller.snapshot().catalog());
     let body = json!({
         "object": "key",
         "name": principal.key,
@@ -114,7 +114,7 @@ fn limits_json(edge: &Edge, caller: &Caller) -> Vec<Value> {
     let (principal, catalog, now) = (caller.principal(), caller.snapshot().catalog(), edge.host.now());
     let app = catalog.apps.get(&(principal.tenant.clone(), principal.app.clone()));
     let levels = [
-        ("key", catalog.keys.get(&principal.key).map(|key| key.limits), &principal.key_limiter),
+        ("key", principal.definition(catalog).map(|key| key.limits), &principal.key_limiter),
         ("app", app.map(|app| app.limits), &principal.app_limiter),
         (
             "tenant",

@@ -45,7 +45,8 @@ pub(crate) async fn handle(
     });
     // Only Gemini's API has keys in its URLs.
     let query = ingress::query(&head.uri).filter(|_pair| form.api == ClientApi::Gemini);
-    let key = identity::extract_key(&head.headers, query);
+    let credential = identity::extract_credential(&head.headers, query);
+    let (key, token) = edge.resolve_credential(credential).await;
     let key = edge.key_or_certificate(key, &connection);
     // The pipeline records its own failures.
     let mut is_recorded = false;
@@ -77,6 +78,7 @@ pub(crate) async fn handle(
                 objects,
                 request: id,
                 key,
+                token,
                 connection: Arc::clone(&connection),
                 head,
             };

@@ -281,6 +281,8 @@ impl ControlSession {
         self.final_reports(&mut state, now, &mut messages);
         let rollouts = self.snapshots.load().rollouts().take_reports(now);
         messages.extend((!rollouts.is_empty()).then_some(ToCentral::Rollouts(base::Only(rollouts))));
+        let issuers = self.snapshots.key_requests().take_unsent();
+        messages.extend(issuers.into_iter().map(base::Only).map(ToCentral::UnknownSigningKey));
         if now >= state.health_due {
             state.health_due = now + HEALTH_INTERVAL;
             messages.push(ToCentral::Health(self.health(&state)));

@@ -12,6 +12,7 @@ use wire::explain::AccountBalance;
 use wire::idempotency::ShortDigest;
 
 use crate::identity::AuthError;
+use crate::identity::verifier::SentToken;
 use crate::ingress::headers::{self, Attribution};
 use crate::ingress::{CallTarget, ConnectionInfo};
 use crate::limits::{LimitPermits, LimitRequest};
@@ -37,6 +38,8 @@ pub(crate) struct Arrival {
     pub(crate) operation: Operation,
     /// Hash of the API key that was sent.
     pub(crate) key: Result<KeyHash, AuthError>,
+    /// The JWT that `key` came from, if an endpoint makes the call. A session ends with its token.
+    pub(crate) token: Option<SentToken>,
     pub(crate) connection: Arc<ConnectionInfo>,
     /// The path and query, for routing rules. An alias of a path is already resolved.
     pub(crate) uri: http::Uri,
@@ -133,6 +136,7 @@ pub(crate) fn from_head(
         operation: target.verb.operation(),
         target,
         key,
+        token: None,
         connection,
         uri: http::Uri::default(),
         headers,

@@ -116,6 +116,14 @@ impl From<AuthError> for Rejection {
                 Code::InvalidKey,
                 "The API key was rotated, and this secret has ended. Use the new secret.",
             ),
+            AuthError::InvalidToken => Self::new(
+                Code::InvalidKey,
+                "The token is not valid. Get a new one, and if that fails too, ask your operator.",
+            ),
+            AuthError::TooManyTokens => {
+                Self::new(Code::Overloaded, "This node has too many new tokens to verify. Retry shortly.")
+                    .retry_after(DEFAULT_RETRY_AFTER)
+            }
             AuthError::NoConfiguration => {
                 Self::new(Code::ConfigStale, "This node has no configuration yet. Retry shortly.")
                     .retry_after(DEFAULT_RETRY_AFTER)

@@ -155,7 +155,7 @@ fn is_allowed(setting: Override, caller: &Caller) -> bool {
             .apps
             .get(&(principal.tenant.clone(), principal.app.clone()))
             .and_then(|app| app.policy.0.as_deref()),
-        catalog.keys.get(&principal.key).and_then(|key| key.policy.0.as_deref()),
+        principal.definition(catalog).and_then(|key| key.policy.0.as_deref()),
     ];
     let lists: Vec<&BTreeSet<Override>> =
         policies.into_iter().filter_map(|policy| policy?.overrides.as_ref()).collect();

@@ -120,7 +120,8 @@ impl RealtimeRelay {
                 socket.send(message).await.map_err(|_gone| errors::truncated(Code::CallerGone))?;
             }
             if let Some(open) = self.state.view() {
-                edge.identify_client(open.arrival.key, &open.arrival.connection)?;
+                let key = edge.token_verifier.confirm(open.arrival.key, open.arrival.token.as_ref());
+                edge.identify_client(key, &open.arrival.connection)?;
             }
         }
         Err(Rejection::new(

@@ -14,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::budget::Budgets;
 use crate::config::{CorsOrigins, NodeLimits};
 use crate::identity;
+use crate::identity::verifier::{SentToken, TokenVerifier};
 use crate::ingress::{ConnectionInfo, StallMonitor};
 use crate::limits::queue::LimitQueue;
 use crate::pipeline::cache::ResponseCache;
@@ -40,6 +41,7 @@ pub(crate) struct Edge {
     pub(crate) cors: CorsOrigins,
     pub(crate) debug: bool,
     pub(crate) snapshots: SnapshotStore,
+    pub(crate) token_verifier: TokenVerifier,
     pub(crate) limiter: SharedLimiter,
     /// Streams that wait for a concurrency slot.
     pub(crate) limit_queue: LimitQueue,
@@ -79,6 +81,21 @@ pub(crate) struct Edge {
 }
 
 impl Edge {
+    /// The hash under which a credential's principal is found, and the credential if it is a token.
+    pub(crate) async fn resolve_credential(
+        &self,
+        credential: Result<identity::Credential, identity::AuthError>,
+    ) -> (Result<KeyHash, identity::AuthError>, Option<SentToken>) {
+        match credential {
+            Ok(identity::Credential::Key(key)) => (Ok(key), None),
+            Ok(identity::Credential::Token(token)) => {
+                let key = self.token_verifier.resolve(&token, self.metrics.edge()).await;
+                (key, Some(token))
+            }
+            Err(error) => (Err(error), None),
+        }
+    }
+
     /// Authenticates `key` and applies the residency rules of the client's location.
     pub(crate) fn authenticate(
         &self,

@@ -12,6 +12,8 @@ use wire::catalog::policy::CallerPolicy;
 use wire::catalog::{Budget, BudgetScope, Catalog, Key, Limits, TenantSteering};
 use wire::idempotency::IdempotencyFallback;
 
+use super::external::ExternalPrincipals;
+
 /// A limiter shared by many connections. Locked only briefly, and never across an await.
 pub type SharedLimiter = Arc<Lock<Limiter>>;
 
@@ -53,6 +55,8 @@ pub struct Principal {
     pub budgets: Vec<Arc<Budget>>,
     /// Additional budgets for calls in each of the tenant's scenarios.
     pub scenarios: Arc<ScenarioBudgets>,
+    /// The settings of a caller without an API key. A configured key of the same name has no bearing on it.
+    pub(crate) external_key: Option<Arc<Key>>,
     models: Option<BTreeSet<ModelName>>,
 }
 
@@ -81,6 +85,7 @@ impl Principal {
             key_limiter: unlimited(),
             budgets,
             scenarios: Arc::default(),
+            external_key: None,
             models: None,
         }
     }
@@ -92,6 +97,11 @@ impl Principal {
             policy.allowed_ips.is_empty() || address.is_some_and(is_listed)
         };
         allows(&self.tenant_policy.caller) && self.address_policies.iter().all(|policy| allows(policy))
+    }
+
+    /// The key with the principal's settings.
+    pub(crate) fn definition<'a>(&'a self, catalog: &'a Catalog) -> Option<&'a Key> {
+        self.external_key.as_deref().or_else(|| catalog.keys.get(&self.key))
     }
 
     /// Whether the key may use this model name.
@@ -112,6 +122,7 @@ pub(crate) type ScenarioBudgets = BTreeMap<Name, Vec<Arc<Budget>>>;
 pub(super) struct PrincipalIndex {
     /// Comparison timing reveals only something about the hash of a guess, never about a key.
     by_hash: SharedMap<KeyHash, Arc<Principal>>,
+    external: ExternalPrincipals,
     tenant_limiters: SharedMap<TenantName, SharedLimiter>,
     app_limiters: SharedMap<(TenantName, Name), SharedLimiter>,
     key_limiters: SharedMap<Name, SharedLimiter>,
@@ -155,6 +166,8 @@ impl PrincipalIndex {
                 next.set_budget(form, is_new, &mut affected);
             }
         }
+        next.external =
+            self.external.successor((old, new), &affected.tenants, |key| next.external_principal(new, key));
         let keys_of_tenant = next.keys_of_tenant.clone();
         let of_tenants = affected.tenants.iter().filter_map(|tenant| keys_of_tenant.get(*tenant));
         let mut keys = affected.keys;
@@ -169,7 +182,7 @@ impl PrincipalIndex {
     }
 
     pub(super) fn find(&self, hash: &KeyHash) -> Option<&Arc<Principal>> {
-        self.by_hash.get(hash)
+        self.by_hash.get(hash).or_else(|| self.external.find(hash))
     }
 
     /// Both secrets of a rotated key share its limiters and budgets.
@@ -236,6 +249,16 @@ impl PrincipalIndex {
     }
 
     fn principal(&self, catalog: &Catalog, key: &Key) -> Option<Principal> {
+        self.compile(catalog, key, Arc::clone(self.key_limiters.get(&key.name)?))
+    }
+
+    fn external_principal(&self, catalog: &Catalog, key: Key) -> Option<Principal> {
+        let mut principal = self.compile(catalog, &key, Arc::new(Lock::new(Limiter::new(key.limits))))?;
+        principal.budgets.retain(|budget| !matches!(budget.scope, BudgetScope::Key(_)));
+        Some(Principal { external_key: Some(Arc::new(key)), ..principal })
+    }
+
+    fn compile(&self, catalog: &Catalog, key: &Key, key_limiter: SharedLimiter) -> Option<Principal> {
         let tenant = catalog.tenants.get(&key.tenant)?;
         let app = catalog.apps.get(&(key.tenant.clone(), key.app.clone()))?;
         Some(Principal {
@@ -259,9 +282,10 @@ impl PrincipalIndex {
             priority: tenant.priority.max(key.priority),
             tenant_limiter: Arc::clone(self.tenant_limiters.get(&key.tenant)?),
             app_limiter: Arc::clone(self.app_limiters.get(&(key.tenant.clone(), key.app.clone()))?),
-            key_limiter: Arc::clone(self.key_limiters.get(&key.name)?),
+            key_limiter,
             budgets: self.paying_budgets(key),
             scenarios: self.scenarios.get(&key.tenant).cloned().unwrap_or_default(),
+            external_key: None,
             models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
         })
     }

@@ -26,6 +26,7 @@ metrics! {
     TENANT_CALLS = "portolan_tenant_calls", "Finished calls, by tenant and outcome";
     REJECTIONS = "portolan_rejections", "Calls that got an error response from the gateway, by code";
     REFUSALS = "portolan_refusals", "Calls rejected by a limit or a budget, by its level (node, tenant, app, key, scenario, user, model, provider) and the exhausted resource (a rate, concurrency, streams, queue, budget, credit)";
+    JWT_VERIFICATIONS = "portolan_jwt_verifications", "Clients' JWTs that were not in the cache, by result (ok, or the reason for the refusal)";
     IDEMPOTENCY = "portolan_idempotency", "Calls with an idempotency key, by event (claimed, local, replayed, unreported)";
     ROLLOUT_CALLS = "portolan_rollout_calls", "Calls that reached a model of a rollout, by rollout and arm";
     ROLLOUT_EVENTS = "portolan_rollout_events", "Calls that a rollout's check found bad, by rollout, arm and check";

@@ -367,6 +367,7 @@ fn batch_endpoint(objects: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointReq
         objects: Arc::clone(objects),
         request: RequestId::default(),
         key: Ok(batch.api_key),
+        token: None,
         connection,
         head,
     }

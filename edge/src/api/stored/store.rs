@@ -36,11 +36,14 @@ pub(super) struct ObjectStore {
     changing: Mutex<()>,
 }
 
-/// The app whose keys may access an object.
+/// The app whose keys may access an object, or one end user of that app.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ObjectOwner {
     pub(super) tenant: TenantName,
     app: Name,
+    /// The hashes of the subject and of the end user, if a token named the end user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    user: Option<(u64, base::UserHash)>,
 }
 
 /// The metadata of one object. Times are Unix seconds.
@@ -65,7 +68,8 @@ pub(super) enum StoredObject {
 
 impl ObjectOwner {
     pub(super) fn of(caller: &Caller) -> Self {
-        Self { tenant: caller.principal().tenant.clone(), app: caller.principal().app.clone() }
+        let user = caller.external().and_then(|external| Some((external.subject, external.user?)));
+        Self { tenant: caller.principal().tenant.clone(), app: caller.principal().app.clone(), user }
     }
 }
 

@@ -156,7 +156,7 @@ pub(super) fn is_reachable(caller: &Caller, candidate: &ModelCandidate) -> bool 
         let offer = caller.offers().find_unlisted(name.as_str());
         offer.is_some_and(|offer| offer.candidates().any(|other| other.index == candidate.index))
     };
-    let listed = || snapshot.catalog().keys.get(&principal.key).and_then(|key| key.models.as_ref());
+    let listed = || principal.definition(snapshot.catalog()).and_then(|key| key.models.as_ref());
     caller.offers().is_within_list(candidate)
         && (principal.may_use_model(candidate.model.name.as_str())
             || listed().is_some_and(|names| names.iter().any(leads_to_it)))

@@ -69,6 +69,7 @@ pub struct EdgeMetrics {
     rejections: Arc<[(Code, Counter)]>,
     refusals: Family<Labels<2>, Counter>,
     idempotency: Family<Labels<1>, Counter>,
+    jwt_verifications: Family<Labels<1>, Counter>,
     call_seconds: SecondsFamily,
     first_byte: SecondsFamily,
     chunk_gap: SecondsFamily,
@@ -155,6 +156,7 @@ impl EdgeMetrics {
             rejections: by_code.collect(),
             refusals: Family::default(),
             idempotency: Family::default(),
+            jwt_verifications: Family::default(),
             acme: super::AcmeMetrics::default(),
             store: super::StoreMetrics::default(),
             continuations: super::ContinuationMetrics::default(),
@@ -211,6 +213,7 @@ impl EdgeMetrics {
         register(registry, names::TENANT_CALLS, &self.tenant_calls);
         register(registry, names::REFUSALS, &self.refusals);
         register(registry, names::IDEMPOTENCY, &self.idempotency);
+        register(registry, names::JWT_VERIFICATIONS, &self.jwt_verifications);
         register(registry, names::CALL_SECONDS, &self.call_seconds);
         register(registry, names::FIRST_BYTE_SECONDS, &self.first_byte);
         register(registry, names::CHUNK_GAP_SECONDS, &self.chunk_gap);
@@ -326,6 +329,11 @@ impl EdgeMetrics {
             spent: self.lease_spent.get_or_create_owned(&one),
             held: self.lease_held.get_or_create_owned(&one),
         }
+    }
+
+    /// Counts a JWT that was not known. `result` is from a closed list.
+    pub fn record_token(&self, result: &'static str) {
+        self.jwt_verifications.get_or_create(&[("result", result.to_owned())]).inc();
     }
 
     /// Counts an idempotency event. `event` is from a closed list.

@@ -53,7 +53,7 @@ impl<'a> CallFacts<'a> {
     fn policies(&self) -> impl Iterator<Item = &'a CallerPolicy> + use<'a> {
         let policies = *self.policies.get_or_init(|| {
             let catalog = self.caller.snapshot().catalog();
-            let key = catalog.keys.get(&self.caller.principal().key);
+            let key = self.caller.principal().definition(catalog);
             key.map(|key| rules::caller_policies(catalog, key)).unwrap_or_default()
         });
         policies.into_iter().flatten()

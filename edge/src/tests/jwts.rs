@@ -1,0 +1,83 @@
+//! Clients with JWTs, at two edges.
+
+use bytes::Bytes;
+use http::{Method, Request};
+use http_body_util::Full;
+use jwt::testing::TestSigner;
+use serde_json::{Value, json};
+use wire::catalog::ObjectId;
+
+use super::caller::Transport;
+use super::server::COMPLETION;
+use super::stage::{self, JSON, PRICE, TwoEdgeSetup, with};
+use crate::ingress::headers::user_hash;
+
+const CHAT: &str = "/v1/chat/completions";
+
+async fn start() -> TwoEdgeSetup {
+    let setup = TwoEdgeSetup::start(PRICE).await;
+    let jwks = jwt::write_key_set(&[TestSigner::new(1).public_key()]);
+    let with_issuer = stage::catalog(&format!(
+        "issuers: [{{name: corp, url: idp, jwks: '{jwks}', algorithms: [EdDSA], audiences: [gateway], \
+         clients: [{{name: all, tenant: acme, app: web, user_claim: sub}}]}}]"
+    ));
+    let issuer = with_issuer.object(&ObjectId::Issuer(base::Only("corp".parse().unwrap()))).unwrap();
+    for edge in [&setup.here, &setup.there] {
+        let mut catalog = edge.edge.snapshots.load().catalog().clone();
+        catalog.apply(wire::catalog::Change::Put(issuer.clone()));
+        edge.install(1_000, catalog).await;
+    }
+    setup
+}
+
+/// Adds a valid token of `ann`, with `changes` to its claims.
+fn signed(request: Request<Full<Bytes>>, changes: &Value) -> Request<Full<Bytes>> {
+    let mut claims = json!({ "iss": "idp", "aud": "gateway", "sub": "ann", "exp": u32::MAX });
+    claims.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    with(request, "authorization", &format!("Bearer {}", TestSigner::new(1).sign(&claims)))
+}
+
+fn chat() -> Value {
+    json!({ "model": "m", "messages": [{ "role": "user", "content": "hi" }] })
+}
+
+#[tokio::test]
+async fn a_call_is_billed_to_the_tokens_user_and_all_bad_tokens_get_the_same_refusal() {
+    let setup = start().await;
+    let call = |changes: Value| signed(setup.post(CHAT, chat().to_string()), &changes);
+    let as_another = with(call(json!({})), "x-portolan-user", "bob");
+    assert_eq!(setup.exchange(as_another, JSON, COMPLETION).await.0.status, 200);
+    let receipt = setup.receipt(1).await;
+    assert_eq!(
+        (receipt.key.as_str(), receipt.app.as_str(), receipt.user),
+        ("jwt.corp", "web", user_hash(b"ann"))
+    );
+
+    let expired = setup.ask(call(json!({ "exp": 1 }))).await;
+    assert_eq!(expired.error(), (401, "invalid_api_key".to_owned()));
+    for changes in [json!({ "aud": "x" }), json!({ "iss": "x" }), json!({ "padding": "x".repeat(13_000) })] {
+        let refused = setup.ask(call(changes)).await;
+        assert_eq!(refused.json()["error"]["message"], expired.json()["error"]["message"]);
+    }
+}
+
+#[tokio::test]
+async fn a_users_file_and_batch_are_its_own_at_any_edge_and_with_any_of_its_tokens() {
+    let setup = start().await;
+    let line = json!({ "custom_id": "a", "method": "POST", "url": CHAT, "body": chat() }).to_string();
+    let form = setup.form("/v1/files", &[("file; filename=a", line.as_bytes()), ("purpose", b"batch")]);
+    let file = setup.ask(signed(form, &json!({}))).await.json();
+    let there = async |method: Method, path: &str, body: String, changes: Value| {
+        let mut request = signed(setup.post(path, body), &changes);
+        *request.method_mut() = method;
+        setup.there.caller().over(Transport::Plain1, request).await.status
+    };
+    let path = format!("/v1/files/{}", file["id"].as_str().unwrap());
+    assert_eq!(there(Method::GET, &path, String::new(), json!({ "jti": "renewed" })).await, 200);
+    assert_eq!(there(Method::GET, &path, String::new(), json!({ "sub": "bob" })).await, 404);
+
+    let order = json!({ "input_file_id": file["id"], "endpoint": CHAT, "completion_window": "24h" });
+    assert_eq!(there(Method::POST, "/v1/batches", order.to_string(), json!({})).await, 200);
+    setup.asked().await.answer(JSON).1.say(COMPLETION);
+    assert_eq!(setup.receipt(1).await.user, user_hash(b"ann"));
+}
