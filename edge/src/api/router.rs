@@ -46,7 +46,7 @@ pub(crate) async fn handle(
     // Only Gemini's API has keys in its URLs.
     let query = ingress::query(&head.uri).filter(|_pair| form.api == ClientApi::Gemini);
     let credential = identity::extract_credential(&head.headers, query);
-    let (key, token) = edge.resolve_credential(credential).await;
+    let (key, token) = edge.resolve_credential(credential, &connection).await;
     let key = edge.key_or_certificate(key, &connection);
     // The pipeline records its own failures.
     let mut is_recorded = false;

@@ -4,6 +4,7 @@
 //! except during a flood: then one is verified at a time, off the workers, and refusals are delayed.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -25,8 +26,10 @@ const FLOOD_WINDOW: Duration = Duration::from_secs(1);
 /// The delay of a refusal during a flood. It slows a sender that waits for responses.
 const REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
-/// Tokens that wait for their verification during a flood. Further new tokens get 503.
-const MAX_QUEUED: usize = 1_024;
+/// During a flood, clients are spread over this many queues by their address, so that one sender fills only one.
+const QUEUES: usize = 64;
+/// Tokens that wait for their verification in one queue. Further new tokens get 503.
+const MAX_QUEUED: usize = 64;
 /// Requests that wait for a key, or whose refusal is delayed. Further ones are refused at once.
 const MAX_DELAYED: usize = 1_024;
 
@@ -69,7 +72,7 @@ pub(crate) struct TokenVerifier {
     cache: OnceLock<Arc<TokenCache>>,
     flood: Lock<FloodDetector>,
     turn: Arc<Semaphore>,
-    queued: Semaphore,
+    queues: Vec<Semaphore>,
     delayed: Semaphore,
 }
 
@@ -81,7 +84,7 @@ impl TokenVerifier {
             cache: OnceLock::new(),
             flood: Lock::default(),
             turn: Arc::new(Semaphore::new(1)),
-            queued: Semaphore::new(MAX_QUEUED),
+            queues: (0..QUEUES).map(|_queue| Semaphore::new(MAX_QUEUED)).collect(),
             delayed: Semaphore::new(MAX_DELAYED),
         }
     }
@@ -90,11 +93,12 @@ impl TokenVerifier {
     pub(crate) async fn resolve(
         &self,
         token: &SentToken,
+        client: Option<IpAddr>,
         metrics: &EdgeMetrics,
     ) -> Result<KeyHash, AuthError> {
         match self.find(token, &self.snapshots.load()) {
             Some(caller) => Ok(caller),
-            None => Box::pin(self.resolve_new(token, metrics)).await,
+            None => Box::pin(self.resolve_new(token, client, metrics)).await,
         }
     }
 
@@ -119,16 +123,21 @@ impl TokenVerifier {
         self.cache.get().and_then(|cache| cache.find(&token.0, snapshot, self.host.wall())).or_else(as_key)
     }
 
-    async fn resolve_new(&self, token: &SentToken, metrics: &EdgeMetrics) -> Result<KeyHash, AuthError> {
+    async fn resolve_new(
+        &self,
+        token: &SentToken,
+        client: Option<IpAddr>,
+        metrics: &EdgeMetrics,
+    ) -> Result<KeyHash, AuthError> {
         if self.snapshots.age(self.host.now()) == Duration::MAX {
             return Err(AuthError::NoConfiguration);
         }
         let before = self.snapshots.load();
-        let mut result = self.verify(token).await?;
+        let mut result = self.verify(token, client).await?;
         if let Some(issuer) = result.as_ref().err().and_then(TokenError::issuer_to_refresh).cloned()
             && self.wait_for_keys(&issuer, &before).await
         {
-            result = self.verify(token).await?;
+            result = self.verify(token, client).await?;
         }
         metrics.record_token(result.as_ref().map_or_else(TokenError::as_str, |_caller| "ok"));
         match result {
@@ -144,11 +153,16 @@ impl TokenVerifier {
         Err(AuthError::InvalidToken)
     }
 
-    async fn verify(&self, token: &SentToken) -> Result<Result<KeyHash, TokenError>, AuthError> {
+    async fn verify(
+        &self,
+        token: &SentToken,
+        client: Option<IpAddr>,
+    ) -> Result<Result<KeyHash, TokenError>, AuthError> {
         if !self.is_flooded() {
             return Ok(self.cache().verify(&token.0, &self.snapshots.load(), self.host.wall()));
         }
-        let _queued = self.queued.try_acquire().map_err(|_full| AuthError::TooManyTokens)?;
+        let _queued =
+            self.queue(client).and_then(|queue| queue.try_acquire().ok()).ok_or(AuthError::TooManyTokens)?;
         let turn =
             Arc::clone(&self.turn).acquire_owned().await.map_err(|_closed| AuthError::TooManyTokens)?;
         let (cache, token) = (Arc::clone(self.cache()), token.clone());
@@ -176,6 +190,16 @@ impl TokenVerifier {
             }
         }
         true
+    }
+
+    /// An IPv6 host commonly has a whole /64, so only that prefix counts.
+    fn queue(&self, client: Option<IpAddr>) -> Option<&Semaphore> {
+        let network = match client {
+            Some(IpAddr::V4(address)) => u128::from(address.to_bits()),
+            Some(IpAddr::V6(address)) => address.to_bits() >> 64,
+            None => 0,
+        };
+        self.queues.get(crc32c::crc32c(&network.to_be_bytes()) as usize % QUEUES)
     }
 
     fn is_flooded(&self) -> bool {

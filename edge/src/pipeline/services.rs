@@ -85,11 +85,13 @@ impl Edge {
     pub(crate) async fn resolve_credential(
         &self,
         credential: Result<identity::Credential, identity::AuthError>,
+        connection: &ConnectionInfo,
     ) -> (Result<KeyHash, identity::AuthError>, Option<SentToken>) {
         match credential {
             Ok(identity::Credential::Key(key)) => (Ok(key), None),
             Ok(identity::Credential::Token(token)) => {
-                let key = self.token_verifier.resolve(&token, self.metrics.edge()).await;
+                let client = connection.peer.as_ref().and_then(|peer| peer.address);
+                let key = self.token_verifier.resolve(&token, client, self.metrics.edge()).await;
                 (key, Some(token))
             }
             Err(error) => (Err(error), None),

@@ -67,7 +67,7 @@ impl Setup {
     }
 
     async fn resolve(&self, token: &SentToken) -> Result<KeyHash, AuthError> {
-        self.verifier.resolve(token, &self.metrics).await
+        self.verifier.resolve(token, None, &self.metrics).await
     }
 
     /// The result, and the time that it took.
@@ -152,8 +152,10 @@ async fn a_flood_delays_only_refusals_and_a_full_queue_only_refuses_new_tokens()
     let (is_accepted, took) = setup.timed(&bad).await;
     assert!(!is_accepted && took >= REFUSAL_DELAY);
     assert!(setup.resolve(&setup.token(1, "bob", "web")).await.is_ok());
-    setup.verifier.queued.forget_permits(MAX_QUEUED);
+    setup.verifier.queue(None).unwrap().forget_permits(MAX_QUEUED);
     assert_eq!(setup.resolve(&setup.token(1, "cy", "web")).await, Err(AuthError::TooManyTokens));
+    let (token, elsewhere) = (setup.token(1, "cy", "web"), Some(IpAddr::from([192, 0, 2, 1])));
+    assert!(setup.verifier.resolve(&token, elsewhere, &setup.metrics).await.is_ok());
     assert!(setup.resolve(&known).await.is_ok());
 }
 
