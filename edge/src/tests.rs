@@ -25,6 +25,7 @@ mod jwts;
 mod learning;
 mod lifecycle;
 mod limits;
+mod malformed;
 mod northbound;
 mod operations;
 mod overrides;

@@ -96,4 +96,17 @@ mod tests {
             assert_eq!(resolved(path), (path.to_owned(), None));
         }
     }
+
+    #[test]
+    fn a_mutated_alias_is_unchanged_or_leads_below_v1_with_its_query() {
+        let samples =
+            ["/openai/deployments/a/b%3A8/audio/speech?a=1", "/v1beta/v1beta/models/m:countTokens?alt=sse"];
+        fuzzing::check_text(&samples, |target| {
+            let Ok(given) = target.parse::<Uri>() else { return };
+            let mut uri = given.clone();
+            resolve_alias(&mut uri);
+            assert!(uri == given || uri.path().starts_with("/v1/"), "{uri}");
+            assert_eq!((uri.query(), uri.authority()), (given.query(), given.authority()));
+        });
+    }
 }

@@ -151,3 +151,19 @@ fn the_texts_of_an_event_are_redacted_and_limited() {
     assert_eq!((event.request.as_str(), event.note.len()), ("GET ***", 512 + '…'.len_utf8()));
     assert!(event.note.starts_with("no key *** x x"), "{}", event.note);
 }
+
+#[test]
+fn no_mutated_export_verifies_with_other_records() {
+    let mut state = AuditState::default();
+    let records: Vec<String> =
+        (0..2).map(|_seq| state.append(AuditRecord::default()).line().into_owned()).collect();
+    let head = AuditHead { era: 0, size: state.size(), root: state.root(), expired: 0 };
+    let checkpoint = AuditCheckpoint::new("demo", head, 1, None);
+    let export = format!("{}\n{}", records.join("\n"), checkpoint.closing_line());
+    fuzzing::check_text(&[&export], |text| {
+        let mut verifier = AuditVerifier::new(Some(checkpoint.clone()), None).unwrap();
+        let is_valid = text.lines().all(|line| verifier.push(line).is_ok()) && verifier.finish().is_ok();
+        assert!(is_valid || text != export);
+        assert!(!is_valid || text.lines().take(2).eq(records.iter().map(String::as_str)));
+    });
+}

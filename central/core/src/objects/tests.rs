@@ -103,3 +103,26 @@ fn a_patch_merges_maps_removes_nulls_and_keeps_or_replaces_the_secret() {
     assert_eq!((key.debug, key.hash), (true, KeyHash([b'1'; 32])));
     assert_eq!(key_after(json!({"secret": "9-0123456789abcdef0123456789"})).hash, KeyHash([b'9'; 32]));
 }
+
+#[test]
+fn a_mutated_name_is_refused_or_reads_back() {
+    fuzzing::check_text(&["acme/chat", "openai/gpt-4o:*", "k1"], |name| {
+        for id in ObjectKind::ALL.into_iter().filter_map(|kind| kind.id(name).ok()) {
+            assert_eq!(name_of(&id), name);
+        }
+    });
+}
+
+#[test]
+fn no_mutated_body_defines_a_second_object() {
+    let body = r#"{"name":"acme","labels":{"a":"x}], tenants: [{name: b"},"limits":{"concurrency":2}}"#;
+    fuzzing::check(&[body], |body| {
+        let Ok(fields) = serde_json::from_slice::<Map<String, Value>>(body) else { return };
+        let Ok(id) = ObjectKind::Tenant.id_in(&fields) else { return };
+        let files = [ObjectKind::Tenant.file(&id, fields)];
+        let (revoked, hash) = (BTreeSet::<KeyHash>::new(), KeyHash([0; 32]));
+        if let Ok(parsed) = yaml::read(&files, &Catalog::default(), &revoked, &|_secret| hash) {
+            assert_eq!(parsed.objects.len(), 1);
+        }
+    });
+}

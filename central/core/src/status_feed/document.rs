@@ -201,4 +201,21 @@ mod tests {
         let of = |name| read(components, &[name], ServiceStatus::PartialOutage);
         assert_eq!([of("eu"), of("us")], [Ok(Some("eu: major_outage".to_owned())), Ok(None)]);
     }
+
+    #[test]
+    fn no_text_of_a_mutated_document_reaches_the_result() {
+        let generic =
+            r#"{"updated_at":"2026-01-01T00:00:00Z","status":"major","components":{"API":"critical"}}"#;
+        fuzzing::check_text(&[SUMMARY, generic], |body| {
+            for (components, prefix) in [(&[][..], ""), (&["API"][..], "API: ")] {
+                let Ok(Some(outage)) = read(body, components, ServiceStatus::Degraded) else { continue };
+                let known =
+                    [ServiceStatus::Degraded, ServiceStatus::PartialOutage, ServiceStatus::MajorOutage];
+                assert!(
+                    known.iter().any(|status| outage == format!("{prefix}{}", status.as_str())),
+                    "{outage}"
+                );
+            }
+        });
+    }
 }

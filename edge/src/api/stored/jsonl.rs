@@ -222,4 +222,18 @@ mod tests {
             assert!(message.contains(expected) && !message.contains("private"), "{message}");
         }
     }
+
+    #[test]
+    fn a_mutated_line_is_counted_or_refused_unquoted_and_any_response_is_one_line() {
+        fuzzing::check(&[LINE], |text| {
+            let mut ids = BTreeSet::new();
+            match validate_line(text, "/v1/embeddings", &mut ids) {
+                Some((_code, why)) => assert!(why.len() < 200 && !why.contains("private"), "{why}"),
+                None => assert_eq!(ids.len(), 1),
+            }
+            let result = response_line(&String::from_utf8_lossy(text), RequestId(1), 200, text);
+            serde_json::from_slice::<IgnoredAny>(&result).unwrap();
+            assert_eq!(memchr::memchr(b'\n', &result), Some(result.len() - 1));
+        });
+    }
 }

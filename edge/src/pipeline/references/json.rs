@@ -188,4 +188,39 @@ mod tests {
         assert_eq!(members.write(), r#"{"z":1.50,"a":[ 1 ],"m":true,"n":2}"#);
         assert!(Members::read(br#"{"a":1,"b":2,"\u0061":3}"#).is_none());
     }
+
+    /// The keys that lead to a string, and its text.
+    type Found = (Vec<Vec<u8>>, Vec<u8>);
+
+    fn strings_of(value: &serde_json::Value, keys: &[Vec<u8>]) -> Vec<Found> {
+        match value {
+            serde_json::Value::String(text) => vec![(keys.to_vec(), text.as_bytes().to_vec())],
+            serde_json::Value::Array(items) => items.iter().flat_map(|item| strings_of(item, keys)).collect(),
+            serde_json::Value::Object(members) => members
+                .iter()
+                .flat_map(|(name, value)| {
+                    strings_of(value, &[keys.to_vec(), vec![name.as_bytes().to_vec()]].concat())
+                })
+                .collect(),
+            _scalar => Vec::new(),
+        }
+    }
+
+    #[test]
+    fn in_mutated_json_no_string_that_a_parser_finds_is_missed() {
+        let sample = r#"{"a":[{"file_id":"x\\"},"{y\":}"],"\u0062" : {"c":1,"d":{}, "e":["z"]},"f":"w"}"#;
+        fuzzing::check(&[sample], |json| {
+            let mut seen: Vec<Found> = Vec::new();
+            for_each_string(json, |keys, string| {
+                seen.push((keys.iter().map(|key| key.to_vec()).collect(), unquoted(string).into_owned()));
+            });
+            let written = Members::read(json).map(|members| members.write());
+            let Ok(parsed) = serde_json::from_slice::<serde_json::Value>(json) else { return };
+            assert!(strings_of(&parsed, &[]).iter().all(|string| seen.contains(string)));
+            assert!(
+                written
+                    .is_none_or(|text| serde_json::from_slice::<serde_json::Value>(&text).unwrap() == parsed)
+            );
+        });
+    }
 }

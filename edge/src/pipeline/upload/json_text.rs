@@ -145,4 +145,20 @@ mod tests {
             assert_eq!(with_integers(unchanged.as_bytes()), None, "{unchanged}");
         }
     }
+
+    #[test]
+    fn a_mutated_body_is_left_alone_or_rewritten_once_as_json() {
+        let samples = [
+            r#"{"n": 2.0, "top_p": 1.0, "max_tokens" : 6e2, "input": "\"n\": 1.0"}"#,
+            r#"{"seed":-7.00,"requests":[{"outputDimensionality":8.0}],"thinking":{"budget_tokens":1.024E+3}}"#,
+        ];
+        fuzzing::check(&samples, |body| {
+            let Some(rewritten) = with_integers(body) else { return };
+            serde_json::from_slice::<&RawValue>(&rewritten).unwrap();
+            assert!(
+                rewritten.len() <= body.len() + MAX_NUMBER_BYTES * memchr::memchr_iter(b':', body).count()
+            );
+            assert_eq!(with_integers(&rewritten), None);
+        });
+    }
 }

@@ -174,4 +174,19 @@ mod tests {
             assert!(parse_domain(text).is_err(), "{text}");
         }
     }
+
+    #[test]
+    fn a_mutated_host_is_allowed_only_within_the_range_or_the_domain() {
+        let (networks, domains) = (["10.0.0.0/8".to_owned()], ["models.example".to_owned()]);
+        fuzzing::check_text(&["10.1.2.3", "::ffff:10.1.2.3", "a.models.example."], |host| {
+            let is_inside = match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
+                Ok(address) => address.to_string().starts_with("10."),
+                Err(_name) => {
+                    let name = format!(".{}", host.trim_end_matches('.').to_ascii_lowercase());
+                    name.ends_with(".models.example") && !name.contains(['/', '@', ':', '?', '#', '%', '\\'])
+                }
+            };
+            assert!(is_inside || check_host(host, &networks, &domains).is_err());
+        });
+    }
 }
