@@ -86,10 +86,11 @@ impl AdminState {
         let digest = request.id.as_deref().map(|id| request_digest(&request.tenant, id)).transpose()?;
         let secret = GeneratedSecret::new(&self.host);
         let plan = |current: &Catalog| -> IssuePlan {
+            let is_repeated =
+                |key: &Key| digest.is_some() && key.mint().is_some_and(|mint| mint.request == digest);
             match current.keys.get(name) {
-                Some(key) if digest.is_some() && key.mint().is_some_and(|mint| mint.request == digest) => {
-                    Ok(None)
-                }
+                // The key may have moved to another tenant since.
+                Some(key) if key.tenant == request.tenant && is_repeated(key) => Ok(None),
                 Some(_other) => Err(AdminError::conflict(format!(
                     "key {} exists; choose another name, or give it a new secret with `portolan keys rotate`",
                     redact(name.as_str())

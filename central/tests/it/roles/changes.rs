@@ -141,6 +141,11 @@ async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &Tes
         assert!(!response.1.contains(OTHER), "{request}: {response:?}");
         assert_response(response, status, part, &request);
     }
+    let mint = json!({"name": "moved", "tenant": "acme", "app": "web", "id": "1"});
+    assert_eq!(caller.post("/v1/keys", mint.clone()).await.0, 200);
+    let moving = edit("key", "moved", &["tenant=globex", "app=globex"]);
+    assert_eq!(Caller::new(world, "admin").post("/v1/set", moving).await.0, 200);
+    assert_response(caller.post("/v1/keys", mint).await, 409, "exists", "a repeated mint of a moved key");
     // The body ends at the limit's first excess byte, so the server reads all of it before it responds.
     let padding = (4 << 20) + 1 - files("").to_string().len();
     assert_eq!(caller.post("/v1/plan", files(&" ".repeat(padding))).await.0, 413);
