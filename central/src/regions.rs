@@ -28,6 +28,7 @@ use wire::regions::{PlanUpdate, TableUpdate, TrafficTable};
 
 use crate::allowed_hosts::AllowedHosts;
 use crate::consensus::Consensus;
+use crate::seal::SealKeys;
 use crate::sessions::EdgeSessions;
 use observations::MeshObservations;
 
@@ -48,6 +49,8 @@ pub(crate) struct RegionScheduler {
     /// Held while a change of registered replicas is proposed, because a log entry can hold only one.
     registration_turn: tokio::sync::Mutex<()>,
     allowed_hosts: Arc<AllowedHosts>,
+    /// Seals the credentials of registering servers.
+    keys: Option<Arc<SealKeys>>,
 }
 
 impl RegionScheduler {
@@ -57,6 +60,7 @@ impl RegionScheduler {
         sessions: &EdgeSessions,
         metrics: PlanMetrics,
         allowed_hosts: &Arc<AllowedHosts>,
+        keys: Option<Arc<SealKeys>>,
     ) -> Arc<Self> {
         let observations = Lock::new(MeshObservations::new(host.now()));
         Arc::new(Self {
@@ -68,6 +72,7 @@ impl RegionScheduler {
             agreed: watch::Sender::default(),
             registration_turn: tokio::sync::Mutex::default(),
             allowed_hosts: Arc::clone(allowed_hosts),
+            keys,
         })
     }
 

@@ -195,7 +195,9 @@ impl AdmissionGuard<'_> {
             routing::substitutes::extended_offer(caller, &call).inspect(|offer| call.add_issuers(offer));
         if let Some(offer) = extended.or_else(|| call.offer(caller).cloned()) {
             let with_canaries = routing::rollouts::with_canaries(&offer, caller.offers()).map(Box::new);
-            call.count_tokens(&edge.token_counter, host, with_canaries.as_deref().unwrap_or(&offer)).await;
+            with_canaries.iter().for_each(|offer| call.add_issuers(offer));
+            let counted = routing::last_resort::or_own(with_canaries.as_deref().unwrap_or(&offer), caller);
+            call.count_tokens(&edge.token_counter, host, counted).await;
             arrival.stale_slot = details.fingerprint.and_then(|fingerprint| {
                 StaleCacheSlot::of(edge, arrival, fingerprint, &offer, call.applied_rule())
             });
@@ -220,7 +222,9 @@ impl AdmissionGuard<'_> {
             details.budget_statuses = edge.budgets.statuses(route.payers(), &route.hold_amounts());
             denied.into_rejection(host.now(), host.wall(), arrival.target.form.api)
         })?;
-        if let Some(slot) = arrival.stale_slot.as_ref().filter(|_| route.is_downgraded()) {
+        if let Some(slot) =
+            arrival.stale_slot.as_ref().filter(|_| route.is_downgraded() || route.is_last_resort())
+        {
             slot.mark_degraded();
         }
         Ok(Continue(AdmittedCall { call, route, permit }))
@@ -306,7 +310,10 @@ async fn dispatch(
     mut state: CallState,
 ) -> DispatchResult {
     let dispatched = match edge.dispatcher.dispatch(&call, &mut route, &mut state).await {
-        Ok(started) => {
+        Ok(mut started) => {
+            if route.is_last_resort() {
+                fallback::mark_last_resort(&edge, &mut started);
+            }
             shadow::sample(&edge, &call, &mut state);
             state.set_continuer(StreamContinuer::of(call, route, &state));
             Ok(started)

@@ -35,6 +35,7 @@ mod minted;
 mod operated;
 mod outcomes;
 mod overrun;
+mod permitted;
 mod places;
 mod priced;
 mod receipts;
@@ -48,6 +49,7 @@ mod stale;
 mod standing;
 mod steered;
 mod terms;
+mod timed;
 mod upstream;
 mod verified;
 mod waited;
@@ -118,6 +120,8 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("idempotent", idempotent::judge),
     ("ended", ended::judge),
     ("resident", resident::judge),
+    ("permitted", permitted::judge),
+    ("timed", timed::judge),
     ("batched", batched::judge),
     ("recorded", recorded::judge),
     ("registered", registered::judge),

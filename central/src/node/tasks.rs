@@ -48,7 +48,14 @@ impl NodeTasks {
         let links = PeerLinks::new(endpoint.clone());
         let sessions = EdgeSessions::new(&host, &consensus, stop.clone());
         let allowed_hosts = Arc::new(node.config.allowed_hosts.clone());
-        let regions = RegionScheduler::new(&host, &consensus, &sessions, metrics.plan(), &allowed_hosts);
+        let regions = RegionScheduler::new(
+            &host,
+            &consensus,
+            &sessions,
+            metrics.plan(),
+            &allowed_hosts,
+            node.keys.clone(),
+        );
         let overview = StatusCollector {
             host: host.clone(),
             consensus: consensus.clone(),

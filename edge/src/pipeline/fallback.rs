@@ -22,7 +22,8 @@ use crate::pipeline::arrival::Arrival;
 use crate::pipeline::cache::CachedResponse;
 use crate::pipeline::convert::{self, ParsedCall};
 use crate::pipeline::dispatch::StartedResponse;
-use crate::pipeline::routing::{self, CallRoute, RoutingContext};
+use crate::pipeline::routing::trace::RouteTrace;
+use crate::pipeline::routing::{self, CallRoute, RoutingContext, rollouts};
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::CallState;
 use crate::rejection::Rejection;
@@ -96,17 +97,35 @@ async fn try_fallback_model(
     state: &mut CallState,
 ) -> Option<StartedResponse> {
     let (offer, open) = (failed.fallback_model()?, state.view()?);
+    if routing::last_resort::is_replaced(offer, &open.caller) {
+        return None;
+    }
     open.arrival.stale_slot.iter().for_each(|slot| slot.mark_degraded());
-    call.count_tokens(&edge.token_counter, &edge.host, offer).await;
+    let with_canaries = rollouts::with_canaries(offer, open.caller.offers()).map(Box::new);
+    call.count_tokens(&edge.token_counter, &edge.host, with_canaries.as_deref().unwrap_or(offer)).await;
     let trace = &open.arrival.route_trace.for_fallback();
     let context = RoutingContext { trace, ..RoutingContext::new(edge, &open.arrival, &open.caller, call) };
-    let mut route = routing::route_over(offer, &context).ok()?;
-    let notices = state.switch_route(call, &mut route).await?;
+    let mut route = rollouts::route_fallback(offer, failed, &context).ok()?;
+    let mut notices = state.switch_route(call, &mut route).await;
+    if notices.is_none() && route.has_canary() {
+        // The budgets may cover the baseline alone.
+        let (open, trace) = (state.view()?, &RouteTrace::default());
+        let context =
+            RoutingContext { trace, ..RoutingContext::new(edge, &open.arrival, &open.caller, call) };
+        route = routing::route_over(offer, &context).ok()?;
+        notices = state.switch_route(call, &mut route).await;
+    }
+    let notices = notices?;
     let mut started = edge.dispatcher.dispatch(call, &mut route, state).await.ok()?;
-    edge.dispatcher.regions().metrics.record_fallback(FALLBACK_MODEL);
-    started.headers.insert(headers::FALLBACK, HeaderValue::from_static(FALLBACK_MODEL));
+    mark_last_resort(edge, &mut started);
     started.headers.extend(notices.into_iter().map(|notice| (headers::BUDGET, notice)));
     Some(started)
+}
+
+/// Marks and counts a response of a route's last resort.
+pub(crate) fn mark_last_resort(edge: &Edge, started: &mut StartedResponse) {
+    edge.dispatcher.regions().metrics.record_fallback(FALLBACK_MODEL);
+    started.headers.insert(headers::FALLBACK, HeaderValue::from_static(FALLBACK_MODEL));
 }
 
 impl StaleCacheSlot {
@@ -137,6 +156,8 @@ impl StaleCacheSlot {
         let settings = rule.into_iter().flat_map(|rule| rule.parameters.iter().chain(&rule.replica_tags));
         let texts = settings.flat_map(|(name, value)| [name, value]);
         let models = texts.fold(models, |hash, text| crc32c::crc32c_append(hash, text.as_bytes()));
+        // A response without `min_quality` may be that of a substitute or canary that the rule excludes.
+        let models = crc32c::crc32c_append(models, rule.and_then(|rule| rule.min_quality).as_slice());
         Some(Arc::new(Self {
             edge: Arc::clone(edge),
             key: (arrival.key.ok()?, (fingerprint, models)),

@@ -6,6 +6,7 @@ use base::{Amount, Unit};
 use central_core::yaml::{self, SourceFile};
 use runtime::Host;
 use serde_json::{Value, json};
+use wire::catalog::rollout::{CanaryRollout, CheckSettings};
 use wire::catalog::{Budget, Catalog, Change, Window};
 
 use super::caller::{TestResponse, Transport};
@@ -181,7 +182,7 @@ async fn overrides_reach_the_upstream_from_every_api_and_are_inside_the_hold() {
     for (path, body) in REQUESTS {
         until(async || (setup.post(path, body, &[]).await.status == 200).then_some(())).await;
         let asked = setup.last();
-        let cap = asked.get("max_completion_tokens").unwrap_or(&asked["max_tokens"]);
+        let cap = asked.get("max_completion_tokens").unwrap_or_else(|| &asked["max_tokens"]);
         let sent = json!([cap, asked["temperature"], asked["top_p"], asked["reasoning_effort"]]);
         assert_eq!(sent, json!([20, 0.25, 0.5, "low"]), "{path}");
     }
@@ -262,6 +263,82 @@ async fn constraints_exclude_targets_and_the_last_resort() {
         assert!(setup.post(PATH, REQUESTS[0].1, &[("x", name)]).await.status.is_server_error());
         assert_eq!(setup.last()["model"] == "spare", reaches_spare);
     }
+}
+
+#[tokio::test]
+async fn constraints_hold_for_a_tenants_substitutes() {
+    let rules = "rules: [
+        {name: quality, when: 'has(request.headers.q)', min_quality: 20},
+        {name: cost, when: 'has(request.headers.c)', max_cost: 0.01}]";
+    for (substitute, refused, allowed) in [("spare", "q", "c"), ("good", "c", "q")] {
+        let tenants = format!(
+            "---\nmodels: [{{name: cheap, $R}}, {{name: {substitute}, $R}}]
+tenants: [{{name: acme, substitutes: [{{model: cheap, with: [{substitute}], when: [always]}}]}}]"
+        );
+        let tenants = tenants.replace("$R", "replicas: [{name: a, region: here, url: 'http://127.0.0.1:1'}]");
+        let setup = Setup::start(rules, |catalog| catalog.tenants = stage::catalog(&tenants).tenants).await;
+        let response = setup.post(PATH, REQUESTS[0].1, &[(refused, "1")]).await;
+        assert_eq!(response.error(), (403, "rule_denied".into()), "{substitute}");
+        assert!(setup.server.asked().is_empty());
+        assert_eq!(setup.served(&[(allowed, "1")]).await, substitute);
+    }
+}
+
+#[tokio::test]
+async fn min_quality_keeps_a_request_from_an_unrated_canary() {
+    let rules = "rules: [{name: quality, when: 'has(request.headers.q)', min_quality: 20}]";
+    let setup = Setup::start(rules, |catalog| {
+        let rollout = CanaryRollout {
+            name: "next".parse().unwrap(),
+            seed: 7,
+            canary: "spare".parse().unwrap(),
+            scope: None,
+            tenants: vec!["acme".parse().unwrap()],
+            share: 0,
+            period: 0,
+            is_promoted: false,
+            checks: CheckSettings::default(),
+        };
+        let policy = std::sync::Arc::make_mut(&mut catalog.models.get_mut("cheap").unwrap().policy.0);
+        policy.rollouts = vec![rollout.into()];
+    })
+    .await;
+    assert_eq!([setup.served(&[]).await, setup.served(&[("q", "1")]).await], ["spare", "cheap"]);
+}
+
+#[tokio::test]
+async fn a_budget_leaves_out_the_models_that_its_rest_cannot_pay() {
+    // 900 output tokens cost 900,000 nano-dollars at `cheap`, and 90,000,000 at `good`.
+    for (limit, model, is_lowered) in
+        [(400_000_000, "good", false), (40_000_000, "cheap", false), (800_000, "cheap", true)]
+    {
+        let budget =
+            Budget { limit: Amount(limit), window: Window::Total, ..fixtures::budget("all", Unit::NanoUsd) };
+        let setup = Setup::start("rules: [{name: best, targets: [good, cheap]}]", |catalog| {
+            drop(catalog.budgets.insert(budget.name.clone(), budget.clone()));
+        })
+        .await;
+        let _central = setup.world.fund(&budget);
+        let response = until(async || {
+            Some(setup.post(PATH, REQUESTS[0].1, &[]).await).filter(|response| response.status != 503)
+        })
+        .await;
+        assert_eq!(response.status, 200, "{limit}: {}", response.text());
+        let asked = setup.last();
+        assert_eq!((&asked["model"], asked["max_completion_tokens"] != 900), (&json!(model), is_lowered));
+    }
+}
+
+#[tokio::test]
+async fn the_debug_header_names_an_ignored_timeout_header_and_parameter() {
+    let setup = Setup::start("rules: [{name: fixed, parameters: {seed: 7}}]", |_| {}).await;
+    let (path, body) = REQUESTS[2];
+    let response = setup.post(path, body, &[("x-portolan-debug", "true"), ("x-portolan-timeout", "1")]).await;
+    let debug = response.headers["x-portolan-debug"].to_str().unwrap();
+    assert!(
+        debug.contains("x-portolan-timeout is unknown") && debug.contains("seed to 7 (left out"),
+        "{debug}"
+    );
 }
 
 #[tokio::test]

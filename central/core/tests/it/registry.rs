@@ -1,5 +1,7 @@
 //! The settings of the model registry: their checks, their export, and what a plan says about them.
 
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
+
 use central_core::catalog::IndexedCatalog;
 use central_core::plan::{self, PlanContext};
 use central_core::yaml::{self, SourceFile};
@@ -108,5 +110,31 @@ keys: [{name: k, tenant: t, secret: sk-0123456789abcdefghij, models: [p/x]}]";
         next.apply(Change::Remove(ObjectId::Model(removed.parse().unwrap())));
         let next = indexed.successor(next);
         assert!(matches!(next.problems(), [one] if one.field == field), "{:?}", next.problems());
+    }
+}
+
+#[test]
+fn capabilities_set_traits_and_operations_and_are_exported_as_those() {
+    let file = |fields: &str| {
+        format!("models: [{{name: m, {fields}, replicas: [{{name: a, region: eu, url: 'http://a'}}]}}]")
+    };
+    for (short, long) in [
+        ("[vision, tools, stream]", "traits: {vision: true, tools: true, streaming: true}"),
+        ("[Function-Calling, streaming]", "traits: {vision: false, tools: true, streaming: true}"),
+        ("{vision: false}", "traits: {vision: false}"),
+        ("{embeddings: true}", "operations: [embeddings]"),
+    ] {
+        let catalog = applied(&Catalog::default(), &file(&format!("capabilities: {short}")));
+        assert_eq!(catalog, applied(&Catalog::default(), &file(long)), "{short}");
+        assert_eq!(applied(&catalog, &yaml::export(&catalog).to_string()), catalog);
+    }
+    for (fields, told) in [
+        ("capabilities: [visoin]", "is not a capability; expected vision"),
+        ("capabilities: vision", "must be a list"),
+        ("capabilities: [tools], traits: {vision: true}", "contradicts `traits.vision`"),
+        ("capabilities: [rerank], operations: [chat]", "has rerank, but `operations` does not"),
+    ] {
+        let faults = faults(&Catalog::default(), &file(fields)).concat();
+        assert!(faults.contains(told), "{fields}: {faults}");
     }
 }

@@ -1,11 +1,12 @@
 //! Leaves out the models that a call may not use: those outside its scenario, substitutes outside its key's models,
-//! and models that are not live.
+//! and models that are not live. A canary is allowed wherever its baseline is.
 
 use base::{Code, ModelName};
 use edge_core::plan::{ModelCandidate, ResolvedRoute};
 
 use super::filters::{Candidates, ExclusionReason};
 use super::{RouteError, RoutingContext, rules};
+use crate::identity::Caller;
 use crate::ingress::headers::SCENARIO;
 
 /// Runs the filters.
@@ -19,7 +20,8 @@ pub(super) fn retain_usable(
 ) -> Result<(), RouteError> {
     retain_in_scenario(left, offer, context)?;
     let is_any = left.require(|candidate, ()| {
-        let is_beyond_key = offer.is_substitute(candidate) && !rules::is_reachable(context.caller, candidate);
+        let original = offer.original_of(candidate);
+        let is_beyond_key = offer.is_substitute(original) && !rules::is_reachable(context.caller, original);
         is_beyond_key.then_some(ExclusionReason::SubstituteBeyondKey)
     });
     if !is_any && offer.candidates().next().is_some() {
@@ -50,6 +52,27 @@ pub(crate) fn not_live(offer: &ResolvedRoute) -> RouteError {
     RouteError::Refused(Code::ModelNotFound, format!("{cause} GET /v1/models lists the available names."))
 }
 
+/// Whether some scenario of the caller's tenant may use `candidate` through the name `requested`.
+pub(crate) fn is_in_any_scenario(
+    caller: &Caller,
+    requested: &str,
+    offer: &ResolvedRoute,
+    candidate: &ModelCandidate,
+) -> bool {
+    let scenarios = &caller.principal().tenant_policy.scenarios;
+    let mut allowed = scenarios.listed.values().flatten().chain(&scenarios.others);
+    scenarios.listed.is_empty()
+        || allowed
+            .any(|name| name.covers(requested) || name == offer.name() || leads_to(caller, name, candidate))
+}
+
+fn leads_to(caller: &Caller, name: &ModelName, candidate: &ModelCandidate) -> bool {
+    // All names of a wildcard model share its index.
+    let route = caller.offers().find_unlisted(name.as_str()).filter(|_route| candidate.matched.is_none());
+    name.covers(candidate.served_name().as_str())
+        || route.is_some_and(|route| route.candidates().any(|other| other.index == candidate.index))
+}
+
 fn retain_in_scenario(
     left: &mut Candidates<'_>,
     offer: &ResolvedRoute,
@@ -63,15 +86,10 @@ fn retain_in_scenario(
         arrival.attribution.scenario.as_ref().and_then(|name| scenarios.listed.get_key_value(name));
     let allowed = scenario.map_or(&scenarios.others, |(_name, models)| models);
     let is_requested_name = allowed.iter().any(|name| name.covers(call.model()) || name == offer.name());
-    let leads_to = |name: &ModelName, candidate: &ModelCandidate| {
-        // All names of a wildcard model share its index.
-        let route = caller.offers().find_unlisted(name.as_str()).filter(|_route| candidate.matched.is_none());
-        name.covers(candidate.served_name().as_str())
-            || route.is_some_and(|route| route.candidates().any(|other| other.index == candidate.index))
-    };
     left.require(|candidate, ()| {
-        let is_allowed = (is_requested_name && !offer.is_substitute(candidate))
-            || allowed.iter().any(|name| leads_to(name, candidate));
+        let original = offer.original_of(candidate);
+        let is_allowed = (is_requested_name && !offer.is_substitute(original))
+            || allowed.iter().any(|name| leads_to(caller, name, original));
         (!is_allowed).then_some(ExclusionReason::Scenario)
     });
     // A refusal is no reason to use a substitute.

@@ -21,7 +21,8 @@ const MAX_DATE_S: u64 = 253_402_300_799;
 impl CallRoute {
     /// Adds the headers for a response of `served`. A model without these features adds none.
     pub(crate) fn announce(&self, served: &ModelCandidate, offers: &RouteTable, headers: &mut HeaderMap) {
-        let (name, is_substitute) = (self.offer.name(), self.offer.is_substitute(served));
+        let (name, is_substitute) =
+            (self.offer.name(), self.offer.is_substitute(self.offer.original_of(served)));
         if is_substitute || name.is_pattern() {
             set(headers, headers::MODEL, served.served_name().as_str());
         }
