@@ -18,7 +18,9 @@ use settings::{
 use wire::control::NodeAddr;
 
 use crate::acme::config::AcmeConfig;
+use crate::allowed_hosts::AllowedHosts;
 use crate::consensus::timing::MAX_RTT_MS;
+use crate::listener_certificate::CertificateFiles;
 use crate::usage::{ClickHouseConfig, UsageRetention};
 use crate::vault::VaultConfig;
 
@@ -28,9 +30,17 @@ const DEFAULT_RTT_MS: u32 = 100;
 /// Maximum time that a stopping node may wait for calls in progress: one hour.
 const MAX_DRAIN_S: u32 = 3_600;
 
+/// Four times the rate at which one caller must be able to mint keys.
+pub const DEFAULT_ADMIN_REQUESTS_PER_S: u32 = 2_000;
+
+const MAX_ADMIN_REQUESTS_PER_S: u32 = 1_000_000;
+
 const DAY_S: u64 = 24 * 3_600;
 
-/// Maximum retention of usage data: ten years.
+/// The retention of audit records unless another is configured: one year.
+pub const DEFAULT_AUDIT_RETENTION: Duration = Duration::from_secs(365 * DAY_S);
+
+/// Maximum retention of usage data and audit records: ten years.
 const MAX_RETENTION_DAYS: u32 = 3_660;
 
 /// The configuration of a central node.
@@ -44,6 +54,10 @@ pub struct CentralConfig {
     pub mesh: CentralMeshConfig,
     /// Listen address of the admin API.
     pub admin: SocketAddr,
+    /// The rate limit of each caller of the admin API at this node.
+    pub admin_requests_per_s: u32,
+    /// The admin listener's certificate for clients that do not know the mesh's CA.
+    pub admin_tls: Option<CertificateFiles>,
     /// Cleartext listen address for `/metrics`, `/healthz` and `/readyz`; `None` disables it.
     pub metrics: Option<SocketAddr>,
     /// File with the keys that encrypt provider credentials. Without it, this node neither encrypts nor decrypts any.
@@ -61,12 +75,16 @@ pub struct CentralConfig {
     pub drain: Duration,
     /// Retention of usage data.
     pub retention: UsageRetention,
+    /// How long audit records are kept. The leader's value applies to all members.
+    pub audit_retention: Duration,
     /// An optional additional sink for receipts.
     pub clickhouse: Option<ClickHouseConfig>,
     /// Listener certificates from an ACME CA; `None` disables ordering on this node.
     pub acme: Option<AcmeConfig>,
     /// The server that resolves `{vault: …}` references; `None` rejects them.
     pub vault: Option<VaultConfig>,
+    /// The hosts that configuration and registering servers may name.
+    pub allowed_hosts: AllowedHosts,
 }
 
 /// This node's mesh listener and credentials.
@@ -135,7 +153,16 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         let advertise = mesh.optional("advertise", host_port);
         Some(CentralMeshConfig { listen: listen?, advertise: advertise?, credentials: credentials? })
     });
-    let admin = section(fields, "admin", |admin| admin.required("listen", address));
+    let admin = section(fields, "admin", |admin| {
+        let listen = admin.required("listen", address);
+        let requests_per_s = admin.or("requests_per_s", whole::<u32>, DEFAULT_ADMIN_REQUESTS_PER_S);
+        check_range(admin, "requests_per_s", requests_per_s, 1, MAX_ADMIN_REQUESTS_PER_S);
+        let tls = admin.mapping("tls", |tls| {
+            let (certificate, key) = (tls.required("certificate", path), tls.required("key", path));
+            Some(CertificateFiles { certificate: certificate?, key: key? })
+        });
+        Some((listen?, requests_per_s?, tls?))
+    });
     let metrics = fields.mapping("metrics", |metrics| metrics.required("listen", address));
     let seal_keys = fields.optional("seal_keys", path);
     let upstream_authorities = fields.optional("upstream_authorities", path);
@@ -144,8 +171,10 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     let round_trip_ms = fields.or("round_trip_ms", whole::<u32>, DEFAULT_RTT_MS);
     let drain_s = fields.or("drain_s", whole::<u32>, 30);
     let usage = fields.mapping("usage", usage);
+    let audit_retention = fields.mapping("audit", audit_retention);
     let vault = fields.mapping("vault", crate::vault::read_config);
     let acme = fields.mapping("acme", crate::acme::config::read);
+    let allowed_hosts = AllowedHosts::read(fields);
     if seal_keys == Some(None) && acme != Some(None) {
         fields.invalid("acme", "needs `seal_keys` to encrypt its private keys; see `portolan pki seal-key`");
     }
@@ -155,11 +184,14 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     check_range(fields, "round_trip_ms", round_trip_ms, 1, MAX_RTT_MS);
     check_range(fields, "drain_s", drain_s, 0, MAX_DRAIN_S);
     let (retention, clickhouse) = usage?.unwrap_or_default();
+    let (admin, admin_requests_per_s, admin_tls) = admin?;
     Some(CentralConfig {
         data: data?,
         id: NodeId(id?),
         mesh: mesh?,
-        admin: admin?,
+        admin,
+        admin_requests_per_s,
+        admin_tls,
         metrics: metrics?,
         seal_keys: seal_keys?,
         upstream_authorities: upstream_authorities?,
@@ -168,10 +200,18 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         round_trip: Duration::from_millis(round_trip_ms?.into()),
         drain: Duration::from_secs(drain_s?.into()),
         retention,
+        audit_retention: audit_retention?.unwrap_or(DEFAULT_AUDIT_RETENTION),
         clickhouse,
         acme: acme?,
         vault: vault?,
+        allowed_hosts: allowed_hosts?,
     })
+}
+
+fn audit_retention(fields: &mut FieldReader<'_, '_>) -> Option<Duration> {
+    let days = fields.optional("keep_days", whole::<u32>)?;
+    check_range(fields, "keep_days", days, 1, MAX_RETENTION_DAYS);
+    Some(days.map_or(DEFAULT_AUDIT_RETENTION, |days| Duration::from_secs(u64::from(days) * DAY_S)))
 }
 
 fn usage(fields: &mut FieldReader<'_, '_>) -> Option<(UsageRetention, Option<ClickHouseConfig>)> {

@@ -7,13 +7,18 @@
 
 pub mod acme;
 pub mod admin;
+pub mod allowed_hosts;
 pub mod api;
+mod audit;
+mod audit_store;
 pub mod backup;
 pub mod config;
 pub mod consensus;
 mod http_server;
 mod identities;
+mod key_sets;
 mod ledger_scan;
+pub mod listener_certificate;
 mod metrics;
 pub mod node;
 mod publish;

@@ -8,6 +8,7 @@ pub(crate) mod claims;
 mod recovery;
 mod reports;
 mod serve;
+pub(crate) mod spend;
 mod table;
 mod update;
 
@@ -23,6 +24,7 @@ use wire::catalog::Change;
 use wire::control::{ToEdge, Welcome};
 
 use crate::consensus::Consensus;
+use crate::key_sets::KeySetRequests;
 use reports::ReportBatcher;
 pub(crate) use table::AttachedEdge;
 use table::{OutgoingItem, SessionTable};
@@ -48,6 +50,7 @@ struct SessionsInner {
     consensus: Consensus,
     table: Lock<SessionTable>,
     reports: ReportBatcher,
+    key_set_requests: KeySetRequests,
     /// Whether this node is in contact with a quorum. It may serve sessions only then.
     has_quorum: watch::Sender<bool>,
     /// When an edge that knows more than central was last logged as refused.
@@ -67,6 +70,7 @@ impl EdgeSessions {
                 consensus: consensus.clone(),
                 table: Lock::default(),
                 reports,
+                key_set_requests: KeySetRequests::default(),
                 has_quorum,
                 refusal_logged: Lock::default(),
                 stop,
@@ -123,6 +127,11 @@ impl EdgeSessions {
         }
     }
 
+    /// The requests to fetch an issuer's keys that have reached this node.
+    pub(crate) fn key_set_requests(&self) -> &KeySetRequests {
+        &self.shared.key_set_requests
+    }
+
     /// Whether an edge is attached to this node.
     pub(crate) fn is_attached(&self, edge: &Name) -> bool {
         self.shared.table.lock().is_live(edge)
@@ -142,7 +151,8 @@ impl EdgeSessions {
         let (catalog, whole_stamp) =
             self.shared.consensus.read(|state| (state.shared_catalog(), state.catalog_stamp()));
         let result = (whole_stamp == stamp).then(|| Arc::clone(&catalog));
-        let delta = ConfigDelta { stamp, from, epoch, steps: vec![Arc::new(changes)], result };
+        let delta =
+            ConfigDelta { stamp, from, epoch, steps: vec![Arc::new(changes)], minted: Vec::new(), result };
         self.shared.table.lock().published(&delta, &ConfigUpdate::Whole(catalog, whole_stamp));
     }
 
@@ -209,11 +219,22 @@ impl EdgeSessions {
 /// The update from the configuration that an edge has to the current one; `None` if it is up to date.
 fn first_update(state: &ReplicatedState, have: Option<(Stamp, Epoch)>) -> Option<ConfigUpdate> {
     let (stamp, epoch, catalog) = (state.catalog_stamp(), state.epoch(), state.shared_catalog());
-    match have.and_then(|(stamp, epoch)| Some((epoch, state.delta(stamp, epoch)?))) {
-        Some((have, _none)) if have == epoch => None,
-        Some((from, steps)) => {
+    let since = |(stamp, epoch): (Stamp, Epoch)| {
+        Some((epoch, state.delta(stamp, epoch)?, state.key_records().changed_since(stamp)?))
+    };
+    match have.and_then(since) {
+        Some((have, _none, minted)) if have == epoch && minted.is_empty() => None,
+        Some((from, steps, minted)) => {
             let steps = if base::mutant!(RevocationLost) { Vec::new() } else { steps };
-            Some(ConfigUpdate::Delta(ConfigDelta { stamp, from, epoch, steps, result: Some(catalog) }))
+            let minted = if base::mutant!(MintedChangesLost) { Vec::new() } else { minted };
+            Some(ConfigUpdate::Delta(ConfigDelta {
+                stamp,
+                from,
+                epoch,
+                steps,
+                minted,
+                result: Some(catalog),
+            }))
         }
         None => Some(ConfigUpdate::Whole(catalog, stamp)),
     }

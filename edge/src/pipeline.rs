@@ -103,6 +103,9 @@ pub(crate) async fn call(
             ));
         }
     };
+    if let Some(user) = caller.external().and_then(|external| external.user) {
+        arrival.attribution.user = user.0;
+    }
     if observe::debug::is_requested(edge, &arrival, &caller) {
         arrival.route_trace = RouteTrace::recording();
     }
@@ -191,8 +194,7 @@ impl AdmissionGuard<'_> {
         let extended =
             routing::substitutes::extended_offer(caller, &call).inspect(|offer| call.add_issuers(offer));
         if let Some(offer) = extended.or_else(|| call.offer(caller).cloned()) {
-            let with_canaries =
-                routing::rollouts::with_canaries(&offer, caller.snapshot().offers()).map(Box::new);
+            let with_canaries = routing::rollouts::with_canaries(&offer, caller.offers()).map(Box::new);
             with_canaries.iter().for_each(|offer| call.add_issuers(offer));
             let counted = routing::last_resort::or_own(with_canaries.as_deref().unwrap_or(&offer), caller);
             call.count_tokens(&edge.token_counter, host, counted).await;

@@ -31,6 +31,7 @@ mod left;
 mod levels;
 mod linear;
 mod metered;
+mod minted;
 mod operated;
 mod outcomes;
 mod overrun;
@@ -38,6 +39,7 @@ mod permitted;
 mod places;
 mod priced;
 mod receipts;
+mod recorded;
 mod registered;
 mod resident;
 mod rested;
@@ -121,7 +123,9 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("permitted", permitted::judge),
     ("timed", timed::judge),
     ("batched", batched::judge),
+    ("recorded", recorded::judge),
     ("registered", registered::judge),
+    ("minted", minted::judge),
     ("canary", canary::judge),
     ("verified", verified::judge),
     ("steered", steered::judge),

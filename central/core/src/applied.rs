@@ -20,6 +20,8 @@ pub struct ApplyOutcome {
     pub reply: CommandReply,
     /// Handled by every central node, in order.
     pub effects: Vec<StateEffect>,
+    /// The audit records of the entry, which every central node stores.
+    pub records: Vec<crate::audit::AuditEntry>,
 }
 
 /// The reply to one command.
@@ -105,6 +107,9 @@ pub enum CommandRejection {
     /// A model server may not register, or a registration token cannot be issued.
     #[error("{}", .0.0)]
     Registration(Only<2, wire::registration::RegistrationRefusal>),
+    /// An admin API token cannot be created.
+    #[error("{}", .0.0)]
+    AdminToken(Only<2, crate::access::AdminTokenRejection>),
 }
 
 /// An action that central nodes must take because of a log entry.
@@ -143,7 +148,7 @@ pub enum StateEffect {
         /// Charges for the amounts it may have spent beyond its receipts. Empty for a repeated final report.
         crash: Vec<Charge>,
     },
-    /// The configuration changed.
+    /// The configuration changed. A change of minted keys leaves the epoch as it is.
     Published {
         stamp: Stamp,
         /// The previous epoch.

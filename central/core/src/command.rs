@@ -102,17 +102,43 @@ pub enum Command {
     FeedRead(Only<2, Box<crate::status_feed::FeedReading>>),
     /// A change of a canary rollout, or an edge's counts.
     Rollout(Only<2, Box<crate::rollouts::RolloutCommand>>),
+    /// A change of minted keys and their budgets, which begins no epoch.
+    ChangeKeys(Only<2, Box<crate::keys::KeyChange>>),
+    /// A command with the origin that its audit records name.
+    Attributed(Only<2, Box<crate::audit::AttributedCommand>>),
+    /// A command about the audit log itself.
+    Audit(Only<2, Box<crate::audit::AuditCommand>>),
+    /// A central node fetched an issuer's signing keys, which begins no epoch.
+    KeySetFetched(Only<2, Box<crate::KeySetFetch>>),
+    /// A change of the admin API's tokens.
+    AdminToken(Only<2, crate::access::AdminTokenCommand>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.
 const MAX_INLINE_CHANGES: usize = 256;
 
+/// An entry with more commands for minted keys than this is applied off the async tasks.
+const MAX_INLINE_KEY_COMMANDS: usize = 16;
+
 impl Command {
+    /// The command without its attribution.
+    #[must_use]
+    pub fn inner(&self) -> &Self {
+        match self {
+            Self::Attributed(attributed) => &attributed.command,
+            other => other,
+        }
+    }
+
     /// Whether applying the command may take more than a few milliseconds.
     #[must_use]
     pub fn is_slow(&self) -> bool {
+        if let Self::Attributed(attributed) = self {
+            return attributed.command.is_slow();
+        }
         if let Self::Batch(commands) = self {
-            return commands.iter().any(Self::is_slow);
+            let of_keys = commands.iter().filter(|command| matches!(command.inner(), Self::ChangeKeys(_)));
+            return of_keys.count() > MAX_INLINE_KEY_COMMANDS || commands.iter().any(Self::is_slow);
         }
         matches!(self, Self::Rollback { .. } | Self::Staged(Only(StagedChange::Commit { .. })))
             || matches!(self, Self::Recover(command) if matches!(command.step, RecoveryStep::Revoke(_) | RecoveryStep::Incarnations { .. }))
@@ -186,7 +212,7 @@ pub struct CredentialRefresh {
 }
 
 /// Identifies the sealed credential of a provider key or a replica.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct CredentialId {
     /// The provider; the reserved name of the mesh for a replica.
     pub provider: Name,
@@ -194,6 +220,7 @@ pub struct CredentialId {
     pub key: Name,
     /// Present for the credential of a replica.
     #[serde(default)]
+    #[schema(value_type = Option<crate::ReplicaOrigin>)]
     pub replica: Since<2, Option<crate::ReplicaOrigin>>,
 }
 

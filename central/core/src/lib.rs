@@ -5,15 +5,20 @@
 //! [`ReplicatedState::apply`], which is deterministic: it reads no clock, uses no randomness and does no I/O. The
 //! proposer puts timestamps into each entry.
 
+pub mod access;
 pub mod acme;
 mod applied;
+pub mod audit;
 pub mod catalog;
 mod claims;
 mod command;
 mod credentials;
 mod history;
 pub mod identities;
+mod key_set;
+pub mod keys;
 pub mod ledger;
+pub mod objects;
 pub mod plan;
 pub mod recovery;
 pub mod regions;
@@ -34,6 +39,7 @@ pub use command::{
 };
 pub use credentials::ReplicaOrigin;
 pub use history::{EpochHistory, EpochRecord, MAX_RETAINED_EPOCHS};
+pub use key_set::KeySetFetch;
 pub use registry::{EdgeNode, NodeRegistry};
 pub use shipping::Shipment;
 pub use state::{ReplicatedState, RevocationList};

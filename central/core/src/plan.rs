@@ -5,6 +5,7 @@ pub mod edit;
 mod holds;
 mod liveness;
 mod mistakes;
+mod owners;
 mod rules;
 mod shadow;
 mod warnings;
@@ -27,7 +28,7 @@ use crate::yaml::{ParsedConfig, PlainCredential, accounts, defaults, export_obje
 const MAX_DETAILED_STEPS: usize = 10_000;
 
 /// The changes that applying files would make.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ChangePlan {
     /// The epoch that the plan was made against.
     pub base: Epoch,
@@ -41,7 +42,7 @@ pub struct ChangePlan {
 }
 
 /// One object's change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct PlanStep {
     pub action: PlanAction,
@@ -54,7 +55,7 @@ pub struct PlanStep {
 }
 
 /// The kind of change to an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub enum PlanAction {
@@ -64,7 +65,7 @@ pub enum PlanAction {
 }
 
 /// One field's change, formatted as in the files.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct FieldChange {
     pub field: String,
@@ -102,7 +103,8 @@ pub struct PlanContext {
     pub indexed: IndexedCatalog,
 }
 
-/// Plans applying `parsed` to `current`. With `prune`, objects that no file mentions are removed.
+/// Plans applying `parsed` to `current`. With `prune`, objects that no file mentions are removed, unless the API owns
+/// them.
 #[must_use]
 pub fn resolve(
     current: &Catalog,
@@ -113,10 +115,11 @@ pub fn resolve(
     let refusals = if prune { empty_input(&parsed) } else { Vec::new() };
     let mut next = merged(current, std::mem::take(&mut parsed.objects), prune);
     defaults::add_owners(&mut next, current, &parsed.implied);
+    owners::assign(&mut next, &parsed.owners);
     let next = context.indexed.successor(next);
     let credentials = std::mem::take(&mut parsed.credentials);
-    let problems =
-        next.problems().iter().cloned().chain(unusable_credentials(current, &next, &credentials, context));
+    let problems = owners::problems(current, &next, &parsed.owners).into_iter();
+    let problems = problems.chain(unusable_credentials(current, &next, &credentials, context));
     let problems =
         problems.chain(mistakes::problems(current, &next)).chain(rollouts::catalog::problems(current, &next));
     let located = problems.map(|problem| parsed.locate(&mistakes::with_missing_price(problem, &next)));
@@ -154,8 +157,7 @@ fn empty_input(parsed: &ParsedConfig) -> Vec<SettingError> {
 
 /// The configuration after `objects` are put into `current`.
 fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalog {
-    let mut next =
-        if prune { Catalog { epoch: current.epoch, ..Catalog::default() } } else { current.clone() };
+    let mut next = if prune { owners::api_owned(current) } else { current.clone() };
     // A provider's file defines all of its limits, so an omitted one is removed.
     for object in &objects {
         if let CatalogObject::Provider(provider) = object {
@@ -175,6 +177,7 @@ fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalo
     rollouts::catalog::carry_over(&mut next, current, |_all| true);
     crate::verification::keep_results(&mut next, current);
     crate::status_feed::keep_outages(&mut next, current);
+    next.keep_fetched_keys(current);
     next
 }
 
@@ -206,7 +209,7 @@ fn steps(
 ) -> Vec<PlanStep> {
     let removed = changes.iter().filter_map(|change| match change {
         Change::Remove(id) if !consistent => Some(references::target(id)),
-        Change::Remove(_) | Change::Put(_) => None,
+        Change::Remove(_) | Change::Put(_) | Change::SetOwner(_) => None,
     });
     let referrers = references::referrers(next, removed);
     let mut cache = warnings::WarningCache::default();
@@ -214,6 +217,7 @@ fn steps(
     let step = |(at, change): (usize, &Change)| match change {
         Change::Put(object) => {
             let mut step = put(current.object(&object.id()).as_ref(), object, at < MAX_DETAILED_STEPS);
+            step.fields.extend(owners::field(&object.id(), current, next));
             step.warnings.extend(warnings::for_object(object, next, regions, &mut cache));
             step.warnings.extend(mistakes::warnings(object));
             step.warnings.extend(shadow::warnings(object, next));
@@ -228,8 +232,9 @@ fn steps(
             step.warnings.extend(shadow::stopped_by(id, current, next));
             step
         }
+        Change::SetOwner(_) => owners::step(&change.id(), current, next),
     };
-    changes.iter().enumerate().map(step).collect()
+    changes.iter().filter(|change| owners::has_step(change, current, next)).enumerate().map(step).collect()
 }
 
 fn put(old: Option<&CatalogObject>, new: &CatalogObject, in_full: bool) -> PlanStep {

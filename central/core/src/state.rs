@@ -1,9 +1,13 @@
 //! The replicated state and [`ReplicatedState::apply`], the only way to change it.
 
 mod acme;
+mod admin_tokens;
+mod audit;
 mod catalog;
 mod crash;
 mod identities;
+mod issuers;
+mod keys;
 mod nodes;
 mod recovery;
 mod revoked;
@@ -60,6 +64,9 @@ pub struct ReplicatedState {
     verifications: Since<2, crate::verification::VerificationRecords>,
     feed_readings: Since<2, crate::status_feed::FeedReadings>,
     rollouts: Since<2, crate::rollouts::RolloutRecords>,
+    key_records: Since<2, crate::keys::KeyRecords>,
+    audit: Since<2, crate::audit::AuditState>,
+    admin_tokens: Since<2, crate::access::AdminTokens>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -85,15 +92,19 @@ impl ReplicatedState {
     /// Applies one entry of the log. `revision` is its index; the same entries give the same state everywhere.
     pub fn apply(&mut self, revision: Revision, entry: &CommandEntry) -> ApplyOutcome {
         let now = ApplyTime { at: entry.at, clock: entry.clock, stamp: Stamp { era: self.era, revision } };
-        let mut effects = Vec::new();
+        let (mut effects, mut records) = (Vec::new(), Vec::new());
         self.claims.sweep(now.clock);
         let reply = match &entry.command {
             Command::Batch(commands) => CommandReply::Batch(
-                commands.iter().map(|command| self.apply_command(now, command, &mut effects)).collect(),
+                commands
+                    .iter()
+                    .map(|command| self.apply_audited(now, command, &mut effects, &mut records))
+                    .collect(),
             ),
-            single => self.apply_command(now, single, &mut effects),
+            single => self.apply_audited(now, single, &mut effects, &mut records),
         };
-        ApplyOutcome { reply, effects }
+        self.merge_published(&mut effects);
+        ApplyOutcome { reply, effects, records }
     }
 
     fn apply_command(
@@ -105,7 +116,10 @@ impl ReplicatedState {
         // An earlier command of the entry may have begun an era.
         let now = ApplyTime { stamp: Stamp { era: self.era, ..now.stamp }, ..now };
         match command {
-            Command::Batch(_nested) => CommandReply::Refused(CommandRejection::NestedBatch),
+            Command::Batch(_) | Command::Attributed(_) => {
+                CommandReply::Refused(CommandRejection::NestedBatch)
+            }
+            Command::Audit(command) => self.audit.apply(command),
             Command::Register(registration) => {
                 let reply = self.register(now, registration, effects);
                 self.renumber(now);
@@ -126,6 +140,8 @@ impl ReplicatedState {
             Command::FinalReport { edge, report } => self.close(now, edge, report, effects),
             Command::Leave { edge, boot } => self.leave(now, edge, *boot, effects),
             Command::ChangeCatalog(change) => self.change_catalog(now, [], change, effects),
+            Command::ChangeKeys(change) => self.change_keys(now, change, effects),
+            Command::KeySetFetched(fetch) => self.record_key_set(now, fetch, effects),
             Command::Staged(staged) => self.stage(now, staged, effects),
             Command::Acme(command) => self.change_acme(command, effects),
             Command::RefreshCredential(refresh) => self.refresh_credential(refresh, effects),
@@ -136,6 +152,7 @@ impl ReplicatedState {
             Command::RaiseLevel { to } => self.raise_level(*to, effects),
             Command::SetMembers(members) => self.set_members(now, members, effects),
             Command::Identity(command) => self.change_identities(now, command, effects),
+            Command::AdminToken(command) => self.change_admin_tokens(now, command),
             Command::Joined(members) => self.joined(members),
             Command::Decide(decision) => self.decide(now, decision, effects),
             Command::Recover(command) => self.recover(now, command, effects),
@@ -278,7 +295,8 @@ impl ReplicatedState {
         self.shipment
     }
 
-    /// Changes since an edge's configuration, epoch by epoch; `None` when it needs a full snapshot.
+    /// Changes since an edge's configuration, epoch by epoch; `None` when it needs a full snapshot. Those outside epochs
+    /// are in [`crate::keys::KeyRecords::changed_since`].
     #[must_use]
     pub fn delta(&self, have: Stamp, epoch: Epoch) -> Option<Vec<Arc<Vec<Change>>>> {
         let ours = have.era == self.era && have <= self.catalog_stamp && epoch <= self.catalog.epoch;
@@ -298,9 +316,16 @@ impl ReplicatedState {
 }
 
 impl BudgetIds {
+    fn identity(Budget { name, scope, unit, window, zone, .. }: &Budget) -> BudgetIdentity {
+        (name.clone(), scope.clone(), *unit, *window, zone.name.clone())
+    }
+
+    fn forget(&mut self, budget: &Budget) {
+        self.given.remove(&Self::identity(budget));
+    }
+
     fn id_for(&mut self, budget: &Budget) -> BudgetId {
-        let Budget { name, scope, unit, window, zone, .. } = budget;
-        let identity = (name.clone(), scope.clone(), *unit, *window, zone.name.clone());
+        let identity = Self::identity(budget);
         if let Some(known) = self.given.get(&identity) {
             return *known;
         }

@@ -4,17 +4,20 @@
 //! here and stored nowhere; upstream credentials are passed on to be sealed. This module takes file contents and does
 //! no I/O.
 
+mod access;
 pub(crate) mod accounts;
 mod apis;
 mod auth;
 mod budgets;
 mod callers;
+mod certificates;
 mod continuation;
 pub(crate) mod defaults;
 mod errors;
 mod export;
 mod groups;
 mod inference;
+mod issuers;
 mod learning;
 mod lora;
 mod mapping;
@@ -28,6 +31,7 @@ mod profile;
 mod registry;
 mod replicas;
 mod response;
+mod role_bindings;
 mod rules;
 mod schemas;
 mod secrets;
@@ -51,19 +55,20 @@ use std::sync::Arc;
 use base::{KeyHash, Name};
 use serde::{Deserialize, Serialize};
 use settings::{FieldReader, SettingError, SettingNode, SettingValue, SourcePosition, redact};
-use wire::catalog::{Budget, Catalog, CatalogObject, Dialect, ObjectId};
+use wire::catalog::{Budget, Catalog, CatalogObject, Dialect, ObjectId, Owner};
 
 use crate::CredentialId;
 use crate::catalog::CatalogProblem;
 pub use export::{export, object as export_object};
 pub(crate) use export::{item as export_item, list_of};
 pub use presets::PRESETS;
+pub(crate) use registry::default_upstream;
 use secrets::SecretReader;
 pub use secrets::{FoundReference, ResolvedSecrets, references};
 pub use values::json;
 
 /// The name and content of one configuration file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct SourceFile {
@@ -109,6 +114,8 @@ pub struct ParsedConfig {
     pub credentials: Vec<PlainCredential>,
     /// The default tenant and apps of the keys that name none.
     pub(crate) implied: BTreeSet<ObjectId>,
+    /// Every object that a file defines, with its `owner` if the file states one.
+    pub(crate) owners: BTreeMap<ObjectId, Option<Owner>>,
     /// The names of the files that hold no object.
     pub(crate) empty_files: Vec<String>,
     origins: BTreeMap<ObjectId, ObjectSource>,
@@ -288,7 +295,7 @@ impl ReadContext<'_> {
     }
 }
 
-const LISTS: [(&str, ReadObject); 8] = [
+const LISTS: [(&str, ReadObject); 10] = [
     ("tenants", principals::tenant),
     ("apps", principals::app),
     ("keys", principals::key),
@@ -297,6 +304,8 @@ const LISTS: [(&str, ReadObject); 8] = [
     ("groups", groups::read),
     ("routes", models::route),
     ("budgets", budgets::budget),
+    ("issuers", issuers::read),
+    ("role_bindings", role_bindings::read),
 ];
 
 impl ConfigReader<'_> {
@@ -346,6 +355,7 @@ impl ConfigReader<'_> {
         };
         let object = read(&mut fields, &mut context);
         let budgets = context.budgets;
+        let owner = fields.optional("owner", values::variant::<Owner>);
         fields.finish();
         let Some(object) = object else { return };
         match self.parsed.origins.get(&object.id()) {
@@ -361,6 +371,7 @@ impl ConfigReader<'_> {
                 faults.push(item.error(what));
             }
             None => {
+                self.parsed.owners.insert(object.id(), owner.flatten());
                 for object in [object].into_iter().chain(budgets.into_iter().map(CatalogObject::Budget)) {
                     self.parsed.origins.insert(object.id(), origin.clone());
                     self.parsed.objects.push(object);

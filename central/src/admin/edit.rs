@@ -13,11 +13,11 @@ use central_core::{CatalogChange, Command, ReplicatedState};
 use settings::SettingError;
 use wire::catalog::{Catalog, ObjectId};
 
-use super::catalog::{audit, known};
+use super::catalog::audit;
 use super::error::AdminError;
-use super::extract::BufferedBody;
+use super::extract::JsonBody;
 use super::propose::ChangeStep;
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api::{ApplyRequest, ChangeResponse, EditRequest};
 
 /// Maximum number of names or fields in one request.
@@ -27,10 +27,9 @@ const MAX_SUMMARY_CHARS: usize = 200;
 
 pub(super) async fn delete(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
-    BufferedBody(body): BufferedBody,
+    Extension(by): ActorExtension,
+    JsonBody(mut request): JsonBody<EditRequest>,
 ) -> ApiResult<ChangeResponse> {
-    let mut request: EditRequest = parse_json(&body)?;
     let what = summary(&request, &[]);
     request.note.get_or_insert_with(|| format!("delete {what}"));
     let done = admin.delete_objects(&by, &request).await;
@@ -42,10 +41,9 @@ pub(super) async fn delete(
 
 pub(super) async fn set(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
-    BufferedBody(body): BufferedBody,
+    Extension(by): ActorExtension,
+    JsonBody(mut request): JsonBody<EditRequest>,
 ) -> ApiResult<ChangeResponse> {
-    let mut request: EditRequest = parse_json(&body)?;
     if request.names.len() != 1 || !(1..=MAX_ITEMS).contains(&request.fields.len()) {
         return Err(AdminError::bad_request(format!("give one name and 1 to {MAX_ITEMS} fields")));
     }
@@ -72,20 +70,15 @@ fn summary(request: &EditRequest, assignments: &[Assignment]) -> String {
 }
 
 impl AdminState {
-    async fn delete_objects(
-        &self,
-        by: &OperatorName,
-        request: &EditRequest,
-    ) -> Result<ChangeResponse, AdminError> {
+    async fn delete_objects(&self, by: &Actor, request: &EditRequest) -> Result<ChangeResponse, AdminError> {
         if !request.fields.is_empty() || !(1..=MAX_ITEMS).contains(&request.names.len()) {
             return Err(AdminError::bad_request(format!("give 1 to {MAX_ITEMS} names and no fields")));
         }
         // Edits take turns, so that they do not use up their attempts on conflicts with each other.
         let _turn = self.large_files.lock().await;
-        let ids = &self.find_objects(request).await?;
+        let ids = &self.find_objects(by, request).await?;
         self.commit_change(|current| async move {
-            let (ids, context) = (ids.clone(), self.consensus.read(known));
-            let removal = self.compute(move || edit::remove(&current, &ids, &context)).await?;
+            let removal = self.removal(by, &current, ids).await?;
             if !removal.faults.is_empty() {
                 let message = "nothing was deleted; delete or change the dependent objects first:";
                 return Err(AdminError::invalid(message, removal.faults));
@@ -97,15 +90,16 @@ impl AdminState {
 
     async fn set_fields(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         request: &EditRequest,
         assignments: &[Assignment],
     ) -> Result<ChangeResponse, AdminError> {
         let _turn = self.large_files.lock().await;
-        let ids = &self.find_objects(request).await?;
+        let ids = &self.find_objects(by, request).await?;
         self.commit_change(|current: Arc<Catalog>| async move {
+            let visible = self.visible_catalog(by, &current).await?;
             let files: Result<Vec<_>, String> =
-                ids.iter().map(|id| edit::edited_file(&current, id, assignments)).collect();
+                ids.iter().map(|id| edit::edited_file(&visible, id, assignments)).collect();
             let files = files.map_err(AdminError::bad_request)?;
             let apply = Arc::new(ApplyRequest {
                 files,
@@ -114,7 +108,7 @@ impl AdminState {
                 base: None,
                 secrets: central_core::yaml::ResolvedSecrets::default(),
             });
-            match self.resolved(&apply, &current).await? {
+            match self.resolved(by, &apply, &current).await? {
                 Ok(resolved) if resolved.faults.is_empty() => self.edit_step(by, request, resolved),
                 Ok(ResolvedChange { faults, .. }) | Err(faults) => {
                     let faults: Vec<SettingError> = faults.into_iter().map(edit::without_position).collect();
@@ -125,9 +119,14 @@ impl AdminState {
         .await
     }
 
-    async fn find_objects(&self, request: &EditRequest) -> Result<BTreeSet<ObjectId>, AdminError> {
-        let (current, kind, names) = (self.current().await?, request.kind.clone(), request.names.clone());
-        self.compute(move || edit::find(&current, &kind, &names)).await?.map_err(|error| match error {
+    async fn find_objects(
+        &self,
+        by: &Actor,
+        request: &EditRequest,
+    ) -> Result<BTreeSet<ObjectId>, AdminError> {
+        let visible = self.visible_catalog(by, &self.current().await?).await?;
+        let (kind, names) = (request.kind.clone(), request.names.clone());
+        self.compute(move || edit::find(&visible, &kind, &names)).await?.map_err(|error| match error {
             LookupError::Invalid(why) => AdminError::bad_request(why),
             LookupError::NotFound(why) => AdminError::not_found(why),
         })
@@ -136,7 +135,7 @@ impl AdminState {
     /// Turns a valid change into a proposal, unless it is empty or a dry run.
     fn edit_step(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         request: &EditRequest,
         ResolvedChange { plan, changes, .. }: ResolvedChange,
     ) -> Result<ChangeStep, AdminError> {
@@ -149,7 +148,7 @@ impl AdminState {
         }
         let note = request.note.clone().unwrap_or_default();
         let change =
-            CatalogChange { base: plan.base, changes, credentials: Vec::new(), by: by.0.clone(), note };
+            CatalogChange { base: plan.base, changes, credentials: Vec::new(), by: by.name.clone(), note };
         check_change(&change, self.consensus.read(ReplicatedState::level))?;
         Ok(if request.dry_run {
             ChangeStep::Unchanged(plan.to_string())

@@ -40,6 +40,16 @@ impl AdminError {
         Self::new(status, "bad_request", why)
     }
 
+    /// The request has no valid credentials. The message is the same for every cause.
+    pub(super) fn unauthenticated() -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", "the bearer token is missing or not valid")
+    }
+
+    /// The caller's roles do not permit the request.
+    pub(super) fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "forbidden", message)
+    }
+
     /// A named object does not exist.
     pub(super) fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not_found", message)
@@ -55,6 +65,16 @@ impl AdminError {
         let mut error = Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message);
         error.body.faults = faults;
         error
+    }
+
+    /// The object is not at the version that the request names.
+    pub(super) fn precondition_failed(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::PRECONDITION_FAILED, "precondition_failed", message)
+    }
+
+    /// The caller sent too many requests.
+    pub(super) fn rate_limited(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", message)
     }
 
     /// A retry, later or at another node, may succeed.
@@ -86,9 +106,14 @@ impl AdminError {
 
 impl IntoResponse for AdminError {
     fn into_response(self) -> Response {
-        (self.status, Json(self.body)).into_response()
+        let text = axum::Extension(ErrorText(self.message()));
+        (self.status, text, Json(self.body)).into_response()
     }
 }
+
+/// The redacted message of an error, attached to its response for the audit log.
+#[derive(Clone, Debug)]
+pub(super) struct ErrorText(pub(super) String);
 
 impl From<CatalogSizeError> for AdminError {
     fn from(error: CatalogSizeError) -> Self {
@@ -138,6 +163,7 @@ impl From<CommandRejection> for AdminError {
             CommandRejection::Conflict { .. }
             | CommandRejection::InvalidSteering(_)
             | CommandRejection::Registration(_)
+            | CommandRejection::AdminToken(_)
             | CommandRejection::Unreported(_)
             | CommandRejection::Identity(_) => Self::conflict(refusal.to_string()),
             CommandRejection::Invalid(_) => Self::invalid(refusal.to_string(), Vec::new()),

@@ -1,27 +1,29 @@
 //! Admin handlers for the CA that central signs with, join tokens, and the revocation and removal of nodes.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse as _;
-use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
 use base::{KeyHash, Name, Only, RegionName, Role, WallMs};
+use central_core::access::Permission;
+use central_core::audit::{AuditActor, AuditEvent};
 use central_core::identities::{IdentityCommand, IdentityRejection, TokenRecord, TokenTerms};
 use central_core::{Command, CommandReply, ReplicatedState};
 use http::StatusCode;
-use mesh::PeerDirectory;
 use mesh::join::{JoinToken, hash, token_id};
 use mesh::pki::{self, IssuedCertificate};
 use wire::identity::IssuerTerms;
 
 use super::error::AdminError;
-use super::extract::{BufferedBody, PathParams};
+use super::extract::{JsonBody, OptionalJsonBody, PathParams};
 use super::members::audit;
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::routes::Routes;
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::identities::issuer_key_id;
 
@@ -34,20 +36,46 @@ const TTL_S: RangeInclusive<u32> = 1..=3_650 * DAY_S;
 /// Maximum size of the CA certificates and of the CA key, each, in bytes.
 const MAX_PEM_BYTES: usize = 16 * 1024;
 
-pub(super) fn routes() -> Router<Arc<AdminState>> {
-    Router::new()
-        .route("/v1/issuer", post(set_issuer).delete(withdraw_issuer))
-        .route("/v1/tokens", get(list_tokens).post(create_token))
-        .route("/v1/tokens/{id}", delete(revoke_token))
-        .route("/v1/nodes", get(list_nodes))
-        .route("/v1/nodes/{name}", delete(remove_node))
-        .route("/v1/nodes/{name}/revoke", post(revoke_node))
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .post("/v1/issuer", set_issuer, Permission::Administer)
+        .describe("delegate_ca", "Delegates the CA to central, which then signs certificates.");
+    routes
+        .delete("/v1/issuer", withdraw_issuer, Permission::Administer)
+        .describe("withdraw_ca", "Withdraws the CA from central.");
+    routes
+        .get("/v1/tokens", list_tokens, Permission::Administer)
+        .describe("list_join_tokens", "Lists the join tokens, without their secrets.");
+    routes
+        .post("/v1/tokens", create_token, Permission::Administer)
+        .describe("create_join_token", "Creates a token with which nodes join.");
+    routes
+        .delete("/v1/tokens/{id}", revoke_token, Permission::Administer)
+        .describe("revoke_join_token", "Revokes a join token.");
+    routes
+        .get("/v1/nodes", list_nodes, Permission::ReadMesh)
+        .describe("list_nodes", "Lists the known identities and their states.");
+    routes
+        .delete("/v1/nodes/{name}", remove_node, Permission::Administer)
+        .describe("remove_node", "Removes a stopped edge.");
+    routes
+        .post("/v1/nodes/{name}/revoke", revoke_node, Permission::Administer)
+        .describe("revoke_node", "Revokes the certificates of a node or an operator.");
 }
 
 /// Checks the operator's certificate at each request, because a connection may outlast its revocation.
-pub(super) fn refuse_revoked(router: Router, directory: PeerDirectory, certificate: Vec<u8>) -> Router {
+pub(super) fn refuse_revoked(
+    router: Router,
+    admin: Arc<AdminState>,
+    certificate: Vec<u8>,
+    (name, peer): (Name, SocketAddr),
+) -> Router {
     router.layer(middleware::from_fn(move |request: Request, next: Next| {
-        let checked = directory.check_certificate(&certificate);
+        let checked = admin.overview.links.endpoint().directory().check_certificate(&certificate);
+        if checked.is_err() {
+            let why = format!("certificate {name} is revoked");
+            admin.audit.record(AuditEvent::sign_in(AuditActor::anonymous(Some(peer)), Err(&why)));
+        }
         async move {
             let Err(why) = checked else { return next.run(request).await };
             tracing::warn!(target: "audit", %why, "refused");
@@ -62,15 +90,15 @@ pub(super) fn refuse_revoked(router: Router, directory: PeerDirectory, certifica
 
 async fn set_issuer(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
-    BufferedBody(body): BufferedBody,
+    Extension(by): ActorExtension,
+    JsonBody(request): JsonBody<api::IssuerRequest>,
 ) -> ApiResult<api::IssuerResponse> {
-    audited(&by, "delegate the CA", "", admin.set_issuer(parse_json(&body)?).await)
+    audited(&by, "delegate the CA", "", admin.set_issuer(request).await)
 }
 
 async fn withdraw_issuer(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
 ) -> ApiResult<api::IssuerResponse> {
     let done = async {
         let changed = admin.read_current(|state| state.identities().issuer.is_some()).await?;
@@ -84,10 +112,9 @@ async fn withdraw_issuer(
 
 async fn create_token(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
-    BufferedBody(body): BufferedBody,
+    Extension(by): ActorExtension,
+    JsonBody(request): JsonBody<api::TokenRequest>,
 ) -> ApiResult<api::CreatedToken> {
-    let request: api::TokenRequest = parse_json(&body)?;
     let what = format!("{} in {}", request.role, request.region);
     let done = admin.create_token(request, &by).await;
     let id = done.as_ref().map(|created| format!("{} for ", created.id)).unwrap_or_default();
@@ -104,7 +131,7 @@ async fn list_tokens(State(admin): SharedState) -> ApiResult<Vec<api::TokenRow>>
 
 async fn revoke_token(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(id): PathParams<String>,
 ) -> ApiResult<api::TokenRow> {
     let find = |state: &ReplicatedState| {
@@ -129,24 +156,22 @@ async fn list_nodes(State(admin): SharedState) -> ApiResult<Vec<api::NodeRow>> {
 
 async fn revoke_node(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
-    BufferedBody(body): BufferedBody,
+    OptionalJsonBody(request): OptionalJsonBody<api::RevokeNodeRequest>,
 ) -> ApiResult<api::NodeRow> {
-    let request: api::RevokeNodeRequest =
-        if body.is_empty() { api::RevokeNodeRequest::default() } else { parse_json(&body)? };
     audited(&by, "revoke node", name.as_str(), admin.revoke_node(&name, request.role, &by).await)
 }
 
 async fn remove_node(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(name): PathParams<Name>,
 ) -> ApiResult<api::NodeRow> {
     audited(&by, "remove node", name.as_str(), admin.remove_node(&name).await)
 }
 
-fn audited<T>(by: &OperatorName, action: &str, what: &str, done: Result<T, AdminError>) -> ApiResult<T> {
+fn audited<T>(by: &Actor, action: &str, what: &str, done: Result<T, AdminError>) -> ApiResult<T> {
     audit(by, action, what, &done);
     done.map(Json)
 }
@@ -219,7 +244,7 @@ impl AdminState {
     async fn create_token(
         &self,
         request: api::TokenRequest,
-        by: &OperatorName,
+        by: &Actor,
     ) -> Result<api::CreatedToken, AdminError> {
         let api::TokenRequest { role, region, name, ttl_s, uses } = request;
         let ttl_s = seconds_within("a token's lifetime", ttl_s, &TTL_S)?;
@@ -238,7 +263,7 @@ impl AdminState {
             .map_err(|error| AdminError::internal(error.to_string()))?;
         let token = JoinToken::generate(&self.host, &authority);
         let (hash, terms) =
-            (hash(token.secret()), TokenTerms { role, region, name, ttl_s, uses, by: by.0.clone() });
+            (hash(token.secret()), TokenTerms { role, region, name, ttl_s, uses, by: by.name.clone() });
         self.change_identities(IdentityCommand::CreateToken(hash, terms)).await?;
         let stored =
             self.read_current(|state| state.identities().tokens.get(&hash).map(TokenRecord::expires)).await?;
@@ -295,7 +320,7 @@ impl AdminState {
         &self,
         name: &Name,
         role: Option<Role>,
-        by: &OperatorName,
+        by: &Actor,
     ) -> Result<api::NodeRow, AdminError> {
         let mut known = self.nodes().await?;
         known.retain(|row| row.name == *name && role.is_none_or(|role| role == row.role));
@@ -313,7 +338,7 @@ impl AdminState {
                 return Err(AdminError::conflict(format!("several identities are named {name}; add --role")));
             }
         };
-        if row.role == Role::Operator && by.0 == name.as_str() {
+        if row.role == Role::Operator && by.name == name.as_str() {
             return Err(AdminError::conflict(
                 "you cannot revoke your own certificate; use another operator's credentials",
             ));

@@ -11,8 +11,8 @@ use settings::HostPort;
 use wire::control::NodeAddr;
 
 use super::error::AdminError;
-use super::extract::{BufferedBody, PathParams};
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::extract::{JsonBody, PathParams};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::consensus::{MemberChange, MemberError};
 
@@ -33,10 +33,9 @@ pub(super) async fn list(State(admin): SharedState) -> Json<api::MembersResponse
 
 pub(super) async fn add(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
-    BufferedBody(body): BufferedBody,
+    Extension(by): ActorExtension,
+    JsonBody(new): JsonBody<api::AddMemberRequest>,
 ) -> ApiResult<api::MembersResponse> {
-    let new: api::AddMemberRequest = parse_json(&body)?;
     let done = admin.add(&new).await;
     audit(&by, "add member", &format!("{} as {}", new.name, new.id), &done);
     done?;
@@ -45,11 +44,10 @@ pub(super) async fn add(
 
 pub(super) async fn remove(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(id): PathParams<u64>,
 ) -> ApiResult<api::MembersResponse> {
-    let done =
-        admin.consensus.change_members(MemberChange::Remove(NodeId(id))).await.map_err(AdminError::from);
+    let done = admin.remove_member(NodeId(id)).await;
     audit(&by, "remove member", &id.to_string(), &done);
     done?;
     Ok(list(State(admin)).await)
@@ -57,18 +55,18 @@ pub(super) async fn remove(
 
 pub(super) async fn transfer(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
-    BufferedBody(body): BufferedBody,
+    Extension(by): ActorExtension,
+    JsonBody(request): JsonBody<api::TransferRequest>,
 ) -> ApiResult<api::MembersResponse> {
-    let api::TransferRequest { to } = parse_json(&body)?;
+    let api::TransferRequest { to } = request;
     let done = admin.transfer(to).await;
     audit(&by, "transfer leadership", &to.to_string(), &done);
     done?;
     Ok(list(State(admin)).await)
 }
 
-pub(super) fn audit<T>(by: &OperatorName, action: &str, what: &str, done: &Result<T, AdminError>) {
-    let by = &by.0;
+pub(super) fn audit<T>(by: &Actor, action: &str, what: &str, done: &Result<T, AdminError>) {
+    let by = &by.name;
     match done {
         Ok(_result) => tracing::info!(target: "audit", by, action, what, "done"),
         Err(error) => tracing::warn!(target: "audit", by, action, what, why = error.message(), "refused"),
@@ -106,9 +104,17 @@ impl AdminState {
         }
     }
 
+    async fn remove_member(&self, id: NodeId) -> Result<(), AdminError> {
+        self.announce_member_change("members.remove", &id.to_string()).await?;
+        self.wait_for_audit_copy(id).await?;
+        Ok(self.consensus.change_members(MemberChange::Remove(id)).await?)
+    }
+
     /// Transfers leadership and waits until the new leader has taken over.
     async fn transfer(&self, to: NodeId) -> Result<(), AdminError> {
         self.consensus.change_members(MemberChange::Transfer(to)).await?;
+        // Queued afterwards, so that leadership can leave a node that cannot write.
+        self.record_operation("members.transfer", &to.to_string());
         let leads = async {
             while self.consensus.status().leader != Some(to) {
                 self.host.sleep(POLL_INTERVAL / 10).await;
@@ -131,8 +137,13 @@ impl AdminState {
             mesh: new.mesh.address_or_unspecified(),
         };
         let addr = NodeAddr { mesh: self.locate(new.id, &addr, &new.mesh).await?, ..addr };
+        let replaced = new.replaces.map(|old| format!(" in place of {old}")).unwrap_or_default();
+        self.announce_member_change("members.add", &format!("{} {}{replaced}", new.id, new.name)).await?;
         self.consensus.change_members(MemberChange::AddLearner(new.id, addr.clone())).await?;
         self.consensus.announce_host(&addr, &new.mesh.pair()).await;
+        if let Some(old) = new.replaces {
+            self.wait_for_audit_copy(old).await?;
+        }
         let vote = match new.replaces {
             Some(old) => MemberChange::Replace { old, new: new.id },
             None => MemberChange::Promote(new.id),

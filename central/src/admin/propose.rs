@@ -4,12 +4,14 @@
 //! If contact with the leader is lost midway, the outcome shows in the next epoch, the only one that the proposal can
 //! have created. So no change takes effect twice, even if others overwrite it meanwhile, and a change that may have
 //! taken effect is never reported as rejected.
+//!
+//! A change of minted keys alone begins no epoch. It is proposed for the versions of the objects that it touches.
 
 use std::future::Future;
 use std::sync::Arc;
 
 use base::Epoch;
-use central_core::{Command, CommandRejection, CommandReply};
+use central_core::{Command, CommandRejection, CommandReply, keys};
 use wire::catalog::Catalog;
 
 use super::AdminState;
@@ -57,10 +59,16 @@ impl AdminState {
             {
                 return Ok(done);
             }
-            let (command, text) = match step(current).await? {
-                ChangeStep::Propose(command, text) => (command, text),
+            // A change of minted keys may have taken effect although the epoch is the same.
+            let planned = step(Arc::clone(&current)).await;
+            let planned =
+                planned.map_err(|rejection| unknown_if_unconfirmed(unconfirmed.as_ref(), rejection))?;
+            let (command, text) = match planned {
+                ChangeStep::Propose(command, text) => (keys::without_epoch(command, &current), text),
                 ChangeStep::Unchanged(text) => {
-                    return Ok(api::ChangeResponse { epoch, changed: false, text });
+                    let changed = unconfirmed.is_some();
+                    let text = unconfirmed.map_or(text, |last| last.text);
+                    return Ok(api::ChangeResponse { epoch, changed, text });
                 }
             };
             let started = self.host.now();

@@ -9,9 +9,9 @@ use central_core::{Command, CommandReply};
 use wire::regions::{Latch, OrderKind, SiteName, TrafficOrder};
 
 use super::error::AdminError;
-use super::extract::{BufferedBody, PathParams};
+use super::extract::{JsonBody, PathParams};
 use super::members::audit;
-use super::{AdminState, ApiResult, OperatorExtension, OperatorName, SharedState, parse_json};
+use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 
 pub(super) async fn list(State(admin): SharedState) -> Json<api::RegionsResponse> {
@@ -24,29 +24,29 @@ pub(super) async fn plan(State(admin): SharedState) -> Json<api::TrafficPlanResp
 
 pub(super) async fn drain(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::SiteOrderRequest>,
 ) -> ApiResult<api::RegionsResponse> {
-    admin.order(&by, "drain", OrderKind::Drain, site, parse_json(&body)?).await
+    admin.order(&by, "drain", OrderKind::Drain, site, request).await
 }
 
 pub(super) async fn shift(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::SiteOrderRequest>,
 ) -> ApiResult<api::RegionsResponse> {
-    admin.order(&by, "shift", OrderKind::Shift, site, parse_json(&body)?).await
+    admin.order(&by, "shift", OrderKind::Shift, site, request).await
 }
 
 pub(super) async fn latch(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::SiteLatchRequest>,
 ) -> ApiResult<api::RegionsResponse> {
-    let api::SiteLatchRequest { model, replica } = parse_json(&body)?;
+    let api::SiteLatchRequest { model, replica } = request;
     let latch = Latch { site, model, replica };
     admin.steer(&by, "latch", &latch.to_string(), SteerCommand::Latch(latch, LatchCause::Operator)).await?;
     Ok(Json(admin.regions.overview()))
@@ -54,11 +54,11 @@ pub(super) async fn latch(
 
 pub(super) async fn return_site(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
+    Extension(by): ActorExtension,
     PathParams(site): PathParams<SiteName>,
-    BufferedBody(body): BufferedBody,
+    JsonBody(request): JsonBody<api::SiteReturnRequest>,
 ) -> ApiResult<api::RegionsResponse> {
-    let api::SiteReturnRequest { model } = parse_json(&body)?;
+    let api::SiteReturnRequest { model } = request;
     let what = model.as_ref().map_or_else(|| site.to_string(), |model| format!("{model} at {site}"));
     admin.steer(&by, "return", &what, SteerCommand::Return(site, model)).await?;
     Ok(Json(admin.regions.overview()))
@@ -81,10 +81,9 @@ pub(super) async fn propose(State(admin): SharedState) -> ApiResult<api::Proposa
 
 pub(super) async fn apply(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
-    BufferedBody(body): BufferedBody,
+    Extension(by): ActorExtension,
+    JsonBody(rollout): JsonBody<Rollout>,
 ) -> ApiResult<api::PlacementResponse> {
-    let rollout: Rollout = parse_json(&body)?;
     admin
         .steer(
             &by,
@@ -98,10 +97,10 @@ pub(super) async fn apply(
 
 pub(super) async fn auto(
     State(admin): SharedState,
-    Extension(by): OperatorExtension,
-    BufferedBody(body): BufferedBody,
+    Extension(by): ActorExtension,
+    JsonBody(request): JsonBody<api::AutoPlacementRequest>,
 ) -> ApiResult<api::PlacementResponse> {
-    let api::AutoPlacementRequest { on } = parse_json(&body)?;
+    let api::AutoPlacementRequest { on } = request;
     admin.steer(&by, "automatic placement", if on { "on" } else { "off" }, SteerCommand::Auto(on)).await?;
     Ok(Json(admin.regions.placement()))
 }
@@ -109,7 +108,7 @@ pub(super) async fn auto(
 impl AdminState {
     async fn order(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         action: &str,
         kind: OrderKind,
         site: SiteName,
@@ -131,7 +130,7 @@ impl AdminState {
 
     async fn steer(
         &self,
-        by: &OperatorName,
+        by: &Actor,
         action: &str,
         what: &str,
         steer: SteerCommand,

@@ -5,10 +5,10 @@
 
 mod filters;
 
-use axum::Json;
 use axum::extract::State;
-use axum::response::{IntoResponse as _, Response};
+use axum::{Extension, Json};
 use base::{Name, RequestId, UserHash, WallMs};
+use central_core::access::{Permission, Reach};
 use ring::digest;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -19,7 +19,8 @@ use wire::ledger::{Receipt, ReceiptRouting};
 
 use super::error::AdminError;
 use super::extract::QueryParams;
-use super::{AdminState, ApiResult, SharedState};
+use super::routes::{Route, Routes};
+use super::{ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
 use crate::usage::missing_entries;
 
@@ -40,14 +41,54 @@ struct UsageParams {
     partial: bool,
 }
 
+pub(super) fn routes(routes: &mut Routes) {
+    let route = routes
+        .get("/v1/usage", totals, Permission::ReadUsage)
+        .describe(
+            "get_usage",
+            "Returns totals by any dimensions; without parameters, a list of all-time totals.",
+        )
+        .query::<String>(
+            "by",
+            "Dimensions to group by, separated by commas. Without any, there is one total.",
+        )
+        .page_limit(ROW_LIMITS);
+    describe_filters(route);
+    let route = routes
+        .get("/v1/receipts", receipts, Permission::ReadUsage)
+        .describe("list_receipts", "Lists receipts, newest first; a short page need not be the last.")
+        .query::<String>("request", "Only the receipts of this request id.")
+        .page_limit(RECEIPT_LIMITS);
+    describe_filters(route);
+}
+
+fn describe_filters(route: &mut Route) {
+    const TIME: &str = "a day in UTC, an RFC 3339 time, or an age such as `30m`, `24h` or `7d`";
+    route
+        .query::<String>(
+            "since",
+            &format!("The earliest end of a request: {TIME}. Totals cover whole hours."),
+        )
+        .query::<String>("until", &format!("The latest end of a request: {TIME}."))
+        .query::<String>("user", "Only this end user, by name.")
+        .query::<String>("user_hash", "Only this end user, by the 16 hexadecimal digits of the hash.")
+        .query::<String>("cursor", "The `next` of the previous page.")
+        .query::<bool>("partial", "Whether to respond even if this node lacks receipts.");
+    for dimension in Dimension::ALL.iter().filter(|one| !one.is_time() && **one != Dimension::User) {
+        route.query::<String>(dimension.as_str(), "Only this value; if empty, the requests that have none.");
+    }
+}
+
 pub(super) async fn totals(
     State(admin): SharedState,
+    Extension(by): ActorExtension,
     QueryParams(pairs): QueryParams,
-) -> Result<Response, AdminError> {
+) -> ApiResult<api::UsageResponse> {
+    let reach = by.grants.reach(Permission::ReadUsage);
     if pairs.is_empty() {
-        return Ok(Json(lifetime_totals(&admin).await?).into_response());
+        return Ok(Json(api::UsageResponse::Lifetime(lifetime_totals(&admin, &reach).await?)));
     }
-    let params = UsageParams::parse(&pairs, admin.host.wall())?;
+    let params = UsageParams::parse(&pairs, admin.host.wall())?.within(&reach);
     if params.request.is_some() {
         return Err(AdminError::bad_request("request is only valid for GET /v1/receipts"));
     }
@@ -64,7 +105,7 @@ pub(super) async fn totals(
     let querying = admin.usage.query(&admin.consensus, params.partial, move |view| view.totals(&query));
     let totals = querying.await?;
     let suspects = if is_first && totals.groups.is_empty() { filter.equal } else { Vec::new() };
-    let unknown = filters::unknown(&admin, suspects).await?;
+    let unknown = filters::unknown(&admin, &reach, suspects).await?;
     let last = totals.groups.last().filter(|_group| totals.more);
     let next = last.and_then(|group| serde_json::to_string(&group.values).ok());
     let hour_start = |ms: u64| WallMs::from_millis(ms.saturating_mul(HOUR_MS));
@@ -78,13 +119,13 @@ pub(super) async fn totals(
         by,
         unknown,
     };
-    Ok(Json(report).into_response())
+    Ok(Json(api::UsageResponse::Report(report)))
 }
 
-async fn lifetime_totals(admin: &AdminState) -> Result<Vec<api::UsageRow>, AdminError> {
+async fn lifetime_totals(admin: &AdminState, reach: &Reach) -> Result<Vec<api::UsageRow>, AdminError> {
     admin.consensus.read_index().await?;
     Ok(admin.consensus.read(|state| {
-        let totals = state.usage().totals();
+        let totals = state.usage().totals().filter(|(who, _total)| reach.includes(&who.tenant));
         totals
             .map(|(who, total)| api::UsageRow {
                 tenant: who.tenant.clone(),
@@ -102,9 +143,11 @@ async fn lifetime_totals(admin: &AdminState) -> Result<Vec<api::UsageRow>, Admin
 
 pub(super) async fn receipts(
     State(admin): SharedState,
+    Extension(by): ActorExtension,
     QueryParams(pairs): QueryParams,
 ) -> ApiResult<api::ReceiptsResponse> {
-    let params = UsageParams::parse(&pairs, admin.host.wall())?;
+    let reach = by.grants.reach(Permission::ReadUsage);
+    let params = UsageParams::parse(&pairs, admin.host.wall())?.within(&reach);
     if !params.by.is_empty() {
         return Err(AdminError::bad_request("by is only valid for GET /v1/usage"));
     }
@@ -116,10 +159,12 @@ pub(super) async fn receipts(
         Some(request) => Ok((view.receipts_of(request, listing.limit)?, None)),
         None => view.list(&listing).map(|listed| (listed.receipts, listed.next)),
     });
-    let (receipts, next) = querying.await?;
+    let (mut receipts, next) = querying.await?;
+    // A search by request id uses no filter.
+    receipts.retain(|(_edge, receipt)| reach.includes(&receipt.tenant));
     let suspects = if after.is_none() && receipts.is_empty() { equal } else { Vec::new() };
     Ok(Json(api::ReceiptsResponse {
-        unknown: filters::unknown(&admin, suspects).await?,
+        unknown: filters::unknown(&admin, &reach, suspects).await?,
         missing_entries: missing_entries(&admin.usage.status()),
         receipts: receipts.into_iter().map(|(edge, receipt)| receipt_row(edge, receipt)).collect(),
         next: next.map(|cursor| format!("{}.{}", cursor.at.as_millis(), cursor.place)),
@@ -135,6 +180,14 @@ impl UsageParams {
                 .map_err(|why| AdminError::bad_request(format!("{name}={value}: {why}")))?;
         }
         Ok(params)
+    }
+
+    /// Adds the tenant filter.
+    fn within(mut self, reach: &Reach) -> Self {
+        if let Reach::Tenants(tenants) = reach {
+            self.filter.tenants = Some(tenants.clone());
+        }
+        self
     }
 
     fn set(&mut self, name: &str, value: &str, now: WallMs) -> Result<(), String> {
@@ -179,7 +232,7 @@ pub(super) fn user(name: &str) -> Result<UserHash, String> {
 }
 
 /// Parses an RFC 3339 timestamp, a day (its start in UTC), or an age such as `30m`, `24h` or `7d`.
-fn parse_time(text: &str, now: WallMs) -> Result<WallMs, String> {
+pub(super) fn parse_time(text: &str, now: WallMs) -> Result<WallMs, String> {
     const EXPECTED: &str =
         "must be a day such as 2026-01-31, a timestamp such as 2026-01-31T12:00:00Z, or an age: 30m, 24h, 7d";
     let unit = text.chars().last().unwrap_or_default();
@@ -316,5 +369,14 @@ mod tests {
         assert_eq!(read("user", "ann").unwrap().filter.user, read("user", " ann ").unwrap().filter.user);
         assert!(read("request", "req_1").unwrap_err().contains("32 hexadecimal digits"));
         assert_eq!(read("by", "tenant,day").unwrap().by, [Dimension::Tenant, Dimension::Day]);
+    }
+
+    #[test]
+    fn a_mutated_age_is_refused_or_in_the_past() {
+        let now = WallMs::from_millis(1_700_000_000_000);
+        fuzzing::check_text(&["7d", "90m", "2023-11-15T00:13:20.5+02:00", "2023-11-14"], |text| {
+            let time = parse_time(text, now);
+            assert!(!text.ends_with(['m', 'h', 'd']) || time.ok().is_none_or(|time| time <= now));
+        });
     }
 }

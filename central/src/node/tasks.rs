@@ -12,7 +12,10 @@ use tokio::sync::watch;
 use super::accept::{MeshAcceptor, RelayedCalls};
 use super::{CentralNode, identity, probes};
 use crate::admin::{self, AdminState};
+use crate::audit::AuditLog;
+use crate::config::CentralConfig;
 use crate::identities::NodeIssuer;
+use crate::key_sets::KeySetFetcher;
 use crate::metrics::{MetricSources, NodeMetrics};
 use crate::publish::{self, EffectPublisher};
 use crate::regions::RegionScheduler;
@@ -44,7 +47,15 @@ impl NodeTasks {
         } = node;
         let links = PeerLinks::new(endpoint.clone());
         let sessions = EdgeSessions::new(&host, &consensus, stop.clone());
-        let regions = RegionScheduler::new(&host, &consensus, &sessions, metrics.plan(), node.keys.clone());
+        let allowed_hosts = Arc::new(node.config.allowed_hosts.clone());
+        let regions = RegionScheduler::new(
+            &host,
+            &consensus,
+            &sessions,
+            metrics.plan(),
+            &allowed_hosts,
+            node.keys.clone(),
+        );
         let overview = StatusCollector {
             host: host.clone(),
             consensus: consensus.clone(),
@@ -80,44 +91,41 @@ impl NodeTasks {
             calls: calls.clone(),
             draining: stop.clone(),
         };
-        let heartbeats = publish::send_heartbeats(
-            host.clone(),
-            consensus.clone(),
-            sessions.clone(),
-            published,
-            stop.clone(),
-        );
+        let until = stop.clone();
+        let heartbeats =
+            publish::send_heartbeats(host.clone(), consensus.clone(), sessions.clone(), published, until);
         let admin_state = Arc::new(AdminState {
             host: host.clone(),
             consensus: consensus.clone(),
-            overview: overview.clone(),
+            overview,
+            audit: AuditLog::new(&host, &consensus, node.keys.clone(), credentials.identity().mesh),
             keys: node.keys,
             vault: node.vault,
+            allowed_hosts,
             metrics: Arc::clone(&metrics),
             usage: usage.clone(),
-            regions: Arc::clone(&regions),
+            regions,
             large_files: tokio::sync::Mutex::default(),
             backup_turn: Arc::default(),
+            rate_limiter: admin::RateLimiter::new(node.config.admin_requests_per_s),
+            bearers: admin::BearerState::default(),
             data: node.config.data.clone(),
         });
         let mut others = vec![
             host.spawn("publish", effect_publisher.run(node.events, publisher)).abort_on_drop(),
             host.spawn("mesh-accept", acceptor.run()).abort_on_drop(),
             host.spawn("pulse", heartbeats).abort_on_drop(),
-            host.spawn("links", maintain_links(overview, stop.clone())).abort_on_drop(),
-            host.spawn("key-pauses", relay.clone().share_pauses(host.clone(), links.clone())).abort_on_drop(),
             node.usage_writer,
         ];
         others.extend(node.acme_issuer.map(|issuer| host.spawn("acme", issuer.run()).abort_on_drop()));
-        others.extend(regions.tasks(&node.config.data));
-        others.extend(identity_tasks.into_iter().chain(start_upstream_tasks(&admin_state)));
-        others.extend(usage.tasks(&consensus, &links));
+        others.extend(identity_tasks.into_iter().chain(start_services(&admin_state, &node.config, stop)));
         let egress = relay.egress().clone();
         let sources = MetricSources { consensus, sessions, links, usage, egress, shipped: None };
         others.extend(start_reporting(&host, node.probes, node.sink, metrics, sources, stop));
         let (rotating, until, closed) = (credentials.clone(), stop.clone(), stop.clone());
         others.push(host.spawn("credentials", async move { rotating.watch(until).await }).abort_on_drop());
-        let serving = async move { admin::serve(admin_state, node.admin, &credentials, closed).await };
+        let listener = (node.admin, node.admin_certificate);
+        let serving = async move { admin::serve(admin_state, listener, &credentials, closed).await };
         Self { admin: host.spawn("admin", serving), calls, level, trace_stopper, _others: others }
     }
 
@@ -148,21 +156,44 @@ impl NodeTasks {
     }
 }
 
-/// Starts the leader's periodic work for upstreams: credentials from Vault, verification, status feeds and rollouts.
+/// Starts the background work of the services that the admin API uses.
+fn start_services(admin: &AdminState, config: &CentralConfig, stop: &StopToken) -> Vec<AbortOnDrop<()>> {
+    let AdminState { host, consensus, overview, .. } = admin;
+    let pauses = overview.relay.clone().share_pauses(host.clone(), overview.links.clone());
+    let mut tasks = vec![
+        host.spawn("links", maintain_links(overview.clone(), stop.clone())).abort_on_drop(),
+        host.spawn("key-pauses", pauses).abort_on_drop(),
+    ];
+    tasks.extend(admin.regions.tasks(&config.data));
+    let judge = crate::rollouts::run(host.clone(), consensus.clone(), admin.metrics.rollout_aborts());
+    tasks.push(host.spawn("rollouts", judge).abort_on_drop());
+    tasks.extend(start_upstream_tasks(admin));
+    tasks.extend(admin.usage.tasks(consensus, &overview.links));
+    tasks.extend(admin.audit.tasks(config.audit_retention));
+    tasks
+}
+
+/// Starts the periodic work for other services: credentials from Vault, verification, status feeds and issuers' keys.
 fn start_upstream_tasks(admin: &AdminState) -> [AbortOnDrop<()>; 4] {
-    let judge =
-        crate::rollouts::run(admin.host.clone(), admin.consensus.clone(), admin.metrics.rollout_aborts());
     let poller = FeedPoller {
         host: admin.host.clone(),
         consensus: admin.consensus.clone(),
         egress: admin.overview.relay.egress().clone(),
         metrics: admin.metrics.verification(),
     };
+    let fetcher = KeySetFetcher {
+        host: admin.host.clone(),
+        consensus: admin.consensus.clone(),
+        egress: admin.overview.relay.egress().clone(),
+        allowed_hosts: Arc::clone(&admin.allowed_hosts),
+        requests: admin.overview.sessions.key_set_requests().clone(),
+        metrics: admin.metrics.issuers(),
+    };
     [
         start_vault_refresh(admin),
+        admin.host.spawn("key-sets", fetcher.run()).abort_on_drop(),
         admin.host.spawn("verification", admin.verifier().run_schedule()).abort_on_drop(),
         admin.host.spawn("status-feeds", poller.run()).abort_on_drop(),
-        admin.host.spawn("rollouts", judge).abort_on_drop(),
     ]
 }
 

@@ -5,8 +5,12 @@
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 mod acme;
+mod audit;
 mod configuration;
 mod levels;
+mod objects;
+mod roles;
+mod sign_in;
 mod upstream_checks;
 mod vault;
 mod world;

@@ -2,6 +2,7 @@
 
 mod acme;
 mod admin;
+pub(crate) mod audit;
 pub(crate) mod backup;
 mod bills;
 mod budgets;
@@ -10,10 +11,13 @@ mod context;
 mod diagnostics;
 mod edit;
 pub(crate) mod identities;
+pub(crate) mod keys;
 mod ledger;
+pub(crate) mod login;
 mod members;
 mod models;
 mod nodes;
+mod openapi;
 mod pki;
 mod prices;
 mod probe;
@@ -34,7 +38,7 @@ use clap::{ColorChoice, Parser, Subcommand};
 pub(crate) use admin::{AdminArgs, ConfirmArgs, ReportArgs};
 pub(crate) use bills::{BillsCheckArgs, BillsCommand};
 pub(crate) use budgets::{Budgets, BudgetsCommand, CorrectArgs, Leases, LeasesCommand};
-pub(crate) use catalog::{FileArgs, Keys};
+pub(crate) use catalog::FileArgs;
 pub(crate) use context::{ContextArgs, ContextCommand};
 pub(crate) use diagnostics::{Doctor, Explain};
 pub(crate) use edit::{DeleteArgs, EditArgs, SetArgs};
@@ -66,7 +70,8 @@ pub(crate) struct CliArgs {
 
 const NOTES: &str = "\
 Commands find the mesh by their flags (--mesh, --admin, --credentials, --context), then by PORTOLAN_MESH,
-PORTOLAN_ADMIN, PORTOLAN_CREDENTIALS and PORTOLAN_CONTEXT, then by the current context.
+PORTOLAN_ADMIN, PORTOLAN_CREDENTIALS and PORTOLAN_CONTEXT, then by the current context. PORTOLAN_TOKEN replaces
+the certificate or session, unless --credentials is given.
 `portolan COMMAND --help` shows a command's options and examples.
 
 Exit codes: 0 success; 1 local error; 2 invalid arguments; 3 invalid files or configuration (nothing was changed);
@@ -121,6 +126,8 @@ pub(crate) enum Command {
     Validate(ValidateArgs),
     /// Print the JSON Schema of a configuration file, for editors
     Schema(SchemaArgs),
+    /// Print the OpenAPI document of the admin API; needs no mesh
+    Openapi(openapi::OpenapiArgs),
     /// Import prices from public catalogues, and check them for drift
     Prices {
         #[command(subcommand)]
@@ -160,6 +167,17 @@ pub(crate) enum Command {
     Set(SetArgs),
     /// Delete objects; refused while another object refers to them
     Delete(DeleteArgs),
+    /// Sign in at the mesh's identity provider, and save the session in a context
+    Login(login::LoginArgs),
+    /// End the session of `portolan login`
+    Logout(login::LogoutArgs),
+    /// Manage the tokens with which automation calls the admin API
+    AdminTokens {
+        #[command(subcommand)]
+        command: login::AdminTokensCommand,
+    },
+    /// Show your identity, roles and permissions
+    Whoami(ReportArgs),
     /// List epochs (configuration versions), newest first
     Epochs(ReportArgs),
     /// Restore the configuration of an earlier epoch, as a new epoch
@@ -176,10 +194,10 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: rollout::RolloutCommand,
     },
-    /// Manage client API keys
+    /// Create, list, rotate and revoke client API keys
     Keys {
         #[command(subcommand)]
-        command: Keys,
+        command: keys::Keys,
     },
     /// Audit the budget ledger and refund crash charges
     Ledger {
@@ -217,6 +235,11 @@ pub(crate) enum Command {
     Backup(backup::BackupArgs),
     /// Restore a backup into a stopped central node, which becomes the only member
     Restore(backup::RestoreArgs),
+    /// List, export and verify the audit log
+    Audit {
+        #[command(subcommand)]
+        command: audit::AuditCommand,
+    },
     /// Finalize an upgrade of all nodes: enable the newer protocol and storage version (level)
     Level {
         /// Level to enable; `portolan status` shows the current level

@@ -1,5 +1,7 @@
 //! Operator commands, which call central's admin API.
 
+pub(crate) mod admin_tokens;
+pub(crate) mod audit;
 pub(crate) mod backup;
 mod bills;
 mod budgets;
@@ -8,8 +10,10 @@ mod decisions;
 pub(crate) mod edit;
 pub(crate) mod explain;
 pub(crate) mod identities;
+pub(crate) mod keys;
 mod leases;
 mod ledger;
+pub(crate) mod login;
 mod members;
 mod operator;
 mod placement;
@@ -21,6 +25,7 @@ pub(crate) mod rollout;
 pub(crate) mod route;
 pub(crate) mod status;
 mod usage;
+pub(crate) mod whoami;
 
 use std::future::Future;
 
@@ -28,12 +33,12 @@ use base::RequestId;
 use runtime::Host;
 use serde::Serialize;
 
-use crate::args::{self, AdminArgs, BillsCommand, Keys, LedgerCommand, ReportArgs};
+use crate::args::{self, AdminArgs, BillsCommand, LedgerCommand, ReportArgs};
 use crate::client::AdminClient;
 use crate::confirm::confirm;
-use crate::context::resolve;
+use crate::context::{Identity, MeshAccess, resolve};
 use crate::failure::{CliError, CliResult};
-use crate::{node, out};
+use crate::{environment, node, out};
 
 pub(crate) fn status(report: &ReportArgs, all: bool) -> CliResult {
     with_admin(&report.reach, |admin| async move { status::show(&admin, report.json, all).await })
@@ -73,14 +78,6 @@ pub(crate) fn rollback(epoch: u64, yes: bool, report: &ReportArgs) -> CliResult 
             yes,
         )?;
         catalog::rollback(&admin, epoch, report.json).await
-    })
-}
-
-pub(crate) fn keys(command: &Keys) -> CliResult {
-    let Keys::Revoke { name, confirm: ask, report } = command;
-    with_admin(&report.reach, |admin| async move {
-        confirm(&format!("Permanently revoke key {name} in the mesh at {}?", admin.address()), ask.yes)?;
-        catalog::revoke(&admin, name, report.json).await
     })
 }
 
@@ -178,10 +175,17 @@ pub(crate) fn with_admin<F: Future<Output = CliResult>>(
     work: impl FnOnce(AdminClient) -> F,
 ) -> CliResult {
     node::block_on(async {
-        let host = Host::real();
-        let (nodes, credentials) = resolve(reach)?;
-        let credentials = operator::load_credentials(&host, &credentials).await?;
-        work(AdminClient::new(&host, &nodes, &credentials)?).await
+        let MeshAccess { admin: nodes, identity } = resolve(reach)?;
+        let admin = match identity {
+            Identity::Certificate(dir) => {
+                let host = Host::real();
+                AdminClient::new(&host, &nodes, &operator::load_credentials(&host, &dir).await?)?
+            }
+            Identity::Bearer(bearer, ca) => {
+                AdminClient::without_certificate(&environment::node_host(), &nodes, ca.as_deref(), bearer)?
+            }
+        };
+        work(admin).await
     })
 }
 

@@ -20,6 +20,7 @@ mod join;
 mod litellm;
 mod models;
 mod node;
+mod oauth;
 mod out;
 mod pki;
 mod prices;
@@ -65,6 +66,10 @@ fn run(arguments: CliArgs) -> CliResult {
             out::raw(schemas::text(arguments.kind));
             Ok(())
         }
+        Command::Openapi(_arguments) => {
+            out::raw(central::admin::openapi());
+            Ok(())
+        }
         Command::Prices { command } => prices::run(&command),
         Command::Import { command } => litellm::run(&command),
         Command::Doctor(arguments) => doctor::run(&arguments),
@@ -85,8 +90,12 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Set(options) => commands::edit::set(&options),
         Command::Delete(options) => commands::edit::delete(&options),
         Command::Epochs(report) => commands::epochs(&report),
+        Command::Login(options) => commands::login::login(&options),
+        Command::Logout(options) => commands::login::logout(&options),
+        Command::AdminTokens { command } => commands::admin_tokens::run(&command),
+        Command::Whoami(report) => commands::whoami::whoami(&report),
         Command::Rollback { epoch, confirm, report } => commands::rollback(epoch, confirm.yes, &report),
-        Command::Keys { command } => commands::keys(&command),
+        Command::Keys { command } => commands::keys::run(&command),
         Command::Ledger { command } => commands::ledger(&command),
         Command::Budgets(options) => commands::budgets(&options),
         Command::Leases(options) => commands::leases(&options),
@@ -96,6 +105,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Route { command } => commands::route::run(command),
         Command::Explain(arguments) => commands::explain::run(&arguments),
         Command::ExplainRefusal { request, report } => commands::explain_refusal(request, &report),
+        Command::Audit { command } => commands::audit::run(&command),
         Command::Backup(arguments) => commands::backup::run(&arguments),
         Command::Restore(arguments) => commands::backup::restore::run(&arguments),
         Command::Level { to, report } => commands::level(to, &report),

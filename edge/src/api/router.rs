@@ -45,7 +45,9 @@ pub(crate) async fn handle(
     });
     // Only Gemini's API has keys in its URLs.
     let query = ingress::query(&head.uri).filter(|_pair| form.api == ClientApi::Gemini);
-    let key = identity::extract_key(&head.headers, query);
+    let credential = identity::extract_credential(&head.headers, query);
+    let (key, token) = edge.resolve_credential(credential, &connection).await;
+    let key = edge.key_or_certificate(key, &connection);
     // The pipeline records its own failures.
     let mut is_recorded = false;
     let handled = match path_match {
@@ -76,13 +78,14 @@ pub(crate) async fn handle(
                 objects,
                 request: id,
                 key,
+                token,
                 connection: Arc::clone(&connection),
                 head,
             };
             Box::pin(endpoint_request.handle(endpoint, body)).await
         }
-        Ok(PathMatch::Models) => info::models(&edge, key, form.api),
-        Ok(PathMatch::Model(name)) => info::model(&edge, key, form.api, &name),
+        Ok(PathMatch::Models) => info::models(&edge, key, &connection, form.api),
+        Ok(PathMatch::Model(name)) => info::model(&edge, key, &connection, form.api, &name),
         Ok(PathMatch::Health) => Ok(info::health()),
         Ok(PathMatch::Ready) => Ok(info::ready(&edge)),
         Ok(PathMatch::Metrics) => info::metrics(&edge, &head.headers),

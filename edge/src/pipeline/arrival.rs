@@ -12,6 +12,7 @@ use wire::explain::AccountBalance;
 use wire::idempotency::ShortDigest;
 
 use crate::identity::AuthError;
+use crate::identity::verifier::SentToken;
 use crate::ingress::headers::{self, Attribution};
 use crate::ingress::{CallTarget, ConnectionInfo};
 use crate::limits::{LimitPermits, LimitRequest};
@@ -37,6 +38,8 @@ pub(crate) struct Arrival {
     pub(crate) operation: Operation,
     /// Hash of the API key that was sent.
     pub(crate) key: Result<KeyHash, AuthError>,
+    /// The JWT that `key` came from, if an endpoint makes the call. A session ends with its token.
+    pub(crate) token: Option<SentToken>,
     pub(crate) connection: Arc<ConnectionInfo>,
     /// The path and query, for routing rules. An alias of a path is already resolved.
     pub(crate) uri: http::Uri,
@@ -91,6 +94,14 @@ pub(crate) fn arrive(
     headers: HeaderMap,
 ) -> Result<Arrival, Rejection> {
     let (started, at) = (edge.host.now(), edge.host.wall());
+    // Bad credentials must not use up the node's request rate. Their refusal needs no slot, since it never waits.
+    let limits = &edge.node_limits.limits;
+    if limits.requests_per_s.or(limits.requests_per_min).is_some()
+        && edge.authenticate(key, connection).is_err()
+    {
+        let no_permits = LimitPermits::empty(&edge.limit_queue);
+        return from_head(edge, (request, started, at), key, target, connection, (headers, no_permits));
+    }
     let cost = Cost { is_new_call: true, ..Cost::default() };
     let limit_request = LimitRequest { level: LimitLevel::Node, limiter: Arc::clone(&edge.limiter), cost };
     let (mut pass, _allowance) = LimitPermits::acquire(&edge.limit_queue, &[limit_request], started)
@@ -125,6 +136,7 @@ pub(crate) fn from_head(
         operation: target.verb.operation(),
         target,
         key,
+        token: None,
         connection,
         uri: http::Uri::default(),
         headers,

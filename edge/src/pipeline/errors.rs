@@ -109,6 +109,21 @@ impl From<AuthError> for Rejection {
             AuthError::Revoked => {
                 Self::new(Code::InvalidKey, "The API key was revoked. Ask your operator for a new one.")
             }
+            AuthError::Expired => {
+                Self::new(Code::InvalidKey, "The API key has expired. Ask your operator for a new one.")
+            }
+            AuthError::Replaced => Self::new(
+                Code::InvalidKey,
+                "The API key was rotated, and this secret has ended. Use the new secret.",
+            ),
+            AuthError::InvalidToken => Self::new(
+                Code::InvalidKey,
+                "The token is not valid. Get a new one, and if that fails too, ask your operator.",
+            ),
+            AuthError::TooManyTokens => {
+                Self::new(Code::Overloaded, "This node has too many new tokens to verify. Retry shortly.")
+                    .retry_after(DEFAULT_RETRY_AFTER)
+            }
             AuthError::NoConfiguration => {
                 Self::new(Code::ConfigStale, "This node has no configuration yet. Retry shortly.")
                     .retry_after(DEFAULT_RETRY_AFTER)
@@ -116,6 +131,17 @@ impl From<AuthError> for Rejection {
             AuthError::ResidencyDenied => Self::new(
                 Code::ResidencyDenied,
                 "Your tenant's data residency does not allow this region to serve the request, or not from your location. Use the address that your operator gave you for your regions.",
+            ),
+            AuthError::Certificate(refusal) => Self::new(Code::InvalidKey, refusal.message()),
+            AuthError::AddressDenied(Some(address)) => Self::new(
+                Code::Forbidden,
+                format!(
+                    "Requests from {address} are not allowed. Ask your operator to add it to `allowed_ips`."
+                ),
+            ),
+            AuthError::AddressDenied(None) => Self::new(
+                Code::Forbidden,
+                "Only some addresses are allowed, and the proxy did not state yours. Ask your operator.",
             ),
             AuthError::Stale => Self::new(
                 Code::ConfigStale,

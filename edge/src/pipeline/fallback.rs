@@ -101,7 +101,7 @@ async fn try_fallback_model(
         return None;
     }
     open.arrival.stale_slot.iter().for_each(|slot| slot.mark_degraded());
-    let with_canaries = rollouts::with_canaries(offer, open.caller.snapshot().offers()).map(Box::new);
+    let with_canaries = rollouts::with_canaries(offer, open.caller.offers()).map(Box::new);
     call.count_tokens(&edge.token_counter, &edge.host, with_canaries.as_deref().unwrap_or(offer)).await;
     let trace = &open.arrival.route_trace.for_fallback();
     let context = RoutingContext { trace, ..RoutingContext::new(edge, &open.arrival, &open.caller, call) };

@@ -14,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::budget::Budgets;
 use crate::config::{CorsOrigins, NodeLimits};
 use crate::identity;
+use crate::identity::verifier::{SentToken, TokenVerifier};
 use crate::ingress::{ConnectionInfo, StallMonitor};
 use crate::limits::queue::LimitQueue;
 use crate::pipeline::cache::ResponseCache;
@@ -40,6 +41,7 @@ pub(crate) struct Edge {
     pub(crate) cors: CorsOrigins,
     pub(crate) debug: bool,
     pub(crate) snapshots: SnapshotStore,
+    pub(crate) token_verifier: TokenVerifier,
     pub(crate) limiter: SharedLimiter,
     /// Streams that wait for a concurrency slot.
     pub(crate) limit_queue: LimitQueue,
@@ -79,14 +81,68 @@ pub(crate) struct Edge {
 }
 
 impl Edge {
+    /// The hash under which a credential's principal is found, and the credential if it is a token.
+    pub(crate) async fn resolve_credential(
+        &self,
+        credential: Result<identity::Credential, identity::AuthError>,
+        connection: &ConnectionInfo,
+    ) -> (Result<KeyHash, identity::AuthError>, Option<SentToken>) {
+        match credential {
+            Ok(identity::Credential::Key(key)) => (Ok(key), None),
+            Ok(identity::Credential::Token(token)) => {
+                let client = connection.peer.as_ref().and_then(|peer| peer.address);
+                let key = self.token_verifier.resolve(&token, client, self.metrics.edge()).await;
+                (key, Some(token))
+            }
+            Err(error) => (Err(error), None),
+        }
+    }
+
     /// Authenticates `key` and applies the residency rules of the client's location.
     pub(crate) fn authenticate(
         &self,
         key: Result<KeyHash, identity::AuthError>,
         connection: &ConnectionInfo,
     ) -> Result<identity::Caller, identity::AuthError> {
-        identity::identify(key, &self.snapshots, self.host.now())?
-            .with_location(connection.location, &self.region)
+        self.identify_client(key, connection)?.with_location(connection.location, &self.region)
+    }
+
+    /// The key that a request sent, or else the one that its connection's certificate authenticates.
+    pub(crate) fn key_or_certificate(
+        &self,
+        sent: Result<KeyHash, identity::AuthError>,
+        connection: &ConnectionInfo,
+    ) -> Result<KeyHash, identity::AuthError> {
+        let Some(certificate) = connection.peer.as_ref().and_then(|peer| peer.certificate.as_ref()) else {
+            return sent;
+        };
+        identity::peer::key_or_certificate(
+            sent,
+            certificate,
+            &self.snapshots,
+            (self.host.now(), self.host.wall()),
+        )
+    }
+
+    /// Authenticates `key`, and checks the client's address and certificate.
+    pub(crate) fn identify_client(
+        &self,
+        key: Result<KeyHash, identity::AuthError>,
+        connection: &ConnectionInfo,
+    ) -> Result<identity::Caller, identity::AuthError> {
+        let caller = self.identify(key)?;
+        if let Some(peer) = &connection.peer {
+            identity::peer::check(peer, (&key?, caller.principal().as_ref()), || self.host.wall())?;
+        }
+        Ok(caller)
+    }
+
+    /// Authenticates `key` by this edge's configuration and clocks, for a client whose connection is already checked.
+    pub(crate) fn identify(
+        &self,
+        key: Result<KeyHash, identity::AuthError>,
+    ) -> Result<identity::Caller, identity::AuthError> {
+        identity::identify(key, &self.snapshots, self.host.now(), || self.host.wall())
     }
 }
 

@@ -1,20 +1,24 @@
 //! Compiles each API key into a principal with its limiters and budgets, so that a call needs one lookup.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantName};
+use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantName, WallMs};
 use edge_core::limits::Limiter;
 use runtime::Lock;
+use wire::catalog::policy::CallerPolicy;
 use wire::catalog::{Budget, BudgetScope, Catalog, Key, Limits, TenantSteering};
 use wire::idempotency::IdempotencyFallback;
+
+use super::external::ExternalPrincipals;
 
 /// A limiter shared by many connections. Locked only briefly, and never across an await.
 pub type SharedLimiter = Arc<Lock<Limiter>>;
 
 /// The identity, permissions, limiters and budgets of one API key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct Principal {
     pub tenant: TenantName,
@@ -22,6 +26,10 @@ pub struct Principal {
     /// The key's name.
     pub key: Name,
     pub revoked: bool,
+    /// The time from which the secret is refused: the key's expiry, or the end of a rotation's overlap.
+    pub valid_until: Option<WallMs>,
+    /// Whether the secret is the one that a rotation replaced.
+    pub is_replaced: bool,
     /// Whether the key may request debug output.
     pub debug: bool,
     /// Whether the tenant consents to shadow copies of its calls.
@@ -38,6 +46,8 @@ pub struct Principal {
     pub steering: Arc<TenantSteering>,
     /// The tenant's substitutes and scenario restrictions.
     pub tenant_policy: Arc<wire::catalog::policy::TenantPolicy>,
+    /// The policies of its app and key that have an IP allow-list.
+    address_policies: Vec<Arc<CallerPolicy>>,
     pub tenant_limiter: SharedLimiter,
     pub app_limiter: SharedLimiter,
     pub key_limiter: SharedLimiter,
@@ -45,6 +55,8 @@ pub struct Principal {
     pub budgets: Vec<Arc<Budget>>,
     /// Additional budgets for calls in each of the tenant's scenarios.
     pub scenarios: Arc<ScenarioBudgets>,
+    /// The settings of a caller without an API key. A configured key of the same name has no bearing on it.
+    pub(crate) external_key: Option<Arc<Key>>,
     models: Option<BTreeSet<ModelName>>,
 }
 
@@ -57,6 +69,8 @@ impl Principal {
             app: Name::mesh(),
             key: Name::mesh(),
             revoked: false,
+            valid_until: None,
+            is_replaced: false,
             debug: false,
             allows_shadow: false,
             max_stale: Duration::MAX,
@@ -65,13 +79,29 @@ impl Principal {
             priority,
             steering: Arc::default(),
             tenant_policy: Arc::default(),
+            address_policies: Vec::new(),
             tenant_limiter: unlimited(),
             app_limiter: unlimited(),
             key_limiter: unlimited(),
             budgets,
             scenarios: Arc::default(),
+            external_key: None,
             models: None,
         }
+    }
+
+    /// Whether a client's address, which may be unknown, is within the allow-lists of the tenant, the app and the key.
+    pub(crate) fn allows_address(&self, address: Option<IpAddr>) -> bool {
+        let allows = |policy: &CallerPolicy| {
+            let is_listed = |address| policy.allowed_ips.iter().any(|range| range.contains(address));
+            policy.allowed_ips.is_empty() || address.is_some_and(is_listed)
+        };
+        allows(&self.tenant_policy.caller) && self.address_policies.iter().all(|policy| allows(policy))
+    }
+
+    /// The key with the principal's settings.
+    pub(crate) fn definition<'a>(&'a self, catalog: &'a Catalog) -> Option<&'a Key> {
+        self.external_key.as_deref().or_else(|| catalog.keys.get(&self.key))
     }
 
     /// Whether the key may use this model name.
@@ -92,6 +122,7 @@ pub(crate) type ScenarioBudgets = BTreeMap<Name, Vec<Arc<Budget>>>;
 pub(super) struct PrincipalIndex {
     /// Comparison timing reveals only something about the hash of a guess, never about a key.
     by_hash: SharedMap<KeyHash, Arc<Principal>>,
+    external: ExternalPrincipals,
     tenant_limiters: SharedMap<TenantName, SharedLimiter>,
     app_limiters: SharedMap<(TenantName, Name), SharedLimiter>,
     key_limiters: SharedMap<Name, SharedLimiter>,
@@ -119,6 +150,10 @@ impl PrincipalIndex {
         }
         for app in old.apps.diff(&new.apps) {
             set_limiter(&mut next.app_limiters, app.key, app.new.map(|new| new.limits), now);
+            let [before, after] = [app.old, app.new].map(|form| address_policy(form?.policy.0.as_ref()));
+            if before != after {
+                affected.tenants.insert(&app.key.0);
+            }
         }
         for key in old.keys.diff(&new.keys) {
             set_limiter(&mut next.key_limiters, key.key, key.new.map(|new| new.limits), now);
@@ -131,27 +166,45 @@ impl PrincipalIndex {
                 next.set_budget(form, is_new, &mut affected);
             }
         }
+        next.external =
+            self.external.successor((old, new), &affected.tenants, |key| next.external_principal(new, key));
         let keys_of_tenant = next.keys_of_tenant.clone();
         let of_tenants = affected.tenants.iter().filter_map(|tenant| keys_of_tenant.get(*tenant));
         let mut keys = affected.keys;
         keys.extend(of_tenants.flat_map(SharedMap::keys));
         for key in keys.into_iter().filter_map(|name| new.keys.get(name)) {
             match next.principal(new, key) {
-                Some(principal) => next.by_hash.insert(key.hash, Arc::new(principal)),
-                None => next.by_hash.remove(&key.hash),
-            };
+                Some(principal) => next.add_secrets(key, principal),
+                None => next.remove_secrets(key),
+            }
         }
         next
     }
 
     pub(super) fn find(&self, hash: &KeyHash) -> Option<&Arc<Principal>> {
-        self.by_hash.get(hash)
+        self.by_hash.get(hash).or_else(|| self.external.find(hash))
+    }
+
+    /// Both secrets of a rotated key share its limiters and budgets.
+    fn add_secrets(&mut self, key: &Key, principal: Principal) {
+        if let Some(previous) = key.previous() {
+            let until = key.expires().map_or(previous.until, |expires| expires.min(previous.until));
+            let replaced = Principal { valid_until: Some(until), is_replaced: true, ..principal.clone() };
+            self.by_hash.insert(previous.hash, Arc::new(replaced));
+        }
+        self.by_hash.insert(key.hash, Arc::new(principal));
+    }
+
+    fn remove_secrets(&mut self, key: &Key) {
+        for hash in key.hashes() {
+            self.by_hash.remove(&hash);
+        }
     }
 
     /// Takes a key's old form out of the indexes and files the new one under its tenant.
     fn replace_key(&mut self, old: Option<&Key>, new: Option<&Key>) {
         if let Some(old) = old {
-            self.by_hash.remove(&old.hash);
+            self.remove_secrets(old);
             update(&mut self.keys_of_tenant, &old.tenant, |keys| {
                 keys.remove(&old.name);
                 !keys.is_empty()
@@ -196,12 +249,25 @@ impl PrincipalIndex {
     }
 
     fn principal(&self, catalog: &Catalog, key: &Key) -> Option<Principal> {
+        self.compile(catalog, key, Arc::clone(self.key_limiters.get(&key.name)?))
+    }
+
+    fn external_principal(&self, catalog: &Catalog, key: Key) -> Option<Principal> {
+        let mut principal = self.compile(catalog, &key, Arc::new(Lock::new(Limiter::new(key.limits))))?;
+        principal.budgets.retain(|budget| !matches!(budget.scope, BudgetScope::Key(_)));
+        Some(Principal { external_key: Some(Arc::new(key)), ..principal })
+    }
+
+    fn compile(&self, catalog: &Catalog, key: &Key, key_limiter: SharedLimiter) -> Option<Principal> {
         let tenant = catalog.tenants.get(&key.tenant)?;
+        let app = catalog.apps.get(&(key.tenant.clone(), key.app.clone()))?;
         Some(Principal {
             tenant: key.tenant.clone(),
             app: key.app.clone(),
             key: key.name.clone(),
             revoked: key.revoked,
+            valid_until: key.expires(),
+            is_replaced: false,
             debug: key.debug,
             allows_shadow: tenant.policy.allows_shadow,
             max_stale: Duration::from_secs(tenant.max_stale_s.into()),
@@ -209,12 +275,17 @@ impl PrincipalIndex {
             weight: tenant.weight,
             steering: Arc::clone(&tenant.steering),
             tenant_policy: Arc::clone(&tenant.policy),
+            address_policies: [app.policy.0.as_ref(), key.policy.0.as_ref()]
+                .into_iter()
+                .filter_map(address_policy)
+                .collect(),
             priority: tenant.priority.max(key.priority),
             tenant_limiter: Arc::clone(self.tenant_limiters.get(&key.tenant)?),
             app_limiter: Arc::clone(self.app_limiters.get(&(key.tenant.clone(), key.app.clone()))?),
-            key_limiter: Arc::clone(self.key_limiters.get(&key.name)?),
+            key_limiter,
             budgets: self.paying_budgets(key),
             scenarios: self.scenarios.get(&key.tenant).cloned().unwrap_or_default(),
+            external_key: None,
             models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
         })
     }
@@ -233,6 +304,11 @@ impl PrincipalIndex {
         .map(Arc::clone)
         .collect()
     }
+}
+
+/// The policy of an app or key, if it has an IP allow-list.
+fn address_policy(policy: Option<&Arc<CallerPolicy>>) -> Option<Arc<CallerPolicy>> {
+    policy.filter(|policy| !policy.allowed_ips.is_empty()).cloned()
 }
 
 /// Changes the value of `key`, which starts as the default. The entry stays if `change` returns true.

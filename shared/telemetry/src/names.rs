@@ -26,6 +26,7 @@ metrics! {
     TENANT_CALLS = "portolan_tenant_calls", "Finished calls, by tenant and outcome";
     REJECTIONS = "portolan_rejections", "Calls that got an error response from the gateway, by code";
     REFUSALS = "portolan_refusals", "Calls rejected by a limit or a budget, by its level (node, tenant, app, key, scenario, user, model, provider) and the exhausted resource (a rate, concurrency, streams, queue, budget, credit)";
+    JWT_VERIFICATIONS = "portolan_jwt_verifications", "Clients' JWTs that were not in the cache, by result (ok, or the reason for the refusal)";
     IDEMPOTENCY = "portolan_idempotency", "Calls with an idempotency key, by event (claimed, local, replayed, unreported)";
     ROLLOUT_CALLS = "portolan_rollout_calls", "Calls that reached a model of a rollout, by rollout and arm";
     ROLLOUT_EVENTS = "portolan_rollout_events", "Calls that a rollout's check found bad, by rollout, arm and check";
@@ -94,6 +95,8 @@ metrics! {
     VERIFICATION_PASSED = "portolan_verification_passed", "1 if a model's latest verification passed, 0 otherwise, by model";
     VERIFICATION_TIME = "portolan_verification_timestamp_seconds", "End of a model's latest verification as Unix time in seconds, by model";
     VERIFICATION_BLOCKED = "portolan_verification_blocked", "1 while a model that must pass verification takes no traffic for that reason, 0 otherwise, by model";
+    ISSUER_KEY_FETCHES = "portolan_issuer_key_fetches", "Fetches of an issuer's signing keys by this node, by issuer and result (ok, failed)";
+    ISSUER_KEYS_EXPIRY = "portolan_issuer_keys_expiry_timestamp_seconds", "Unix time at which an issuer's signing keys stop working unless they are fetched again, by issuer; 0 before the first fetch";
     STATUS_FEED_POLLS = "portolan_status_feed_polls", "Polls of a status feed by this node, by provider and result (ok, unreachable, stale, malformed)";
     STATUS_FEED_OUTAGE = "portolan_status_feed_outage", "1 while a provider's status feed reports an outage, 0 otherwise, by provider";
     ACME_EXPIRY = "portolan_acme_expiry_timestamp_seconds", "Expiry of an ACME certificate as Unix time in seconds, or 0 while this node has none, by certificate; an edge reports the one that it serves";

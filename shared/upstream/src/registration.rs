@@ -4,5 +4,6 @@
 mod address;
 mod heartbeats;
 
-pub use address::{AddressError, AddressRange, allowed_addresses, check_host, parse_domain};
+pub use address::{AddressError, allowed_addresses, check_host, parse_domain};
+pub use base::AddressRange;
 pub use heartbeats::{ExpiryTracker, HeartbeatEvidence, HeartbeatTracker, MAX_UNCONFIRMED};

@@ -1,4 +1,5 @@
-//! The configuration that every node holds: tenants, apps, keys, providers, models, groups, routes and budgets.
+//! The configuration that every node holds: tenants, apps, keys, providers, models, groups, routes, budgets, issuers
+//! and role bindings.
 //!
 //! Central validates a whole change before it becomes an epoch, so a [`Catalog`] is always consistent: every name that
 //! an object refers to exists. Credentials are sent separately, as [`crate::credentials`], to the edges that need them.
@@ -6,7 +7,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use base::{Epoch, KeyHash, ModelName, Name, Price, Priority, RegionName, SharedMap, TenantName, Tokens};
+use base::{
+    Epoch, KeyHash, ModelName, Name, Only, Price, Priority, RegionName, SharedMap, TenantName, Tokens,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::idempotency::IdempotencyFallback;
@@ -18,14 +21,18 @@ mod credit;
 mod dialect;
 mod diff;
 pub mod errors;
+pub mod issuer;
+mod key_lifecycle;
 pub mod mapping;
 pub mod network;
 mod operation;
 mod overrides;
+mod owner;
 pub mod policy;
 mod pricing;
 mod profile;
 pub mod response;
+mod roles;
 pub mod rollout;
 pub mod schema;
 mod scoring;
@@ -41,11 +48,15 @@ pub use budget::{Budget, BudgetMode, BudgetScope, Window};
 pub use credit::{CreditPolicy, MAX_STANDING_MS, WhenShort};
 pub use dialect::Dialect;
 pub use diff::take_part;
+pub use issuer::Issuer;
+pub use key_lifecycle::{KeyLifecycle, MintRecord, PreviousSecret, RequestDigest, SecretIssue};
 pub use mapping::Mapping;
 pub use operation::Operation;
 pub use overrides::RequestOverrides;
+pub use owner::Owner;
 pub use pricing::{DefaultPrices, GUARDED_FIELDS, TIER_FIELDS, UnpricedAction, UnpricedPolicy};
 pub use profile::UpstreamProfile;
+pub use roles::{AdminRole, RoleBinding};
 pub use schema::ModelSchema;
 pub use scoring::{GroupScoring, Learning, ModelRating, ScoreTerm, ScoreWeights};
 pub use serving::{BalancePolicy, LatchAlarm, PLACED_PREFIX, ResourceProfile, ServingPolicy, SpeedProfile};
@@ -54,7 +65,7 @@ pub use thresholds::{CallFeature, Threshold, ThresholdAction};
 pub use transport::Transport;
 
 /// Rate and concurrency limits at one level; `None` is unlimited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Limits {
     /// Calls admitted per second, with a burst of one second's worth.
     pub requests_per_s: Option<u32>,
@@ -131,6 +142,9 @@ pub struct Key {
     /// Labels and routing settings. They take precedence over the app's.
     #[serde(default)]
     pub policy: base::Since<2, Option<Arc<policy::CallerPolicy>>>,
+    /// Its expiry, its replaced secret and its origin.
+    #[serde(default)]
+    pub lifecycle: base::Since<2, Option<Arc<KeyLifecycle>>>,
 }
 
 /// A company whose models the mesh calls with its own credentials.
@@ -376,6 +390,8 @@ pub enum CatalogObject {
     Group(ModelGroup),
     Route(Route),
     Budget(Budget),
+    Issuer(Only<2, Issuer>),
+    RoleBinding(Only<2, RoleBinding>),
 }
 
 /// Identifies any configured object by kind and name.
@@ -390,6 +406,8 @@ pub enum ObjectId {
     Group(ModelName),
     Route(ModelName),
     Budget(Name),
+    Issuer(Only<2, Name>),
+    RoleBinding(Only<2, Name>),
 }
 
 impl CatalogObject {
@@ -405,6 +423,8 @@ impl CatalogObject {
             Self::Group(group) => ObjectId::Group(group.name.clone()),
             Self::Route(route) => ObjectId::Route(route.name.clone()),
             Self::Budget(budget) => ObjectId::Budget(budget.name.clone()),
+            Self::Issuer(issuer) => ObjectId::Issuer(Only(issuer.name.clone())),
+            Self::RoleBinding(binding) => ObjectId::RoleBinding(Only(binding.name.clone())),
         }
     }
 }
@@ -420,11 +440,13 @@ impl fmt::Display for ObjectId {
             Self::Group(name) => write!(f, "group {name}"),
             Self::Route(name) => write!(f, "route {name}"),
             Self::Budget(name) => write!(f, "budget {name}"),
+            Self::Issuer(Only(name)) => write!(f, "issuer {name}"),
+            Self::RoleBinding(Only(name)) => write!(f, "role_binding {name}"),
         }
     }
 }
 
-/// One object put or removed.
+/// One object put, removed or given to an owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(
     clippy::large_enum_variant,
@@ -435,6 +457,8 @@ pub enum Change {
     /// Adds the object, or replaces the one of the same name.
     Put(CatalogObject),
     Remove(ObjectId),
+    /// Gives an existing object to an owner. A put keeps the owner.
+    SetOwner(Only<2, (ObjectId, Owner)>),
 }
 
 /// The whole configuration of one epoch. Cheap to clone: clones share every part that neither changes.
@@ -450,6 +474,13 @@ pub struct Catalog {
     pub groups: SharedMap<ModelName, ModelGroup>,
     pub routes: SharedMap<ModelName, Route>,
     pub budgets: SharedMap<Name, Budget>,
+    #[serde(default)]
+    pub issuers: base::Since<2, SharedMap<Name, Issuer>>,
+    #[serde(default)]
+    pub role_bindings: base::Since<2, SharedMap<Name, RoleBinding>>,
+    /// The objects of [`Owner::Api`]. Empty at edges.
+    #[serde(default)]
+    pub api_owned: base::Since<2, SharedMap<ObjectId, ()>>,
 }
 
 impl Catalog {
@@ -458,6 +489,7 @@ impl Catalog {
         match change {
             Change::Put(object) => self.put(object),
             Change::Remove(id) => self.remove(&id),
+            Change::SetOwner(Only((id, owner))) => self.set_owner(id, owner),
         }
     }
 
@@ -471,10 +503,15 @@ impl Catalog {
             CatalogObject::Group(group) => drop(self.groups.insert(group.name.clone(), group)),
             CatalogObject::Route(route) => drop(self.routes.insert(route.name.clone(), route)),
             CatalogObject::Budget(budget) => drop(self.budgets.insert(budget.name.clone(), budget)),
+            CatalogObject::Issuer(Only(issuer)) => drop(self.issuers.insert(issuer.name.clone(), issuer)),
+            CatalogObject::RoleBinding(Only(binding)) => {
+                drop(self.role_bindings.insert(binding.name.clone(), binding))
+            }
         }
     }
 
     fn remove(&mut self, id: &ObjectId) {
+        self.api_owned.remove(id);
         match id {
             ObjectId::Tenant(name) => drop(self.tenants.remove(name)),
             ObjectId::App(tenant, name) => drop(self.apps.remove(&(tenant.clone(), name.clone()))),
@@ -484,10 +521,13 @@ impl Catalog {
             ObjectId::Group(name) => drop(self.groups.remove(name)),
             ObjectId::Route(name) => drop(self.routes.remove(name)),
             ObjectId::Budget(name) => drop(self.budgets.remove(name)),
+            ObjectId::Issuer(Only(name)) => drop(self.issuers.remove(name)),
+            ObjectId::RoleBinding(Only(name)) => drop(self.role_bindings.remove(name)),
         }
     }
 
-    /// All objects, ordered by kind: tenants, apps, keys, providers, models, groups, routes and budgets.
+    /// All objects, ordered by kind: tenants, apps, keys, providers, models, groups, routes, budgets, issuers and role
+    /// bindings.
     pub fn objects(&self) -> impl Iterator<Item = CatalogObject> {
         let tenants = self.tenants.values().cloned().map(CatalogObject::Tenant);
         let apps = self.apps.values().cloned().map(CatalogObject::App);
@@ -497,6 +537,8 @@ impl Catalog {
         let groups = self.groups.values().cloned().map(CatalogObject::Group);
         let routes = self.routes.values().cloned().map(CatalogObject::Route);
         let budgets = self.budgets.values().cloned().map(CatalogObject::Budget);
+        let issuers = self.issuers.values().cloned().map(Only).map(CatalogObject::Issuer);
+        let bindings = self.role_bindings.values().cloned().map(Only).map(CatalogObject::RoleBinding);
         tenants
             .chain(apps)
             .chain(keys)
@@ -505,5 +547,7 @@ impl Catalog {
             .chain(groups)
             .chain(routes)
             .chain(budgets)
+            .chain(issuers)
+            .chain(bindings)
     }
 }

@@ -38,9 +38,11 @@ const CENTRAL: Layers = &[
         "identities",
         "verification",
         "status_feeds",
+        "key_sets",
+        "audit",
     ],
     &["consensus"],
-    &["api", "receipt_feed", "http_server", "seal"],
+    &["api", "receipt_feed", "audit_store", "http_server", "listener_certificate", "seal", "allowed_hosts"],
 ];
 
 #[test]

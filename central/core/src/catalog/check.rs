@@ -2,10 +2,13 @@
 //!
 //! A check that looks up one object from a tenant, app, key or budget needs that reference in `references` too.
 
+mod access;
 pub(super) mod changed;
 mod copies;
+mod issuers;
 mod lora;
 mod registry;
+mod role_bindings;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +63,8 @@ pub fn check(catalog: &Catalog) -> Vec<CatalogProblem> {
     checker.unique_secrets();
     checker.serving();
     catalog.budgets.values().for_each(|budget| checker.budget(budget));
+    catalog.issuers.values().for_each(|issuer| checker.issuer(issuer));
+    catalog.role_bindings.values().for_each(|binding| checker.role_binding(binding));
     checker.problems
 }
 
@@ -110,6 +115,8 @@ impl Checker<'_> {
         }
         self.grants(tenant);
         self.substitutes_and_scenarios(&id, tenant);
+        self.tenant_models(&id, tenant);
+        self.private_substitutes(tenant);
     }
 
     fn grants(&mut self, tenant: &Tenant) {
@@ -148,6 +155,7 @@ impl Checker<'_> {
         catalog.groups.values().for_each(|group| self.group(group));
         catalog.routes.values().for_each(|route| self.route(route));
         self.copies();
+        self.audiences();
     }
 
     fn limits(&mut self, id: &ObjectId, limits: &Limits) {
@@ -199,10 +207,12 @@ impl Checker<'_> {
 
     fn unique_secrets(&mut self) {
         let mut seen = BTreeMap::new();
-        for key in self.catalog.keys.values() {
-            if let Some(other) = seen.insert(key.hash, &key.name) {
-                let message = format!("key {other} has the same secret; give each key its own");
-                self.add(&ObjectId::Key(key.name.clone()), "secret", message);
+        let keys = self.catalog.keys.values();
+        for (hash, key) in keys.flat_map(|key| key.hashes().map(move |hash| (hash, key))) {
+            if let Some(other) = seen.insert(hash, &key.name) {
+                let field = if key.certificate().is_some() { "certificate" } else { "secret" };
+                let message = format!("key {other} has the same {field}; give each key its own");
+                self.add(&ObjectId::Key(key.name.clone()), field, message);
             }
         }
     }

@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Key, ObjectId, Tenant};
+use wire::catalog::issuer::{AppChoice, Issuer};
+use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Key, ObjectId, RoleBinding, Tenant};
 
 /// The form in which references name the object `id`.
 pub(crate) fn target(id: &ObjectId) -> ObjectId {
@@ -15,7 +16,9 @@ pub(crate) fn target(id: &ObjectId) -> ObjectId {
         | ObjectId::Key(_)
         | ObjectId::Provider(_)
         | ObjectId::Model(_)
-        | ObjectId::Budget(_) => id.clone(),
+        | ObjectId::Budget(_)
+        | ObjectId::Issuer(_)
+        | ObjectId::RoleBinding(_) => id.clone(),
     }
 }
 
@@ -29,7 +32,7 @@ pub(crate) fn referrers(
         return found;
     }
     for object in catalog.objects() {
-        for id in of_object(&object) {
+        for id in of_object(&object).into_iter().chain(of_audience(&object)) {
             if let Some(referrers) = found.get_mut(&id) {
                 referrers.insert(object.id());
             }
@@ -41,6 +44,8 @@ pub(crate) fn referrers(
 fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
     match object {
         CatalogObject::Provider(_) => Vec::new(),
+        CatalogObject::Issuer(issuer) => of_issuer(issuer),
+        CatalogObject::RoleBinding(binding) => of_role_binding(binding),
         CatalogObject::Tenant(tenant) => of_tenant(tenant),
         CatalogObject::App(app) => of_app(app),
         CatalogObject::Key(key) => of_key(key),
@@ -61,12 +66,23 @@ fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
     }
 }
 
+fn of_audience(object: &CatalogObject) -> impl Iterator<Item = ObjectId> {
+    let audience = match object {
+        CatalogObject::Model(model) => Some(&model.policy.audience),
+        CatalogObject::Group(group) => Some(&group.policy.audience),
+        CatalogObject::Route(route) => Some(&route.policy.audience),
+        _other => None,
+    };
+    audience.into_iter().flat_map(|audience| &audience.0).cloned().map(ObjectId::Tenant)
+}
+
 pub(super) fn of_tenant(tenant: &Tenant) -> Vec<ObjectId> {
     let grants = tenant.storage.grants.iter();
     let providers = grants.clone().filter_map(|grant| grant.provider.clone()).map(ObjectId::Provider);
     let (substitutes, scenarios) = (&tenant.policy.substitutes, &tenant.policy.scenarios);
     let substituted = substitutes.iter().flat_map(|(name, with)| with.models.iter().chain([name]));
-    let named = substituted.chain(scenarios.listed.values().flatten()).chain(&scenarios.others).cloned();
+    let named = substituted.chain(scenarios.listed.values().flatten()).chain(&scenarios.others);
+    let named = named.chain(&tenant.policy.models).cloned();
     providers
         .chain(grants.filter_map(|grant| grant.model.clone()).chain(named).map(ObjectId::Model))
         .collect()
@@ -79,6 +95,23 @@ pub(super) fn of_app(app: &App) -> Vec<ObjectId> {
 pub(super) fn of_key(key: &Key) -> Vec<ObjectId> {
     let owners = [ObjectId::Tenant(key.tenant.clone()), ObjectId::App(key.tenant.clone(), key.app.clone())];
     owners.into_iter().chain(key.models.iter().flatten().cloned().map(ObjectId::Model)).collect()
+}
+
+pub(super) fn of_issuer(issuer: &Issuer) -> Vec<ObjectId> {
+    let mut ids = Vec::new();
+    for mapping in issuer.clients.iter() {
+        ids.extend(mapping.tenants.iter().cloned().map(ObjectId::Tenant));
+        if let AppChoice::Fixed(app) = &mapping.app {
+            ids.extend(mapping.tenants.iter().map(|tenant| ObjectId::App(tenant.clone(), app.clone())));
+        }
+        ids.extend(mapping.models.iter().flatten().cloned().map(ObjectId::Model));
+    }
+    ids
+}
+
+pub(super) fn of_role_binding(binding: &RoleBinding) -> Vec<ObjectId> {
+    let issuer = binding.issuer.iter().map(|name| ObjectId::Issuer(name.clone().into()));
+    binding.tenant.iter().cloned().map(ObjectId::Tenant).chain(issuer).collect()
 }
 
 pub(super) fn of_budget(budget: &Budget) -> Vec<ObjectId> {

@@ -14,7 +14,8 @@ use crate::yaml::{self, SourceFile, accounts};
 pub use document::Assignment;
 use document::DocumentNode;
 
-const KINDS: [&str; 8] = ["tenant", "app", "key", "provider", "model", "group", "route", "budget"];
+const KINDS: [&str; 10] =
+    ["tenant", "app", "key", "provider", "model", "group", "route", "budget", "issuer", "role_binding"];
 
 /// Maximum number of dependents that an error lists for one object.
 const MAX_LISTED_DEPENDENTS: usize = 50;
@@ -78,6 +79,11 @@ pub fn remove(current: &Catalog, ids: &BTreeSet<ObjectId>, context: &PlanContext
         next.apply(Change::Remove(id.clone()));
         if let ObjectId::Provider(name) = id {
             accounts::budgets_of(name).for_each(|limit| next.apply(Change::Remove(limit)));
+        }
+        if let ObjectId::Key(name) = id
+            && let Some(budget) = crate::keys::budget_of(current, name)
+        {
+            next.apply(Change::Remove(ObjectId::Budget(budget.name.clone())));
         }
     }
     rollouts::catalog::carry_over(&mut next, current, |_all| true);

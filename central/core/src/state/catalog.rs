@@ -11,6 +11,7 @@ use base::{Epoch, ModelName, RegionName};
 use wire::catalog::{Catalog, Change, Replica, Tenant, TenantSteering};
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
+use crate::access;
 use crate::catalog::{IndexedCatalog, missing_credentials};
 use crate::plan::credentials::CredentialBindings;
 use crate::rollouts;
@@ -47,6 +48,9 @@ impl ReplicatedState {
         }
         let mut next = Catalog::clone(&self.catalog);
         staged.into_iter().chain(change.changes.iter().cloned()).for_each(|one| next.apply(one));
+        if crate::keys::overwrites_minted(&self.catalog, &next) {
+            return CommandReply::Refused(CommandRejection::Conflict { base: change.base, now: change.base });
+        }
         next.keep_placed(&self.catalog);
         rollouts::catalog::carry_over(&mut next, &self.catalog, |_all| true);
         let broken = rollouts::catalog::problems(&self.catalog, &next);
@@ -74,7 +78,7 @@ impl ReplicatedState {
         }
     }
 
-    /// Restores an earlier epoch. Revoked keys stay revoked, so that a rollback cannot make a leaked key valid again.
+    /// Restores an earlier epoch. Revoked and replaced secrets stay invalid, and issuers and role bindings stay as they are.
     pub(super) fn roll_back(
         &mut self,
         now: ApplyTime,
@@ -93,6 +97,10 @@ impl ReplicatedState {
                 newest: self.catalog.epoch,
             });
         };
+        // Nodes of the first release restore every secret, and all members must reach the same state.
+        if self.level() > FIRST_LEVEL {
+            access::keep_withdrawn(&mut old, &self.catalog, &self.history);
+        }
         old.keep_placed(&self.catalog);
         let undone = self.rollouts_undone_by_rollback(to);
         rollouts::catalog::carry_over(&mut old, &self.catalog, |rollout| !undone.contains(&rollout.seed));
@@ -106,7 +114,23 @@ impl ReplicatedState {
             return CommandReply::Refused(CommandRejection::Invalid(faults));
         }
         let author = ChangeAuthor { by: by.to_owned(), note: format!("rollback to epoch {to}") };
-        self.publish(now, self.candidate(old), author, effects)
+        let next = self.candidate(old);
+        let faults = access::rollback_errors(&next.catalog);
+        if !faults.is_empty() {
+            return CommandReply::Refused(CommandRejection::Invalid(faults));
+        }
+        // Minted objects stay, and may refer to objects that the epoch lacks.
+        if !(self.catalog.api_owned.is_empty() && next.catalog.api_owned.is_empty())
+            && let [first, more @ ..] = next.catalog.problems()
+        {
+            let fault = format!(
+                "{first} ({} more problems); a rollback keeps minted keys and their budgets, so first delete those that \
+                 need an object which epoch {to} lacks",
+                more.len()
+            );
+            return CommandReply::Refused(CommandRejection::Invalid(vec![fault]));
+        }
+        self.publish(now, next, author, effects)
     }
 
     /// Makes `ready` the placed replicas of a region.
@@ -162,6 +186,7 @@ impl ReplicatedState {
 
     pub(super) fn candidate(&self, mut next: Catalog) -> CandidateCatalog {
         self.mark_check_results(&mut next);
+        next.keep_fetched_keys(&self.catalog);
         let (mut budget_ids, unnumbered) = (self.budgets.clone(), next.budgets.clone());
         for changed in self.catalog.budgets.diff(&unnumbered) {
             if let Some(budget) = next.budgets.get_mut(changed.key) {
@@ -255,6 +280,7 @@ impl ReplicatedState {
         self.uploads.clear();
         let old = std::mem::replace(&mut self.catalog, next);
         self.sync_budgets(&old);
+        self.key_records.follow(&old, &self.catalog);
         self.end_dropped_rollouts();
         self.drop_check_results(&old);
         self.catalog_stamp = now.stamp;
@@ -272,7 +298,7 @@ impl ReplicatedState {
     }
 
     /// Updates the ledger with the budgets that were added, changed or removed.
-    fn sync_budgets(&mut self, old: &Catalog) {
+    pub(super) fn sync_budgets(&mut self, old: &Catalog) {
         let changed = || old.budgets.diff(&self.catalog.budgets);
         let retained: BTreeSet<_> = changed().filter_map(|budget| Some(budget.new?.id)).collect();
         for removed in

@@ -9,6 +9,7 @@ use wire::control::{Hello, NodeAddr};
 
 use super::revoked::MAX_REMEMBERED;
 use super::{ApplyTime, ReplicatedState};
+use crate::audit::AuditEntry;
 use crate::recovery::{LostState, RecoveryCommand, RecoveryStep};
 use crate::{CatalogChange, CommandRejection, CommandReply, EpochRecord, StateEffect};
 
@@ -22,6 +23,7 @@ const ERA_SHIFT: u32 = 20;
 impl ReplicatedState {
     /// Turns the state of a backup into that of a new era, which begins at `revision` with `member` as its only member.
     /// Join and registration tokens are revoked unless `keeps_tokens` is set.
+    /// Returns the audit record of the restore.
     pub fn restore(
         &mut self,
         revision: Revision,
@@ -29,14 +31,15 @@ impl ReplicatedState {
         member: (NodeId, NodeAddr),
         note: String,
         keeps_tokens: bool,
-    ) {
+    ) -> AuditEntry {
         self.level = self.level.max(RECOVERY_LEVEL);
-        let stamp = self.begin_era(revision, at, self.era, ("restore", note), keeps_tokens);
+        let stamp = self.begin_era(revision, at, self.era, ("restore", note.clone()), keeps_tokens);
         self.ledger.set_restored(stamp.era);
         // Former members must not rejoin under their IDs.
         self.registry.joined.extend(self.registry.members.keys().chain([&member.0]));
         let now = ApplyTime { at, clock: self.clock(), stamp };
         self.set_members(now, &BTreeMap::from([member]), &mut Vec::new());
+        self.record_restore(revision, at, &note)
     }
 
     /// The lowest Raft term since the last restore; 0 if there was none.
@@ -74,7 +77,11 @@ impl ReplicatedState {
     #[must_use]
     pub fn lost_state(&self, edge: &Name, hello: &Hello) -> Option<LostState> {
         let (stamp, epoch) = hello.have.filter(|(stamp, _epoch)| stamp.era >= self.era)?;
-        let is_other = |record: &EpochRecord| record.epoch == epoch && record.stamp != stamp;
+        // Changes of minted keys advance the stamp within an epoch.
+        let is_of_keys =
+            |record: &EpochRecord| record.stamp < stamp && self.key_records.may_have_stamp(stamp);
+        let is_other =
+            |record: &EpochRecord| record.epoch == epoch && record.stamp != stamp && !is_of_keys(record);
         let receipts = hello.progress.as_ref().map(|progress| progress.receipts.as_slice());
         if stamp.era > self.era {
             Some(LostState::Era)

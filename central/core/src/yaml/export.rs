@@ -7,12 +7,13 @@ use base::{Amount, KeyHash, Unit};
 use serde_json::{Map, Value, json};
 use settings::decimal;
 use wire::catalog::{
-    Budget, BudgetMode, BudgetScope, Catalog, CatalogObject, Key, Limits, Model, Operation, Provider,
+    Budget, BudgetMode, BudgetScope, Catalog, CatalogObject, Key, Limits, Model, Operation, Owner, Provider,
     ProviderKey, Replica, Route, RouteStrategy, Tenant, Threshold, ThresholdAction, Window,
 };
 
 use super::{
-    accounts, apis, auth, errors, groups, mapping, network, overrides, prices, response, serving, traits,
+    access, accounts, apis, auth, errors, groups, mapping, network, overrides, prices, response, serving,
+    traits,
 };
 
 /// The whole configuration, as one file.
@@ -28,12 +29,14 @@ pub fn export(catalog: &Catalog) -> Value {
     Value::Object(file)
 }
 
-/// Like [`object`], with the fields that `catalog` stores as other objects.
+/// Like [`object`], with its owner and the fields that `catalog` stores as other objects.
 pub(crate) fn item(catalog: &Catalog, one: &CatalogObject) -> Value {
-    match one {
+    let form = match one {
         CatalogObject::Provider(provider) => with_limits(catalog, provider, object(one)),
         _other => object(one),
-    }
+    };
+    let owner = Some(catalog.owner(&one.id())).filter(|owner| *owner != Owner::Files);
+    with_fields(form, json!({ "owner": owner }))
 }
 
 /// One object, as an item of its list.
@@ -52,16 +55,21 @@ pub fn object(object: &CatalogObject) -> Value {
         CatalogObject::Provider(provider) => provider_json(provider),
         CatalogObject::Model(model) => {
             let own = with_fields(model_json(model), super::inference::to_json(&model.policy.inference));
+            let own = with_fields(own, access::audience_json(&model.policy.audience));
             with_fields(own, super::registry::to_json(&model.policy))
         }
         CatalogObject::Group(group) => {
-            with_fields(groups::to_json(group), super::strategies::to_json(group.policy.selection))
+            let own = with_fields(groups::to_json(group), access::audience_json(&group.policy.audience));
+            with_fields(own, super::strategies::to_json(group.policy.selection))
         }
         CatalogObject::Route(route) => {
             let own = super::rules::extended(route_json(route), &route.policy.rules);
+            let own = with_fields(own, access::audience_json(&route.policy.audience));
             with_fields(own, super::strategies::to_json(route.policy.selection))
         }
         CatalogObject::Budget(budget) => budget_json(budget),
+        CatalogObject::Issuer(issuer) => super::issuers::to_json(issuer),
+        CatalogObject::RoleBinding(binding) => super::role_bindings::to_json(binding),
     })
 }
 
@@ -75,6 +83,8 @@ pub(crate) const fn list_of(object: &CatalogObject) -> &'static str {
         CatalogObject::Group(_) => "groups",
         CatalogObject::Route(_) => "routes",
         CatalogObject::Budget(_) => "budgets",
+        CatalogObject::Issuer(_) => "issuers",
+        CatalogObject::RoleBinding(_) => "role_bindings",
     }
 }
 
@@ -86,6 +96,8 @@ fn tenant_json(tenant: &Tenant) -> Value {
         "weight": tenant.weight,
         "priority": tenant.priority.as_str(),
         "idempotency_fallback": tenant.idempotency_fallback.as_str(),
+        "models": access::list_json(&tenant.policy.models),
+        "client_certificates": tenant.policy.certificates.as_ref().map(super::certificates::to_json),
         "allow_shadow": tenant.policy.allows_shadow.then_some(true),
         "store_responses": tenant.storage.discards_responses.then_some(false),
         "provider_ids": super::storage::grants_json(&tenant.storage),
@@ -115,11 +127,13 @@ fn key_json(key: &Key) -> Value {
         "name": key.name,
         "tenant": key.tenant,
         "app": key.app,
-        "hash": hash_text(key.hash),
+        "hash": key.certificate().is_none().then(|| hash_text(key.hash)),
+        "certificate": key.certificate(),
         "limits": limits_json(&key.limits),
         "models": key.models,
         "debug": key.debug,
         "revoked": key.revoked,
+        "expires": key.expires().map(prices::instant_json),
         "priority": key.priority.as_str(),
     })
 }

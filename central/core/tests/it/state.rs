@@ -2,8 +2,12 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
+mod access;
+mod admin_tokens;
+mod audit;
 mod crashes;
 mod identities;
+mod issuers;
 mod recovery;
 mod registration;
 
@@ -80,6 +84,7 @@ fn key(revoked: bool) -> CatalogObject {
         revoked,
         priority: Priority::Interactive,
         policy: base::Since::default(),
+        lifecycle: base::Since::default(),
     })
 }
 

@@ -72,7 +72,7 @@ async fn save(admin: &AdminClient, file: &Path, local: bool) -> Result<BackupSum
         download(admin, &host, (file, &partial), local).await?;
         let backup = verify_with_progress(&host, &partial).await.map_err(|error| {
             CliError::local(format!("central sent an unusable backup: {error}"))
-                .hint(format!("{} is unchanged; the node's audit log has the reason", file.display()))
+                .hint(format!("{} is unchanged; the node's log output has the reason", file.display()))
         })?;
         let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
         host.disk().rename(&partial, file).await.map_err(|error| write_failure(file, &error))?;
@@ -150,7 +150,8 @@ fn show(heading: &str, summary: &BackupSummary, as_json: bool) -> CliResult {
 }
 
 fn describe(summary: &BackupSummary) {
-    let BackupSummary { manifest, bytes, keys, receipts, missing_entries, seal_keys } = summary;
+    let BackupSummary { manifest, bytes, keys, receipts, missing_entries, audit_records, seal_keys } =
+        summary;
     let taken = out::utc(manifest.created.as_millis());
     out::line(format_args!("  taken {taken} from {} of mesh {}", manifest.node, manifest.mesh));
     out::line(format_args!(
@@ -158,6 +159,7 @@ fn describe(summary: &BackupSummary) {
         manifest.era, manifest.epoch, manifest.revision, manifest.level
     ));
     out::line(format_args!("  {keys} keys, {receipts} receipts, {}", mebibytes(*bytes)));
+    out::line(format_args!("  {audit_records} audit records"));
     if !seal_keys.is_empty() {
         let ids: Vec<String> = seal_keys.iter().map(u32::to_string).collect();
         out::line(format_args!(

@@ -360,12 +360,14 @@ fn batch_endpoint(objects: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointReq
         connections: Gauge::default(),
         location: ClientLocation::Stored,
         share: None,
+        peer: None,
     });
     EndpointRequest {
         edge: Arc::clone(&objects.edge),
         objects: Arc::clone(objects),
         request: RequestId::default(),
         key: Ok(batch.api_key),
+        token: None,
         connection,
         head,
     }

@@ -25,7 +25,7 @@ pub(super) fn retain_usable(
         is_beyond_key.then_some(ExclusionReason::SubstituteBeyondKey)
     });
     if !is_any && offer.candidates().next().is_some() {
-        let message = "Your tenant replaces this model with others that the API key may not use. Ask your operator to add them to the key's `models`.";
+        let message = "Your tenant replaces this model with others that the API key may not use. Ask your operator to add them to the `models` of the key and of the tenant.";
         return Err(RouteError::Refused(Code::Forbidden, message.to_owned()));
     }
     if is_any && !left.require(|candidate, ()| candidate.not_live.map(ExclusionReason::NotLive)) {
@@ -68,7 +68,7 @@ pub(crate) fn is_in_any_scenario(
 
 fn leads_to(caller: &Caller, name: &ModelName, candidate: &ModelCandidate) -> bool {
     // All names of a wildcard model share its index.
-    let route = caller.snapshot().offer(name.as_str()).filter(|_route| candidate.matched.is_none());
+    let route = caller.offers().find_unlisted(name.as_str()).filter(|_route| candidate.matched.is_none());
     name.covers(candidate.served_name().as_str())
         || route.is_some_and(|route| route.candidates().any(|other| other.index == candidate.index))
 }

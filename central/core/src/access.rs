@@ -1,0 +1,18 @@
+//! Authorization at the admin API: the roles of a principal, what it may see, and what it may change.
+
+mod changes;
+mod epochs;
+mod grants;
+mod plans;
+mod rollback;
+mod tenant_admin;
+mod tokens;
+mod visibility;
+
+pub use changes::{ChangeAuthority, Denial, SecretOrigin};
+pub use epochs::visible_change_counts;
+pub use grants::{Grant, Grants, Permission, Principal, Reach, TokenIdentity};
+pub use rollback::{keep_withdrawn, rollback_errors};
+pub use tokens::{AdminToken, AdminTokenCommand, AdminTokenRejection, AdminTokens};
+pub(crate) use visibility::tenant_of_budget;
+pub use visibility::{is_visible, is_visible_id, is_visible_name, shown, tenant_of, view};

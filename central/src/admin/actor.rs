@@ -1,0 +1,106 @@
+//! The caller of an admin request, and the layer that identifies it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::middleware::{self, Next};
+use axum::response::Response;
+use base::Name;
+use central_core::ReplicatedState;
+use central_core::access::{Grants, Permission, Principal, Reach};
+use http_body_util::Limited;
+use wire::catalog::Catalog;
+
+use super::AdminState;
+use super::error::AdminError;
+
+/// Maximum size of a request by a caller without a role in the whole mesh, in bytes. Parsing files takes about thirty
+/// times their size in memory.
+pub(super) const MAX_TENANT_BODY_BYTES: usize = 4 * 1024 * 1024;
+
+/// The authenticated caller of one request.
+#[derive(Clone, Debug)]
+pub(crate) struct Actor {
+    /// The principal as text, recorded as the author of changes.
+    pub(crate) name: String,
+    pub(crate) principal: Principal,
+    /// The peer of the connection.
+    pub(crate) address: SocketAddr,
+    /// The roles according to this node's state when the request arrived.
+    pub(crate) grants: Grants,
+}
+
+impl Actor {
+    pub(crate) fn new(principal: Principal, address: SocketAddr, catalog: &Catalog) -> Self {
+        Self { name: principal.to_string(), grants: Grants::of(&principal, catalog), principal, address }
+    }
+
+    /// The actor's roles according to `catalog`.
+    pub(super) fn grants_in(&self, catalog: &Catalog) -> Grants {
+        Grants::of(&self.principal, catalog)
+    }
+
+    /// Refuses an actor who has `permission` in no scope.
+    pub(super) fn require(&self, permission: Permission) -> Result<(), AdminError> {
+        if self.grants.allows(permission) {
+            return Ok(());
+        }
+        Err(AdminError::forbidden(format!(
+            "{} lacks the permission {}; `portolan whoami` lists its roles",
+            self.name,
+            permission.as_str()
+        )))
+    }
+}
+
+/// Adds an [`Actor`] to each request of one connection. Roles are looked up each time, because a connection may outlast
+/// them.
+pub(super) fn authenticate(
+    router: Router,
+    admin: Arc<AdminState>,
+    certificate: Name,
+    address: SocketAddr,
+) -> Router {
+    router.layer(middleware::from_fn(move |request: Request, next: Next| {
+        let (admin, principal) = (Arc::clone(&admin), Principal::Certificate(certificate.clone()));
+        async move { run_as(&admin, principal, address, request, next).await }
+    }))
+}
+
+/// Whether a request changes nothing.
+pub(super) fn is_read(request: &Request) -> bool {
+    request.method().is_safe() || request.uri().path() == super::route::EXPLAIN_PATH
+}
+
+/// Runs a request with the roles of `principal`.
+///
+/// A node that has just started, or was cut off, may lack the binding that narrows a certificate. So it catches up before
+/// a write. A read may need no quorum, so its response is withheld if the handler's own catching up revealed fewer roles.
+pub(super) async fn run_as(
+    admin: &AdminState,
+    principal: Principal,
+    address: SocketAddr,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, AdminError> {
+    let is_read = is_read(&request);
+    if !is_read && !admin.overview.sessions.has_quorum() {
+        admin.consensus.read_index().await?;
+    }
+    let actor = Actor::new(principal, address, &admin.consensus.read(ReplicatedState::shared_catalog));
+    if actor.grants.reach(Permission::ReadConfig) != Reach::Mesh {
+        request = request.map(|body| Body::new(Limited::new(body, MAX_TENANT_BODY_BYTES)));
+    }
+    request.extensions_mut().insert(actor.clone());
+    let response = next.run(request).await;
+    if is_read {
+        let now = actor.grants_in(&admin.consensus.read(ReplicatedState::shared_catalog));
+        if !actor.grants.iter().all(|grant| now.covers(grant)) {
+            return Err(AdminError::unavailable("the caller's roles changed during the request; try again"));
+        }
+    }
+    Ok(response)
+}
