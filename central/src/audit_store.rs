@@ -148,7 +148,7 @@ impl AuditStore {
         let index = self.0.index.lock();
         let lacking = |number: u64| {
             let wanted = first_seq(number)..first_seq(number + 1).min(size);
-            (number, (wanted.end - wanted.start).saturating_sub(index.held(number, wanted.clone())))
+            (number, (wanted.end - wanted.start).saturating_sub(index.held(number, wanted)))
         };
         chunk_numbers(size).map(lacking).filter(|(_number, count)| *count > 0).collect()
     }

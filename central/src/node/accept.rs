@@ -112,7 +112,20 @@ impl MeshAcceptor {
         if !may_open(peer.role, opening) {
             return tracing::warn!(%peer, ?opening, "a node opened a stream that it may not open here");
         }
-        let ended = match opening {
+        if let Err(error) = self.serve_stream(connection, opening, sender, receiver).await {
+            tracing::debug!(%peer, ?opening, %error, "a mesh stream failed");
+        }
+    }
+
+    async fn serve_stream(
+        &self,
+        connection: &MeshConnection,
+        opening: StreamPurpose,
+        sender: FrameSender,
+        receiver: FrameReceiver,
+    ) -> Result<(), MeshError> {
+        let peer = connection.peer();
+        match opening {
             StreamPurpose::Control => {
                 self.sessions.serve(connection, sender, receiver).await;
                 Ok(())
@@ -147,9 +160,6 @@ impl MeshAcceptor {
             | StreamPurpose::Feedback(_)
             | StreamPurpose::Verification(_)
             | StreamPurpose::Health => Ok(()),
-        };
-        if let Err(error) = ended {
-            tracing::debug!(%peer, ?opening, %error, "a mesh stream failed");
         }
     }
 

@@ -48,14 +48,9 @@ impl NodeTasks {
         let links = PeerLinks::new(endpoint.clone());
         let sessions = EdgeSessions::new(&host, &consensus, stop.clone());
         let allowed_hosts = Arc::new(node.config.allowed_hosts.clone());
-        let regions = RegionScheduler::new(
-            &host,
-            &consensus,
-            &sessions,
-            metrics.plan(),
-            &allowed_hosts,
-            node.keys.clone(),
-        );
+        let keys = node.keys.clone();
+        let regions =
+            RegionScheduler::new(&host, &consensus, &sessions, metrics.plan(), &allowed_hosts, keys);
         let overview = StatusCollector {
             host: host.clone(),
             consensus: consensus.clone(),

@@ -78,8 +78,8 @@ mod tests {
 
     /// The address and the number of unread bytes; `None` for an error.
     fn parse(mut bytes: &[u8]) -> Option<(Option<IpAddr>, usize)> {
-        let address = read(&mut bytes).now_or_never().unwrap().ok()?;
-        Some((address, bytes.len()))
+        let Some(result) = read(&mut bytes).now_or_never() else { panic!("reading a slice does not wait") };
+        Some((result.ok()?, bytes.len()))
     }
 
     fn binary(head: [u8; 4], block: &[u8]) -> Vec<u8> {

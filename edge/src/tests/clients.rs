@@ -27,6 +27,7 @@ struct Authority {
     der: Vec<u8>,
 }
 
+#[expect(clippy::disallowed_methods, reason = "the keys of clients are not drawn by a node")]
 impl Authority {
     fn new() -> Self {
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());

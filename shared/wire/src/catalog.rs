@@ -505,7 +505,7 @@ impl Catalog {
             CatalogObject::Budget(budget) => drop(self.budgets.insert(budget.name.clone(), budget)),
             CatalogObject::Issuer(Only(issuer)) => drop(self.issuers.insert(issuer.name.clone(), issuer)),
             CatalogObject::RoleBinding(Only(binding)) => {
-                drop(self.role_bindings.insert(binding.name.clone(), binding))
+                drop(self.role_bindings.insert(binding.name.clone(), binding));
             }
         }
     }

@@ -64,7 +64,7 @@ impl KeyOperator {
         if let Some(lifetime) = lifetime {
             let end = SecretEnd { acknowledged: None, at: recorder.now() + lifetime };
             self.update(first, |secret| {
-                (secret.valid_until, secret.end) = (Some(asked + lifetime), Some(end))
+                (secret.valid_until, secret.end) = (Some(asked + lifetime), Some(end));
             });
         }
         if ![1, 2].contains(&(serial % 4)) {
@@ -82,7 +82,7 @@ impl KeyOperator {
         }
         let now = recorder.now();
         self.update(first, |secret| {
-            secret.end = Some(SecretEnd { acknowledged: Some(now), at: now + overlap })
+            secret.end = Some(SecretEnd { acknowledged: Some(now), at: now + overlap });
         });
         Some(())
     }
