@@ -234,7 +234,7 @@ impl ControlClient {
 
     async fn serve(&self, connection: &MeshConnection, stop: &StopToken) -> SessionEnd {
         let mut advertised = self.session.advertised();
-        let session = pump::run(&self.host, &self.session, connection);
+        let session = pump::run(&self.host, &self.session, self.links.endpoint().directory(), connection);
         tokio::pin!(session);
         tokio::select! {
             biased;

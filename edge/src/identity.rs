@@ -38,7 +38,7 @@ const AZURE_KEY_HEADER: &str = "api-key";
 /// Browsers cannot set WebSocket headers, so OpenAI's clients send the key as a subprotocol with this prefix.
 pub(crate) const KEY_PROTOCOL: &str = "openai-insecure-api-key.";
 
-/// Longer values are rejected without being hashed, unless they look like a JWT.
+/// A longer value is a token: a JWT, or one that is refused without being hashed.
 const MAX_KEY_BYTES: usize = 512;
 
 /// The reason why a client is not authenticated or not allowed at this edge.
@@ -246,7 +246,7 @@ fn credential(sent: &[u8]) -> Result<Credential, AuthError> {
     } else if sent.len() <= MAX_KEY_BYTES {
         Ok(Credential::Key(hash(sent)))
     } else {
-        Err(AuthError::Malformed)
+        Err(AuthError::InvalidToken)
     }
 }
 
@@ -310,7 +310,7 @@ mod tests {
         assert_eq!(bearer("Bearer sk-revoked"), AuthError::Revoked);
         let twice = [("authorization", "Bearer sk-test"), ("authorization", "Bearer sk-other")];
         assert_eq!(refused(&twice), AuthError::Malformed);
-        assert_eq!(refused(&[("x-api-key", &"k".repeat(MAX_KEY_BYTES + 1))]), AuthError::Malformed);
+        assert_eq!(refused(&[("x-api-key", &"k".repeat(MAX_KEY_BYTES + 1))]), AuthError::InvalidToken);
         assert_eq!(refused(&[("x-api-key", " ")]), AuthError::Missing);
     }
 

@@ -51,6 +51,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::PaceIgnored => &["provider-keys"],
         Mutant::UnreachableEdgeIgnored | Mutant::MissedHeartbeatsIgnored => &["servers-register"],
         Mutant::MintedChangesLost | Mutant::ExpiryIgnored => &["minted-keys"],
+        Mutant::CachedTokenNeverExpires | Mutant::IssuerChangeIgnored => &["client-tokens"],
         Mutant::ChargedKeyFreed => &["repeated-calls"],
         Mutant::UsageNotAwaited => &["tenants-close-early"],
         Mutant::GrantNotAwaited => &["tenants-each-leader"],

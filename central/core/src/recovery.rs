@@ -44,6 +44,8 @@ pub enum RecoveryStep {
     Leases(Vec<LeaseRecord>),
     /// The edge has reported everything.
     Reported,
+    /// Revokes the certificates of these operators. It precedes [`Self::Reported`].
+    RevokeOperators(Vec<Name>),
 }
 
 /// The evidence that central's state lacks something that it once told an edge.

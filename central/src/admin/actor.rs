@@ -79,6 +79,7 @@ pub(super) fn is_read(request: &Request) -> bool {
 ///
 /// A node that has just started, or was cut off, may lack the binding that narrows a certificate. So it catches up before
 /// a write. A read may need no quorum, so its response is withheld if the handler's own catching up revealed fewer roles.
+/// The same holds for the revocation of a certificate and for an issuer's deny-list.
 pub(super) async fn run_as(
     admin: &AdminState,
     principal: Principal,
@@ -90,6 +91,7 @@ pub(super) async fn run_as(
     if !is_read && !admin.overview.sessions.has_quorum() {
         admin.consensus.read_index().await?;
     }
+    refuse_barred(admin, &principal)?;
     let actor = Actor::new(principal, address, &admin.consensus.read(ReplicatedState::shared_catalog));
     if actor.grants.reach(Permission::ReadConfig) != Reach::Mesh {
         request = request.map(|body| Body::new(Limited::new(body, MAX_TENANT_BODY_BYTES)));
@@ -97,10 +99,21 @@ pub(super) async fn run_as(
     request.extensions_mut().insert(actor.clone());
     let response = next.run(request).await;
     if is_read {
+        refuse_barred(admin, &actor.principal)?;
         let now = actor.grants_in(&admin.consensus.read(ReplicatedState::shared_catalog));
         if !actor.grants.iter().all(|grant| now.covers(grant)) {
             return Err(AdminError::unavailable("the caller's roles changed during the request; try again"));
         }
     }
     Ok(response)
+}
+
+fn refuse_barred(admin: &AdminState, principal: &Principal) -> Result<(), AdminError> {
+    match principal {
+        _any if !admin.consensus.read(|state| state.is_barred(principal)) => Ok(()),
+        Principal::Certificate(name) => {
+            Err(AdminError::revoked(&format!("the certificate of {name} is revoked")))
+        }
+        Principal::User { .. } | Principal::Token(_) => Err(AdminError::unauthenticated()),
+    }
 }

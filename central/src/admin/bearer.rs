@@ -15,7 +15,7 @@ use base::{KeyHash, Mono, WallMs};
 use central_core::ReplicatedState;
 use central_core::access::{AdminTokenCommand, Permission, Principal};
 use central_core::audit::{AuditActor, AuditEvent};
-use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method};
 use jwt::{Purpose, TokenError};
 use runtime::Lock;
@@ -275,7 +275,7 @@ impl AdminState {
         if self.bearers.may_warn(self.host.now()) {
             tracing::warn!(target: "audit", %peer, action = "sign in", %why, "refused");
         }
-        ([(WWW_AUTHENTICATE, "Bearer realm=\"portolan\"")], AdminError::unauthenticated()).into_response()
+        AdminError::unauthenticated().into_response()
     }
 }
 

@@ -45,6 +45,14 @@ impl AdminError {
         Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", "the bearer token is missing or not valid")
     }
 
+    /// The caller's certificate is revoked.
+    pub(super) fn revoked(why: &str) -> Self {
+        let message = format!(
+            "{why}; issue a certificate under another name with `portolan pki issue --role operator`"
+        );
+        Self::new(StatusCode::FORBIDDEN, "revoked", message)
+    }
+
     /// The caller's roles do not permit the request.
     pub(super) fn forbidden(message: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, "forbidden", message)
@@ -107,7 +115,9 @@ impl AdminError {
 impl IntoResponse for AdminError {
     fn into_response(self) -> Response {
         let text = axum::Extension(ErrorText(self.message()));
-        (self.status, text, Json(self.body)).into_response()
+        let challenge = (self.status == StatusCode::UNAUTHORIZED)
+            .then_some([(http::header::WWW_AUTHENTICATE, "Bearer realm=\"portolan\"")]);
+        (self.status, text, challenge, Json(self.body)).into_response()
     }
 }
 

@@ -14,7 +14,6 @@ use central_core::access::Permission;
 use central_core::audit::{AuditActor, AuditEvent};
 use central_core::identities::{IdentityCommand, IdentityRejection, TokenRecord, TokenTerms};
 use central_core::{Command, CommandReply, ReplicatedState};
-use http::StatusCode;
 use mesh::join::{JoinToken, hash, token_id};
 use mesh::pki::{self, IssuedCertificate};
 use wire::identity::IssuerTerms;
@@ -79,11 +78,7 @@ pub(super) fn refuse_revoked(
         async move {
             let Err(why) = checked else { return next.run(request).await };
             tracing::warn!(target: "audit", %why, "refused");
-            let message = format!(
-                "{why}; issue a certificate under another name with `portolan pki issue --role operator`"
-            );
-            let body = api::ErrorResponse { code: "revoked".to_owned(), message, faults: Vec::new() };
-            (StatusCode::FORBIDDEN, Json(body)).into_response()
+            AdminError::revoked(&why.to_string()).into_response()
         }
     }))
 }

@@ -172,7 +172,7 @@ impl AdminState {
 fn requested_grant(request: &api::CreateAdminTokenRequest) -> Result<Option<Grant>, AdminError> {
     let Some(given) = &request.role else {
         return match request.tenant {
-            Some(_) => Err(AdminError::bad_request("tenant: needs `role`")),
+            Some(_) => Err(AdminError::invalid("tenant: needs `role`", Vec::new())),
             None => Ok(None),
         };
     };
@@ -180,10 +180,8 @@ fn requested_grant(request: &api::CreateAdminTokenRequest) -> Result<Option<Gran
     let possible = || AdminRole::ALL.into_iter().filter(move |role| role.has_scope(in_tenant));
     let role = possible().find(|role| role.as_str() == given.as_str()).ok_or_else(|| {
         let (scope, names) = (if in_tenant { "with" } else { "without" }, possible().map(AdminRole::as_str));
-        AdminError::bad_request(format!(
-            "role: {scope} `tenant`, must be one of {}",
-            names.collect::<Vec<_>>().join(", ")
-        ))
+        let names = names.collect::<Vec<_>>().join(", ");
+        AdminError::invalid(format!("role: {scope} `tenant`, must be one of {names}"), Vec::new())
     })?;
     Ok(Some(Grant { role, tenant: request.tenant.clone() }))
 }
@@ -215,8 +213,9 @@ fn delegate(
     }
     let identity = TokenIdentity { name, grant, creator: creator.with_bound_groups(catalog) };
     if identity.roles(catalog).iter().next().is_none() {
-        return Err(AdminError::bad_request(
+        return Err(AdminError::invalid(
             "the token would have no role; give it one of yours, or first name it in a role binding",
+            Vec::new(),
         ));
     }
     Ok(identity)

@@ -38,7 +38,7 @@ pub struct RestoreTarget {
     pub id: NodeId,
     /// The node's name, region and address.
     pub node: NodeAddr,
-    /// Whether the backup's join and registration tokens stay valid, although some may have been revoked since.
+    /// Whether the backup's tokens stay valid, although some may have been revoked since.
     pub keeps_tokens: bool,
 }
 
@@ -101,6 +101,10 @@ pub async fn restore(
     let has_usage = staged?;
 
     let VerifiedBackup { mut state, applied, summary, .. } = backup;
+    // The node's saved directory is newer than the backup, unless the node is new.
+    let saved = mesh::PeerDirectory::default();
+    saved.restore(host, data).await;
+    state.revoke_operators(host.wall(), &saved.revoked_operators());
     let note = format!("restore a backup of epoch {} from {}", summary.manifest.epoch, summary.manifest.node);
     let record =
         state.restore(revision, host.wall(), (target.id, target.node.clone()), note, target.keeps_tokens);

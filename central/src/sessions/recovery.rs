@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::{BudgetId, Epoch, Era, KeyHash, Name, Only, Role, WallMs};
+use central_core::identities::MAX_REVOCATIONS;
 use central_core::recovery::{EdgeKeys, LostState, RecoveryCommand, RecoveryStep};
 use central_core::{Command, CommandRejection, CommandReply, ReplicatedState};
 use mesh::{FrameReceiver, FrameSender};
@@ -36,6 +37,7 @@ struct EdgeRecords {
     keys: BTreeMap<KeyHash, bool>,
     budgets: BTreeMap<BudgetId, Name>,
     leases: Vec<LeaseRecord>,
+    revoked_operators: Vec<Name>,
     summary: RecordsSummary,
 }
 
@@ -139,6 +141,9 @@ impl EdgeSessions {
                 RecordsPart::Keys(rows) => records.keys.extend(rows),
                 RecordsPart::Budgets(rows) => records.budgets.extend(rows),
                 RecordsPart::Leases(rows) => records.leases.extend(rows),
+                RecordsPart::RevokedOperators(names) => {
+                    records.revoked_operators = names.into_iter().take(MAX_REVOCATIONS).collect();
+                }
                 RecordsPart::End(summary) => return Ok(EdgeRecords { summary, ..records }),
             }
         }
@@ -176,7 +181,7 @@ impl EdgeSessions {
     }
 
     async fn commit_records(&self, edge: &Name, hello: &Hello, records: EdgeRecords) -> Result<(), String> {
-        let EdgeRecords { keys, budgets, mut leases, summary } = records;
+        let EdgeRecords { keys, budgets, mut leases, revoked_operators, summary } = records;
         let consensus = &self.shared.consensus;
         let (era, history, catalog, known) = consensus
             .read(|state| (state.era(), state.history().clone(), state.shared_catalog(), state.revoked()));
@@ -195,6 +200,9 @@ impl EdgeSessions {
         });
         let (revoked, leases) = compared.await.map_err(|_gone| "the node is stopping".to_owned())?;
 
+        if !revoked_operators.is_empty() {
+            self.commit_step(edge, era, RecoveryStep::RevokeOperators(revoked_operators)).await?;
+        }
         for hashes in revoked.chunks(REVOCATIONS_PER_ENTRY) {
             self.commit_step(edge, era, RecoveryStep::Revoke(hashes.to_vec())).await?;
         }

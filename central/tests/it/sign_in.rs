@@ -128,6 +128,8 @@ async fn an_issuer_opens_the_listener_to_its_access_tokens_and_every_other_token
         access_token(&json!({"aud": ["admin", "edge"]})),
         access_token(&json!({"iss": "https://other.test"})),
         access_token(&json!({"padding": "x".repeat(jwt::MAX_TOKEN_BYTES)})),
+        access_token(&json!({"padding": "x".repeat(200_000)})),
+        "x".repeat(200_000),
         format!("{}.", with_algorithm("none").rsplit_once('.').unwrap().0),
         with_algorithm("HS256"),
         TestSigner::new(2).sign(&claims(&json!({}))),
@@ -153,9 +155,9 @@ async fn a_token_never_has_more_than_its_creator() {
     for (request, status) in [
         (json!({"name": "ci", "role": "viewer"}), 403),
         (json!({"name": "ci", "role": "admin", "tenant": "globex"}), 404),
-        (json!({"name": "ci", "role": "viewer", "tenant": "acme"}), 400),
+        (json!({"name": "ci", "role": "viewer", "tenant": "acme"}), 422),
         (json!({"name": "ci", "role": "member", "tenant": "acme", "expires_in_s": 0}), 400),
-        (json!({"name": "deploy"}), 400),
+        (json!({"name": "deploy"}), 422),
     ] {
         assert_eq!(post(&world, &ann, TOKENS, request.clone()).await.0, status, "{request}");
     }

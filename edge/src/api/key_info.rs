@@ -15,6 +15,7 @@ use wire::spend::SpendReply;
 
 use super::{EndpointRequest, info};
 use crate::identity::Caller;
+use crate::identity::verifier::SentToken;
 use crate::ingress::headers;
 use crate::pipeline::HandlerResult;
 use crate::pipeline::services::Edge;
@@ -47,12 +48,14 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
     let budgets: Vec<_> =
         budgets.iter().zip(&accounts).map(|(budget, account)| budget_json(edge, budget, *account)).collect();
     let key = principal.definition(caller.snapshot().catalog());
+    let of_token = endpoint.token.as_ref().filter(|_token| caller.external().is_some());
+    let expires = of_token.map_or(principal.valid_until, SentToken::expiry);
     let body = json!({
         "object": "key",
         "name": principal.key,
         "tenant": principal.tenant,
         "app": principal.app,
-        "expires_at": principal.valid_until.map(seconds),
+        "expires_at": expires.map(seconds),
         "models": key.and_then(|key| key.models.as_ref()),
         "edge": edge.node,
         "central_reachable": is_reachable,

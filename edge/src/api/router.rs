@@ -9,8 +9,10 @@ use http::{HeaderMap, HeaderName, Request, Response};
 
 use crate::api::stored::{self, StoredObjects};
 use crate::api::{EndpointRequest, cors, count_tokens, info};
-use crate::identity;
-use crate::ingress::{self, CallKind, ConnectionInfo, PathMatch, RequestBody, ResponseBody, headers};
+use crate::identity::{self, AuthError};
+use crate::ingress::{
+    self, CallKind, ConnectionInfo, PathError, PathMatch, RequestBody, ResponseBody, headers,
+};
 use crate::pipeline;
 use crate::pipeline::arrival::{self, Arrival};
 use crate::pipeline::observe::failures;
@@ -89,6 +91,10 @@ pub(crate) async fn handle(
         Ok(PathMatch::Health) => Ok(info::health()),
         Ok(PathMatch::Ready) => Ok(info::ready(&edge)),
         Ok(PathMatch::Metrics) => info::metrics(&edge, &head.headers),
+        // An oversized token gets the response of every other bad token.
+        Err(PathError::HeadersTooLarge { .. }) if key == Err(AuthError::InvalidToken) => {
+            Err(AuthError::InvalidToken.into())
+        }
         Err(no_call) => Err(no_call.into()),
     };
     let mut response = handled.unwrap_or_else(|rejection| {

@@ -4,10 +4,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
+use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, PeerDirectory};
 use runtime::Host;
 use wire::control::{StreamPurpose, ToCentral, ToEdge};
 use wire::frame::FrameKind;
+use wire::recovery::RecordsPart;
 
 use super::SessionEnd;
 use super::session::{ControlSession, SessionStep};
@@ -22,7 +23,12 @@ const BATCH_DELAY: Duration = Duration::from_millis(5);
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(host: &Host, session: &ControlSession, connection: &MeshConnection) -> SessionEnd {
+pub(super) async fn run(
+    host: &Host,
+    session: &ControlSession,
+    directory: &PeerDirectory,
+    connection: &MeshConnection,
+) -> SessionEnd {
     let opened = host.timeout(WELCOME_TIMEOUT, connection.open(StreamPurpose::Control)).await;
     let (mut sender, mut receiver) = match opened {
         Ok(Ok(stream)) => stream,
@@ -33,7 +39,7 @@ pub(super) async fn run(host: &Host, session: &ControlSession, connection: &Mesh
     tokio::select! {
         biased;
         ended = read(host, session, &mut receiver, &records_wanted) => ended,
-        written = write(host, session, &mut sender, &records_wanted) => match written {
+        written = write(host, session, directory, &mut sender, &records_wanted) => match written {
             Ok(()) => SessionEnd::Left,
             Err(error) => SessionEnd::Lost(error.to_string()),
         },
@@ -82,6 +88,7 @@ async fn read(
 async fn write(
     host: &Host,
     session: &ControlSession,
+    directory: &PeerDirectory,
     sender: &mut FrameSender,
     records_wanted: &AtomicBool,
 ) -> Result<(), MeshError> {
@@ -89,6 +96,10 @@ async fn write(
     loop {
         if records_wanted.swap(false, Ordering::Relaxed) {
             tracing::warn!("central has lost part of its state; reporting this edge's keys and leases");
+            let revoked = directory.revoked_operators();
+            if !revoked.is_empty() {
+                sender.send(FrameKind::RPC_REPLY, &RecordsPart::RevokedOperators(revoked)).await?;
+            }
             // The work is interrupted only when the process ends.
             for part in host.compute(session.records()).await.unwrap_or_default() {
                 sender.send(FrameKind::RPC_REPLY, &part).await?;

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use base::{KeyHash, Mono, Name};
+use base::{KeyHash, Mono, Name, WallMs};
 use jwt::TokenError;
 use runtime::{Host, Lock};
 use telemetry::metrics::EdgeMetrics;
@@ -36,6 +36,13 @@ const MAX_DELAYED: usize = 1_024;
 /// A credential that has the outline of a JWT. Cheap to clone.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct SentToken(pub(super) Arc<[u8]>);
+
+impl SentToken {
+    /// The claim `exp`, which is to be trusted only if the token was verified.
+    pub(crate) fn expiry(&self) -> Option<WallMs> {
+        jwt::unverified_expiry(&self.0)
+    }
+}
 
 impl fmt::Debug for SentToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -77,8 +77,10 @@ impl TokenCache {
     pub fn find(&self, token: &[u8], snapshot: &ConfigSnapshot, now: WallMs) -> Option<KeyHash> {
         let (shard, fingerprint) = self.locate(token)?;
         let cached = shard.lock().get(fingerprint)?;
-        (now < cached.valid_until && cached.issuers_version == snapshot.issuers_version())
-            .then_some(cached.caller)
+        let is_valid = now < cached.valid_until || base::mutant!(CachedTokenNeverExpires);
+        let is_current =
+            cached.issuers_version == snapshot.issuers_version() || base::mutant!(IssuerChangeIgnored);
+        (is_valid && is_current).then_some(cached.caller)
     }
 
     /// Verifies a token, remembers it, and returns the hash under which `snapshot` has its principal.

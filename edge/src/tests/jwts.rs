@@ -19,7 +19,7 @@ async fn start() -> TwoEdgeSetup {
     let jwks = jwt::write_key_set(&[TestSigner::new(1).public_key()]);
     let with_issuer = stage::catalog(&format!(
         "issuers: [{{name: corp, url: idp, jwks: '{jwks}', algorithms: [EdDSA], audiences: [gateway], \
-         clients: [{{name: all, tenant: acme, app: web, user_claim: sub}}]}}]"
+         clients: [{{name: all, tenant: acme, app: web, user_claim: sub, models: [m]}}]}}]"
     ));
     let issuer = with_issuer.object(&ObjectId::Issuer(base::Only("corp".parse().unwrap()))).unwrap();
     for edge in [&setup.here, &setup.there] {
@@ -42,7 +42,7 @@ fn chat() -> Value {
 }
 
 #[tokio::test]
-async fn a_call_is_billed_to_the_tokens_user_and_all_bad_tokens_get_the_same_refusal() {
+async fn a_token_is_billed_to_its_user_and_told_its_terms_and_all_bad_ones_get_the_same_refusal() {
     let setup = start().await;
     let call = |changes: Value| signed(setup.post(CHAT, chat().to_string()), &changes);
     let as_another = with(call(json!({})), "x-portolan-user", "bob");
@@ -59,6 +59,24 @@ async fn a_call_is_billed_to_the_tokens_user_and_all_bad_tokens_get_the_same_ref
         let refused = setup.ask(call(changes)).await;
         assert_eq!(refused.json()["error"]["message"], expired.json()["error"]["message"]);
     }
+    let opaque = |size| {
+        with(setup.post(CHAT, chat().to_string()), "authorization", &format!("Bearer {}", "x".repeat(size)))
+    };
+    for oversized in [opaque(600), opaque(60_000), call(json!({ "padding": "x".repeat(40_000) }))] {
+        let refused = setup.ask(oversized).await;
+        assert_eq!(refused.error(), expired.error());
+        assert_eq!(refused.json()["error"]["message"], expired.json()["error"]["message"]);
+    }
+    let with_filler = with(call(json!({})), "x-filler", &"x".repeat(40_000));
+    assert_eq!(setup.ask(with_filler).await.error(), (431, "headers_too_large".to_owned()));
+
+    let info =
+        setup.ask(signed(setup.here.caller().get("/v1/key"), &json!({ "exp": 4_000_000_000_u64 }))).await;
+    let info = info.json();
+    assert_eq!(
+        [&info["name"], &info["tenant"], &info["app"], &info["models"], &info["expires_at"]],
+        [&json!("jwt.corp"), &json!("acme"), &json!("web"), &json!(["m"]), &json!(4_000_000_000_u64)]
+    );
 }
 
 #[tokio::test]

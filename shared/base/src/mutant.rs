@@ -135,6 +135,10 @@ mutants! {
     MintedChangesLost,
     /// An edge accepts a secret after its expiry or the end of its overlap.
     ExpiryIgnored,
+    /// An edge accepts a remembered JWT after its expiry, or after its issuer's keys have become stale.
+    CachedTokenNeverExpires,
+    /// An edge accepts a remembered JWT after its signing key was withdrawn.
+    IssuerChangeIgnored,
     /// A change of a tenant's objects leaves no audit record.
     TenantChangeNotAudited,
 }

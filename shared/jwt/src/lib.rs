@@ -18,7 +18,7 @@ pub use claims::Claims;
 pub use discovery::{Discovery, check_url, discovery_url};
 pub use key_set::{MAX_KEYS, read_key_set, write_key_set};
 pub use mapping::{ClientIdentity, map_client};
-pub use verify::{Purpose, VerifiedToken, looks_like_token, verify};
+pub use verify::{Purpose, VerifiedToken, looks_like_token, unverified_expiry, verify};
 
 /// Longer tokens are refused without being decoded.
 pub const MAX_TOKEN_BYTES: usize = 16 * 1024;

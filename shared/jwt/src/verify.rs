@@ -73,6 +73,12 @@ pub fn verify<'a>(
     Ok(VerifiedToken { issuer, subject, expires, claims })
 }
 
+/// The claim `exp` of a token, without any check.
+#[must_use]
+pub fn unverified_expiry(token: &[u8]) -> Option<WallMs> {
+    decode(token)?.claims.time("exp").ok()?
+}
+
 /// The parts of a token, none of which is checked yet.
 struct DecodedToken<'a> {
     header: Value,

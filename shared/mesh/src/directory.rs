@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, Stamp, WallMs};
+use base::{Name, Role, Stamp, WallMs};
 use runtime::{Host, Lock};
 use tokio::sync::Notify;
 use wire::codec;
@@ -50,6 +50,14 @@ impl PeerDirectory {
     #[must_use]
     pub fn current(&self) -> Arc<NodeDirectory> {
         Arc::clone(&self.state.lock().current)
+    }
+
+    /// The operators whose certificates are revoked.
+    #[must_use]
+    pub fn revoked_operators(&self) -> Vec<Name> {
+        let current = self.current();
+        let of_operators = current.revoked.iter().filter(|revoked| revoked.role == Role::Operator);
+        of_operators.map(|revoked| revoked.node.clone()).collect()
     }
 
     /// Installs a directory unless it is older than the one in force, and closes the connections that it revokes.

@@ -33,6 +33,8 @@ pub enum RecordsPart {
     Leases(Vec<LeaseRecord>),
     /// The last part.
     End(RecordsSummary),
+    /// Names of the operators whose certificates are revoked.
+    RevokedOperators(Vec<Name>),
 }
 
 /// An edge's counters of one lease, in the budget's unit. `receipted ≤ spent ≤ leased`.

@@ -99,6 +99,17 @@ impl AdminTokens {
         Ok(())
     }
 
+    /// Revokes every valid token.
+    pub(crate) fn revoke_all(&mut self, now: WallMs) {
+        let valid: Vec<KeyHash> =
+            self.0.iter().filter(|(_hash, token)| token.is_valid(now)).map(|(hash, _token)| *hash).collect();
+        for hash in &valid {
+            if let Some(token) = self.0.get_mut(hash) {
+                token.revoked = Some(now);
+            }
+        }
+    }
+
     fn create(&mut self, now: WallMs, hash: KeyHash, new: &AdminToken) -> Result<(), AdminTokenRejection> {
         if self.0.contains_key(&hash) {
             return Ok(());

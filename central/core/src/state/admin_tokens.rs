@@ -32,7 +32,8 @@ impl ReplicatedState {
     }
 
     /// Whether a principal can no longer authenticate. Whoever stole its credentials may have created tokens with them.
-    fn is_barred(&self, principal: &Principal) -> bool {
+    #[must_use]
+    pub fn is_barred(&self, principal: &Principal) -> bool {
         match principal {
             Principal::Certificate(name) => {
                 self.identities.revoked.contains_key(&(Role::Operator, name.clone()))
@@ -41,7 +42,7 @@ impl ReplicatedState {
                 let issuer = self.catalog().issuers.get(issuer);
                 issuer.is_none_or(|issuer| issuer.sign_in.is_none() || issuer.deny.subjects.contains(subject))
             }
-            Principal::Token(_) => true,
+            Principal::Token(token) => self.is_barred(&token.creator),
         }
     }
 

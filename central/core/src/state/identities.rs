@@ -7,8 +7,8 @@ use base::{KeyHash, Name, Only, Role, WallMs};
 
 use super::{ApplyTime, ReplicatedState};
 use crate::identities::{
-    Identities, IdentityCommand, IdentityRejection, JoinRecord, MAX_TOKENS, NameRecord, RevokedIdentity,
-    TokenRecord, TokenTerms,
+    Identities, IdentityCommand, IdentityRejection, JoinRecord, MAX_REVOCATIONS, MAX_TOKENS, NameRecord,
+    RevokedIdentity, TokenRecord, TokenTerms,
 };
 use crate::{CommandRejection, CommandReply, StateEffect};
 
@@ -190,6 +190,18 @@ impl ReplicatedState {
             edge.left = true;
         }
         Ok(true)
+    }
+
+    /// Repeats revocations of operators' certificates that a backup lacks. Returns whether one was new. They fill at most
+    /// half of the list, so that an edge that reports invented names can still be revoked.
+    pub fn revoke_operators(&mut self, at: WallMs, names: &[Name]) -> bool {
+        let mut has_changed = false;
+        for name in names {
+            if self.identities.revoked.len() < MAX_REVOCATIONS / 2 {
+                has_changed |= self.revoke_identity(at, Role::Operator, name) == Ok(true);
+            }
+        }
+        has_changed
     }
 
     /// The ledger keeps its record of the edge, so that incarnation numbers are never reused under the name.

@@ -22,7 +22,7 @@ const ERA_SHIFT: u32 = 20;
 
 impl ReplicatedState {
     /// Turns the state of a backup into that of a new era, which begins at `revision` with `member` as its only member.
-    /// Join and registration tokens are revoked unless `keeps_tokens` is set.
+    /// Join, registration and admin tokens are revoked unless `keeps_tokens` is set.
     /// Returns the audit record of the restore.
     pub fn restore(
         &mut self,
@@ -115,6 +115,12 @@ impl ReplicatedState {
                 self.ledger.await_peers(edge, peers);
                 self.ledger.adopt_incarnations(edge, *last, open);
             }
+            RecoveryStep::RevokeOperators(names) => {
+                // Any edge can begin an era, and a stolen one must not be able to lock the operators out.
+                if self.ledger.restored() == self.era && self.revoke_operators(now.at, names) {
+                    self.nodes_changed(now, effects);
+                }
+            }
             RecoveryStep::Leases(leases) => self.ledger.adopt_leases(edge, leases),
             RecoveryStep::Reported => self.ledger.set_reported(edge),
         }
@@ -144,6 +150,7 @@ impl ReplicatedState {
         let mut next = Catalog { epoch, ..Catalog::clone(&self.catalog) };
         if !keeps_tokens {
             self.identities.tokens.clear();
+            self.admin_tokens.0.revoke_all(at);
             crate::registration::revoke_all(&mut next);
         }
         let (forward, back) = (Arc::new(self.catalog.changes_to(&next)), next.changes_to(&self.catalog));

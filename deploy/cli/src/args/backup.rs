@@ -58,7 +58,7 @@ pub(crate) struct RestoreArgs {
     /// Restore although the sealing keys are lost; provider credentials must then be applied again
     #[arg(long)]
     pub(crate) without_seal_keys: bool,
-    /// Keep join and registration tokens, including those that were revoked after the backup
+    /// Keep join, registration and admin tokens, including those that were revoked after the backup
     #[arg(long)]
     pub(crate) keep_tokens: bool,
     /// Do not ask before replacing existing data

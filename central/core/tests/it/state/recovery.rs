@@ -1,6 +1,7 @@
 //! Eras: fenced leases, adopted counters, recovered revocations, and the detection of lost entries.
 
 use base::{Amount, BudgetId, Era, Incarnation, NodeId, Only, RequestId, Role, Since, Unit, WindowId};
+use central_core::access::{AdminToken, AdminTokenCommand, Principal, TokenIdentity};
 use central_core::ledger::{Decision, DecisionKind, LedgerRow};
 use central_core::recovery::{EdgeKeys, LostState, RecoveryCommand, RecoveryStep};
 use central_core::yaml::RevokedSecrets as _;
@@ -43,6 +44,32 @@ fn strict_credit_waits_for_every_edge_and_no_receipt_counts_twice() {
     );
     assert!(row.balanced);
     assert!((1..=250).contains(&request(&mut log, "e1", Incarnation(2), 1_000)));
+}
+
+#[test]
+fn a_restore_ends_admin_tokens_and_an_edge_then_revokes_operators_once_within_a_limit() {
+    let (mut log, hash, at) = (backed_up(), KeyHash([1; 32]), WallMs::from_millis);
+    let operator = |text: &str| Principal::Certificate(name(text));
+    let identity = TokenIdentity { name: name("ci"), grant: None, creator: operator("ann") };
+    let token = AdminToken { identity, created: at(0), expires: at(99_000), revoked: None, last_used: None };
+    log.apply(Command::AdminToken(Only(AdminTokenCommand::Create(hash, Box::new(token)))));
+    assert!(log.state.usable_admin_token(&hash, at(9_000)).is_ok());
+    restore(&mut log);
+    assert_eq!(log.state.usable_admin_token(&hash, at(9_000)).unwrap_err(), "token ci is revoked");
+
+    let revokes = |log: &mut Log, edge: &str, who: &str| {
+        step(log, edge, RecoveryStep::RevokeOperators(vec![name(who)]));
+        log.state.is_barred(&operator(who))
+    };
+    assert!(revokes(&mut log, "e1", "ann"));
+    step(&mut log, "e1", RecoveryStep::Reported);
+    assert!(!revokes(&mut log, "e1", "bob"), "e1 has reported");
+    let mut flooded = log.state.clone();
+    flooded.revoke_operators(at(0), &(0..5_000).map(|n| name(&format!("n{n}"))).collect::<Vec<_>>());
+    assert_eq!(flooded.identities().revoked.len(), 2_048);
+    let era = log.state.era();
+    step(&mut log, "e2", RecoveryStep::RaiseEra(era));
+    assert!(!revokes(&mut log, "e2", "bob"), "an edge began this era");
 }
 
 #[test]

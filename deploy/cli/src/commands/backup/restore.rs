@@ -184,10 +184,12 @@ fn show(report: &RestoreReport, arguments: &RestoreArgs) {
         "  - Credit that an edge held then, and no longer remembers, counts as spent: see `portolan ledger check`.",
         "  - New keys, budgets, provider credentials and other changes are lost. Apply your files again.",
         "  - Node certificates that were revoked since are valid again. Revoke them again.",
+        "  - So are operators' certificates, unless this node or an edge that attaches knows of the revocation.",
+        "  - Role bindings, issuers and their deny-lists are those of the backup. Apply your files again.",
         if arguments.keep_tokens {
-            "  - Join and registration tokens that were revoked since are valid again. Revoke them again."
+            "  - Join and registration tokens that were revoked since are valid again, and so are admin tokens. Revoke them again."
         } else {
-            "  - All join and registration tokens are revoked, and registered replicas are removed. Create new tokens, or restore again with --keep-tokens."
+            "  - All join and registration tokens are revoked, so are all admin tokens, and registered replicas are removed. Create new tokens, or restore again with --keep-tokens."
         },
     ] {
         out::line(line);
