@@ -104,6 +104,7 @@ pub struct Deployment {
     stoppers: Arc<Lock<BTreeMap<String, StopHandle>>>,
     ended: Arc<Lock<Vec<String>>>,
     operator: SimOperator,
+    authority: Arc<SimCa>,
 }
 
 /// A node's machine and kind.
@@ -162,9 +163,14 @@ impl Deployment {
             let node = central(&authority, &spare, &members, layout.round_trip).await?;
             nodes.insert(node.machine.name().to_owned(), node);
         }
-        let operator = operator(world, &authority).await?;
-        let deployment =
-            Self { nodes: Arc::new(nodes), stoppers: Arc::default(), ended: Arc::default(), operator };
+        let (operator, authority) = (operator(world, &authority, "operator").await?, Arc::new(authority));
+        let deployment = Self {
+            nodes: Arc::new(nodes),
+            stoppers: Arc::default(),
+            ended: Arc::default(),
+            operator,
+            authority,
+        };
         for name in first {
             deployment.start(&name);
         }
@@ -203,9 +209,14 @@ impl Deployment {
             let node = central(&authority, &(id, &spot.region, &machine), &[], plan.round_trip).await?;
             nodes.insert(spot.name.clone(), node);
         }
-        let operator = operator(world, &authority).await?;
-        let deployment =
-            Self { nodes: Arc::new(nodes), stoppers: Arc::default(), ended: Arc::default(), operator };
+        let (operator, authority) = (operator(world, &authority, "operator").await?, Arc::new(authority));
+        let deployment = Self {
+            nodes: Arc::new(nodes),
+            stoppers: Arc::default(),
+            ended: Arc::default(),
+            operator,
+            authority,
+        };
         for name in first {
             deployment.start(&name);
         }
@@ -222,6 +233,14 @@ impl Deployment {
     #[must_use]
     pub const fn operator(&self) -> &SimOperator {
         &self.operator
+    }
+
+    /// Adds an operator whose machine and certificate are called `name`.
+    ///
+    /// # Errors
+    /// [`DeployError`] says what could not be set up.
+    pub async fn add_operator(&self, world: &World, name: &str) -> Result<SimOperator, DeployError> {
+        operator(world, &self.authority, name).await
     }
 
     /// Applies a configuration through the node called `node`, as soon as there is a leader, within fifteen seconds.
@@ -347,9 +366,9 @@ async fn enrol(authority: &SimCa, machine: &Machine, who: &str) -> Result<(), De
     Ok(())
 }
 
-async fn operator(world: &World, authority: &SimCa) -> Result<SimOperator, DeployError> {
-    let machine = world.machine("operator");
-    enrol(authority, &machine, "operator/eu/operator").await?;
+async fn operator(world: &World, authority: &SimCa, name: &str) -> Result<SimOperator, DeployError> {
+    let machine = world.machine(name);
+    enrol(authority, &machine, &format!("operator/eu/{name}")).await?;
     let host = machine.start();
     let making = async move { SimOperator::new(host, Path::new(CREDENTIALS), ADMIN).await };
     let made = machine.run("operator", making).await;

@@ -45,6 +45,8 @@ pub struct History {
     pub listings: Vec<ReplicaListing>,
     /// The secrets of minted keys.
     pub secrets: Vec<ObservedSecret>,
+    /// The JWTs that are tried at every edge.
+    pub tokens: Vec<ObservedSecret>,
     /// Reads of the minted keys.
     pub key_listings: Vec<KeyListing>,
     /// Embeddings requests of clients.

@@ -50,6 +50,7 @@ mod standing;
 mod steered;
 mod terms;
 mod timed;
+mod tokens;
 mod upstream;
 mod verified;
 mod waited;
@@ -126,6 +127,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("recorded", recorded::judge),
     ("registered", registered::judge),
     ("minted", minted::judge),
+    ("tokens", tokens::judge),
     ("canary", canary::judge),
     ("verified", verified::judge),
     ("steered", steered::judge),

@@ -241,6 +241,12 @@ fn start_actors(
         let keys = crate::actors::KeyOperator { operations, edges, stop: stop.clone() };
         keys.start(Duration::from_millis(ms.max(1)));
     }
+    if let Some(ms) = scenario.load.issuer_every_ms {
+        let edges = stage.field.names(MachineKind::Edge);
+        let keys = crate::actors::KeyOperator { operations: operations.clone(), edges, stop: stop.clone() };
+        crate::actors::IssuerOperator::new(keys, ground.address("operator"))
+            .start(Duration::from_millis(ms.max(1)));
+    }
     let setup = stage.callers(scenario);
     let mut bound = Vec::new();
     if let Some(every) = scenario.load.adjust_every {
@@ -263,12 +269,14 @@ impl RunEnvironment {
     fn callers(&self, scenario: &Scenario) -> CallerSetup {
         let asked = &scenario.load.models;
         let models = if asked.is_empty() { scenario.topology.models() } else { asked.clone() };
+        let has_jwts = scenario.load.issuer_every_ms.is_some();
+        let strict = if has_jwts { crate::actors::callers_token() } else { setup::STRICT };
         CallerSetup {
             load: scenario.load.clone(),
             models,
             dns: self.dns.clone(),
             recorder: self.recorder.clone(),
-            keys: [setup::STRICT, setup::FREE],
+            keys: [strict, setup::FREE],
             revoked: false,
             bound: false,
             crowd: None,

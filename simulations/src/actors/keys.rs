@@ -24,6 +24,8 @@ const LIFETIME: Duration = Duration::from_secs(4);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A request to a node that is cut off is given up after this long.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// Longer than the 2 s for which an edge may hold a JWT with an unknown signing key.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Mints keys of the tenant `free`.
@@ -88,7 +90,12 @@ impl KeyOperator {
     }
 
     /// Repeats a request at each central node in turn until it is acknowledged; `None` if the run ends first.
-    async fn post<T: DeserializeOwned>(&self, first: usize, path: &str, body: &Value) -> Option<T> {
+    pub(super) async fn post<T: DeserializeOwned>(
+        &self,
+        first: usize,
+        path: &str,
+        body: &Value,
+    ) -> Option<T> {
         let ConfigOperator { operator, centrals, .. } = &self.operations;
         for turn in (first..).take_while(|_turn| !self.stop.is_requested()) {
             let node = centrals.at(turn);
@@ -140,7 +147,7 @@ impl KeyOperator {
         index
     }
 
-    async fn probe(&self, edge: &str, secret: &str) -> Option<SecretProbe> {
+    pub(super) async fn probe(&self, edge: &str, secret: &str) -> Option<SecretProbe> {
         let (host, recorder) = (self.operations.operator.host(), &self.operations.recorder);
         let request = Request::get("/v1/models")
             .header(HOST, edge)
@@ -149,7 +156,7 @@ impl KeyOperator {
             .ok()?;
         let stream = host.timeout(PATIENCE, host.connect(edge, CALLS)).await.ok()?.ok()?;
         let sent = recorder.now();
-        let status = exchange(host, stream, request, PATIENCE).await.ok()?.status().as_u16();
+        let status = exchange(host, stream, request, PROBE_TIMEOUT).await.ok()?.status().as_u16();
         Some(SecretProbe { edge: edge.to_owned(), sent, ended: recorder.now(), status })
     }
 

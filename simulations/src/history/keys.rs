@@ -2,10 +2,10 @@
 
 use base::Mono;
 
-/// One secret of a minted key.
+/// One secret of a minted key, or one JWT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedSecret {
-    /// The key's name.
+    /// The name of the key or the issuer.
     pub key: String,
     /// When its mint or rotation was acknowledged.
     pub issued: Mono,

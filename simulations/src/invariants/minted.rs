@@ -37,7 +37,11 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     summary("minted", lost.chain(wrong))
 }
 
-fn mistake(evidence: &Evidence, secret: &ObservedSecret, probe: &SecretProbe) -> Option<&'static str> {
+pub(super) fn mistake(
+    evidence: &Evidence,
+    secret: &ObservedSecret,
+    probe: &SecretProbe,
+) -> Option<&'static str> {
     let has_clock_fault = evidence.history.struck.iter().any(|struck| struck.what.starts_with("clock"));
     if probe.status == 401 {
         let is_valid =

@@ -124,6 +124,12 @@ impl RunEnvironment {
         if scenario.load.timeouts.is_some() {
             operator.apply_when_led(&first, APPS_WITH_TIMEOUTS).await.map_err(PlayError::Apply)?;
         }
+        if scenario.load.issuer_every_ms.is_some() {
+            operator
+                .apply_when_led(&first, &crate::actors::callers_issuer())
+                .await
+                .map_err(PlayError::Apply)?;
+        }
         if scenario.load.embedders > 0 {
             let model = crate::actors::embeddings_model(topology, &**ground);
             operator.apply_when_led(&first, &model).await.map_err(PlayError::Apply)?;

@@ -51,6 +51,8 @@ pub struct LoadSpec {
     pub adjust_every: Option<DurationRange>,
     /// Between two keys that an operator mints, and later revokes, rotates or lets expire; absent: none.
     pub mint_every_ms: Option<u64>,
+    /// Between two issuers of JWTs that an operator adds; absent: none. With it, the strict tenant's callers send a JWT.
+    pub issuer_every_ms: Option<u64>,
     /// Operators who change and read the same few objects at the same time.
     pub rivals: u64,
     /// Between what each of them does.
@@ -98,6 +100,7 @@ impl Default for LoadSpec {
             burst_every: DurationRange::ms(1_000, 5_000),
             adjust_every: None,
             mint_every_ms: None,
+            issuer_every_ms: None,
             rivals: 0,
             rival_every: DurationRange::ms(50, 250),
             rollout: Vec::new(),
