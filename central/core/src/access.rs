@@ -4,6 +4,7 @@ mod changes;
 mod epochs;
 mod grants;
 mod plans;
+mod quota;
 mod rollback;
 mod tenant_admin;
 mod tokens;

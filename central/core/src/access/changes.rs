@@ -86,6 +86,7 @@ impl ChangeAuthority {
             for id in &ids {
                 self.authorize_object(id, current, next, &mut rules)?;
             }
+            super::quota::check(self, current, next, secrets)?;
         }
         if current.role_bindings == next.role_bindings {
             return Ok(());

@@ -2,6 +2,7 @@
 //!
 //! The indexes are a function of the configuration alone. They are never stored: decoding builds them again.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{KeyHash, Name, SharedMap, TenantName};
@@ -10,6 +11,7 @@ use wire::catalog::{Budget, BudgetScope, Catalog, Key, ObjectId, RequestDigest};
 use wire::codec;
 
 use super::check::changed;
+use super::tenant_sizes::TenantSizes;
 use super::{CatalogProblem, check, references};
 
 /// Bytes that the decoder counts for the tag of an `Object`.
@@ -30,6 +32,7 @@ pub struct IndexedCatalog {
     references: Multiset<ObjectId>,
     /// The budgets of whole tenants. The name is optional only so that a search can start at a tenant.
     tenant_budgets: Multiset<(TenantName, Option<Name>)>,
+    tenant_sizes: TenantSizes,
     size: usize,
 }
 
@@ -79,6 +82,7 @@ impl IndexedCatalog {
         let new = Arc::clone(&indexed.catalog);
         let old = &*self.catalog;
         indexed.size = resized(self.size, old, &new);
+        indexed.tenant_sizes = self.tenant_sizes_in(&new);
         indexed.references.update(&old.tenants, &new.tenants, references::of_tenant);
         indexed.references.update(&old.apps, &new.apps, references::of_app);
         indexed.references.update(&old.keys, &new.keys, references::of_key);
@@ -118,6 +122,26 @@ impl IndexedCatalog {
         let entries = self.tenant_budgets.0.iter_from(&(tenant.clone(), None)).map(|(entry, _count)| entry);
         let own = entries.take_while(|(of, _name)| of == tenant);
         own.filter_map(|(_tenant, name)| self.catalog.budgets.get(name.as_ref()?)).collect()
+    }
+
+    /// The sizes of the tenants in `other`. The cost is proportional to its difference from this configuration, unless a
+    /// key takes a budget to another tenant.
+    pub(crate) fn tenant_sizes_in(&self, other: &Catalog) -> TenantSizes {
+        let mut released: BTreeMap<ObjectId, usize> = BTreeMap::new();
+        let changed = self.catalog.budgets.diff(&other.budgets).filter_map(|budget| budget.old);
+        for id in changed.flat_map(references::of_budget) {
+            *released.entry(id).or_default() += 1;
+        }
+        let has_unchanged_budget =
+            |id: ObjectId| self.references.count(&id) > released.get(&id).copied().unwrap_or(0);
+        let moves_budget = self.catalog.keys.diff(&other.keys).any(|key| {
+            key.old.map(|old| &old.tenant) != key.new.map(|new| &new.tenant)
+                && has_unchanged_budget(ObjectId::Key(key.key.clone()))
+        });
+        if moves_budget {
+            return TenantSizes::default().updated(&Catalog::default(), other);
+        }
+        self.tenant_sizes.updated(&self.catalog, other)
     }
 
     /// Whether a configured key with this secret is revoked.

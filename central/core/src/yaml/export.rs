@@ -98,6 +98,7 @@ fn tenant_json(tenant: &Tenant) -> Value {
         "idempotency_fallback": tenant.idempotency_fallback.as_str(),
         "models": access::list_json(&tenant.policy.models),
         "client_certificates": tenant.policy.certificates.as_ref().map(super::certificates::to_json),
+        "max_objects": tenant.policy.max_objects,
         "allow_shadow": tenant.policy.allows_shadow.then_some(true),
         "store_responses": tenant.storage.discards_responses.then_some(false),
         "provider_ids": super::storage::grants_json(&tenant.storage),

@@ -39,6 +39,7 @@ pub(super) fn tenant(
     let allows_shadow = fields.or("allow_shadow", flag, false);
     let models = super::access::models(fields);
     let certificates = fields.mapping("client_certificates", super::certificates::trust);
+    let max_objects = fields.optional("max_objects", whole);
     Some(CatalogObject::Tenant(Tenant {
         name: name?,
         limits: limits?,
@@ -56,6 +57,7 @@ pub(super) fn tenant(
                 allows_shadow: allows_shadow?,
                 models: models?,
                 certificates: certificates?,
+                max_objects: max_objects?,
             }
             .into(),
         ),

@@ -5,6 +5,8 @@
 use std::time::Duration;
 
 use base::{Epoch, Incarnation, KeyHash, Name, RequestId, Revision, WallMs};
+use central_core::access::{ChangeAuthority, Grant, Principal, SecretOrigin};
+use central_core::catalog::IndexedCatalog;
 use central_core::keys::{self, KeyDefinition, NewSecret, Rotation};
 use central_core::plan::{PlanContext, ResolvedChange, edit, resolve};
 use central_core::recovery::EdgeKeys;
@@ -14,7 +16,7 @@ use central_core::{
     ReplicatedState, StateEffect,
 };
 use serde_json::json;
-use wire::catalog::{CatalogObject, Change, Key, MintRecord, ObjectId, Owner, RequestDigest};
+use wire::catalog::{AdminRole, CatalogObject, Change, Key, MintRecord, ObjectId, Owner, RequestDigest};
 use wire::control::Hello;
 use wire::ledger::{Receipt, ReceiptBatch, ReceiptKind};
 
@@ -107,6 +109,19 @@ impl Mesh {
         self.state.catalog().keys.get(name).unwrap()
     }
 
+    /// The denial of a change by an admin of `acme`; empty if it is allowed.
+    fn denial(&self, changes: &[Change], secrets: SecretOrigin) -> String {
+        let authority = ChangeAuthority {
+            principal: Principal::Certificate(Name::mesh()),
+            grants: [Grant { role: AdminRole::Admin, tenant: "acme".parse().ok() }].into_iter().collect(),
+            revoked: std::collections::BTreeSet::new(),
+            indexed: self.state.indexed_catalog().clone(),
+        };
+        let current = self.state.catalog();
+        let denial = authority.authorize(current, &keys::applied(current, changes), secrets).err();
+        denial.map(|denial| denial.to_string()).unwrap_or_default()
+    }
+
     fn hello(&self) -> Hello {
         Hello {
             level: 2,
@@ -127,6 +142,13 @@ fn secret(number: u8) -> NewSecret {
 
 fn id(key: &str) -> ObjectId {
     ObjectId::Key(key.parse().unwrap())
+}
+
+fn changes(command: Command) -> Vec<Change> {
+    match command {
+        Command::ChangeKeys(change) => change.0.changes,
+        _other => Vec::new(),
+    }
 }
 
 fn is_conflict(reply: &CommandReply) -> bool {
@@ -323,4 +345,38 @@ fn the_last_use_follows_receipts_by_the_minute_and_ends_with_the_key() {
     }
     mesh.delete("a");
     assert_eq!(mesh.state.key_records().last_use(&name), None);
+}
+
+#[test]
+fn a_tenants_admin_adds_objects_up_to_the_quota_and_can_always_rotate_and_revoke() {
+    let mut mesh = Mesh::with(&ACME.replacen("acme", "acme, max_objects: 4", 1));
+    assert_eq!(yaml::export(mesh.state.catalog())["tenants"][0]["max_objects"], 4);
+    let of_file =
+        |mesh: &Mesh, text: &str| mesh.denial(&mesh.plan(text, false).changes, SecretOrigin::Chosen);
+    assert_eq!(mesh.denial(&changes(mesh.minting("a", 1)), SecretOrigin::Generated), "");
+    mesh.mint("a", 1);
+    let denial = mesh.denial(&changes(mesh.minting("b", 2)), SecretOrigin::Generated);
+    assert!(
+        denial.contains("would have 5 apps, keys, budgets and role bindings, and its quota is 4"),
+        "{denial}"
+    );
+    assert_eq!(of_file(&mesh, "apps: [{tenant: acme, name: fourth}]"), "");
+    let labels: Vec<String> = (0..32).map(|number| format!("l{number}: {}", "x".repeat(128))).collect();
+    let large = format!("apps: [{{tenant: acme, name: web, labels: {{{}}}}}]", labels.join(", "));
+    assert!(of_file(&mesh, &large).contains("bytes of objects, and its quota is 4096"));
+
+    mesh.apply("tenants: [{name: acme, max_objects: 0}]", false);
+    assert_eq!(mesh.denial(&changes(mesh.rotating("a", 3)), SecretOrigin::Generated), "");
+    assert_eq!(of_file(&mesh, "keys: [{name: a, tenant: acme, app: web, owner: api, revoked: true}]"), "");
+}
+
+#[test]
+fn the_budget_of_a_moved_key_counts_for_its_new_tenant() {
+    let mut mesh = Mesh::with(&ACME.replacen("acme", "acme, max_objects: 3", 1));
+    mesh.mint("a", 1);
+    mesh.apply("tenants: [{name: beta}]\napps: [{tenant: beta, name: web}]", false);
+    mesh.apply("keys: [{name: a, tenant: beta, app: web, owner: api}]", false);
+    let rebuilt = IndexedCatalog::default().successor(mesh.state.catalog().clone());
+    assert_eq!(*mesh.state.indexed_catalog(), rebuilt);
+    assert_eq!(mesh.denial(&changes(mesh.minting("b", 2)), SecretOrigin::Generated), "");
 }

@@ -17,4 +17,6 @@ pub struct TenantPolicy {
     pub models: Vec<base::ModelName>,
     /// Present if its keys may authenticate by client certificate.
     pub certificates: Option<super::certificates::CertificateTrust>,
+    /// The quota of its apps, keys, budgets and role bindings; `None` for the default.
+    pub max_objects: Option<u32>,
 }
