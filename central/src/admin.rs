@@ -132,10 +132,6 @@ fn routes(admin: Arc<AdminState>) -> Router {
 }
 
 fn parse_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {
-    // Serde would also read a struct from an array of its fields.
-    if body.trim_ascii_start().starts_with(b"[") {
-        return Err(AdminError::bad_request("invalid request body: expected a JSON object"));
-    }
     serde_json::from_slice(body)
         .map_err(|error| AdminError::bad_request(format!("invalid request body: {error}")))
 }

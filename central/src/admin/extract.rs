@@ -10,6 +10,26 @@ use serde::de::DeserializeOwned;
 use super::error::AdminError;
 use super::{MAX_BODY_BYTES, MAX_FILES_BODY_BYTES, parse_json};
 
+/// The routes of the first release that take a [`JsonBody`]. It also read their bodies from an array of the fields.
+pub(super) const ARRAY_BODY_PATHS: [&str; 12] = [
+    "/v1/budgets/{name}/corrections",
+    "/v1/edges/{name}/lost",
+    "/v1/level",
+    "/v1/members",
+    "/v1/members/transfer",
+    "/v1/placement/apply",
+    "/v1/placement/auto",
+    "/v1/regions/{site}/drain",
+    "/v1/regions/{site}/latch",
+    "/v1/regions/{site}/return",
+    "/v1/regions/{site}/shift",
+    "/v1/rollback",
+];
+
+/// Marks a request to one of [`ARRAY_BODY_PATHS`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ArrayBodyAllowed;
+
 /// The fully buffered request body.
 #[derive(Debug)]
 pub(super) struct BufferedBody(pub(super) Bytes);
@@ -54,8 +74,9 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     type Rejection = AdminError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, AdminError> {
+        let allows_array = request.extensions().get::<ArrayBodyAllowed>().is_some();
         let BufferedBody(body) = BufferedBody::from_request(request, state).await?;
-        parse_json(&body).map(Self)
+        if allows_array { parse_json(&body).map(Self) } else { parse_object(&body).map(Self) }
     }
 }
 
@@ -64,8 +85,16 @@ impl<S: Send + Sync, T: DeserializeOwned + Default> FromRequest<S> for OptionalJ
 
     async fn from_request(request: Request, state: &S) -> Result<Self, AdminError> {
         let BufferedBody(body) = BufferedBody::from_request(request, state).await?;
-        if body.is_empty() { Ok(Self(T::default())) } else { parse_json(&body).map(Self) }
+        if body.is_empty() { Ok(Self(T::default())) } else { parse_object(&body).map(Self) }
     }
+}
+
+/// Refuses an array, from which serde would also read a struct.
+fn parse_object<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {
+    if body.trim_ascii_start().starts_with(b"[") {
+        return Err(AdminError::bad_request("invalid request body: expected a JSON object"));
+    }
+    parse_json(body)
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for QueryParams {

@@ -126,6 +126,13 @@ impl AdminState {
             }
             let expires = expiry(at, request.expires, request.expires_in_s)?;
             check_rotatable(current, key, expires.or_else(|| key.expires()), at)?;
+            // An overlap would keep valid a secret that an edge is about to report as revoked.
+            if overlap_s > 0 && self.consensus.read(|state| !state.ledger().awaited_edges().is_empty()) {
+                return Err(AdminError::conflict(
+                    "central is recovering revocations from its edges after a restore; rotate with an overlap of 0, or \
+                     retry when `portolan status` names no awaited edge",
+                ));
+            }
             let rotation = Rotation { at, overlap: Duration::from_secs(overlap_s), expires, request: digest };
             Ok(Some(vec![Change::Put(CatalogObject::Key(keys::rotate(key, secret.stored(), rotation)))]))
         };
@@ -226,12 +233,13 @@ fn expiry(now: WallMs, at: Option<WallMs>, in_s: Option<u64>) -> Result<Option<W
         (Some(at), None) => at,
         (None, Some(seconds)) => now.plus(Duration::from_secs(seconds)),
         (Some(_), Some(_)) => {
-            return Err(AdminError::bad_request("give `expires` or `expires_in_s`, not both"));
+            return Err(AdminError::invalid("give `expires` or `expires_in_s`, not both", Vec::new()));
         }
     };
     if expires <= now || expires.since(now) > MAX_LIFETIME {
-        return Err(AdminError::bad_request(
+        return Err(AdminError::invalid(
             "the expiry must lie in the next 100 years; `expires` is in milliseconds since 1970",
+            Vec::new(),
         ));
     }
     Ok(Some(expires))

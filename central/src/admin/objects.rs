@@ -1,6 +1,7 @@
 //! Admin handlers that list, read, create, replace, patch and delete the objects of each kind, under `/v1/catalog`.
 
 mod conditions;
+mod types;
 mod write;
 
 use axum::extract::State;
@@ -24,7 +25,7 @@ use super::routes::{Content, Route, Routes};
 use super::signature::{Components, SchemaSource, reference};
 use super::{ActorExtension, SharedState};
 use crate::api;
-use write::Verb;
+use write::{MAX_NOTE_CHARS, Verb};
 
 /// The parameters of an object's path: its name, after the tenant for an app.
 type NameParams = PathParams<Vec<String>>;
@@ -69,11 +70,17 @@ fn read_routes(routes: &mut Routes, kind: ObjectKind) {
     let handler =
         move |admin: SharedState, by: ActorExtension, query: QueryParams| list(kind, admin, by, query);
     let owners = SchemaSource::Literal(json!({"type": "string", "enum": ["files", "api"]}));
+    let cursor = match object_path(kind).1.as_slice() {
+        [name] => name.clone(),
+        _of_app => SchemaSource::Literal(
+            json!({"type": "string", "pattern": "^[A-Za-z0-9._-]{1,63}/[A-Za-z0-9._-]{1,63}$"}),
+        ),
+    };
     let route = routes
         .get(&list_path(kind), handler, Permission::ReadConfig)
         .describe(&format!("list_{id}_objects"), &format!("Lists {noun}s by name."))
         .page_limit(PAGE_LIMITS)
-        .query::<String>("cursor", "The `next` of the previous page.")
+        .param("query", "cursor", cursor, "The `next` of the previous page.")
         .query::<String>("prefix", "Only the names that begin with this. An app's name is `TENANT/APP`.")
         .param("query", "owner", owners, "Only the objects of this owner.");
     if kind.has_tenant() {
@@ -140,10 +147,11 @@ fn write_routes(routes: &mut Routes, kind: ObjectKind) {
 }
 
 fn describe_write(route: &mut Route, kind: ObjectKind, verb: Verb) {
+    let note = SchemaSource::Literal(json!({"type": "string", "maxLength": MAX_NOTE_CHARS}));
     route
         .returns::<api::ObjectChangeResponse>()
         .query::<bool>("dry_run", "Whether to validate and describe the change without making it.")
-        .query::<String>("note", "The reason, stored with the epoch; at most 1,024 bytes.");
+        .param("query", "note", note, "The reason, stored with the epoch.");
     route.request = match verb {
         Verb::Create | Verb::Replace => Some(object_content(kind)),
         Verb::Patch => Some(Content {

@@ -19,7 +19,7 @@ use super::routes::{Content, JSON, Route, Routes};
 use super::signature::Components;
 use super::{SharedState, route_table};
 use crate::api::ErrorResponse;
-pub(super) use schemas::config_name;
+pub(super) use schemas::{CONFIG_SCHEMA, config_name};
 
 /// The error statuses, each with the name of its component and its meaning.
 const ERRORS: [(u16, &str, &str); 12] = [

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::handler::Handler;
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse as _;
 use axum::routing::{MethodFilter, MethodRouter, on};
+use axum::{Extension, Router};
 use central_core::access::Permission;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -17,6 +17,7 @@ use utoipa::ToSchema;
 use super::AdminState;
 use super::actor::Actor;
 use super::error::AdminError;
+use super::extract::{ARRAY_BODY_PATHS, ArrayBodyAllowed};
 use super::signature::{SchemaSource, Signature};
 
 pub(super) const JSON: &str = "application/json";
@@ -104,8 +105,9 @@ impl Routes {
         permission: Permission,
         describe: fn(&mut Route),
     ) -> UnnamedRoute<'_> {
+        let allows_array = ARRAY_BODY_PATHS.contains(&path);
         let mut route = Route {
-            handler,
+            handler: if allows_array { handler.route_layer(Extension(ArrayBodyAllowed)) } else { handler },
             method,
             path: path.to_owned(),
             permission,

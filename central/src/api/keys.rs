@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use base::{ModelName, Name, TenantName, WallMs};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
 use utoipa::ToSchema;
+use utoipa::openapi::schema::{Object, ObjectBuilder, SchemaType, Type};
 
 /// Request body of `POST /v1/keys`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -19,6 +21,7 @@ pub struct CreateKeyRequest {
     pub app: Name,
     /// An idempotency ID, unique in the tenant. A repeated request returns the key without its secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(min_length = 1, max_length = 128)]
     pub id: Option<String>,
     /// The time at which the key expires. Excludes `expires_in_s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -28,6 +31,7 @@ pub struct CreateKeyRequest {
     pub expires_in_s: Option<u64>,
     /// The names that the key may request; all by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_items = 256)]
     pub models: Option<Vec<ModelName>>,
     /// The address ranges of its clients, in CIDR notation; any by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -36,10 +40,10 @@ pub struct CreateKeyRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
     /// Limits at each edge.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "from_object")]
     pub limits: Option<KeyLimits>,
     /// A budget for this key alone, named `NAME.budget`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "from_object")]
     pub budget: Option<KeyBudget>,
     /// The deployment stage, for routing rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -79,6 +83,20 @@ impl CreateKeyRequest {
     }
 }
 
+/// Refuses an array, from which serde would also read a struct.
+fn from_object<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    let fields = Option::<Map<String, Value>>::deserialize(deserializer)?;
+    let parsed = fields.map(|fields| serde_json::from_value::<T>(Value::Object(fields)));
+    parsed.transpose().map_err(serde::de::Error::custom)
+}
+
+fn amount_schema() -> Object {
+    let types: SchemaType = [Type::String, Type::Number].into_iter().collect();
+    ObjectBuilder::new().schema_type(types).description(Some("The maximum per window, in the unit.")).build()
+}
+
 /// The limits of a new key at each edge; an absent one is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -96,8 +114,8 @@ pub struct KeyLimits {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KeyBudget {
-    /// The maximum per window, in the unit. A number is accepted too.
-    #[schema(value_type = String)]
+    /// The maximum per window, in the unit.
+    #[schema(schema_with = amount_schema)]
     pub limit: Value,
     /// `usd`, the default, `tokens`, `input_tokens`, `output_tokens` or `requests`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -115,8 +133,10 @@ pub struct KeyBudget {
 #[serde(deny_unknown_fields, default)]
 pub struct RotateKeyRequest {
     /// An idempotency ID. A repeat of the key's latest rotation returns the key without its secret.
+    #[schema(min_length = 1, max_length = 128)]
     pub id: Option<String>,
     /// The seconds for which the replaced secret stays valid: 3,600 by default, and at most 30 days.
+    #[schema(maximum = 2592000)]
     pub overlap_s: Option<u64>,
     /// A new expiry. Excludes `expires_in_s`; without either, the key keeps its expiry.
     pub expires: Option<WallMs>,

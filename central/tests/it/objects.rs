@@ -174,19 +174,24 @@ async fn malformed_requests_get_the_error_body_and_change_nothing() {
         ("POST /v1/catalog/tenants", "{\"name\": ", 400),
         ("POST /v1/catalog/tenants", "[\"t\"]", 400),
         ("POST /v1/catalog/tenants", nested.as_str(), 400),
-        ("POST /v1/catalog/tenants", r#"{"name": "a/b"}"#, 400),
+        ("POST /v1/catalog/tenants", r#"{"name": "a/b"}"#, 422),
+        ("POST /v1/catalog/tenants", r#"{"name": "t", "weight": null}"#, 422),
         ("POST /v1/catalog/tenants", r#"{"name": "t", "wieght": 2}"#, 422),
         ("POST /v1/catalog/tenants?dryrun=true", r#"{"name": "t"}"#, 400),
         ("POST /v1/catalog/apps", r#"{"tenant": "none", "name": "web"}"#, 422),
-        ("PUT /v1/catalog/tenants/acme?force=true", r#"{"name": "renamed"}"#, 400),
+        ("PUT /v1/catalog/tenants/acme?force=true", r#"{"name": "renamed"}"#, 422),
         ("PUT /v1/catalog/tenants/none", r#"{"name": "none"}"#, 404),
-        ("PATCH /v1/catalog/tenants/acme?force=true", r#"{"name": null}"#, 400),
+        ("PATCH /v1/catalog/tenants/acme?force=true", r#"{"name": null}"#, 422),
         ("GET /v1/catalog/tenants/%ff", "", 400),
         ("GET /v1/catalog/keys?limit=0", "", 400),
         ("GET /v1/catalog/keys?cursor=%00", "", 400),
         ("GET /v1/catalog/colours", "", 404),
         ("DELETE /v1/catalog/keys", "", 405),
-        ("POST /v1/rollback", "[0]", 400),
+        ("POST /v1/keys/k/rotate", "[]", 400),
+        ("POST /v1/keys", r#"{"name": "n", "tenant": "acme", "app": "a", "limits": []}"#, 400),
+        // The first release read a body from an array of its fields.
+        ("POST /v1/rollback", "[9]", 404),
+        ("POST /v1/apply", r#"[[["f", "colours: []"]]]"#, 422),
     ] {
         let reply = Client::connect(&world, "op").await.send(line, None, body.to_owned()).await;
         assert_eq!(reply.status, status, "{line}: {}", reply.body);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::{KeyHash, Name, WallMs};
 use serde_json::{Map, Value, json};
-use settings::SettingError;
+use settings::{SettingError, escape_controls};
 use wire::catalog::{
     Catalog, CatalogObject, Change, Key, MintRecord, Owner, PreviousSecret, RequestDigest, SecretIssue,
 };
@@ -59,7 +59,8 @@ pub fn mint(
     definition: &KeyDefinition,
     secret: &NewSecret,
 ) -> Result<Vec<Change>, Vec<SettingError>> {
-    let source = SourceFile { name: "request".to_owned(), text: document(definition).to_string() };
+    let text = format!("{}\n", escape_controls(&document(definition).to_string()));
+    let source = SourceFile { name: "request".to_owned(), text };
     let parsed = yaml::read(&[source], current, &BTreeSet::<KeyHash>::new(), &|_placeholder| secret.hash)
         .map_err(|faults| faults.into_iter().map(in_request).collect::<Vec<_>>())?;
     let (mut changes, mut owners) = (Vec::new(), Vec::new());

@@ -6,12 +6,14 @@ use base::{Name, TenantName, WallMs};
 use central_core::access::{Permission, Reach};
 use central_core::keys::{self, KeyRecords};
 use central_core::yaml;
+use serde_json::json;
 use wire::catalog::{Catalog, CatalogObject, Key, ObjectId, Owner};
 
 use crate::admin::error::AdminError;
 use crate::admin::extract::QueryParams;
 use crate::admin::paging::{PAGE_LIMITS, QueryReader};
 use crate::admin::routes::Routes;
+use crate::admin::signature::SchemaSource;
 use crate::admin::{ActorExtension, ApiResult, SharedState};
 use crate::api::{ApiKeyRow, KeyPage, KeyState};
 
@@ -19,15 +21,23 @@ use crate::api::{ApiKeyRow, KeyPage, KeyState};
 const MAX_LABELS: usize = 32;
 
 pub(super) fn routes(routes: &mut Routes) {
+    let owners = json!({"type": "string", "enum": ["files", "api"]});
+    let labels =
+        json!({"type": "array", "items": {"type": "string", "pattern": "="}, "maxItems": MAX_LABELS});
     routes
         .get("/v1/keys", list, Permission::ReadConfig)
         .describe("list_api_keys", "Lists keys by name, with their state and last use, and without secrets.")
         .query::<TenantName>("tenant", "Only the keys of this tenant.")
         .query::<Name>("app", "Only the keys of apps of this name.")
         .query::<String>("prefix", "Only the keys whose names start with this.")
-        .query::<String>("owner", "Only the keys of this owner: `files` or `api`.")
+        .param("query", "owner", SchemaSource::Literal(owners), "Only the keys of this owner.")
         .query::<KeyState>("state", "Only the keys in this state.")
-        .query::<String>("label", "Only the keys with this label, as NAME=VALUE; repeatable.")
+        .param(
+            "query",
+            "label",
+            SchemaSource::Literal(labels),
+            "Only the keys with these labels, as NAME=VALUE.",
+        )
         .query::<String>("cursor", "The `next` of the previous page.")
         .page_limit(PAGE_LIMITS);
 }

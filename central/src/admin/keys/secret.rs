@@ -9,8 +9,8 @@ use wire::catalog::RequestDigest;
 use crate::admin::error::AdminError;
 
 const PREFIX: &str = "sk-portolan-";
-/// Maximum length of an idempotency ID, in bytes.
-const MAX_ID_BYTES: usize = 128;
+/// Maximum length of an idempotency ID, in characters.
+const MAX_ID_CHARS: usize = 128;
 
 /// A new secret. It has no `Debug`, so that it reaches no log.
 pub(super) struct GeneratedSecret {
@@ -43,8 +43,8 @@ impl GeneratedSecret {
 
 /// The stored form of an idempotency ID. It includes the tenant, so that tenants cannot take each other's IDs.
 pub(super) fn request_digest(tenant: &TenantName, id: &str) -> Result<RequestDigest, AdminError> {
-    if !(1..=MAX_ID_BYTES).contains(&id.len()) {
-        return Err(AdminError::bad_request(format!("id: must have 1 to {MAX_ID_BYTES} bytes")));
+    if !(1..=MAX_ID_CHARS).contains(&id.chars().count()) {
+        return Err(AdminError::bad_request(format!("id: must have 1 to {MAX_ID_CHARS} characters")));
     }
     let hash = digest(&SHA256, format!("{tenant}/{id}").as_bytes());
     Ok(RequestDigest(hash.as_ref().first_chunk().copied().unwrap_or_default()))

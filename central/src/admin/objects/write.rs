@@ -23,7 +23,7 @@ use serde_json::{Map, Value};
 use settings::{SettingError, redact};
 use wire::catalog::{Catalog, ObjectId, Owner};
 
-use super::{NameParams, conditions, list_path, no_object, parse_name};
+use super::{NameParams, conditions, list_path, no_object, parse_name, types};
 use crate::admin::actor::Actor;
 use crate::admin::catalog::audit;
 use crate::admin::error::AdminError;
@@ -33,7 +33,7 @@ use crate::admin::propose::ChangeStep;
 use crate::admin::{ActorExtension, AdminState, SharedState, parse_json};
 use crate::api::{ApplyRequest, ChangeResponse, ObjectChangeResponse};
 
-const MAX_NOTE_BYTES: usize = 1_024;
+pub(super) const MAX_NOTE_CHARS: usize = 1_024;
 
 /// The way in which a request writes an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,13 +94,13 @@ pub(super) async fn handle(
     let force = verb != Verb::Create && query.take::<bool>("force")?.unwrap_or(false);
     let note = query.take::<String>("note")?;
     query.finish()?;
-    if note.as_ref().is_some_and(|note| note.len() > MAX_NOTE_BYTES) {
-        return Err(AdminError::bad_request(format!("note: may have at most {MAX_NOTE_BYTES} bytes")));
+    if note.as_ref().is_some_and(|note| note.chars().count() > MAX_NOTE_CHARS) {
+        return Err(AdminError::bad_request(format!("note: may have at most {MAX_NOTE_CHARS} characters")));
     }
     let fields =
         if verb == Verb::Delete { Map::new() } else { admin.compute(move || parse_object(&body)).await?? };
     let id = match verb {
-        Verb::Create => kind.id_in(&fields).map_err(AdminError::bad_request)?,
+        Verb::Create => kind.id_in(&fields).map_err(invalid_name)?,
         Verb::Replace | Verb::Patch | Verb::Delete => parse_name(kind, &name)?,
     };
     let what = redact(&id.to_string());
@@ -174,16 +174,21 @@ impl ObjectWrite {
         )))
     }
 
+    /// A patch is exempt, since its `null` removes a field.
+    fn check_types(&self) -> Result<(), AdminError> {
+        let error = (self.verb != Verb::Patch).then(|| types::first_error(self.kind, &self.fields)).flatten();
+        error.map_or(Ok(()), |error| Err(invalid(vec![error])))
+    }
+
     /// All fields of the object that the request asks for.
     fn wanted_fields(&self, current: &Catalog, level: u16) -> Result<Map<String, Value>, AdminError> {
         let mut fields = match self.verb {
             Verb::Patch => objects::patched(current, &self.reach, &self.id, &self.fields),
             Verb::Create | Verb::Replace | Verb::Delete => self.fields.clone(),
         };
-        if self.kind.id_in(&fields).map_err(AdminError::bad_request)? != self.id {
-            return Err(AdminError::bad_request(
-                "the body names another object than the path; to rename an object, create a new one and delete this one",
-            ));
+        if self.kind.id_in(&fields).map_err(invalid_name)? != self.id {
+            let why = "the body names another object than the path; to rename an object, create a new one and delete this one";
+            return Err(invalid_name(why.to_owned()));
         }
         let is_of_api =
             (self.verb == Verb::Create && level > FIRST_LEVEL) || current.owner(&self.id) == Owner::Api;
@@ -296,10 +301,15 @@ impl AdminState {
         let request = ApplyRequest { files, prune: false, note: String::new(), base: None, secrets };
         let request = self.with_vault_secrets(by, request).await?.map_err(invalid)?;
         match self.resolved(by, &request, current).await? {
-            Ok(resolved) if resolved.faults.is_empty() => Ok(resolved),
+            // The parser's errors come first, because they have better hints.
+            Ok(resolved) if resolved.faults.is_empty() => write.check_types().map(|()| resolved),
             Ok(ResolvedChange { faults, .. }) | Err(faults) => Err(invalid(faults)),
         }
     }
+}
+
+fn invalid_name(why: String) -> AdminError {
+    invalid(vec![SettingError::unplaced(why)])
 }
 
 fn invalid(faults: Vec<SettingError>) -> AdminError {

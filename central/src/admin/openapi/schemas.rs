@@ -5,7 +5,8 @@ use serde_json::{Map, Value, json};
 
 use crate::admin::signature::Components;
 
-pub(super) const CONFIG_SCHEMA: &str = include_str!("../../../../deploy/schemas/config.schema.json");
+pub(in crate::admin) const CONFIG_SCHEMA: &str =
+    include_str!("../../../../deploy/schemas/config.schema.json");
 
 /// The name in the document of the definition `name` of the configuration's schema: `role_binding` is `ConfigRoleBinding`.
 pub(in crate::admin) fn config_name(name: &str) -> String {
