@@ -29,6 +29,7 @@ mod reads;
 mod refusals;
 mod regions;
 mod registration;
+mod rollback;
 mod rollouts;
 mod route;
 mod routes;

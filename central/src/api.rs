@@ -120,6 +120,9 @@ pub struct ChangeResponse {
 pub struct RollbackRequest {
     /// The epoch whose configuration is restored.
     pub to: Epoch,
+    /// Confirms a rollback that gives back access, such as one that makes a private model public. Otherwise it gets 409.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restore_access: bool,
 }
 
 /// Body of every error response.

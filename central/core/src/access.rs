@@ -9,6 +9,7 @@ mod rollback;
 mod tenant_admin;
 mod tokens;
 mod visibility;
+mod widening;
 
 pub use changes::{ChangeAuthority, Denial, SecretOrigin};
 pub use epochs::visible_change_counts;
@@ -17,3 +18,4 @@ pub use rollback::{keep_withdrawn, rollback_errors};
 pub use tokens::{AdminToken, AdminTokenCommand, AdminTokenRejection, AdminTokens};
 pub(crate) use visibility::tenant_of_budget;
 pub use visibility::{is_visible, is_visible_id, is_visible_name, shown, tenant_of, view};
+pub use widening::WiderAccess;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
+use base::KeyHash;
 use base::level::FIRST_LEVEL;
-use base::{Epoch, KeyHash};
 use bytes::Bytes;
 use central_core::access::{self, Permission};
 use central_core::catalog::limits::{check_change, check_size};
@@ -69,10 +69,10 @@ pub(super) async fn apply(
 pub(super) async fn roll_back(
     State(admin): SharedState,
     Extension(by): ActorExtension,
-    JsonBody(api::RollbackRequest { to }): JsonBody<api::RollbackRequest>,
+    JsonBody(request): JsonBody<api::RollbackRequest>,
 ) -> ApiResult<api::ChangeResponse> {
-    let done = admin.roll_back(&by, to).await;
-    audit(&by, "rollback", &to.to_string(), &done);
+    let done = admin.roll_back(&by, request).await;
+    audit(&by, "rollback", &request.to.to_string(), &done);
     done.map(Json)
 }
 
@@ -219,13 +219,16 @@ impl AdminState {
         .await
     }
 
-    async fn roll_back(&self, by: &Actor, to: Epoch) -> Result<api::ChangeResponse, AdminError> {
+    async fn roll_back(
+        &self,
+        by: &Actor,
+        request: api::RollbackRequest,
+    ) -> Result<api::ChangeResponse, AdminError> {
+        let to = request.to;
         self.commit_change(|current| async move {
             let mut kept = String::new();
-            if let Some((content, replaced)) = self.rollback_content(by, &current, to).await? {
-                if replaced > 0 {
-                    kept = format!("; replaced secrets stay invalid (keys affected: {replaced})");
-                }
+            if let Some((content, clauses)) = self.rollback_content(by, &current, request).await? {
+                kept = clauses;
                 let (known, level) = self.consensus.read(|state| (known(state), state.level()));
                 let now = Arc::clone(&current);
                 let aborts = self.consensus.read(|state| !state.rollouts_undone_by_rollback(to).is_empty());
@@ -247,20 +250,20 @@ impl AdminState {
         .await
     }
 
-    /// The authorized result of a rollback, with the number of keys whose secrets it does not restore; `None` if the epoch
-    /// is not retained.
+    /// The authorized result of a rollback, with the clauses that tell its effect on access; `None` if the epoch is
+    /// not retained.
     async fn rollback_content(
         &self,
         by: &Actor,
         current: &Arc<Catalog>,
-        to: Epoch,
-    ) -> Result<Option<(Catalog, usize)>, AdminError> {
+        api::RollbackRequest { to, restore_access }: api::RollbackRequest,
+    ) -> Result<Option<(Catalog, String)>, AdminError> {
         let Some(mut content) = self.content(to).await? else { return Ok(None) };
         let (history, level) = self.consensus.read(|state| (state.history().clone(), state.level()));
         let (authority, hosts) = (self.authority(by, current), Arc::clone(&self.allowed_hosts));
         let current = Arc::clone(current);
-        self.compute(move || -> Result<Option<(Catalog, usize)>, AdminError> {
-            let replaced = access::keep_withdrawn(&mut content, &current, &history);
+        self.compute(move || -> Result<Option<(Catalog, String)>, AdminError> {
+            let mut replaced = access::keep_withdrawn(&mut content, &current, &history);
             authority.authorize_rollback(&current, &content)?;
             if let Some(key) = replaced.first().filter(|_key| level == FIRST_LEVEL) {
                 return Err(AdminError::conflict(format!(
@@ -272,10 +275,17 @@ impl AdminState {
                 Change::Put(object) => Some(object),
                 Change::Remove(_) | Change::SetOwner(_) => None,
             });
-            match hosts.problems(&restored.collect::<Vec<_>>(), &current).first() {
-                Some(problem) => Err(AdminError::invalid(format!("nothing was changed: {problem}"), Vec::new())),
-                None => Ok(Some((content, replaced.len()))),
+            if let Some(problem) = hosts.problems(&restored.collect::<Vec<_>>(), &current).first() {
+                return Err(AdminError::invalid(format!("nothing was changed: {problem}"), Vec::new()));
             }
+            let wider = access::WiderAccess::of_rollback(&current, &content, &history);
+            let mut clauses = super::rollback::confirm_wider_access(wider, restore_access)?;
+            let reach = authority.reach();
+            replaced.retain(|name| content.keys.get(name).is_some_and(|key| reach.includes(&key.tenant)));
+            if let count @ 1.. = replaced.len() {
+                clauses = format!("; replaced secrets stay invalid (keys affected: {count}){clauses}");
+            }
+            Ok(Some((content, clauses)))
         })
         .await?
     }

@@ -46,7 +46,7 @@ fn configuration_routes(routes: &mut Routes) {
         .describe("set_fields", "Sets fields of one object, and keeps its other fields and its secrets.");
     routes.post("/v1/rollback", catalog::roll_back, ChangeConfig).describe(
         "roll_back",
-        "Creates an epoch with an earlier one's content; it gives no withdrawn access back.",
+        "Creates an epoch with an earlier one's content; 409 if it would give access back unconfirmed.",
     );
     routes
         .post("/v1/keys/{name}/revoke", catalog::revoke, ChangeConfig)

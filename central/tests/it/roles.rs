@@ -20,7 +20,10 @@ const OTHER: &str = "globex";
 
 const MESH: &str = r#"
 providers: [{name: p, base_url: 'https://upstream.test', credential: sk-provider}]
-models: [{name: m, price: {input: 1, output: 2}, output_cap: 100, provider: p}]
+models:
+  - {name: m, price: {input: 1, output: 2}, output_cap: 100, provider: p}
+  - {name: globex, tenants: [globex], price: {input: 1, output: 2}, output_cap: 100, provider: p}
+groups: [{name: both, models: [globex, m]}]
 routes:
   - name: chat
     targets: [m]

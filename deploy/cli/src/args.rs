@@ -184,6 +184,9 @@ pub(crate) enum Command {
     Rollback {
         /// Epoch to restore, from `portolan epochs`
         epoch: u64,
+        /// Also lift restrictions added since, such as a model's `tenants` or `allowed_ips`
+        #[arg(long)]
+        restore_access: bool,
         #[command(flatten)]
         confirm: ConfirmArgs,
         #[command(flatten)]

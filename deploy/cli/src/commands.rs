@@ -68,7 +68,7 @@ pub(crate) fn epochs(report: &ReportArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move { catalog::epochs(&admin, report.json).await })
 }
 
-pub(crate) fn rollback(epoch: u64, yes: bool, report: &ReportArgs) -> CliResult {
+pub(crate) fn rollback(epoch: u64, restore_access: bool, yes: bool, report: &ReportArgs) -> CliResult {
     with_admin(&report.reach, |admin| async move {
         confirm(
             &format!(
@@ -77,7 +77,7 @@ pub(crate) fn rollback(epoch: u64, yes: bool, report: &ReportArgs) -> CliResult 
             ),
             yes,
         )?;
-        catalog::rollback(&admin, epoch, report.json).await
+        catalog::rollback(&admin, epoch, restore_access, report.json).await
     })
 }
 

@@ -94,7 +94,9 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Logout(options) => commands::login::logout(&options),
         Command::AdminTokens { command } => commands::admin_tokens::run(&command),
         Command::Whoami(report) => commands::whoami::whoami(&report),
-        Command::Rollback { epoch, confirm, report } => commands::rollback(epoch, confirm.yes, &report),
+        Command::Rollback { epoch, restore_access, confirm, report } => {
+            commands::rollback(epoch, restore_access, confirm.yes, &report)
+        }
         Command::Keys { command } => commands::keys::run(&command),
         Command::Ledger { command } => commands::ledger(&command),
         Command::Budgets(options) => commands::budgets(&options),

@@ -1,14 +1,14 @@
 //! Cross-origin resource sharing (CORS), which lets web pages call the API.
 //!
 //! Any origin is allowed by default: a key is sent in a header and never as a cookie, so a page can do nothing without
-//! a key of its own.
+//! a key of its own. A browser adds a client certificate to any page's requests, so that counts only for listed origins.
 
 use base::Code;
 use dialect::ClientApi;
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
-    ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, VARY,
+    ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, VARY,
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
@@ -33,6 +33,17 @@ pub(super) fn allowed_origin(origins: &CorsOrigins, head: &Parts) -> Option<Head
             .any(|allowed| allowed.as_bytes().eq_ignore_ascii_case(origin.as_bytes()))
             .then(|| origin.clone()),
     }
+}
+
+/// Whether the request may rely on its connection's client certificate: it comes from no web page, from a listed origin,
+/// or names the edge itself as its origin, as some WebSocket libraries do. Forms and WebSockets have no preflight.
+pub(super) fn may_use_certificate(origins: &CorsOrigins, head: &Parts) -> bool {
+    let Some(origin) = head.headers.get(ORIGIN).map(HeaderValue::as_bytes) else { return true };
+    let is_listed = matches!(origins, CorsOrigins::Listed(listed) if listed.iter().any(|one| one.as_bytes().eq_ignore_ascii_case(origin)));
+    let authority = head.uri.authority().map(|authority| authority.as_str().as_bytes());
+    let own = authority.or_else(|| head.headers.get(HOST).map(HeaderValue::as_bytes));
+    is_listed
+        || own.zip(origin.strip_prefix(b"https://")).is_some_and(|(own, page)| own.eq_ignore_ascii_case(page))
 }
 
 /// The response to a preflight request, which carries no key; `None` for any other request.

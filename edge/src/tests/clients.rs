@@ -16,7 +16,7 @@ use super::fixtures;
 use super::server::{Behaviour, MockServer};
 use super::stage::{until, with};
 use super::world::TestEdge;
-use crate::config::AddressSource;
+use crate::config::{AddressSource, CorsOrigins};
 
 const CHAT: &str = r#"{"model":"tiny","max_tokens":10,"messages":[{"role":"user","content":"hi"}]}"#;
 const NO_SERVER: &str = "http://127.0.0.1:1";
@@ -100,6 +100,33 @@ async fn only_a_current_certificate_of_the_tenants_ca_authenticates_as_its_key()
     ] {
         let message = who(&world.caller().with_certificate(certificate), over).await;
         assert!(message.contains(reason), "{message}");
+    }
+}
+
+#[tokio::test]
+async fn a_web_page_uses_the_browsers_certificate_only_if_its_origin_is_listed() {
+    let authority = Authority::new();
+    for (origins, of_app) in
+        [(CorsOrigins::Any, 401), (CorsOrigins::Listed(vec!["https://app.example".to_owned()]), 200)]
+    {
+        let world = TestEdge::start(NO_SERVER, |config, catalog| {
+            config.cors = origins.clone();
+            config.ingress[1].clients.certificates = true;
+            trust(catalog, &authority);
+        })
+        .await;
+        let client = world.caller().with_certificate(authority.issue("billing", 1, 4000));
+        let mut connection = client.http2(Transport::Secure2).await;
+        for (key, origin, status) in [
+            ("", "https://app.example", of_app),
+            ("", "https://other.example", 401),
+            ("certificate", "https://other.example", 401),
+            ("sk-test", "https://other.example", 200),
+            ("", "https://localhost", 200),
+        ] {
+            let request = with(client.with_key(key).get("https://localhost/v1/models"), "origin", origin);
+            assert_eq!(connection.send_request(request).await.unwrap().status(), status, "{key} {origin}");
+        }
     }
 }
 

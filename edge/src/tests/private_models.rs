@@ -64,7 +64,9 @@ async fn to_another_tenant_a_private_name_does_not_exist() {
         let entry = stranger.over(Transport::Plain1, stranger.get(&format!("/v1/models/{name}"))).await;
         assert_eq!(error(entry), unknown, "{name}");
     }
-    assert_eq!(ask(&stranger, CHAT, "any/secret").await.status, 404);
+    for name in ["any/secret", "any/SECRET", "any/secret:latest", "any/tiny:secret"] {
+        assert_eq!(ask(&stranger, CHAT, name).await.status, 404, "{name}");
+    }
     assert!(server.asked().is_empty());
     for name in ["secret", "mixed", "ruled", "any/secret"] {
         assert_eq!(ask(&owner, CHAT, name).await.status, 200, "{name}");

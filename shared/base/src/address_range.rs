@@ -42,6 +42,12 @@ impl AddressRange {
         self.first.is_ipv4() == address.is_ipv4()
             && (bits(self.first) ^ bits(address)).leading_zeros() >= self.prefix
     }
+
+    /// Whether every address of `other` is in the range.
+    #[must_use]
+    pub fn includes(self, other: Self) -> bool {
+        self.prefix <= other.prefix && self.contains(other.first)
+    }
 }
 
 /// An address's bits, aligned at the most significant one.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use central_core::access::{Reach, view};
+use central_core::access::{Reach, WiderAccess, view};
 use central_core::catalog::IndexedCatalog;
-use central_core::yaml;
+use central_core::{EpochHistory, yaml};
 use wire::catalog::{Catalog, Change, ObjectId};
 use wire::codec::required_level;
 
@@ -76,4 +76,72 @@ fn the_admin_api_shows_a_tenant_only_what_it_is_offered() {
     assert_eq!(names(&seen("small")), "* chat");
     let exported = yaml::export(&seen("globex")).to_string();
     assert!(!exported.contains("tuned") && !exported.contains("acme"), "{exported}");
+}
+
+/// The access that a rollback from one file to an earlier one gives back.
+fn wider(now: &str, then: &str) -> WiderAccess {
+    let [now, then] = [now, then].map(|text| applied(&Catalog::default(), text));
+    WiderAccess::of_rollback(&now, &then, &EpochHistory::default())
+}
+
+#[test]
+fn a_rollback_needs_a_confirmation_exactly_if_it_lifts_a_restriction() {
+    let (model, key) = ("{name: tuned, provider: p, tenants: [acme]}", "app: web, certificate");
+    for (narrow, wide, setting) in [
+        (model, "{name: tuned, provider: p}", "`tenants` of model tuned"),
+        (model, "{name: tuned, provider: p, tenants: [acme, small]}", "`tenants` of model tuned"),
+        ("[open], tenants: [acme]", "[open]", "`tenants` of group own"),
+        ("only, tenants: [acme], targets", "only, targets", "`tenants` of route only"),
+        ("10.0.0.0/8", "10.0.0.0/7", "`allowed_ips` of tenant acme"),
+        (", allowed_ips: ['::ffff:10.1.0.0/112']", "", "`allowed_ips` of app acme/web"),
+        ("app: web, allowed_ips: [10.1.1.1], certificate", key, "`allowed_ips` of key billing"),
+        ("app: web, expires: '2030-01-01T00:00:00Z', certificate", key, "`expires` of key billing"),
+        ("models: [chat]", "models: [chat, open]", "`models` of tenant small"),
+        (
+            "{name: globex, scenarios: [{name: s, models: [open]}]}",
+            "{name: globex}",
+            "`scenarios` of tenant globex",
+        ),
+        ("{name: globex}", "{name: globex, overrides: [region]}", "`overrides` of tenant globex"),
+        ("{name: globex}", "{name: globex, allow_shadow: true}", "`allow_shadow` of tenant globex"),
+        (
+            "{name: globex}",
+            "{name: globex, provider_ids: [{ids: [vs_1]}]}",
+            "`provider_ids` of tenant globex",
+        ),
+    ] {
+        let original = if FILE.contains(narrow) { narrow } else { wide };
+        let [narrow, wide] = [narrow, wide].map(|text| FILE.replacen(original, text, 1));
+        assert_eq!(wider(&narrow, &wide).to_confirm, [setting]);
+        assert_eq!(wider(&wide, &narrow), WiderAccess::default(), "{setting}");
+    }
+}
+
+#[test]
+fn a_rollback_must_not_open_a_private_model_under_another_name() {
+    let file = |models: &str| {
+        format!(
+            "providers: [{{name: p, base_url: 'http://p'}}]\ntenants: [{{name: acme}}]\nmodels: [{models}]"
+        )
+    };
+    let private = "{name: own, upstream_model: tuned, provider: p, tenants: [acme]}";
+    let (wildcard, renamed) = ("{name: '*', provider: p}", "{name: tuned, provider: p}");
+    let both = file(&format!("{private}, {wildcard}"));
+    assert_eq!(wider(&both, &file(wildcard)).to_confirm, ["private model own through model *"]);
+    assert_eq!(wider(&both, &file(renamed)).to_confirm, ["private model own through model tuned"]);
+    assert_eq!(wider(&file(private), &both), WiderAccess::default());
+    assert_eq!(wider(&both, &file("{name: other, provider: p}")), WiderAccess::default());
+}
+
+#[test]
+fn settings_of_the_first_release_are_reported_without_a_confirmation() {
+    let now = FILE.replacen("{name: globex}", "{name: globex, residency: [eu]}", 1);
+    let now = now.replacen("app: web,", "app: web, models: [open],", 1);
+    let then = FILE.replacen("keys: [", "keys: [{name: old, tenant: acme, app: web, certificate: old}, ", 1);
+    let found = wider(&now, &then);
+    assert_eq!(
+        found.to_report,
+        ["`residency` of tenant globex", "`models` of key billing", "the deleted key old"]
+    );
+    assert!(found.to_confirm.is_empty(), "{found:?}");
 }

@@ -7,7 +7,7 @@ use crate::files;
 use crate::world::TestMesh;
 
 /// Files, each with the status and a part of the response that a tenant's admin gets for it.
-const OF_A_TENANT_ADMIN: [(&str, u16, &str); 27] = [
+const OF_A_TENANT_ADMIN: [(&str, u16, &str); 28] = [
     ("apps: [{tenant: acme, name: new, labels: {team: a}, overrides: [region]}]", 200, "1 to add"),
     ("keys: [{name: own, tenant: acme, app: web, models: [chat], limits: {streams: 1}}]", 200, "1 to change"),
     ("budgets: [{name: small, key: own, unit: usd, window: day, limit: 100}]", 200, "1 to add"),
@@ -38,6 +38,7 @@ const OF_A_TENANT_ADMIN: [(&str, u16, &str); 27] = [
     ("budgets: [{name: b, key: globex, unit: usd, window: day, limit: 0}]", 404, "no key globex"),
     ("keys: [{name: own, tenant: globex, app: globex}]", 404, "no tenant globex"),
     ("keys: [{name: own, tenant: acme, app: web, models: [other]}]", 404, "no model other"),
+    ("keys: [{name: own, tenant: acme, app: web, models: [globex]}]", 404, "no model globex"),
     ("budgets: [{name: globex, key: own, unit: usd, window: day, limit: 1}]", 409, "not available"),
 ];
 
@@ -117,6 +118,14 @@ async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &Tes
     let requests = [
         ("/v1/set", edit("key", "own", &["limits.streams=2"]), 200, "limits.streams"),
         ("/v1/rollback", json!({"to": 1}), 200, "in force again"),
+        ("/v1/set", edit("key", "own", &["allowed_ips=[10.0.0.0/8]"]), 200, "allowed_ips"),
+        ("/v1/rollback", json!({"to": 1}), 409, "taken away: `allowed_ips` of key own;"),
+        (
+            "/v1/rollback",
+            json!({"to": 1, "restore_access": true}),
+            200,
+            "gives back access: `allowed_ips` of key own",
+        ),
         ("/v1/rollback", json!({"to": 0}), 403, "beyond your roles"),
         ("/v1/set", edit("key", "own", &["debug=true"]), 403, "debug"),
         ("/v1/set", edit("model", "m", &["output_cap=9"]), 403, "admin of the mesh"),

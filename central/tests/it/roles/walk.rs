@@ -23,6 +23,22 @@ const OF_EVERY_ROLE: [&str; 3] = ["authenticated", "read_config", "read_usage"];
 /// The routes that change nothing although their method is not GET.
 const READS_WITH_A_BODY: [&str; 1] = ["/v1/route/explain"];
 
+/// The permission of each route below a path, for reads and for writes. These have no tenant filter, or issue credentials.
+const BY_PREFIX: [(&str, &str, &str); 12] = [
+    ("/v1/backup", "administer", "administer"),
+    ("/v1/tokens", "administer", "administer"),
+    ("/v1/replica-tokens", "administer", "administer"),
+    ("/v1/level", "administer", "administer"),
+    ("/v1/members", "read_mesh", "administer"),
+    ("/v1/nodes", "read_mesh", "administer"),
+    ("/v1/rollouts", "read_mesh", "operate"),
+    ("/v1/regions", "read_mesh", "operate"),
+    ("/v1/placement", "read_mesh", "operate"),
+    ("/v1/verify", "operate", "operate"),
+    ("/v1/edges", "read_mesh", "correct_ledger"),
+    ("/metrics", "read_mesh", "read_mesh"),
+];
+
 struct Route {
     method: Method,
     path: String,
@@ -64,6 +80,9 @@ fn every_route_declares_a_permission_and_none_that_writes_is_open_to_readers() {
         assert!(known.any(|known| *known == permission), "{method} {path} declares no known permission");
         let is_read = method == Method::GET || READS_WITH_A_BODY.contains(&path.as_str());
         assert!(is_read || !permission.starts_with("read_"), "{method} {path} writes with {permission}");
+        if let Some((_prefix, read, write)) = BY_PREFIX.into_iter().find(|entry| path.starts_with(entry.0)) {
+            assert_eq!(permission, if is_read { read } else { write }, "{method} {path}");
+        }
     }
 }
 

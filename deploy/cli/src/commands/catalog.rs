@@ -124,8 +124,14 @@ pub(super) async fn epochs(admin: &AdminClient, as_json: bool) -> CliResult {
     Ok(())
 }
 
-pub(super) async fn rollback(admin: &AdminClient, epoch: u64, as_json: bool) -> CliResult {
-    let changed: ChangeResponse = admin.post("/v1/rollback", &RollbackRequest { to: Epoch(epoch) }).await?;
+pub(super) async fn rollback(
+    admin: &AdminClient,
+    epoch: u64,
+    restore_access: bool,
+    as_json: bool,
+) -> CliResult {
+    let request = RollbackRequest { to: Epoch(epoch), restore_access };
+    let changed: ChangeResponse = admin.post("/v1/rollback", &request).await?;
     print_change(&changed, as_json)
 }
 

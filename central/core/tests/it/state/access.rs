@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::{Epoch, KeyHash, Only};
-use central_core::access::{Grants, Principal};
+use central_core::access::{Grants, Principal, WiderAccess};
 use central_core::{Command, CommandRejection, CommandReply};
 use wire::catalog::policy::certificates::CertificateTrust;
 use wire::catalog::{AdminRole, App, CatalogObject, Change, Issuer, Key, Limits, ObjectId, RoleBinding};
@@ -78,6 +78,19 @@ fn a_rollback_restores_a_keys_settings_with_its_newest_secret() {
         let key = &log.state.catalog().keys["k"];
         assert_eq!((key.hash, key.debug, key.revoked), (KeyHash([9; 32]), false, false), "{is_deleted}");
     }
+}
+
+#[test]
+fn a_deleted_object_is_compared_with_its_last_version() {
+    let (mut log, CatalogObject::Key(mut expiring)) = (log(), key(false)) else { panic!() };
+    expiring.edit_lifecycle(|lifecycle| lifecycle.expires = Some(base::WallMs::from_millis(1)));
+    log.change(vec![Change::Put(CatalogObject::Key(expiring))]);
+    log.change(vec![Change::Remove(ObjectId::Key("k".parse().unwrap()))]);
+    let (current, history) = (log.state.catalog(), log.state.history());
+    let to_confirm = |to| {
+        WiderAccess::of_rollback(current, &history.content(current, Epoch(to)).unwrap(), history).to_confirm
+    };
+    assert_eq!((to_confirm(1), to_confirm(2)), (vec!["`expires` of key k".to_owned()], Vec::new()));
 }
 
 #[test]

@@ -41,14 +41,19 @@ struct Template {
 }
 
 impl Template {
-    /// Whether `upstream` is the name of `other`, or matches a narrower pattern than this one's.
+    /// Whether `upstream` is the name of `other`, or matches a narrower pattern than this one's. Servers also take a
+    /// name before a tag (`NAME:latest`) and an adapter's after its base (`BASE:NAME`).
     fn yields_to(&self, other: &Model, upstream: &str) -> bool {
         let (own, theirs) = (self.model.upstream_name(), other.upstream_name());
         match theirs.split_once(wildcard::WILDCARD).filter(|_parts| other.name.is_pattern()) {
             Some((before, after)) => {
                 theirs.len() > own.len() && upstream.starts_with(before) && upstream.ends_with(after)
             }
-            None => theirs.eq_ignore_ascii_case(upstream),
+            None => {
+                let (tagged, adapter) = (upstream.rsplit_once(':'), upstream.split_once(':'));
+                let names = [Some(upstream), tagged.map(|parts| parts.0), adapter.map(|parts| parts.1)];
+                names.into_iter().flatten().any(|name| theirs.eq_ignore_ascii_case(name))
+            }
         }
     }
 }

@@ -1,0 +1,216 @@
+//! Finds the access that a rollback would give back.
+
+use std::collections::BTreeSet;
+
+use base::{AddressRange, ModelName, wildcard};
+use wire::catalog::policy::CallerPolicy;
+use wire::catalog::policy::audience::Audience;
+use wire::catalog::policy::overrides::Override;
+use wire::catalog::policy::substitutes::ScenarioModels;
+use wire::catalog::{App, Catalog, Change, Key, Model, ObjectId, Residency, Tenant};
+
+use crate::EpochHistory;
+
+/// The settings that allow more after a rollback than before it, each as a phrase such as "`tenants` of model m".
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct WiderAccess {
+    /// Settings of format level 2. A rollback restores them only if its request says so.
+    pub to_confirm: Vec<String>,
+    /// Settings that the first release restores without a confirmation, as its users' scripts expect.
+    pub to_report: Vec<String>,
+}
+
+/// The policies that bind a tenant, an app or a key: its own and those above it.
+type PolicyChain<'a> = [Option<&'a CallerPolicy>; 3];
+
+impl WiderAccess {
+    /// Compares `next`, the content of an earlier epoch, with `current`. An object that was deleted since is compared
+    /// with its last version.
+    #[must_use]
+    pub fn of_rollback(current: &Catalog, next: &Catalog, history: &EpochHistory) -> Self {
+        let mut latest = current.clone();
+        for change in
+            history.records().filter(|record| record.epoch > next.epoch).flat_map(|record| &record.back)
+        {
+            if matches!(change, Change::Put(_)) && current.object(&change.id()).is_none() {
+                latest.apply(change.clone());
+            }
+        }
+        let mut wider = Self::default();
+        wider.add_offers(&latest, next);
+        wider.add_upstream_names(current, next);
+        for (now, then) in latest.tenants.diff(&next.tenants).filter_map(|one| one.old.zip(one.new)) {
+            wider.add_tenant(now, then);
+        }
+        for (now, then) in latest.apps.diff(&next.apps).filter_map(|one| one.old.zip(one.new)) {
+            let id = ObjectId::App(now.tenant.clone(), now.name.clone());
+            wider.add_policies(&id, app_policies(&latest, now), app_policies(next, then));
+        }
+        for (now, then) in latest.keys.diff(&next.keys).filter_map(|one| one.old.zip(one.new)) {
+            // Revocation is permanent, so such a key has no access after the rollback either.
+            if !now.revoked && !then.revoked {
+                wider.add_key((&latest, now), (next, then));
+            }
+        }
+        for key in current.keys.diff(&next.keys).filter(|one| one.old.is_none()).filter_map(|one| one.new) {
+            if !key.revoked && latest.keys.get(&key.name).is_none_or(|last| !last.revoked) {
+                wider.to_report.push(format!("the deleted key {}", key.name));
+            }
+        }
+        wider
+    }
+
+    fn confirm_if(&mut self, is_wider: bool, field: &str, id: &ObjectId) {
+        self.to_confirm.extend(is_wider.then(|| format!("`{field}` of {id}")));
+    }
+
+    fn report_if(&mut self, is_wider: bool, field: &str, id: &ObjectId) {
+        self.to_report.extend(is_wider.then(|| format!("`{field}` of {id}")));
+    }
+
+    fn add_offers(&mut self, latest: &Catalog, next: &Catalog) {
+        for (now, then) in latest.models.diff(&next.models).filter_map(|one| one.old.zip(one.new)) {
+            let is_wider = has_more_tenants((latest, now), (next, then));
+            self.confirm_if(is_wider, "tenants", &ObjectId::Model(now.name.clone()));
+        }
+        for (now, then) in latest.groups.diff(&next.groups).filter_map(|one| one.old.zip(one.new)) {
+            let is_wider = is_wider_audience(&now.policy.audience, &then.policy.audience);
+            self.confirm_if(is_wider, "tenants", &ObjectId::Group(now.name.clone()));
+        }
+        for (now, then) in latest.routes.diff(&next.routes).filter_map(|one| one.old.zip(one.new)) {
+            let is_wider = is_wider_audience(&now.policy.audience, &then.policy.audience);
+            self.confirm_if(is_wider, "tenants", &ObjectId::Route(now.name.clone()));
+        }
+    }
+
+    /// Adds the private models that other tenants could call by another name: an earlier one, or a wildcard's, which
+    /// yields to a private model only while that is configured.
+    fn add_upstream_names(&mut self, current: &Catalog, next: &Catalog) {
+        let may_lead =
+            |model: &&Model| model.name.is_pattern() || current.models.get(&model.name) != Some(*model);
+        let others: Vec<&Model> = next.models.values().filter(may_lead).collect();
+        for private in current.models.values().filter(|model| !current.offers_model(model, None)) {
+            let stays = next.models.get(&private.name).is_some_and(|then| {
+                then.provider == private.provider && then.upstream_name() == private.upstream_name()
+            });
+            let is_new_way = |other: &Model| {
+                if other.name.is_pattern() {
+                    !stays
+                } else {
+                    current.models.get(&other.name).is_none_or(|now| !leads_to(now, private, current))
+                }
+            };
+            let found = others.iter().copied().find(|other| {
+                other.name != private.name
+                    && leads_to(other, private, current)
+                    && is_new_way(other)
+                    && has_more_tenants((current, private), (next, *other))
+            });
+            self.to_confirm.extend(
+                found.map(|other| format!("private model {} through model {}", private.name, other.name)),
+            );
+        }
+    }
+
+    fn add_tenant(&mut self, now: &Tenant, then: &Tenant) {
+        let id = &ObjectId::Tenant(now.name.clone());
+        self.add_policies(
+            id,
+            [Some(&now.policy.caller), None, None],
+            [Some(&then.policy.caller), None, None],
+        );
+        let (listed, listed_then) = (&now.policy.models, &then.policy.models);
+        let has_more_models = listed_then.is_empty() || !are_covered(listed_then, listed);
+        self.confirm_if(!listed.is_empty() && has_more_models, "models", id);
+        self.confirm_if(are_wider_scenarios(&now.policy.scenarios, &then.policy.scenarios), "scenarios", id);
+        self.confirm_if(then.policy.allows_shadow && !now.policy.allows_shadow, "allow_shadow", id);
+        let has_more_grants = then.storage.grants.iter().any(|grant| !now.storage.grants.contains(grant));
+        self.confirm_if(has_more_grants, "provider_ids", id);
+        let (now, then) = (&now.steering, &then.steering);
+        let has_more_regions = is_wider_residency(&now.residency, &then.residency)
+            || now
+                .countries
+                .keys()
+                .any(|from| is_wider_residency(&now.of_country(from), &then.of_country(from)));
+        self.report_if(has_more_regions, "residency", id);
+    }
+
+    fn add_key(&mut self, (latest, now): (&Catalog, &Key), (next, then): (&Catalog, &Key)) {
+        let id = &ObjectId::Key(now.name.clone());
+        self.add_policies(id, rules::caller_policies(latest, now), rules::caller_policies(next, then));
+        let ends_later =
+            now.expires().is_some_and(|end| then.expires().is_none_or(|restored| restored > end));
+        self.confirm_if(ends_later, "expires", id);
+        let has_more_models =
+            |listed: &[ModelName]| then.models.as_deref().is_none_or(|names| !are_covered(names, listed));
+        self.report_if(now.models.as_deref().is_some_and(has_more_models), "models", id);
+        self.report_if(then.debug && !now.debug, "debug", id);
+        self.report_if(then.tenant != now.tenant, "tenant", id);
+    }
+
+    fn add_policies(&mut self, id: &ObjectId, now: PolicyChain<'_>, then: PolicyChain<'_>) {
+        let is_within = |inner: &[AddressRange], outer: &[AddressRange]| {
+            inner.iter().all(|range| outer.iter().any(|wide| wide.includes(*range)))
+        };
+        let is_wider = allow_lists(now).any(|outer| !allow_lists(then).any(|inner| is_within(inner, outer)));
+        self.confirm_if(is_wider, "allowed_ips", id);
+        self.confirm_if(!overrides(then).is_subset(&overrides(now)), "overrides", id);
+    }
+}
+
+fn app_policies<'a>(catalog: &'a Catalog, app: &'a App) -> PolicyChain<'a> {
+    [app.policy.0.as_deref(), catalog.tenants.get(&app.tenant).map(|tenant| &tenant.policy.caller), None]
+}
+
+fn allow_lists(policies: PolicyChain<'_>) -> impl Iterator<Item = &[AddressRange]> {
+    policies.into_iter().flatten().map(|policy| policy.allowed_ips.as_slice()).filter(|list| !list.is_empty())
+}
+
+/// The overrides that every list allows; none without a list.
+fn overrides(policies: PolicyChain<'_>) -> BTreeSet<Override> {
+    let lists = policies.into_iter().flatten().filter_map(|policy| policy.overrides.clone());
+    lists.reduce(|one, other| &one & &other).unwrap_or_default()
+}
+
+/// Whether `next` offers its model to a tenant to which `latest` does not offer its own.
+fn has_more_tenants((latest, now): (&Catalog, &Model), (next, then): (&Catalog, &Model)) -> bool {
+    let mut tenants = std::iter::once(None).chain(next.tenants.keys().map(Some));
+    !latest.offers_model(now, None)
+        && tenants.any(|tenant| next.offers_model(then, tenant) && !latest.offers_model(now, tenant))
+}
+
+/// Whether a call of `model` can reach the upstream model of `private`, which is in `catalog`.
+fn leads_to(model: &Model, private: &Model, catalog: &Catalog) -> bool {
+    let (own, wanted) = (model.upstream_name(), private.upstream_name());
+    let has_name = match own.split_once(wildcard::WILDCARD).filter(|_parts| model.name.is_pattern()) {
+        Some((before, after)) => wanted.starts_with(before) && wanted.ends_with(after),
+        None => own == wanted,
+    };
+    let base = private.policy.lora.as_ref().and_then(|lora| catalog.models.get(&lora.base));
+    has_name && model.shares_upstream(base.unwrap_or(private))
+}
+
+fn is_wider_audience(now: &Audience, then: &Audience) -> bool {
+    now.is_private() && !(then.is_private() && then.0.is_subset(&now.0))
+}
+
+fn is_wider_residency(now: &Residency, then: &Residency) -> bool {
+    now.regions().is_some_and(|allowed| then.regions().is_none_or(|regions| !regions.is_subset(allowed)))
+}
+
+fn are_covered(names: &[ModelName], by: &[ModelName]) -> bool {
+    names.iter().all(|name| by.iter().any(|listed| listed.covers(name.as_str())))
+}
+
+fn are_wider_scenarios(now: &ScenarioModels, then: &ScenarioModels) -> bool {
+    let is_kept = |scenario: &base::Name| {
+        are_covered(
+            then.listed.get(scenario).unwrap_or(&then.others),
+            now.listed.get(scenario).unwrap_or(&now.others),
+        )
+    };
+    let is_within = !then.listed.is_empty()
+        && are_covered(&then.others, &now.others)
+        && now.listed.keys().chain(then.listed.keys()).all(is_kept);
+    !now.listed.is_empty() && !is_within
+}
