@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use base::RequestId;
+use base::{KeyHash, RequestId};
 use dialect::ClientApi;
 use http::header::{ALT_SVC, CONNECTION, HeaderValue};
+use http::request::Parts;
 use http::{HeaderMap, HeaderName, Request, Response};
 
 use crate::api::stored::{self, StoredObjects};
 use crate::api::{EndpointRequest, cors, count_tokens, info};
+use crate::identity::verifier::SentToken;
 use crate::identity::{self, AuthError};
 use crate::ingress::{
     self, CallKind, ConnectionInfo, PathError, PathMatch, RequestBody, ResponseBody, headers,
@@ -45,11 +47,7 @@ pub(crate) async fn handle(
             None => ingress::match_path(&head.method, &head.uri, form, &connection),
         }
     });
-    // Only Gemini's API has keys in its URLs.
-    let query = ingress::query(&head.uri).filter(|_pair| form.api == ClientApi::Gemini);
-    let credential = identity::extract_credential(&head.headers, query);
-    let (key, token) = edge.resolve_credential(credential, &connection).await;
-    let key = edge.key_or_certificate(key, &connection);
+    let (key, token) = resolve_client(&edge, &head, form.api, &connection).await;
     // The pipeline records its own failures.
     let mut is_recorded = false;
     let handled = match path_match {
@@ -106,6 +104,22 @@ pub(crate) async fn handle(
     });
     add_common_headers(response.headers_mut(), (id, form.api), origin, &connection);
     response
+}
+
+/// The key that the request's credential or its connection's certificate stands for, and the credential if it is a token.
+async fn resolve_client(
+    edge: &Edge,
+    head: &Parts,
+    api: ClientApi,
+    connection: &ConnectionInfo,
+) -> (Result<KeyHash, AuthError>, Option<SentToken>) {
+    // Only Gemini's API has keys in its URLs.
+    let query = ingress::query(&head.uri).filter(|_pair| api == ClientApi::Gemini);
+    let credential = identity::extract_credential(&head.headers, query);
+    let (key, token) = edge.resolve_credential(credential, connection).await;
+    let has_certificate = connection.peer.as_ref().is_some_and(|peer| peer.certificate.is_some());
+    let uses_certificate = has_certificate && cors::may_use_certificate(&edge.cors, head);
+    (if uses_certificate { edge.key_or_certificate(key, connection) } else { key }, token)
 }
 
 fn add_common_headers(

@@ -78,20 +78,28 @@ fn source(value: &SettingValue) -> Result<AddressSource, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
+    use crate::config::{Config, IngressConfig};
 
-    fn parse(fields: &str) -> Result<ClientSettings, String> {
+    fn parse(fields: &str) -> Result<IngressConfig, String> {
         let file = format!(
             "data = 'd'\ncentral = ['127.0.0.1:1']\n[mesh]\nlisten = '127.0.0.1:2'\ncredentials = 'c'\n\
              [[ingress]]\nlisten = '127.0.0.1:3'\n{fields}"
         );
         let config = Config::parse("edge.toml", &file).map_err(|error| error.to_string())?;
-        Ok(config.ingress[0].clients.clone())
+        Ok(config.ingress[0].clone())
+    }
+
+    #[test]
+    fn a_loopback_listener_behind_a_proxy_serves_metrics_only_on_request() {
+        let fields =
+            ["", "trusted_proxies = ['127.0.0.1']", "trusted_proxies = ['127.0.0.1']\nmetrics = true"];
+        assert_eq!(fields.map(|fields| parse(fields).unwrap().metrics), [true, false, true]);
     }
 
     #[test]
     fn settings_that_would_do_nothing_or_trust_everyone_are_refused() {
-        let settings = parse("trusted_proxies = ['10.0.0.0/8']\nclient_address = 'Forwarded'").unwrap();
+        let settings =
+            parse("trusted_proxies = ['10.0.0.0/8']\nclient_address = 'Forwarded'").unwrap().clients;
         assert_eq!(settings.address_source, AddressSource::Forwarded);
         assert!(
             settings.trusts("10.1.1.1".parse().unwrap()) && !settings.trusts("11.1.1.1".parse().unwrap())

@@ -143,8 +143,10 @@ fn ingress(fields: &mut FieldReader<'_, '_>) -> Option<IngressConfig> {
         fields.invalid("http3", "needs TLS; add `tls = { certificate = \"…\", key = \"…\" }` or remove it");
     }
     let public_port = fields.optional("public_port", whole);
-    // Metrics name tenants and spend, so they are off by default on public addresses.
-    let private = listen.is_some_and(|at| at.ip().is_loopback());
+    let clients = super::clients::read(fields, tls != Some(None));
+    // Metrics name tenants, private models and spend, so they are off by default on public addresses and behind proxies.
+    let is_proxied = clients.as_ref().is_some_and(|clients| !clients.trusted_proxies.is_empty());
+    let private = listen.is_some_and(|at| at.ip().is_loopback()) && !is_proxied;
     let metrics = fields.or("metrics", flag, private);
     let challenges_only = fields.or("challenges_only", flag, false);
     if challenges_only == Some(true) && tls != Some(None) {
@@ -153,7 +155,6 @@ fn ingress(fields: &mut FieldReader<'_, '_>) -> Option<IngressConfig> {
             "excludes `tls`: a CA asks for HTTP-01 challenges in cleartext on port 80",
         );
     }
-    let clients = super::clients::read(fields, tls != Some(None));
     let tls = tls?;
     Some(IngressConfig {
         listen: listen?,
