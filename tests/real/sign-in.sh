@@ -69,7 +69,7 @@ fails_with() { # an exit code, a text of the error, then a command
     [ "$status" = "$1" ] && grep -q "$2" error.log
 }
 is_refused() { fails_with 5 'missing or not valid' with_token "$1" whoami; }
-provider() { curl -sS --noproxy '*' "$issuer/token" "$@"; }
+provider() { isolated curl -sS --noproxy '*' "$issuer/token" "$@"; }
 refresh() { provider -d "client_id=portolan-cli&grant_type=refresh_token&refresh_token=$1"; }
 is_audited() { [[ $(portolan audit list --category sign_in --mesh data --json) == *"$1"* ]]; }
 key_id() { jq -rR 'split(".")[0] | gsub("-"; "+") | gsub("_"; "/") | @base64d | fromjson | .kid' <<<"$1"; }

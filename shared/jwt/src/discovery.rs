@@ -6,6 +6,10 @@ use serde_json::Value;
 
 const MAX_URL_BYTES: usize = 2_048;
 
+/// The fields of a discovery document whose URLs are called.
+const USED_ENDPOINTS: [&str; 4] =
+    ["jwks_uri", "device_authorization_endpoint", "token_endpoint", "revocation_endpoint"];
+
 /// The endpoints in an issuer's discovery document. Each must pass [`check_url`] before it is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names of the specifications")]
@@ -30,6 +34,15 @@ impl Discovery {
             return Err(
                 "names another `issuer`; `url` must equal it exactly, also in a final slash".to_owned()
             );
+        }
+        // `check_url` allows plain HTTP to loopback, which is not a remote issuer's to name (OIDC Discovery, section 3).
+        let is_plain = |name: &&str| text(name).is_some_and(|endpoint| !endpoint.starts_with("https://"));
+        if url.starts_with("https://")
+            && let Some(name) = USED_ENDPOINTS.into_iter().find(is_plain)
+        {
+            return Err(format!(
+                "has a `{name}` without https://, although the issuer has it; correct it at the issuer"
+            ));
         }
         Ok(Self {
             jwks_uri,

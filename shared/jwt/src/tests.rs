@@ -222,6 +222,9 @@ fn discovery_must_name_the_issuer_and_urls_need_tls_beyond_loopback() {
     let document = json!({ "issuer": URL, "jwks_uri": "https://keys.example.com" }).to_string();
     assert_eq!(Discovery::read(document.as_bytes(), URL).unwrap().jwks_uri, "https://keys.example.com");
     assert!(Discovery::read(document.as_bytes(), "https://other.example.com").is_err());
+    let plain = |url: &str| json!({ "issuer": url, "jwks_uri": "http://127.0.0.1:8200/keys" }).to_string();
+    let is_read = |url: &str| Discovery::read(plain(url).as_bytes(), url).is_ok();
+    assert_eq!([is_read(URL), is_read("http://127.0.0.1:8200")], [false, true]);
     assert_eq!(discovery_url("https://a.example/b/"), "https://a.example/b/.well-known/openid-configuration");
     for url in
         ["https://a.example:8443/keys?p=1", "http://localhost:9400", "http://[::1]:1/", "http://127.0.0.1"]
