@@ -16,10 +16,13 @@ use central_core::audit::{
 use central_core::{Command, CredentialId, ReplicaOrigin, ReplicatedState};
 use data_encoding::HEXLOWER;
 use runtime::{AbortOnDrop, Host, Lock};
+use telemetry::metrics::AuditMetrics;
 use tokio::sync::Notify;
 
 use crate::audit_store::{CHUNK_RECORDS, chunk_numbers};
+use crate::config::AuditRetention;
 use crate::consensus::{AuditScope, Consensus, ProposeError};
+use crate::metrics::signed;
 use crate::seal::SealKeys;
 use events::{BATCHES_PER_WINDOW, EventQueue};
 
@@ -50,11 +53,17 @@ impl AuditLog {
         Arc::new(Self { host, consensus, keys, mesh, events: Lock::default(), queued: Notify::new() })
     }
 
-    /// Starts the tasks. While this node leads, records expire after `retention`.
-    pub(crate) fn tasks(self: &Arc<Self>, retention: Duration) -> [AbortOnDrop<()>; 2] {
+    /// Starts the tasks. While this node leads, records expire by `retention`.
+    pub(crate) fn tasks(
+        self: &Arc<Self>,
+        retention: AuditRetention,
+        metrics: AuditMetrics,
+    ) -> [AbortOnDrop<()>; 2] {
         [
             self.host.spawn("audit-events", Arc::clone(self).commit_events()).abort_on_drop(),
-            self.host.spawn("audit-maintenance", Arc::clone(self).maintain(retention)).abort_on_drop(),
+            self.host
+                .spawn("audit-maintenance", Arc::clone(self).maintain(retention, metrics))
+                .abort_on_drop(),
         ]
     }
 
@@ -146,19 +155,23 @@ impl AuditLog {
         }
     }
 
-    async fn maintain(self: Arc<Self>, retention: Duration) {
-        let mut logged = AuditHead::default();
+    async fn maintain(self: Arc<Self>, retention: AuditRetention, metrics: AuditMetrics) {
+        let (store, mut logged) = (self.consensus.audit_store(), AuditHead::default());
         loop {
+            if let Err(error) = store.measure().await {
+                tracing::warn!(%error, "failed to find the size of the audit records");
+            }
             self.host.sleep(MAINTENANCE_INTERVAL).await;
             let leads = self.consensus.is_leader() && self.is_enabled();
             let leads = leads && self.consensus.read_index().await.is_ok();
             if leads {
                 Box::pin(self.renew_key()).await;
             }
-            if let Err(error) = Box::pin(self.apply_retention(leads.then_some(retention))).await {
+            if let Err(error) = Box::pin(self.apply_retention(leads.then_some(retention), &metrics)).await {
                 tracing::warn!(%error, "failed to apply the retention of audit records");
             }
             let head = self.consensus.audit_head().await;
+            metrics.missing.set(signed(store.missing(head.size)));
             if leads && std::mem::replace(&mut logged, head) != head {
                 let checkpoint = serde_json::to_string(&self.sign(head)).unwrap_or_default();
                 tracing::info!(target: "audit", action = "checkpoint", %checkpoint, "done");
@@ -167,13 +180,26 @@ impl AuditLog {
     }
 
     /// Reduces expired records to their hashes. Only the leader, which passes its `retention`, decides which have expired.
-    async fn apply_retention(&self, retention: Option<Duration>) -> io::Result<()> {
+    async fn apply_retention(
+        &self,
+        retention: Option<AuditRetention>,
+        metrics: &AuditMetrics,
+    ) -> io::Result<()> {
         let head = self.consensus.audit_head().await;
         if let Some(retention) = retention {
-            let before = self.first_retained(head, retention).await?;
+            let before = self.first_retained(head, retention.age).await?;
             if before > head.expired {
                 // After a failure, the next check proposes it again.
                 drop(self.propose(AuditCommand::Expire(before)).await);
+            }
+            let fitting = self.consensus.audit_store().first_fitting(retention.bytes, before);
+            if fitting > before && self.propose(AuditCommand::Trim(fitting)).await.is_ok() {
+                let records = fitting - before;
+                metrics.trimmed.inc_by(records);
+                tracing::warn!(
+                    records,
+                    "audit records expired early, because the log has reached `audit.max_mib`"
+                );
             }
         }
         self.consensus.audit_store().expire(self.consensus.read(|state| state.audit().expired())).await

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use central_core::audit::{AuditContent, AuditEntry};
-use runtime::{Host, Lock};
+use runtime::{Host, Lock, OpenMode};
 use tokio::sync::{Mutex, Notify};
 
 /// The store's directory, in a member's data directory.
@@ -87,6 +87,9 @@ struct StoreIndex {
     /// Every entry of the incomplete chunks, and the unsaved entries of the others.
     memory: BTreeMap<u64, Chunk>,
     unsaved: BTreeSet<u64>,
+    /// The bytes of each file that was written or measured since the store was opened, and their sum.
+    sizes: BTreeMap<u64, u64>,
+    stored_bytes: u64,
 }
 
 impl AuditStore {
@@ -158,6 +161,44 @@ impl AuditStore {
         self.gaps(size).into_iter().map(|(_number, count)| count).sum()
     }
 
+    /// The size of the files, once [`Self::measure`] has run.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.0.index.lock().stored_bytes
+    }
+
+    /// Finds the sizes of the files that were there at the start. Opening leaves this out, so that a large store does not
+    /// delay the node.
+    pub(crate) async fn measure(&self) -> io::Result<()> {
+        let unmeasured: Vec<u64> = {
+            let index = self.0.index.lock();
+            index.files.keys().filter(|number| !index.sizes.contains_key(*number)).copied().collect()
+        };
+        for number in unmeasured {
+            let _turn = self.0.file_turn.lock().await;
+            let Some(kind) = self.0.index.lock().files.get(&number).copied() else { continue };
+            let path = self.0.dir.join(kind.file_name(number));
+            let bytes = match self.0.host.disk().open(&path, OpenMode::Read).await {
+                Err(absent) if absent.kind() == io::ErrorKind::NotFound => 0,
+                opened => opened?.size().await?,
+            };
+            self.0.index.lock().set_size(number, bytes);
+        }
+        Ok(())
+    }
+
+    /// The lowest sequence number, from `first` on, at which whole files up to the newest take at most `limit` bytes.
+    /// The newest file is always kept.
+    pub(crate) fn first_fitting(&self, limit: u64, first: u64) -> u64 {
+        let (index, mut total) = (self.0.index.lock(), 0_u64);
+        for (newer_files, (number, bytes)) in index.sizes.range(first / CHUNK_RECORDS..).rev().enumerate() {
+            total = total.saturating_add(*bytes);
+            if total > limit && newer_files > 0 {
+                return first_seq(number + 1);
+            }
+        }
+        first
+    }
+
     /// The entries of one chunk that are below `size`, in order.
     pub(crate) async fn read(&self, number: u64, size: u64) -> io::Result<Vec<AuditEntry>> {
         let _turn = self.0.file_turn.lock().await;
@@ -213,7 +254,9 @@ impl AuditStore {
         let kind = FileKind::of(&chunk);
         if chunk != stored || old_kind != Some(kind) {
             disk.create_dir_all(dir).await?;
-            runtime::write_atomic(disk, &dir.join(kind.file_name(number)), encode(&chunk)).await?;
+            let bytes = encode(&chunk);
+            runtime::write_atomic(disk, &dir.join(kind.file_name(number)), bytes.clone()).await?;
+            self.0.index.lock().set_size(number, bytes.len() as u64);
             for other in FileKind::ALL.into_iter().filter(|other| *other != kind && old_kind != Some(kind)) {
                 match disk.remove(&dir.join(other.file_name(number))).await {
                     Err(absent) if absent.kind() == io::ErrorKind::NotFound => {}
@@ -229,6 +272,11 @@ impl AuditStore {
 impl StoreIndex {
     fn get(&self, number: u64) -> (Option<FileKind>, Chunk) {
         (self.files.get(&number).copied(), self.memory.get(&number).cloned().unwrap_or_default())
+    }
+
+    fn set_size(&mut self, number: u64, bytes: u64) {
+        let replaced = self.sizes.insert(number, bytes).unwrap_or_default();
+        self.stored_bytes = self.stored_bytes.saturating_sub(replaced).saturating_add(bytes);
     }
 
     /// How many of the sequence numbers `wanted`, all of one chunk, are present.

@@ -37,8 +37,20 @@ const MAX_ADMIN_REQUESTS_PER_S: u32 = 1_000_000;
 
 const DAY_S: u64 = 24 * 3_600;
 
-/// The retention of audit records unless another is configured: one year.
-pub const DEFAULT_AUDIT_RETENTION: Duration = Duration::from_secs(365 * DAY_S);
+const MIB: u64 = 1 << 20;
+
+/// The retention of audit records unless another is configured: one year and 10 GiB.
+pub const DEFAULT_AUDIT_RETENTION: AuditRetention =
+    AuditRetention { age: Duration::from_secs(365 * DAY_S), bytes: 10_240 * MIB };
+
+/// The limits at which the oldest audit records expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AuditRetention {
+    /// The age of a record.
+    pub age: Duration,
+    /// The size of all records that have not expired.
+    pub bytes: u64,
+}
 
 /// Maximum retention of usage data and audit records: ten years.
 const MAX_RETENTION_DAYS: u32 = 3_660;
@@ -76,7 +88,7 @@ pub struct CentralConfig {
     /// Retention of usage data.
     pub retention: UsageRetention,
     /// How long audit records are kept. The leader's value applies to all members.
-    pub audit_retention: Duration,
+    pub audit_retention: AuditRetention,
     /// An optional additional sink for receipts.
     pub clickhouse: Option<ClickHouseConfig>,
     /// Listener certificates from an ACME CA; `None` disables ordering on this node.
@@ -208,10 +220,15 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     })
 }
 
-fn audit_retention(fields: &mut FieldReader<'_, '_>) -> Option<Duration> {
-    let days = fields.optional("keep_days", whole::<u32>)?;
-    check_range(fields, "keep_days", days, 1, MAX_RETENTION_DAYS);
-    Some(days.map_or(DEFAULT_AUDIT_RETENTION, |days| Duration::from_secs(u64::from(days) * DAY_S)))
+fn audit_retention(fields: &mut FieldReader<'_, '_>) -> Option<AuditRetention> {
+    let days = fields.optional("keep_days", whole::<u32>);
+    let mib = fields.optional("max_mib", whole::<u32>);
+    check_range(fields, "keep_days", days.flatten(), 1, MAX_RETENTION_DAYS);
+    check_range(fields, "max_mib", mib.flatten(), 16, 1 << 20);
+    Some(AuditRetention {
+        age: days?.map_or(DEFAULT_AUDIT_RETENTION.age, |days| Duration::from_secs(u64::from(days) * DAY_S)),
+        bytes: mib?.map_or(DEFAULT_AUDIT_RETENTION.bytes, |mib| u64::from(mib) * MIB),
+    })
 }
 
 fn usage(fields: &mut FieldReader<'_, '_>) -> Option<(UsageRetention, Option<ClickHouseConfig>)> {
@@ -405,5 +422,14 @@ mesh = "127.0.0.1:7001"
             "{got:#?}"
         );
         assert_eq!(got.len(), 10, "{got:#?}");
+    }
+
+    #[test]
+    fn the_audit_log_has_a_limit_of_age_and_of_size() {
+        let read = |lines: &str| CentralConfig::parse("f", &format!("{GOOD}[audit]\n{lines}\n"));
+        let expected = AuditRetention { bytes: 16 << 20, ..DEFAULT_AUDIT_RETENTION };
+        assert_eq!(read("max_mib = 16").unwrap().audit_retention, expected);
+        let ConfigError(faults) = read("max_mib = 15\nkeep_days = 0").unwrap_err();
+        assert_eq!(faults.len(), 2, "{faults:?}");
     }
 }

@@ -84,6 +84,10 @@ impl NodeMetrics {
         self.handles.issuers.clone()
     }
 
+    pub(crate) fn audit(&self) -> telemetry::metrics::AuditMetrics {
+        self.handles.audit.clone()
+    }
+
     pub(crate) fn plan(&self) -> PlanMetrics {
         self.handles.plan.clone()
     }
@@ -205,6 +209,8 @@ impl NodeMetrics {
         self.handles.log_entries.set(signed(status.last.0.saturating_sub(status.purged.0)));
         self.handles.sessions.set(i64::try_from(sessions.count()).unwrap_or(i64::MAX));
         self.epoch(consensus.read(ReplicatedState::epoch));
+        self.handles.audit.records.set(signed(consensus.read(|state| state.audit().size())));
+        self.handles.audit.stored_bytes.set(signed(consensus.audit_store().stored_bytes()));
         for (node, rtt) in links.rtts() {
             self.handles.set_link_rtt(&node, rtt);
         }
@@ -243,7 +249,7 @@ fn levels(state: &KeySummary) -> KeyLevels {
     }
 }
 
-fn signed(number: u64) -> i64 {
+pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 

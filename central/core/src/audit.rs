@@ -5,9 +5,12 @@
 //!
 //! A record's bytes are hashed into the replicated state. Anything that alters them, including the export of objects and
 //! the redaction of secrets, changes the result of `apply` and must be gated on the format level.
+//! `tests/golden/audit.jsonl` pins them.
 
 mod checkpoint;
 pub(crate) mod diff;
+mod form;
+pub(crate) mod members;
 mod merkle;
 mod ocsf;
 mod record;
@@ -17,12 +20,13 @@ mod verify;
 
 use std::collections::VecDeque;
 
-use base::SharedMap;
+use base::{SharedMap, WallMs};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
 use crate::{Command, CommandReply, SealedSecret};
 pub use checkpoint::{AuditCheckpoint, AuditHead, public_key};
+pub use members::{RaftMember, RaftMembers};
 pub use merkle::{Digest, MerkleFrontier, leaf_hash};
 pub use ocsf::to_ocsf;
 pub use record::{
@@ -68,6 +72,8 @@ pub enum AuditCommand {
     },
     /// Ends the retention of the records below this sequence number. Their hashes stay.
     Expire(u64),
+    /// Like [`Self::Expire`], but early, because of the size limit. It has a record.
+    Trim(u64),
 }
 
 /// The Ed25519 key that signs checkpoints.
@@ -85,6 +91,8 @@ pub struct AuditState {
     tree: MerkleFrontier,
     /// The leaf hash of the newest record.
     last: Digest,
+    /// The time of the newest record, in Unix milliseconds.
+    time: u64,
     expired: u64,
     key: Option<AuditKey>,
     /// The replies to recent proposals that left a record, by [`AuditContext::id`].
@@ -124,7 +132,7 @@ impl AuditState {
         let record = AuditRecord { seq, previous: HEXLOWER.encode(&self.last), ..record };
         // Strings, numbers and JSON values always serialize.
         let line = serde_json::to_string(&record).unwrap_or_default();
-        self.last = leaf_hash(line.as_bytes());
+        (self.last, self.time) = (leaf_hash(line.as_bytes()), record.time);
         self.tree.push(self.last);
         AuditEntry { seq, content: AuditContent::Record(line) }
     }
@@ -139,9 +147,15 @@ impl AuditState {
                 }
                 self.key = Some(key.clone());
             }
-            AuditCommand::Expire(before) => self.expired = self.expired.max(self.size().min(*before)),
+            AuditCommand::Expire(before) | AuditCommand::Trim(before) => {
+                self.expired = self.expired.max(self.size().min(*before));
+            }
         }
         CommandReply::Done
+    }
+
+    pub(crate) const fn newest_time(&self) -> WallMs {
+        WallMs::from_millis(self.time)
     }
 
     pub(crate) fn reply_to(&self, proposal: u64) -> Option<&CommandReply> {

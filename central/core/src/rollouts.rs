@@ -150,6 +150,13 @@ pub struct RolloutChange {
     pub note: String,
 }
 
+impl RolloutChange {
+    /// Whether the rollout is already as this change would leave it.
+    pub(crate) fn is_made_in(&self, record: &RolloutRecord) -> bool {
+        record.phase == self.phase && (record.share == self.share || !self.phase.is_judged())
+    }
+}
+
 impl RolloutSpec {
     /// The first setting that is out of range, with the fix.
     #[must_use]

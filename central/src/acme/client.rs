@@ -188,4 +188,20 @@ mod tests {
         assert!(matches!(error("caa", 403), OrderError::Rejected(_)));
         assert!(matches!(error("accountDoesNotExist", 400), OrderError::UnknownAccount(_)));
     }
+
+    #[test]
+    fn a_mutated_response_gives_no_empty_window_and_no_cleartext_url() {
+        let info =
+            r#"{"suggestedWindow":{"start":"2025-01-02T04:00:00Z","end":"2025-01-03T04:00:00.5+01:00"}}"#;
+        fuzzing::check(&[info], |body| {
+            let window = parse_window(&serde_json::from_slice(body).unwrap_or_default());
+            assert!(window.is_none_or(|(start, end)| start < end));
+        });
+        fuzzing::check_text(
+            &["https://ca.test:8443/order/1", "http://127.0.0.1:9/a", "http://[::1]/"],
+            |url| {
+                assert!(ca_origin(url, false).is_none_or(|origin| origin.is_tls()));
+            },
+        );
+    }
 }

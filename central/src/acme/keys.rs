@@ -116,4 +116,21 @@ mod tests {
         assert_eq!(check(chain, key, "a.test", now).unwrap_err(), "lacks one of the domains");
         assert!(check(chain, key, "*.a.test", leaf.expires).unwrap_err().starts_with("has expired"));
     }
+
+    #[test]
+    fn a_mutated_certificate_is_refused_or_has_lowercase_domains() {
+        let (host, day) = (Host::real(), Duration::from_secs(86_400));
+        let authority = pki::create_listener_authority(&host, &"ca".parse().unwrap(), day).unwrap();
+        let issued = pki::issue_listener(&host, &authority, &["a.test".to_owned()], day).unwrap();
+        let sample = pki::first_certificate(&issued.certificate).unwrap().to_vec();
+        fuzzing::check(&[&sample], |der| {
+            let encoded = data_encoding::BASE64.encode(der);
+            let chain = format!("-----BEGIN CERTIFICATE-----\n{encoded}\n-----END CERTIFICATE-----\n");
+            let leaf = LeafCertificate::parse(&chain);
+            assert!(leaf.is_some() || der != sample);
+            assert!(
+                leaf.iter().flat_map(|leaf| &leaf.domains).all(|name| *name == name.to_ascii_lowercase())
+            );
+        });
+    }
 }

@@ -226,7 +226,7 @@ impl AdminState {
         }
     }
 
-    /// Commits the record of a change of membership before it is attempted, because Raft's own entries cannot hold one.
+    /// Commits the author of a change of membership before it is attempted, because Raft's own entries cannot name one.
     pub(super) async fn announce_member_change(&self, action: &str, target: &str) -> Result<(), AdminError> {
         let Some(event) = request_event(action, target) else { return Ok(()) };
         let committed = self.audit.commit(event.with_result(AuditResult::Started, "")).await;

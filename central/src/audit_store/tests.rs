@@ -60,3 +60,19 @@ async fn records_that_the_raft_log_contradicts_are_set_aside() {
     let aside = host.disk().read(&dir.path().join(DIR).join(&names[1])).await.unwrap();
     assert_eq!(decode(0, &aside).into_values().collect::<Vec<_>>(), entries(0..2, "old"));
 }
+
+#[tokio::test]
+async fn the_size_is_known_after_a_restart_and_decides_which_files_fit() {
+    let (host, dir, text) = (Host::real(), tempfile::tempdir().unwrap(), "a".repeat(178));
+    let store = AuditStore::open(&host, dir.path()).await.unwrap();
+    // Each line takes 201 bytes.
+    store.insert(entries(1_024..1_546, &text));
+    let store = reopen(&host, store, dir.path()).await;
+    store.measure().await.unwrap();
+    assert_eq!(store.stored_bytes(), 522 * 201);
+    let fitting = [522 * 201, 522 * 201 - 1, 266 * 201 - 1, 1].map(|limit| store.first_fitting(limit, 1_030));
+    assert_eq!(fitting, [1_030, 1_280, 1_536, 1_536]);
+
+    store.expire(1_280).await.unwrap();
+    assert_eq!((store.stored_bytes(), store.first_fitting(266 * 201, 1_280)), (256 * 87 + 266 * 201, 1_280));
+}

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use base::{Epoch, NodeId, Revision, WallMs};
-use central_core::{Command, CommandReply};
+use base::{Epoch, NodeId, Only, Revision, WallMs};
+use central_core::audit::AuditEntry;
+use central_core::{Command, CommandEntry, CommandReply};
+use openraft::EntryPayload;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -12,6 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wire::codec;
 
+use super::audit::{AuditRequest, AuditResponse};
 use super::protocol::{
     MemberEnvelope, MemberHistory, MemberRequest, MemberResponse, RaftEnvelope, RaftRequest, RaftResponse,
 };
@@ -40,6 +43,24 @@ fn released_log_records_encode_to_the_same_bytes() {
 fn messages_between_central_nodes_keep_their_bytes() {
     let lines: Vec<String> = raft_messages().into_iter().chain(leader_messages()).collect();
     assert_eq!(lines.concat(), MESSAGES);
+}
+
+#[test]
+fn mutated_entries_and_audit_messages_are_refused_or_read_back() {
+    let payload = |(_kind, bytes): (&str, Vec<u8>)| {
+        let EntryPayload::Normal(proposal) = codec::decode::<LogEntry>(&bytes).unwrap().payload else {
+            return None;
+        };
+        Some(codec::encode(&proposal.entry().unwrap()).unwrap())
+    };
+    let entries: Vec<_> = records().filter(|(kind, _)| *kind == "3").filter_map(payload).collect();
+    fuzzing::check(&entries, reencodes_if_it_decodes::<CommandEntry>);
+    let request =
+        MemberEnvelope { to: NodeId(2), request: MemberRequest::Audit(Only(AuditRequest::Chunk(3))) };
+    fuzzing::check(&[codec::encode(&request).unwrap()], reencodes_if_it_decodes::<MemberEnvelope>);
+    let chunk = AuditResponse::Chunk(vec![AuditEntry::parse(r#"{"seq":7,"note":"a"}"#).unwrap()]);
+    let response = codec::encode(&MemberResponse::Audit(Only(chunk))).unwrap();
+    fuzzing::check(&[response], reencodes_if_it_decodes::<MemberResponse>);
 }
 
 fn raft_messages() -> Vec<String> {
@@ -86,7 +107,15 @@ fn leader_messages() -> Vec<String> {
 fn line<T: Serialize + DeserializeOwned>(name: &str, message: &T) -> String {
     let bytes = codec::encode(message).unwrap();
     assert_eq!(reencode::<T>(&bytes), bytes, "{name}");
+    fuzzing::check(&[&bytes], reencodes_if_it_decodes::<T>);
     format!("{name} {}\n", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+}
+
+/// Whatever a member accepts from another, it can store or pass on, and read again.
+fn reencodes_if_it_decodes<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
+    let Ok(message) = codec::decode::<T>(bytes) else { return };
+    let encoded = codec::encode(&message).unwrap();
+    assert_eq!(reencode::<T>(&encoded), encoded);
 }
 
 fn reencode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Vec<u8> {

@@ -122,6 +122,20 @@ mod tests {
         assert_eq!(decode(&whole.slice(..whole.len() - 1)), Err(SnapshotFormatError::Truncated));
     }
 
+    #[test]
+    fn a_mutated_snapshot_or_state_is_refused_or_reads_back() {
+        let (meta, state) = (SnapshotMeta::default(), ReplicatedState::default());
+        fuzzing::check(&[encode(&meta, &state).unwrap()], |bytes| {
+            let Ok(read) = decode(&Bytes::copy_from_slice(bytes)) else { return };
+            assert_eq!((&read.0, &read.1), (&meta, &state));
+        });
+        // A sender can compute the checksum of any payload.
+        fuzzing::check(&[codec::encode_state(&state).unwrap()], |bytes| {
+            let Ok(read) = codec::decode::<ReplicatedState>(bytes) else { return };
+            assert!(decode(&encode(&meta, &read).unwrap()).is_ok());
+        });
+    }
+
     /// The two zero bytes after each section's id are reserved.
     fn is_reserved(whole: &Bytes, at: usize) -> bool {
         let first = HEADER_LEN;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Revision;
+use base::{NodeId, Revision};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -14,6 +14,7 @@ use openraft::{EntryPayload, OptionalSend};
 use runtime::{Host, Lock};
 use tokio::sync::{Notify, mpsc, watch};
 
+use central_core::audit::{RaftMember, RaftMembers};
 use central_core::{ApplyOutcome, CommandEntry, CommandReply, ReplicatedState, StateEffect};
 
 use crate::audit_store::AuditStore;
@@ -180,6 +181,15 @@ impl CentralStateMachine {
         Ok(applied.reply)
     }
 
+    fn apply_membership(&self, log_id: LogId, membership: StoredMembership) {
+        let mut current = self.current.lock();
+        let (old, new) = (raft_members(&current.membership), raft_members(&membership));
+        (current.last, current.membership) = (Some(log_id), membership);
+        let records = current.state.apply_membership(Revision(log_id.index), &old, &new);
+        drop(current);
+        self.audit.insert(records);
+    }
+
     /// Applies an entry to a copy of the state, on the compute pool and without the lock: readers that wait for the
     /// lock would block the threads that send heartbeats. This state machine is the only writer, so no update is lost.
     async fn apply_to_copy(&self, log_id: LogId, entry: CommandEntry) -> io::Result<ApplyOutcome> {
@@ -200,6 +210,17 @@ impl CentralStateMachine {
     async fn discard(&self, state: ReplicatedState) {
         let _freed = self.host.compute(move || drop(state)).await;
     }
+}
+
+fn raft_members(stored: &StoredMembership) -> RaftMembers {
+    let membership = stored.membership();
+    let (configs, mut members) = (membership.get_joint_config(), RaftMembers::new());
+    for (id, address) in membership.nodes() {
+        let [is_old_voter, is_new_voter] =
+            [configs.first(), configs.last()].map(|voters| voters.is_some_and(|voters| voters.contains(id)));
+        members.insert(NodeId(*id), RaftMember { node: address.0.clone(), is_old_voter, is_new_voter });
+    }
+    members
 }
 
 pub(crate) fn revision(last: Option<LogId>) -> Revision {
@@ -228,9 +249,7 @@ impl RaftStateMachine<Types> for CentralStateMachine {
                     None
                 }
                 EntryPayload::Membership(membership) => {
-                    let mut current = self.current.lock();
-                    current.last = Some(log_id);
-                    current.membership = StoredMembership::new(Some(log_id), membership);
+                    self.apply_membership(log_id, StoredMembership::new(Some(log_id), membership));
                     None
                 }
                 EntryPayload::Normal(proposal) => Some(self.apply_one(log_id, &proposal).await?),

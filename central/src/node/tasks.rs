@@ -164,7 +164,7 @@ fn start_services(admin: &AdminState, config: &CentralConfig, stop: &StopToken) 
     tasks.push(host.spawn("rollouts", judge).abort_on_drop());
     tasks.extend(start_upstream_tasks(admin));
     tasks.extend(admin.usage.tasks(consensus, &overview.links));
-    tasks.extend(admin.audit.tasks(config.audit_retention));
+    tasks.extend(admin.audit.tasks(config.audit_retention, admin.metrics.audit()));
     tasks
 }
 

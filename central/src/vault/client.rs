@@ -94,9 +94,7 @@ impl VaultClient {
             }
             let Some((_path, data)) = &last else { continue };
             let value = data.as_ref().map_err(VaultError::clone).and_then(|data| {
-                let text = data.get(&field.field).and_then(Value::as_str).map(str::trim);
-                let text = text.filter(|text| !text.is_empty()).map(str::to_owned);
-                text.ok_or_else(|| VaultError::NoField(field.clone()))
+                field_text(data, &field.field).ok_or_else(|| VaultError::NoField(field.clone()))
             });
             values.insert(field, value);
         }
@@ -124,9 +122,8 @@ impl VaultClient {
                 .map_err(|_invalid| VaultError::Login("the token is not one line of ASCII".to_owned()))?;
             header.set_sensitive(true);
             match self.send(Request::get(api_path).header("x-vault-token", header), Bytes::new()).await? {
-                (StatusCode::OK, mut body) => {
-                    let data = body.pointer_mut("/data/data").map(Value::take).filter(Value::is_object);
-                    return data.ok_or_else(|| VaultError::NotFound(path.to_owned()));
+                (StatusCode::OK, body) => {
+                    return secret_data(body).ok_or_else(|| VaultError::NotFound(path.to_owned()));
                 }
                 // Vault gives the same status for a revoked token and for a path outside the policy.
                 (StatusCode::FORBIDDEN, _) if is_cached && std::mem::take(may_log_in_again) => {
@@ -160,15 +157,12 @@ impl VaultClient {
         let request =
             Request::post(format!("/v1/auth/{mount}/login")).header("content-type", "application/json");
         let (status, body) = self.send(request, login.to_string().into()).await?;
-        let Some(token) = body.pointer("/auth/client_token").and_then(Value::as_str) else {
+        let Some((token, usable)) = login_token(&body) else {
             let why = format!("auth/{mount} responds with {status}");
             let is_rejected = status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS;
             return Err(if is_rejected { VaultError::Login(why) } else { VaultError::Unavailable(why) });
         };
-        // A lease of 0 never ends. Logging in again after two thirds of a lease needs no renewal call.
-        let lease_s = body.pointer("/auth/lease_duration").and_then(Value::as_u64).filter(|lease| *lease > 0);
-        let use_s = lease_s.map_or(MAX_TOKEN_USE_S, |lease| (lease / 3 * 2).min(MAX_TOKEN_USE_S));
-        *self.token.lock() = Some((token.to_owned(), now + Duration::from_secs(use_s)));
+        *self.token.lock() = Some((token.to_owned(), now + usable));
         Ok((token.to_owned(), false))
     }
 
@@ -202,5 +196,40 @@ impl VaultClient {
             }
         };
         Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
+    }
+}
+
+/// The fields in the response to a read.
+fn secret_data(mut body: Value) -> Option<Value> {
+    body.pointer_mut("/data/data").map(Value::take).filter(Value::is_object)
+}
+
+fn field_text(data: &Value, name: &str) -> Option<String> {
+    Some(data.get(name)?.as_str()?.trim()).filter(|text| !text.is_empty()).map(str::to_owned)
+}
+
+/// The token in the response to a login, and for how long to use it.
+fn login_token(body: &Value) -> Option<(&str, Duration)> {
+    // A lease of 0 never ends. Logging in again after two thirds of a lease needs no renewal call.
+    let lease_s = body.pointer("/auth/lease_duration").and_then(Value::as_u64).filter(|lease| *lease > 0);
+    let use_s = lease_s.map_or(MAX_TOKEN_USE_S, |lease| (lease / 3 * 2).min(MAX_TOKEN_USE_S));
+    Some((body.pointer("/auth/client_token")?.as_str()?, Duration::from_secs(use_s)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mutated_response_gives_no_blank_secret_and_no_endless_token() {
+        let sample = r#"{"auth":{"client_token":"t","lease_duration":60},"data":{"data":{"key":" s\n"}}}"#;
+        fuzzing::check_text(&[sample], |text| {
+            let body: Value = serde_json::from_str(text).unwrap_or_default();
+            let usable_s = login_token(&body).map(|(_token, usable)| usable.as_secs());
+            let secret = secret_data(body).and_then(|data| field_text(&data, "key"));
+            assert!(text != sample || (usable_s, secret.as_deref()) == (Some(40), Some("s")));
+            assert!(usable_s.is_none_or(|usable_s| usable_s <= MAX_TOKEN_USE_S));
+            assert!(secret.is_none_or(|secret| !secret.is_empty() && secret.trim() == secret));
+        });
     }
 }

@@ -135,4 +135,13 @@ mod tests {
         assert_eq!(["1.01", "-0.1", "\"1\"", "null", "{"].map(|score| rating(&id, score)), [None; 5]);
         assert_eq!(rating("chatcmpl-1", "1"), None);
     }
+
+    #[test]
+    fn a_mutated_body_gives_no_rating_above_the_maximum() {
+        let sample = format!(r#"{{"request_id":"{}","score":0.25}}"#, base::RequestId(7));
+        let tenant: TenantName = "acme".parse().unwrap();
+        fuzzing::check(&[sample], |body| {
+            assert!(parse(body, &tenant).ok().is_none_or(|feedback| feedback.rating <= MAX_RATING));
+        });
+    }
 }

@@ -117,4 +117,14 @@ mod tests {
             prop_assert!(parse(&bytes).is_none_or(|(_address, unread)| unread == 3));
         }
     }
+
+    #[test]
+    fn a_mutated_text_header_ends_at_its_first_line_break() {
+        let samples = ["PROXY TCP4 192.0.2.1 10.0.0.1 5000 443\r\nGET", "PROXY TCP6 ::2 ::1 1 2\r\n\r\n"];
+        fuzzing::check(&samples, |bytes| {
+            let Some((_address, unread)) = parse(bytes) else { return };
+            let header = &bytes[..bytes.len() - unread];
+            assert_eq!(header.windows(2).position(|pair| pair == b"\r\n"), Some(header.len() - 2));
+        });
+    }
 }

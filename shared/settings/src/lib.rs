@@ -22,7 +22,7 @@ pub use fields::{
     whole, word,
 };
 pub use host::{HostPort, host_port};
-pub use redact::redact;
+pub use redact::{redact, redact_stable};
 pub use reference::{
     SecretReference, SecretValue, VariableText, VaultField, is_reference, is_vault_path, secret,
 };

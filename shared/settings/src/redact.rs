@@ -18,6 +18,17 @@ const MIN_RANDOM_LEN: usize = 20;
 /// Replaces every word that looks like a secret with asterisks. Digests after `sha256:` are kept.
 #[must_use]
 pub fn redact(text: &str) -> String {
+    redact_words(text, is_word_character)
+}
+
+/// Like [`redact`], for text that enters replicated state, where every build must get the same result. Words are ASCII,
+/// because Unicode's classes of characters change with the compiler.
+#[must_use]
+pub fn redact_stable(text: &str) -> String {
+    redact_words(text, |c| c.is_ascii() && is_word_character(c))
+}
+
+fn redact_words(text: &str, is_word_character: fn(char) -> bool) -> String {
     let (mut redacted, mut is_digest) = (String::with_capacity(text.len()), false);
     for piece in text.split_inclusive(|c| !is_word_character(c)) {
         let word = piece.trim_end_matches(|c| !is_word_character(c));
@@ -86,5 +97,13 @@ mod tests {
         assert_eq!(redact_field("secret:hunter2"), "secret ***");
         assert_eq!(redact_field("123e4567-e89b-12d3-a456-426614174000"), "***");
         assert_eq!(redact_field("requests_per_minute_and_more"), "requests_per_minute_and_more");
+    }
+
+    /// A new rule must leave [`redact_stable`] as it is, or central nodes of two releases write different audit records.
+    #[test]
+    fn the_rules_of_stable_redaction_are_fixed() {
+        let prefixes = "sk- sk_ pk- rk- gsk_ xai- hf_ pplx- nvapi- AIza AKIA ASIA ya29. eyJ";
+        assert_eq!((PREFIXES.join(" ").as_str(), MIN_PREFIXED_LEN, MIN_RANDOM_LEN), (prefixes, 12, 20));
+        assert_eq!(redact_stable("ésk-0123456789é a+b/c=d_e.sk-0123456789"), "é***é a+b/c=d_e.sk-0123456789");
     }
 }

@@ -4,6 +4,7 @@
 //! client input. The configuration therefore bounds cardinality.
 
 mod acme;
+mod audit;
 mod central;
 mod continuations;
 mod edge;
@@ -22,6 +23,7 @@ mod vault;
 mod verification;
 
 pub use acme::AcmeMetrics;
+pub use audit::AuditMetrics;
 pub use central::{BudgetLevels, CentralMetrics};
 pub use continuations::ContinuationMetrics;
 pub use edge::{AttemptPath, BudgetGauges, EdgeMetrics, ModelMetrics, TenantMetrics};

@@ -95,6 +95,10 @@ metrics! {
     VERIFICATION_PASSED = "portolan_verification_passed", "1 if a model's latest verification passed, 0 otherwise, by model";
     VERIFICATION_TIME = "portolan_verification_timestamp_seconds", "End of a model's latest verification as Unix time in seconds, by model";
     VERIFICATION_BLOCKED = "portolan_verification_blocked", "1 while a model that must pass verification takes no traffic for that reason, 0 otherwise, by model";
+    AUDIT_RECORDS = "portolan_audit_records", "Records in the audit log, expired ones included";
+    AUDIT_STORED_BYTES = "portolan_audit_stored_bytes", "Size of this node's files of audit records and of the hashes of expired ones, in bytes";
+    AUDIT_MISSING = "portolan_audit_missing_records", "Audit records that this node lacks and fetches from other nodes, counted once a minute";
+    AUDIT_TRIMMED = "portolan_audit_trimmed_records", "Audit records that this node, as the leader, expired early because the log reached its size limit";
     ISSUER_KEY_FETCHES = "portolan_issuer_key_fetches", "Fetches of an issuer's signing keys by this node, by issuer and result (ok, failed)";
     ISSUER_KEYS_EXPIRY = "portolan_issuer_keys_expiry_timestamp_seconds", "Unix time at which an issuer's signing keys stop working unless they are fetched again, by issuer; 0 before the first fetch";
     STATUS_FEED_POLLS = "portolan_status_feed_polls", "Polls of a status feed by this node, by provider and result (ok, unreachable, stale, malformed)";

@@ -7,9 +7,8 @@ use serde_json::Value;
 use wire::catalog::{Catalog, CatalogObject, Change, ObjectId};
 
 use super::record::{clip, redacted};
-use super::{DiffOperation, FieldDiff, ObjectDiff};
+use super::{DiffOperation, FieldDiff, ObjectDiff, form};
 use crate::access::tenant_of;
-use crate::yaml::export_object;
 
 /// Only this many objects of one change get their fields listed. All objects are named.
 const MAX_DETAILED_OBJECTS: usize = 1_000;
@@ -71,15 +70,11 @@ pub(crate) fn split(diffs: Vec<ObjectDiff>) -> Vec<Vec<ObjectDiff>> {
 }
 
 fn object_diff(id: &ObjectId, [before, after]: [Option<&CatalogObject>; 2], is_detailed: bool) -> ObjectDiff {
-    let operation = match (before, after) {
-        (None, _) => DiffOperation::Create,
-        (Some(_), None) => DiffOperation::Delete,
-        (Some(_), Some(_)) => DiffOperation::Update,
-    };
+    let operation = DiffOperation::between(before.is_some(), after.is_some());
     let mut diff =
         ObjectDiff { object: id.to_string(), operation, fields: Vec::new(), truncated: !is_detailed };
     if is_detailed {
-        let export = |object: Option<&CatalogObject>| object.map_or(Value::Null, export_object);
+        let export = |object: Option<&CatalogObject>| object.map_or(Value::Null, form::of);
         compare("", &export(before), &export(after), &mut diff.fields);
         let mut bytes = 0_usize;
         let fitting = diff.fields.iter().take_while(|field| {
@@ -100,7 +95,7 @@ fn owner_diff(id: &ObjectId, old: &Catalog, new: &Catalog) -> Option<FieldDiff> 
 }
 
 /// Lists the differing fields in the order of their names. Lists are compared whole.
-fn compare(path: &str, old: &Value, new: &Value, fields: &mut Vec<FieldDiff>) {
+pub(super) fn compare(path: &str, old: &Value, new: &Value, fields: &mut Vec<FieldDiff>) {
     if old == new {
         return;
     }
@@ -128,13 +123,22 @@ fn shown(value: &Value) -> Value {
 }
 
 /// Hashes count as secrets, because a weak secret can be found from its hash.
+///
+/// The result's JSON is the same in every build: members are sorted, and fractions become strings, because versions of
+/// the JSON library write exponents differently.
 fn without_secrets(value: &Value) -> Value {
     match value {
         Value::String(text) if text.starts_with("sha256:") => Value::from(REDACTED),
         Value::String(text) => Value::String(redacted(text)),
         Value::Array(items) => items.iter().map(without_secrets).collect(),
         Value::Object(fields) => {
-            Value::Object(fields.iter().map(|(name, value)| (name.clone(), without_secrets(value))).collect())
+            let sorted: BTreeMap<&String, &Value> = fields.iter().collect();
+            Value::Object(
+                sorted.into_iter().map(|(name, value)| (name.clone(), without_secrets(value))).collect(),
+            )
+        }
+        Value::Number(number) if number.is_f64() => {
+            Value::String(number.as_f64().unwrap_or_default().to_string())
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
     }
@@ -143,4 +147,17 @@ fn without_secrets(value: &Value) -> Value {
 fn field_bytes(field: &FieldDiff) -> usize {
     let values = [&field.old, &field.new].map(|value| value.to_string().len());
     values.into_iter().fold(field.field.len().saturating_add(OVERHEAD_BYTES), usize::saturating_add)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_value_is_written_in_one_way() {
+        let value = json!([{ "b": 1e21, "a": 0.25, "c": 7 }]);
+        assert_eq!(shown(&value).to_string(), r#"[{"a":"0.25","b":"1000000000000000000000","c":7}]"#);
+    }
 }

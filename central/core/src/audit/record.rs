@@ -201,6 +201,16 @@ pub enum DiffOperation {
     Delete,
 }
 
+impl DiffOperation {
+    pub(super) const fn between(existed: bool, exists: bool) -> Self {
+        match (existed, exists) {
+            (false, _) => Self::Create,
+            (true, false) => Self::Delete,
+            (true, true) => Self::Update,
+        }
+    }
+}
+
 /// The change of one field, in the terms of the configuration files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FieldDiff {
@@ -282,7 +292,7 @@ impl AuditEntry {
 
 /// Redacts before it clips, so that no part of a secret remains.
 pub(super) fn redacted(text: &str) -> String {
-    clip(&settings::redact(text))
+    clip(&settings::redact_stable(text))
 }
 
 /// Limits a text to [`MAX_TEXT_BYTES`] and replaces its control characters by spaces.

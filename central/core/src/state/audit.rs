@@ -13,7 +13,7 @@ use super::{ApplyTime, ReplicatedState};
 use crate::audit::diff::{self, TenantDiffs};
 use crate::audit::{
     AuditActor, AuditCategory, AuditCommand, AuditContext, AuditEntry, AuditEvent, AuditHead, AuditRecord,
-    AuditResult, AuditState,
+    AuditResult, AuditState, RaftMembers, members,
 };
 use crate::{Command, CommandReply, StateEffect};
 use subject::AuditSubject;
@@ -30,6 +30,24 @@ impl ReplicatedState {
     pub fn audit_head(&self) -> AuditHead {
         let audit = self.audit();
         AuditHead { era: self.era.0, size: audit.size(), root: audit.root(), expired: audit.expired() }
+    }
+
+    /// Applies a membership entry of the Raft log at `revision`, and returns its records. Such an entry has no time, so
+    /// they repeat that of the record before.
+    pub fn apply_membership(
+        &mut self,
+        revision: Revision,
+        old: &RaftMembers,
+        new: &RaftMembers,
+    ) -> Vec<AuditEntry> {
+        let changes = members::between(old, new);
+        if self.level() == FIRST_LEVEL || changes.is_empty() {
+            return Vec::new();
+        }
+        let event = AuditEvent::new(AuditCategory::Change, AuditActor::system("raft"), "", "members.commit");
+        let template = self.new_record(revision, self.audit.newest_time(), event);
+        let append = |changes| self.audit.append(AuditRecord { changes, ..template.clone() });
+        diff::split(changes).into_iter().map(append).collect()
     }
 
     /// Applies one command, and adds its audit records to `records`.

@@ -100,7 +100,7 @@ impl ReplicatedState {
         let RolloutChange { name, phase, share, .. } = change;
         let record = self.rollouts.get(name).filter(|record| record.spec.seed == change.seed);
         let record = record.ok_or_else(|| format!("there is no rollout {name}"))?;
-        if record.phase == *phase && (record.share == *share || !phase.is_judged()) {
+        if change.is_made_in(record) {
             return Ok(None);
         }
         if !record.phase.is_live() {

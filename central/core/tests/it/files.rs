@@ -56,6 +56,21 @@ pub(super) fn applied(current: &Catalog, text: &str) -> Catalog {
 }
 
 #[test]
+fn a_mutated_file_is_refused_or_its_export_applies() {
+    let sample = "tenants:\n  - {name: acme, weight: 3}\nmodels:\n  - name: \"m\" # one\n    price: {input: 0.15}\n    \
+                  replicas: [{name: a, region: eu, url: 'http://h:1'}]\n";
+    fuzzing::check_text(&[sample], |text| {
+        let empty = Catalog::default();
+        if faults(&empty, text).is_empty()
+            && read(&empty, &[source(text)]).is_ok_and(|file| !file.objects.is_empty())
+        {
+            let exported = yaml::export(&applied(&empty, text)).to_string();
+            assert_eq!(faults(&empty, &exported), Vec::<String>::new());
+        }
+    });
+}
+
+#[test]
 fn a_whole_file_reads_into_a_consistent_catalog() {
     let catalog = applied(&Catalog::default(), GOOD);
     let model = &catalog.models["llama-3:8b"];

@@ -226,3 +226,48 @@ fn tensor_mismatch(field: &str, announced: &[AnnouncedTensor], declared: &[Tenso
         .find(|wanted| !announced.is_empty() && !announced.iter().any(|own| fits(own, wanted)))?;
     Some(format!("`{field}` lacks {} as {} {:?}", missing.name, missing.datatype.as_str(), missing.shape))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fixtures;
+
+    const SAMPLE: &str = r#"{"name":"a","url":"http://10.0.0.1:8000","region":"eu","version":"1.2","weight":3,
+        "resources":{"gpus":2},"tags":{"tier":"fast"},"concurrency":4,"api_key":"hunter2",
+        "schema":{"inputs":[{"name":"x","datatype":"FP32","shape":[-1,3]}]}}"#;
+
+    #[test]
+    fn a_mutated_announcement_is_refused_or_within_the_limits() {
+        let (model, home): (Model, RegionName) =
+            (fixtures::model("m", "http://127.0.0.1:9"), "eu".parse().unwrap());
+        let token = RegistrationToken {
+            name: "t".parse().unwrap(),
+            hash: fixtures::hash("t"),
+            regions: Vec::new(),
+            networks: Vec::new(),
+            domains: Vec::new(),
+            by: String::new(),
+            issued: WallMs::default(),
+        };
+        fuzzing::check(&[SAMPLE], |body| {
+            let accepted = serde_json::from_slice::<Announcement>(body).ok().and_then(|announcement| {
+                Some((
+                    announcement.credential().ok()?,
+                    announcement.into_replica(&model, &home, (&token, 1)).ok()?,
+                ))
+            });
+            assert!(accepted.is_some() || body != SAMPLE.as_bytes());
+            let Some((credential, (replica, _inputs))) = accepted else { return };
+            assert!(credential.is_none_or(|secret| secret.0.bytes().all(|byte| byte.is_ascii_graphic())));
+            assert!(replica.region == home && replica.policy.weight <= ReplicaPolicy::MAX_WEIGHT);
+            let registration = replica.policy.registration.as_ref().unwrap();
+            assert!(
+                registration
+                    .resources
+                    .values()
+                    .chain([&registration.version])
+                    .all(|text| is_short_text(text))
+            );
+        });
+    }
+}

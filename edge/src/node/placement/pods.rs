@@ -150,4 +150,17 @@ mod tests {
         assert!(!pending.fit(0) && pending.fit(1));
         assert!(ActivePods::parse(&Value::Null).is_none());
     }
+
+    #[test]
+    fn a_mutated_list_never_offers_an_unready_or_owned_pod() {
+        let status = json!({"podIP": "10.0.0.1", "conditions": [{"type": "Ready", "status": "True"}]});
+        let items = ["a", "b"].map(|name| json!({"metadata": {"name": name}, "status": status}));
+        let list = json!({"items": items});
+        fuzzing::check(&[list.to_string()], |body| {
+            let Some(pods) = ActivePods::parse(&serde_json::from_slice(body).unwrap_or_default()) else {
+                return;
+            };
+            assert!(pods.adoptable(&owned("a"), 2).is_none_or(|(pod, _)| pod.is_ready && pod.name != "a"));
+        });
+    }
 }

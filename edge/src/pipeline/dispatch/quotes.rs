@@ -118,4 +118,15 @@ mod tests {
         assert_eq!(without_quotes(plain, body), plain);
         assert_eq!(without_quotes(plain, b"\"unterminated \\"), plain);
     }
+
+    #[test]
+    fn a_mutated_body_only_removes_text_from_a_message() {
+        let message = "bad input: 'my PIN is 4711, größer'";
+        fuzzing::check(
+            &[r#"{"model":"m","messages":[{"content":"my PIN is 4711, gr\u00f6ßer"}]}"#],
+            |body| {
+                assert!(without_quotes(message, body).split(REPLACEMENT).all(|part| message.contains(part)));
+            },
+        );
+    }
 }

@@ -45,6 +45,8 @@ pub struct CentralMetrics {
     pub verification: super::VerificationMetrics,
     /// The signing keys of issuers.
     pub issuers: super::IssuerMetrics,
+    /// The audit log.
+    pub audit: super::AuditMetrics,
     /// Raft term.
     pub term: Gauge,
     /// 1 on the leader.
@@ -112,6 +114,7 @@ impl CentralMetrics {
             acme: super::AcmeMetrics::default(),
             verification: super::VerificationMetrics::default(),
             issuers: super::IssuerMetrics::default(),
+            audit: super::AuditMetrics::default(),
             term: Gauge::default(),
             is_leader: Gauge::default(),
             committed: Gauge::default(),
@@ -148,6 +151,7 @@ impl CentralMetrics {
         metrics.acme.register(&mut registry);
         metrics.verification.register(&mut registry);
         metrics.issuers.register(&mut registry);
+        metrics.audit.register(&mut registry);
         register(&mut registry, names::PROPOSAL_SECONDS, &metrics.proposal);
         register(&mut registry, names::RAFT_TERM, &metrics.term);
         register(&mut registry, names::RAFT_LEADER, &metrics.is_leader);

@@ -12,7 +12,7 @@ use crate::identities::IdentityCommand;
 use crate::ledger::{Decision, DecisionKind};
 use crate::regions::SteerCommand;
 use crate::registration::RegistrationCommand;
-use crate::rollouts::RolloutCommand;
+use crate::rollouts::{RolloutChange, RolloutCommand, RolloutPhase};
 use crate::state::ReplicatedState;
 use crate::{CatalogChange, Command, CredentialId, StagedChange};
 
@@ -82,18 +82,36 @@ impl ReplicatedState {
             Command::FeedRead(_) => subject("provider.status", false),
             Command::Rollout(rollout) => match &*rollout.0 {
                 RolloutCommand::Start { spec, .. } => AuditSubject::new("rollout.start", &spec.name, false),
-                RolloutCommand::Change(change) => {
-                    AuditSubject::new("rollout.change", &change.name, is_requested)
-                }
+                RolloutCommand::Change(change) => self.rollout_subject(change),
                 RolloutCommand::Report { .. } => subject("rollout.change", false),
             },
             Command::Audit(audit) => match &*audit.0 {
                 AuditCommand::SetKey { key, .. } => AuditSubject::new("audit.key", &key.public, true),
+                AuditCommand::Trim(before) => AuditSubject {
+                    note: "the log reached its size limit".to_owned(),
+                    ..AuditSubject::new(
+                        "audit.trim",
+                        format!("records below {before}"),
+                        *before > self.audit.expired(),
+                    )
+                },
                 AuditCommand::Record(_) | AuditCommand::Expire(_) => subject("audit", false),
             },
             Command::Staged(_) => subject("config.change", false),
             _other => subject("state.change", is_requested),
         }
+    }
+
+    /// A pause changes the rollout's record but not the configuration.
+    fn rollout_subject(&self, change: &RolloutChange) -> AuditSubject {
+        let action = match change.phase {
+            RolloutPhase::Aborted => "rollout.abort",
+            RolloutPhase::Promoted => "rollout.promote",
+            RolloutPhase::Paused => "rollout.pause",
+            RolloutPhase::Running | RolloutPhase::Finished => "rollout.change",
+        };
+        let is_change = self.rollouts.get(&change.name).is_some_and(|record| !change.is_made_in(record));
+        AuditSubject { note: change.note.clone(), ..AuditSubject::new(action, &change.name, is_change) }
     }
 
     fn decision_subject(&self, decision: &Decision) -> AuditSubject {

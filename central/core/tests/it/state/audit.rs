@@ -1,5 +1,7 @@
 //! The audit records that applying a command produces.
 
+mod golden;
+
 use central_core::audit::{
     AttributedCommand, AuditActor, AuditContext, AuditEntry, AuditRecord, DiffOperation, leaf_hash,
 };

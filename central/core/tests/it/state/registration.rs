@@ -59,7 +59,7 @@ impl Log {
 }
 
 /// Registers `name` in `region` at `http://hID`.
-fn add(token: u8, name: &str, region: &str, id: u64) -> RegistrationCommand {
+pub(super) fn add(token: u8, name: &str, region: &str, id: u64) -> RegistrationCommand {
     let registration = ReplicaRegistration {
         id,
         token: format!("t{token}").parse().unwrap(),
@@ -90,7 +90,7 @@ fn add(token: u8, name: &str, region: &str, id: u64) -> RegistrationCommand {
     }
 }
 
-fn remove(region: &str, id: u64) -> RegistrationCommand {
+pub(super) fn remove(region: &str, id: u64) -> RegistrationCommand {
     let replicas = vec![RegistrationId { model: "m".parse().unwrap(), replica: "a".parse().unwrap(), id }];
     RegistrationCommand::Remove { region: region.parse().unwrap(), replicas, is_expired: true }
 }
