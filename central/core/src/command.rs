@@ -141,7 +141,7 @@ impl Command {
             return of_keys.count() > MAX_INLINE_KEY_COMMANDS || commands.iter().any(Self::is_slow);
         }
         matches!(self, Self::Rollback { .. } | Self::Staged(Only(StagedChange::Commit { .. })))
-            || matches!(self, Self::Recover(command) if matches!(command.step, RecoveryStep::Revoke(_) | RecoveryStep::Incarnations { .. }))
+            || matches!(self, Self::Recover(command) if matches!(command.step, RecoveryStep::Revoke(_) | RecoveryStep::Expire(_) | RecoveryStep::Incarnations { .. }))
             || matches!(self, Self::ChangeCatalog(change) if change.changes.len() > MAX_INLINE_CHANGES)
     }
 }

@@ -4,6 +4,7 @@
 //! compare-and-swap of the objects that it touches, so it conflicts neither with changes of other keys nor with a planned
 //! `apply`. A rollback leaves minted objects as they are.
 
+mod expiries;
 mod mint;
 mod records;
 
@@ -14,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use wire::catalog::{Budget, BudgetScope, Catalog, CatalogObject, Change, ObjectId};
 
 use crate::Command;
+pub(crate) use expiries::expiring;
+pub use expiries::lost_expiries;
 pub use mint::{KeyDefinition, NewSecret, Rotation, mint, rotate};
 pub use records::KeyRecords;
 

@@ -14,6 +14,9 @@ use wire::recovery::LeaseRecord;
 use crate::yaml::RevokedSecrets as _;
 use crate::{EpochHistory, RevocationList};
 
+/// The author of the epochs that recovery begins.
+pub(crate) const RECOVERY_AUTHOR: &str = "recovery";
+
 /// One step of recovery, taken on the evidence of an edge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "self-explanatory names")]
@@ -46,6 +49,8 @@ pub enum RecoveryStep {
     Reported,
     /// Revokes the certificates of these operators. It precedes [`Self::Reported`].
     RevokeOperators(Vec<Name>),
+    /// Brings the expiry of the keys with these secrets forward. It precedes [`Self::Reported`].
+    Expire(Vec<(KeyHash, WallMs)>),
 }
 
 /// The evidence that central's state lacks something that it once told an edge.

@@ -40,6 +40,8 @@ pub struct RestoreTarget {
     pub node: NodeAddr,
     /// Whether the backup's tokens stay valid, although some may have been revoked since.
     pub keeps_tokens: bool,
+    /// Whether every key of the API expires, because some may have been revoked since.
+    pub expires_keys: bool,
 }
 
 /// The result of a restore.
@@ -57,6 +59,8 @@ pub struct RestoreReport {
     pub member: NodeId,
     /// The edges that must report, or be declared lost, before strict budgets grant credit.
     pub awaited_edges: Vec<Name>,
+    /// The number of keys that expired because of [`RestoreTarget::expires_keys`].
+    pub expired_keys: usize,
     /// The directory that the node's former data was moved to, if it had any.
     pub replaced: Option<PathBuf>,
 }
@@ -105,7 +109,13 @@ pub async fn restore(
     let saved = mesh::PeerDirectory::default();
     saved.restore(host, data).await;
     state.revoke_operators(host.wall(), &saved.revoked_operators());
-    let note = format!("restore a backup of epoch {} from {}", summary.manifest.epoch, summary.manifest.node);
+    let mut note =
+        format!("restore a backup of epoch {} from {}", summary.manifest.epoch, summary.manifest.node);
+    let mut expired_keys = 0;
+    if target.expires_keys {
+        expired_keys = state.expire_minted_keys(summary.manifest.created.min(host.wall()));
+        note = format!("{note}, and expire {expired_keys} keys of the API");
+    }
     let record =
         state.restore(revision, host.wall(), (target.id, target.node.clone()), note, target.keeps_tokens);
     let aside = data.join(format!("replaced-{}", host.wall().as_millis()));
@@ -133,6 +143,7 @@ pub async fn restore(
         level: state.level(),
         member: target.id,
         awaited_edges: state.ledger().awaited_edges().iter().cloned().collect(),
+        expired_keys,
         replaced: moved.then_some(aside),
     })
 }

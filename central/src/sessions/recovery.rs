@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use base::{BudgetId, Epoch, Era, KeyHash, Name, Only, Role, WallMs};
 use central_core::identities::MAX_REVOCATIONS;
+use central_core::keys::lost_expiries;
 use central_core::recovery::{EdgeKeys, LostState, RecoveryCommand, RecoveryStep};
 use central_core::{Command, CommandRejection, CommandReply, ReplicatedState};
 use mesh::{FrameReceiver, FrameSender};
@@ -35,6 +36,7 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 struct EdgeRecords {
     keys: BTreeMap<KeyHash, bool>,
+    expiries: BTreeMap<KeyHash, WallMs>,
     budgets: BTreeMap<BudgetId, Name>,
     leases: Vec<LeaseRecord>,
     revoked_operators: Vec<Name>,
@@ -134,11 +136,14 @@ impl EdgeSessions {
 
     async fn receive_records(&self, receiver: &mut FrameReceiver) -> Result<EdgeRecords, String> {
         let mut records = EdgeRecords::default();
-        while records.keys.len() + records.budgets.len() + records.leases.len() <= MAX_ROWS {
+        while records.keys.len().max(records.expiries.len()) + records.budgets.len() + records.leases.len()
+            <= MAX_ROWS
+        {
             let part = self.shared.host.timeout(PART_TIMEOUT, receiver.expect(FrameKind::RPC_REPLY)).await;
             let part = part.map_err(|_late| "timed out waiting for the edge's records".to_owned())?;
             match part.map_err(|error| error.to_string())? {
                 RecordsPart::Keys(rows) => records.keys.extend(rows),
+                RecordsPart::Expiries(rows) => records.expiries.extend(rows),
                 RecordsPart::Budgets(rows) => records.budgets.extend(rows),
                 RecordsPart::Leases(rows) => records.leases.extend(rows),
                 RecordsPart::RevokedOperators(names) => {
@@ -181,7 +186,7 @@ impl EdgeSessions {
     }
 
     async fn commit_records(&self, edge: &Name, hello: &Hello, records: EdgeRecords) -> Result<(), String> {
-        let EdgeRecords { keys, budgets, mut leases, revoked_operators, summary } = records;
+        let EdgeRecords { keys, expiries, budgets, mut leases, revoked_operators, summary } = records;
         let consensus = &self.shared.consensus;
         let (era, history, catalog, known) = consensus
             .read(|state| (state.era(), state.history().clone(), state.shared_catalog(), state.revoked()));
@@ -189,6 +194,7 @@ impl EdgeSessions {
         let confirmed =
             (!consensus.read(|state| state.is_restored_since(summary.stamp))).then_some(confirmed);
         let keys = EdgeKeys { stamp: summary.stamp, confirmed, keys };
+        let key_records = consensus.read(|state| state.key_records().clone());
         let compared = self.shared.host.compute(move || {
             // A budget that was added after the loss can have the ID of a lost one.
             let is_renamed =
@@ -196,15 +202,20 @@ impl EdgeSessions {
             let reused = catalog.budgets.values().filter(|budget| is_renamed(&budget.id, &budget.name));
             let reused: BTreeSet<BudgetId> = reused.map(|budget| budget.id).collect();
             leases.retain(|lease| !reused.contains(&lease.budget.budget()));
-            (keys.lost_revocations(&history, &catalog, &known), leases)
+            let expiries = lost_expiries((keys.stamp, &expiries), &catalog, &history, &key_records);
+            (keys.lost_revocations(&history, &catalog, &known), expiries, leases)
         });
-        let (revoked, leases) = compared.await.map_err(|_gone| "the node is stopping".to_owned())?;
+        let (revoked, expiries, leases) =
+            compared.await.map_err(|_gone| "the node is stopping".to_owned())?;
 
         if !revoked_operators.is_empty() {
             self.commit_step(edge, era, RecoveryStep::RevokeOperators(revoked_operators)).await?;
         }
         for hashes in revoked.chunks(REVOCATIONS_PER_ENTRY) {
             self.commit_step(edge, era, RecoveryStep::Revoke(hashes.to_vec())).await?;
+        }
+        for rows in expiries.chunks(REVOCATIONS_PER_ENTRY / 2) {
+            self.commit_step(edge, era, RecoveryStep::Expire(rows.to_vec())).await?;
         }
         let edges = summary.nodes.into_iter().filter(|node| node.role == Role::Edge);
         let (open, peers) = (summary.incarnations, edges.map(|node| node.name).collect());

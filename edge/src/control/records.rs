@@ -13,6 +13,7 @@ pub(super) fn collect(snapshots: &SnapshotStore, budgets: &Budgets, now: Mono) -
     let (snapshot, (leases, incarnations)) = (snapshots.load(), budgets.lease_records());
     let catalog = snapshot.catalog();
     let keys: Vec<_> = catalog.keys.values().map(|key| (key.hash, key.revoked)).collect();
+    let expiries: Vec<_> = catalog.keys.values().filter_map(|key| Some((key.hash, key.expires()?))).collect();
     let leased: BTreeSet<_> = leases.iter().map(|lease| lease.budget.budget()).collect();
     let named = catalog.budgets.values().filter(|budget| leased.contains(&budget.id));
     let names: Vec<_> = named.map(|budget| (budget.id, budget.name.clone())).collect();
@@ -23,8 +24,9 @@ pub(super) fn collect(snapshots: &SnapshotStore, budgets: &Budgets, now: Mono) -
         incarnations,
     };
     let keys = keys.chunks(MAX_PART_ROWS).map(|rows| RecordsPart::Keys(rows.to_vec()));
+    let expiries = expiries.chunks(MAX_PART_ROWS).map(|rows| RecordsPart::Expiries(rows.to_vec()));
     let names = names.chunks(MAX_PART_ROWS).map(|rows| RecordsPart::Budgets(rows.to_vec()));
     let leases = leases.chunks(MAX_PART_ROWS).map(|rows| RecordsPart::Leases(rows.to_vec()));
     // The summary is sent last, so central can tell complete records from interrupted ones.
-    keys.chain(names).chain(leases).chain([RecordsPart::End(summary)]).collect()
+    keys.chain(expiries).chain(names).chain(leases).chain([RecordsPart::End(summary)]).collect()
 }

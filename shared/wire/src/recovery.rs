@@ -4,7 +4,7 @@
 //! responds with [`RecordsPart`]s in `RPC_REPLY` frames. Central sends empty `MESSAGE_END` frames as keepalives until it
 //! has committed the records.
 
-use base::{Amount, BudgetId, Incarnation, KeyHash, Name, Stamp, WindowId};
+use base::{Amount, BudgetId, Incarnation, KeyHash, Name, Stamp, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;
@@ -35,6 +35,8 @@ pub enum RecordsPart {
     End(RecordsSummary),
     /// Names of the operators whose certificates are revoked.
     RevokedOperators(Vec<Name>),
+    /// The expiries of those keys of the edge's configuration that have one.
+    Expiries(Vec<(KeyHash, WallMs)>),
 }
 
 /// An edge's counters of one lease, in the budget's unit. `receipted ≤ spent ≤ leased`.

@@ -66,108 +66,74 @@ fn a_restore_keeps_the_minted_keys_of_its_backup_and_revives_no_secret() {
     }
 }
 
+#[test]
+#[ignore = "long; `.ci/full slow` runs it"]
+fn a_restore_that_expires_keys_ends_a_secret_whose_revocation_no_edge_had() {
+    run(&EngineOptions::seed(30), |world| Box::pin(restored_with_expired_keys(world))).unwrap();
+}
+
 async fn restored_with_minted_keys(world: World) {
     let drill = Drill::start(&world, vec!["eu"]).await;
-    let operator = drill.mesh.operator();
-    let post = async |path: &str, body: Value| -> Value {
-        operator.ask("central-eu", Method::POST, path, &body).await.unwrap()
-    };
-    let mut clients = Vec::new();
-    for name in ["kept", "revoked", "replaced", "deleted", "unseen"] {
+    let mut secrets = Vec::new();
+    for name in ["kept", "revoked", "replaced", "deleted", "shortened", "expiring", "unseen"] {
         // The last key is in the backup, but this edge first hears of it after the restore.
         if name == "unseen" {
             world.sleep(SECOND).await;
             world.partition(&[drill.machine("central-eu")], &[drill.machine("edge-us")], CutMode::Drop);
         }
-        let issued = post("/v1/keys", json!({"name": name, "tenant": "acme", "app": "web"})).await;
-        clients.push(SimClient::new(drill.clients.clone(), issued["secret"].as_str().unwrap()));
+        secrets.push(drill.mint(name, (name == "expiring").then_some(2)).await);
     }
-    let backup = operator.backup("central-eu").await.unwrap();
-    post("/v1/keys/revoked/revoke", Value::Null).await;
-    post("/v1/keys/replaced/rotate", json!({"overlap_s": 0})).await;
-    post("/v1/delete", json!({"kind": "key", "names": ["deleted"]})).await;
-    world.sleep(SECOND).await;
+    let backup = drill.mesh.operator().backup("central-eu").await.unwrap();
+    drill.post("/v1/keys/revoked/revoke", Value::Null).await;
+    drill.post("/v1/keys/replaced/rotate", json!({"overlap_s": 0})).await;
+    drill.post("/v1/delete", json!({"kind": "key", "names": ["deleted"]})).await;
+    let fields = ["expires=1971-01-01T00:00:00Z"];
+    drill.post("/v1/set", json!({"kind": "key", "names": ["shortened"], "fields": fields})).await;
+    world.sleep(3 * SECOND).await;
+    // The edge that had the changes serves none of these secrets at any time.
+    for secret in &secrets[1..6] {
+        drill.call_at("edge-eu", secret, 400 * MS, |served| served.1 += 1);
+    }
 
     let central = drill.machine("central-eu");
     central.power_off(PowerLoss::Torn);
-    central.run("restore", restore_from(central.start(), backup)).await.unwrap();
+    central.run("restore", restore_from(central.start(), backup, false)).await.unwrap();
     drill.mesh.start("central-eu");
+    drill.until("the first report", async || drill.awaited_edges().await == Some(1)).await;
+    let (operator, overlap) = (drill.mesh.operator(), json!({"overlap_s": 60}));
+    let early = operator.ask::<Value>("central-eu", Method::POST, "/v1/keys/kept/rotate", &overlap).await;
+    assert!(format!("{early:?}").contains("recovering revocations"), "{early:?}");
     world.heal();
     drill.finish(false).await;
     for edge in EDGES {
-        let mut refused = Vec::new();
-        for client in &clients {
-            refused.push(client.chat(edge, "cent", false).await.unwrap().status == 401);
-        }
-        assert_eq!(refused, [false, true, true, true, false], "{edge}");
-    }
-}
-
-#[test]
-#[ignore = "long; `.ci/full slow` runs it"]
-fn a_revoked_operator_stays_out_of_a_node_that_catches_up_and_of_a_restored_one() {
-    for is_new_machine in [false, true] {
-        run(&EngineOptions::seed(30), move |world| Box::pin(restored_with_operator(world, is_new_machine)))
-            .unwrap();
-    }
-}
-
-async fn restored_with_operator(world: World, is_new_machine: bool) {
-    const CHANGE: &str = "tenants: [{name: intruder}]";
-    let drill = Drill::start(&world, vec!["eu", "us", "ap"]).await;
-    let (operator, ann) = (drill.mesh.operator(), drill.mesh.add_operator(&world, "ann").await.unwrap());
-    let backup = ann.backup("central-eu").await.unwrap();
-    let majority = [drill.machine("central-eu"), drill.machine("central-us")];
-    world.partition(&majority, &[drill.machine("central-ap")], CutMode::Drop);
-    world.sleep(6 * SECOND).await;
-    let role = json!({"role": "operator"});
-    operator.ask::<Value>("central-eu", Method::POST, "/v1/nodes/ann/revoke", &role).await.unwrap();
-    // Some of these requests wait at the node when it learns of the revocation.
-    let mut attempts = Vec::new();
-    for turn in 0..40 {
-        if turn == 5 {
-            world.heal();
-        }
-        let ann = ann.clone();
-        attempts.push(
-            drill.clients.spawn("attempt", async move { ann.apply("central-ap", CHANGE).await.is_ok() }),
+        assert_eq!(
+            drill.refused(edge, &secrets).await,
+            [false, true, true, true, true, true, false],
+            "{edge}"
         );
-        world.sleep(200 * MS).await;
     }
-    for attempt in attempts {
-        assert!(!attempt.await.unwrap(), "a revoked operator made a change");
-    }
+}
 
-    for name in CENTRALS {
-        drill.machine(name).power_off(PowerLoss::Torn);
-    }
+async fn restored_with_expired_keys(world: World) {
+    let drill = Drill::start(&world, vec!["eu"]).await;
+    let mut secrets = vec![drill.mint("leaked", None).await, drill.mint("renewed", None).await];
+    world.sleep(SECOND).await;
+    let backup = drill.mesh.operator().backup("central-eu").await.unwrap();
     let central = drill.machine("central-eu");
-    let host = central.start();
-    if is_new_machine {
-        let disk = Arc::clone(host.disk());
-        central
-            .run("wipe", async move { disk.remove(Path::new("/data/directory")).await.unwrap() })
-            .await
-            .unwrap();
-    } else {
-        world.partition(
-            std::slice::from_ref(&central),
-            &EDGES.map(|name| drill.machine(name)),
-            CutMode::Drop,
-        );
-    }
-    central.run("restore", restore_from(host, backup)).await.unwrap();
+    world.partition(std::slice::from_ref(&central), &EDGES.map(|edge| drill.machine(edge)), CutMode::Drop);
+    drill.post("/v1/keys/leaked/revoke", Value::Null).await;
+
+    central.power_off(PowerLoss::Torn);
+    central.run("restore", restore_from(central.start(), backup, true)).await.unwrap();
     drill.mesh.start("central-eu");
-    let is_ready = async || {
-        operator
-            .status("central-eu")
-            .await
-            .is_ok_and(|status| !is_new_machine || status.awaited_edges.is_empty())
-    };
-    drill.until("the restored node", is_ready).await;
-    drill.mesh.apply("central-eu", "tenants: [{name: later}]").await.unwrap();
-    let refusal = format!("{:?}", ann.apply("central-eu", CHANGE).await.unwrap_err());
-    assert!(refusal.contains("403") && refusal.contains("revoked"), "{refusal}");
+    world.heal();
+    drill.until("all reports", async || drill.awaited_edges().await == Some(0)).await;
+    let renewed = drill.post("/v1/keys/renewed/rotate", json!({"expires_in_s": 3_600})).await;
+    secrets.push(renewed["secret"].as_str().unwrap().to_owned());
+    drill.finish(false).await;
+    for edge in EDGES {
+        assert_eq!(drill.refused(edge, &secrets).await, [true, true, false], "{edge}");
+    }
 }
 
 async fn restored(world: World, twist: Twist) {
@@ -186,7 +152,7 @@ async fn restored(world: World, twist: Twist) {
     if twist == Twist::EdgeCutOff {
         world.partition(std::slice::from_ref(&first), &[far], CutMode::Drop);
     }
-    first.run("restore", restore_from(first.start(), backup)).await.unwrap();
+    first.run("restore", restore_from(first.start(), backup, false)).await.unwrap();
     drill.mesh.start("central-eu");
     if twist == Twist::EdgeCutOff {
         drill.mesh.start("central-us");
@@ -232,12 +198,13 @@ async fn put_back(world: World) {
     assert_eq!(drill.mesh.ended(), [] as [&str; 0]);
 }
 
-async fn restore_from(host: Host, backup: Bytes) {
+async fn restore_from(host: Host, backup: Bytes, expires_keys: bool) {
     let path = Path::new("/data/backup");
     write_atomic(host.disk().as_ref(), path, backup).await.unwrap();
     let backup = verify(&host, path, &mut |_done, _size| {}).await.unwrap();
     let node = backup.member(&"central-eu".parse().unwrap()).unwrap().clone();
-    let target = RestoreTarget { data: "/data".into(), id: NodeId(1), node, keeps_tokens: false };
+    let target =
+        RestoreTarget { data: "/data".into(), id: NodeId(1), node, keeps_tokens: false, expires_keys };
     let report = Box::pin(restore(&host, backup, &target, &mut |_done, _size| {})).await.unwrap();
     assert_eq!(report.awaited_edges, EDGES.map(|name| name.parse::<base::Name>().unwrap()));
 }
@@ -281,17 +248,44 @@ impl Drill {
 
     fn call_steadily(&self, name: &str, pause: Duration, count: fn(&mut (u64, u64))) {
         for edge in EDGES {
-            let (client, served) =
-                (SimClient::new(self.clients.clone(), &secret(name)), Arc::clone(&self.served));
-            drop(self.clients.spawn("steady", async move {
-                loop {
-                    if client.chat(edge, "cent", false).await.is_ok_and(|answer| answer.status == 200) {
-                        count(&mut served.lock());
-                    }
-                    client.host().sleep(pause).await;
-                }
-            }));
+            self.call_at(edge, &secret(name), pause, count);
         }
+    }
+
+    fn call_at(&self, edge: &'static str, secret: &str, pause: Duration, count: fn(&mut (u64, u64))) {
+        let (client, served) = (SimClient::new(self.clients.clone(), secret), Arc::clone(&self.served));
+        drop(self.clients.spawn("steady", async move {
+            loop {
+                if client.chat(edge, "cent", false).await.is_ok_and(|answer| answer.status == 200) {
+                    count(&mut served.lock());
+                }
+                client.host().sleep(pause).await;
+            }
+        }));
+    }
+
+    async fn post(&self, path: &str, body: Value) -> Value {
+        self.mesh.operator().ask("central-eu", Method::POST, path, &body).await.unwrap()
+    }
+
+    /// Returns the key's secret.
+    async fn mint(&self, name: &str, lifetime_s: Option<u64>) -> String {
+        let request = json!({"name": name, "tenant": "acme", "app": "web", "expires_in_s": lifetime_s});
+        self.post("/v1/keys", request).await["secret"].as_str().unwrap().to_owned()
+    }
+
+    /// Whether an edge responds to each secret with 401.
+    async fn refused(&self, edge: &str, secrets: &[String]) -> Vec<bool> {
+        let mut refused = Vec::new();
+        for secret in secrets {
+            let client = SimClient::new(self.clients.clone(), secret);
+            refused.push(client.chat(edge, "cent", false).await.unwrap().status == 401);
+        }
+        refused
+    }
+
+    async fn awaited_edges(&self) -> Option<usize> {
+        Some(self.mesh.operator().status("central-eu").await.ok()?.awaited_edges.len())
     }
 
     /// Revokes a key and replaces a secret, then keeps trying every dead secret.

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::{Epoch, Era, KeyHash, Name, NodeId, Revision, Stamp, WallMs};
-use wire::catalog::{Catalog, CatalogObject, Change, Key};
+use wire::catalog::{Catalog, CatalogObject, Change, Key, ObjectId};
 use wire::control::{Hello, NodeAddr};
 
 use super::revoked::MAX_REMEMBERED;
 use super::{ApplyTime, ReplicatedState};
 use crate::audit::AuditEntry;
-use crate::recovery::{LostState, RecoveryCommand, RecoveryStep};
-use crate::{CatalogChange, CommandRejection, CommandReply, EpochRecord, StateEffect};
+use crate::recovery::{LostState, RECOVERY_AUTHOR, RecoveryCommand, RecoveryStep};
+use crate::{CatalogChange, CommandRejection, CommandReply, EpochRecord, StateEffect, keys};
 
 /// The lowest format level that can hold the state of a recovery.
 const RECOVERY_LEVEL: u16 = 2;
@@ -40,6 +40,16 @@ impl ReplicatedState {
         let now = ApplyTime { at, clock: self.clock(), stamp };
         self.set_members(now, &BTreeMap::from([member]), &mut Vec::new());
         self.record_restore(revision, at, &note)
+    }
+
+    /// Makes every key of the API expire at `at` at the latest, and returns the number of changed keys. It must precede
+    /// [`Self::restore`], whose new era sends edges the whole configuration.
+    pub fn expire_minted_keys(&mut self, at: WallMs) -> usize {
+        let is_minted = |key: &&Key| self.catalog.is_minted(&ObjectId::Key(key.name.clone()));
+        let expired = self.catalog.keys.values().filter(is_minted).filter_map(|key| keys::expiring(key, at));
+        let changes: Vec<Change> = expired.map(|key| Change::Put(CatalogObject::Key(key))).collect();
+        self.catalog = self.catalog.successor(keys::applied(&self.catalog, &changes));
+        changes.len()
     }
 
     /// The lowest Raft term since the last restore; 0 if there was none.
@@ -105,10 +115,12 @@ impl ReplicatedState {
         match step {
             RecoveryStep::RaiseEra(above) => {
                 let note = format!("central's data was older than the state of {edge}");
-                let stamp = self.begin_era(now.stamp.revision, now.at, *above, ("recovery", note), false);
+                let stamp =
+                    self.begin_era(now.stamp.revision, now.at, *above, (RECOVERY_AUTHOR, note), false);
                 effects.push(StateEffect::EraRaised(stamp));
             }
             RecoveryStep::Revoke(hashes) => return self.revoke_secrets(now, edge, hashes, effects),
+            RecoveryStep::Expire(expiries) => return self.expire_secrets(now, edge, expiries, effects),
             // A delayed step must not touch the incarnation that the edge got after its report.
             _late if self.ledger.has_reported(edge) => {}
             RecoveryStep::Incarnations { last, open, peers } => {
@@ -163,6 +175,28 @@ impl ReplicatedState {
         stamp
     }
 
+    fn expire_secrets(
+        &mut self,
+        now: ApplyTime,
+        edge: &Name,
+        expiries: &[(KeyHash, WallMs)],
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let base = self.epoch();
+        // An attached edge takes only one change per stamp.
+        if self.catalog_stamp == now.stamp {
+            return CommandReply::Refused(CommandRejection::Conflict { base, now: base });
+        }
+        let expiries: BTreeMap<KeyHash, WallMs> = expiries.iter().copied().collect();
+        let expired =
+            self.catalog.keys.values().filter_map(|key| keys::expiring(key, *expiries.get(&key.hash)?));
+        let changes: Vec<Change> = expired.map(|key| Change::Put(CatalogObject::Key(key))).collect();
+        let note = format!("give {} keys the earlier expiry that they have at {edge}", changes.len());
+        let change =
+            CatalogChange { base, changes, credentials: Vec::new(), by: RECOVERY_AUTHOR.to_owned(), note };
+        self.change_catalog(now, [], &change, effects)
+    }
+
     fn revoke_secrets(
         &mut self,
         now: ApplyTime,
@@ -183,7 +217,7 @@ impl ReplicatedState {
         self.revoked.extend(unmatched.into_iter().take(room).map(|hash| (hash, ())));
         let note = format!("revoke {} keys that were revoked, removed or replaced at {edge}", changes.len());
         let change =
-            CatalogChange { base, changes, credentials: Vec::new(), by: "recovery".to_owned(), note };
+            CatalogChange { base, changes, credentials: Vec::new(), by: RECOVERY_AUTHOR.to_owned(), note };
         self.change_catalog(now, [], &change, effects)
     }
 }

@@ -9,7 +9,7 @@ use central_core::access::{ChangeAuthority, Grant, Principal, SecretOrigin};
 use central_core::catalog::IndexedCatalog;
 use central_core::keys::{self, KeyDefinition, NewSecret, Rotation};
 use central_core::plan::{PlanContext, ResolvedChange, edit, resolve};
-use central_core::recovery::EdgeKeys;
+use central_core::recovery::{EdgeKeys, RecoveryCommand, RecoveryStep};
 use central_core::yaml::{self, RevokedSecrets as _, SourceFile};
 use central_core::{
     ApplyOutcome, CatalogChange, Command, CommandEntry, CommandRejection, CommandReply, LogMs, Registration,
@@ -379,4 +379,41 @@ fn the_budget_of_a_moved_key_counts_for_its_new_tenant() {
     let rebuilt = IndexedCatalog::default().successor(mesh.state.catalog().clone());
     assert_eq!(*mesh.state.indexed_catalog(), rebuilt);
     assert_eq!(mesh.denial(&changes(mesh.minting("b", 2)), SecretOrigin::Generated), "");
+}
+
+#[test]
+fn recovery_takes_an_earlier_expiry_from_an_edge_unless_the_key_changed_since() {
+    let mut mesh = Mesh::with(ACME);
+    let expiring = |name: &str, day: u8| {
+        format!(
+            "keys: [{{name: {name}, tenant: acme, app: web, owner: api, expires: 1970-01-0{day}T00:00:00Z}}]"
+        )
+    };
+    for (name, number) in [("shortened", 1), ("extended", 2), ("earlier", 3)] {
+        mesh.mint(name, number);
+    }
+    mesh.apply(&expiring("earlier", 2), false);
+    let stamp = mesh.state.catalog_stamp();
+    mesh.apply(&expiring("extended", 9), false);
+    let (day, state) = (|number: u64| WallMs::from_millis((number - 1) * 86_400_000), &mesh.state);
+    let reported = std::collections::BTreeMap::from([1, 2, 3].map(|number| (secret(number).hash, day(5))));
+    let lost = keys::lost_expiries((stamp, &reported), state.catalog(), state.history(), state.key_records());
+    assert_eq!(lost, [(secret(1).hash, day(5))]);
+
+    let step = RecoveryCommand { edge: Name::mesh(), era: state.era(), step: RecoveryStep::Expire(lost) };
+    mesh.run(Command::Recover(base::Only(step)));
+    let expiries = ["shortened", "extended", "earlier"].map(|name| mesh.key(name).expires());
+    assert_eq!(expiries, [5, 9, 2].map(|number| Some(day(number))));
+}
+
+#[test]
+fn a_restore_can_end_both_secrets_of_every_minted_key_and_leaves_those_of_files() {
+    let of_files = "keys: [{name: f, tenant: acme, app: web, secret: zzzzzzzzzzzzzzzzzzzzzz}]";
+    let mut mesh = Mesh::with(&format!("{ACME}{of_files}"));
+    mesh.mint("a", 1);
+    mesh.run(mesh.rotating("a", 2));
+    let at = WallMs::from_millis(1_000);
+    assert_eq!(mesh.state.expire_minted_keys(at), 1);
+    assert_eq!((mesh.key("a").expires(), mesh.key("a").previous().unwrap().until), (Some(at), at));
+    assert_eq!(mesh.key("f").expires(), None);
 }

@@ -61,6 +61,9 @@ pub(crate) struct RestoreArgs {
     /// Keep join, registration and admin tokens, including those that were revoked after the backup
     #[arg(long)]
     pub(crate) keep_tokens: bool,
+    /// Let every minted key expire until it is rotated, in case no edge knows which were revoked after the backup
+    #[arg(long)]
+    pub(crate) expire_keys: bool,
     /// Do not ask before replacing existing data
     #[arg(long, short)]
     pub(crate) yes: bool,

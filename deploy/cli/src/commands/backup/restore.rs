@@ -48,6 +48,7 @@ async fn restore(host: &Host, arguments: &RestoreArgs) -> Result<RestoreReport, 
         (None, None) => return Err(CliError::new(ExitReason::Usage, "give --config or --data")),
     };
     target.keeps_tokens = arguments.keep_tokens;
+    target.expires_keys = arguments.expire_keys;
     if !arguments.without_seal_keys {
         check_seal_keys(host, (file, &backup), seal_keys.as_deref()).await?;
     }
@@ -105,7 +106,8 @@ async fn central_node(host: &Host, file: &Path, backup: &VerifiedBackup) -> Resu
             NodeAddr { name: identity.node, role: Role::Central, region: identity.region, mesh }
         }
     };
-    let target = RestoreTarget { data: config.data, id: config.id, node, keeps_tokens: false };
+    let target =
+        RestoreTarget { data: config.data, id: config.id, node, keeps_tokens: false, expires_keys: false };
     Ok(Destination { target, seal_keys: config.seal_keys, serve: None })
 }
 
@@ -130,8 +132,13 @@ async fn serve_directory(host: &Host, data: &Path, backup: &VerifiedBackup) -> R
     let mesh =
         backup.member(&name).map_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), |member| member.mesh);
     let node = NodeAddr { name, role: Role::Central, region, mesh };
-    let target =
-        RestoreTarget { data: directory.data(Role::Central), id: NodeId(1), node, keeps_tokens: false };
+    let target = RestoreTarget {
+        data: directory.data(Role::Central),
+        id: NodeId(1),
+        node,
+        keeps_tokens: false,
+        expires_keys: false,
+    };
     Ok(Destination { target, seal_keys: Some(directory.seal_keys()), serve: Some(directory) })
 }
 
@@ -178,8 +185,18 @@ fn show(report: &RestoreReport, arguments: &RestoreArgs) {
     }
     let taken = out::utc(report.backup.manifest.created.as_millis());
     out::line(format_args!("\nThe backup does not know what happened after {taken}:"));
+    let minted = if arguments.expire_keys {
+        format!(
+            "  - {} minted keys have expired. Renew each with `portolan keys rotate NAME --expires-in TIME`.",
+            report.expired_keys
+        )
+    } else {
+        "  - If no edge that ran since is left, restore again with --expire-keys, which ends every minted key.".to_owned()
+    };
     for line in [
         "  - Revoked keys work again, except those that an edge reports when it attaches. Revoke the others again.",
+        "  - The same holds for keys that were deleted, rotated or given an earlier expiry.",
+        minted.as_str(),
         "  - Spending is recovered as far as edges remember it. The receipts that central accepted since are lost.",
         "  - Credit that an edge held then, and no longer remembers, counts as spent: see `portolan ledger check`.",
         "  - New keys, budgets, provider credentials and other changes are lost. Apply your files again.",
