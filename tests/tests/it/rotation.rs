@@ -14,6 +14,7 @@ use tests::until::until;
 const IN_FORCE: &str = "credentials in force";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn a_running_mesh_takes_up_a_new_authority_without_a_restart() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let home = mesh.dir().join("mesh");

@@ -49,6 +49,7 @@ async fn everywhere(mesh: &Mesh, wanted: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
     let running = Arc::<Mutex<BTreeMap<String, MockModel>>>::default();
     let fleet = Arc::clone(&running);
@@ -113,6 +114,7 @@ async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn commands_keep_a_critical_model_in_two_regions_by_themselves_and_their_failure_is_told() {
     let (mut mesh, model) = (start(), MockModel::start("it").await);
     let log = mesh.dir().join("commands");
@@ -272,6 +274,7 @@ async fn a_drained_pod_that_kubernetes_keeps_is_adopted_and_a_lost_pod_is_replac
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
     let (mut mesh, reserved) = (start(), MockModel::start("").await);
     let (cluster, _api) = kubernetes(&mut mesh, &reserved).await;
@@ -289,6 +292,7 @@ async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn a_start_that_does_not_end_stops_nothing_dies_with_its_edge_and_can_be_called_off() {
     let (mut mesh, model) = (start(), MockModel::start("it").await);
     let pids = mesh.dir().join("pids");

@@ -151,6 +151,7 @@ async fn calls_are_planned_leave_a_busy_region_and_do_not_wait_for_one_that_hang
 
 /// REQ RES-7
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn what_is_latched_is_no_headroom_and_is_not_planned_with() {
     let mesh = start();
     let [eu, _us] = pair(&mesh, SPEED).await;
@@ -174,6 +175,7 @@ async fn what_is_latched_is_no_headroom_and_is_not_planned_with() {
 
 /// REQ RES-5, RES-7
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn a_replica_that_keeps_failing_its_probes_waits_for_an_operator() {
     let mesh = start();
     let [eu, _us] = pair(&mesh, "latch_after_s: 1").await;
@@ -196,6 +198,7 @@ async fn a_replica_that_keeps_failing_its_probes_waits_for_an_operator() {
 
 /// REQ RES-7
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator() {
     let mut mesh = start();
     TenantConfig::new("u").apply(&mesh);
@@ -241,6 +244,7 @@ async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator()
 
 /// REQ PLC-6
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn an_edge_that_starts_does_not_take_a_dead_region_for_well() {
     let mut mesh = start();
     let _models = pair(&mesh, "").await;
@@ -258,6 +262,7 @@ async fn an_edge_that_starts_does_not_take_a_dead_region_for_well() {
 
 /// REQ RTE-7
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; `.ci/full slow` runs it"]
 async fn a_conversation_keeps_its_replica_and_edges_of_a_region_know_each_others_calls() {
     let mut mesh = start();
     let [a, b] = [MockModel::start("a").await, MockModel::start("b").await];
