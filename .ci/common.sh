@@ -9,6 +9,7 @@ cache=$HOME/.cache/portolan
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
 export CARGO_TARGET_DIR
 python_tools=$cache/python-$(cat .ci/requirements.txt tests/bench/requirements.txt | sha256sum | cut -c1-12)
+node_tools=$cache/node-$(sha256sum .ci/node/package.json | cut -c1-12)
 
 step() { printf '\n== %s (%s s)\n' "$1" "$SECONDS"; }
 
@@ -21,6 +22,26 @@ install_tools() {
         python3 -m venv "$python_tools"
         "$python_tools/bin/pip" install --quiet --disable-pip-version-check -r .ci/requirements.txt
         touch "$python_tools/installed"
+    fi
+}
+
+# The JavaScript tools need Node.js 20 or newer. The product does not.
+install_node_tools() {
+    PATH=$cache/nodejs/bin:$PATH
+    if ! { command -v npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; } &>/dev/null; then
+        if command -v micromamba >/dev/null; then
+            micromamba create -y -q -p "$cache/nodejs" -c conda-forge nodejs=22
+        else
+            apt-get update -qq
+            apt-get install -y -qq --no-install-recommends nodejs npm
+        fi
+        hash -r
+    fi
+    mkdir -p "$node_tools"
+    cp .ci/node/* "$node_tools"
+    if [ ! -e "$node_tools/installed" ]; then
+        npm install --prefix "$node_tools" --ignore-scripts --no-audit --no-fund --no-package-lock --loglevel error
+        touch "$node_tools/installed"
     fi
 }
 

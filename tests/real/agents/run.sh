@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Real coding agents and agent SDKs against imitations of hosted providers, through a mesh. PORTOLAN names the executable.
 #   run.sh [--jobs N] [--list] [CELL...]   runs the matrix, or the cells that match patterns such as 'codex/*'
-#   run.sh check                           lints the programs, and tests the imitations
+#   run.sh check                           tests the imitations
 # shellcheck source=tests/real/peers/lib.sh
 source "$(dirname "$0")/../peers/lib.sh"
 
@@ -34,7 +34,6 @@ offline() {
 
 install
 if [ "${1:-}" = check ]; then
-    (cd "$node_agents" && isolated node_modules/.bin/eslint --max-warnings 0 ./*.mjs)
     offline "$python" "$here/test_imitations.py"
 else
     offline REAL_HOME="$REAL_HOME" PORTOLAN="$(realpath -m "${PORTOLAN:-target/debug/portolan}")" "$python" "$here/matrix.py" "$@"
