@@ -2,7 +2,7 @@
 
 // Proving that a whole node's future is `Send` goes deeper than the default.
 #![recursion_limit = "256"]
-#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "test helpers panic on failure")]
 
 mod acme;
 mod audit;

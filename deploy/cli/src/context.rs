@@ -228,6 +228,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::cognitive_complexity, reason = "a flat list of assertions")]
     fn flags_beat_the_environment_which_beats_the_context() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().to_str().unwrap();

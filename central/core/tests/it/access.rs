@@ -21,7 +21,7 @@ routes: [{name: chat, targets: [tuned, open]}, {name: only, targets: [tuned]}]
 ";
 
 fn with_authority(revoked: &str) -> String {
-    let pem = serde_json::to_string(include_str!("../files/client-ca.pem")).unwrap();
+    let pem = serde_json::Value::from(include_str!("../files/client-ca.pem"));
     let trust = format!("client_certificates: {{authorities: {pem}, revoked: [{revoked}]}}, allowed_ips");
     FILE.replacen("allowed_ips", &trust, 1)
 }
