@@ -76,6 +76,9 @@ async fn list(admin: &AdminClient, options: &ListAuditArgs) -> CliResult {
     if missing > 0 {
         out::stderr_line(format_args!("warning: this central node lacks {missing} audit records"));
     }
+    if cursor.is_some() {
+        out::stderr_line(format_args!("note: older records may match too; raise --limit, which is {wanted}"));
+    }
     if options.report.json {
         return print_json(&records);
     }
