@@ -26,23 +26,27 @@ OWNER = {"tenant": "tenant-0", "app": "app"}
 
 
 class AdminConnection:
-    """One persistent connection to the admin API of a central node."""
+    """One persistent connection to the admin API of a central node, with a token or the operator's certificate."""
 
-    def __init__(self, mesh: Cluster, turn: int = 0) -> None:
+    def __init__(self, mesh: Cluster, turn: int = 0, token: str = "") -> None:
         info = json.loads((mesh.data / "mesh.json").read_text())
         operator = Path(info["operator"])
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         # A node's certificate has the node's name, and no address.
         tls.check_hostname = False
         tls.load_verify_locations(operator / "ca.pem")
-        tls.load_cert_chain(operator / "node.pem", operator / "node.key")
+        self._headers = {"content-type": "application/json"}
+        if token:
+            self._headers["authorization"] = f"Bearer {token}"
+        else:
+            tls.load_cert_chain(operator / "node.pem", operator / "node.key")
         address = info["admin"][turn % len(info["admin"])]
         self._connection = http.client.HTTPSConnection(address, timeout=60, context=tls)
 
     def call(self, path: str, body: Json | None = None) -> Json:
         """A request that must succeed: a POST if it has a body."""
         method, raw = ("GET", None) if body is None else ("POST", json.dumps(body).encode())
-        self._connection.request(method, path, raw, {"content-type": "application/json"})
+        self._connection.request(method, path, raw, self._headers)
         response = self._connection.getresponse()
         text = response.read()
         if response.status != 200:
@@ -56,11 +60,11 @@ class AdminConnection:
         return str(self.call("/v1/keys", {"name": name, **OWNER, **terms})["secret"])
 
 
-def mint_all(mesh: Cluster, numbers: range) -> float:
+def mint_all(mesh: Cluster, numbers: range, token: str = "") -> float:
     """Mints numbered keys through all central nodes, and returns the mints per second."""
 
     def mint_share(turn: int) -> None:
-        admin = AdminConnection(mesh, turn)
+        admin = AdminConnection(mesh, turn, token)
         for number in numbers[turn::CONNECTIONS]:
             admin.mint(f"key-{number:07d}")
 
@@ -103,13 +107,19 @@ def measure(binary: str, keys: int, verdicts: Verdicts) -> None:
     """Fills a mesh with keys, and checks the requirements at that size."""
     with Cluster(binary) as mesh:
         mesh.apply(catalog.tenants(catalog.Size(0, 1, 0)))
+        mesh.apply({"tenants": [{"name": OWNER["tenant"], "max_objects": 500_000}]})
+        role = {"name": "portal", "role": "admin", "tenant": OWNER["tenant"]}
+        token = str(AdminConnection(mesh).call("/v1/admin-tokens", role)["secret"])
         before = mesh.query("status")
         print(f"minted {keys} keys at {mint_all(mesh, range(keys)):.0f} a second", flush=True)
-        rate = mint_all(mesh, range(keys, keys + MEASURED_MINTS))
-        verdicts.check(f"≥ {MINTS_PER_S} mints a second", rate >= MINTS_PER_S, f"{rate:.0f}")
+        count = min(keys, MEASURED_MINTS)
+        for scope, credential, first in (("mesh", "", keys), ("tenant", token, keys + count)):
+            rate = mint_all(mesh, range(first, first + count), credential)
+            what = f"≥ {MINTS_PER_S} mints a second by an admin of the {scope}"
+            verdicts.check(what, rate >= MINTS_PER_S, f"{rate:.0f}")
         for what, took in zip(("a new key works", "a revoked key stops"), propagation(mesh), strict=True):
             verdicts.check(f"{what} at every edge in < {PROPAGATION_S} s", took < PROPAGATION_S, f"{took:.3f} s")
-        admin = AdminConnection(mesh)
+        admin = AdminConnection(mesh, token=token)
         admin.call("/v1/keys?limit=1")
         # The last filter matches nothing, so it passes over every key.
         for query in ("limit=100", f"cursor=key-{keys // 2:07d}", "tenant=tenant-0", "state=expired"):

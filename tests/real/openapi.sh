@@ -78,9 +78,14 @@ check "the documented commands create, change and delete a tenant" \
 
 phases=fuzzing examples=5
 if [ "${2:-}" = full ]; then phases=coverage,fuzzing,stateful examples=100; fi
+# With a certificate, schemathesis could not check that a request without credentials is refused.
+token=$(admin /v1/admin-tokens -d '{"name": "schemathesis", "role": "admin"}' | jq -r .secret)
 check "schemathesis finds nothing" isolated "$tools/schemathesis" --config-file "$root/tests/real/schemathesis.toml" run served.json \
-    --url "$url" --tls-verify false --request-cert "$operator/node.pem" --request-cert-key "$operator/node.key" \
+    --url "$url" --tls-verify false --header "Authorization: Bearer $token" \
     --phases "$phases" --max-examples "$examples" --request-timeout 30
-is_admin() { admin /v1/me | jq -e '.permissions | index("administer")' >/dev/null; }
-check "no generated request took the operator's role away" is_admin
+is_admin() {
+    curl -sS --noproxy '*' --insecure -H "Authorization: Bearer $token" "$url/v1/me" |
+        jq -e '.permissions | index("administer")' >/dev/null
+}
+check "no generated request took the token's role away" is_admin
 check "the gateway did not panic" test "$(grep -c panicked portolan.log)" = 0
