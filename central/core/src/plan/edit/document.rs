@@ -206,3 +206,16 @@ impl fmt::Display for DocumentNode {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mutated_assignment_is_refused_or_has_a_bounded_path() {
+        fuzzing::check_text(&["replicas[0].tags[a.b]=null", "price={input: 2.50, tiers: [1]}"], |text| {
+            let Ok(Assignment { steps, .. }) = text.parse::<Assignment>() else { return };
+            assert!((1..=MAX_PATH_STEPS).contains(&steps.len()) && steps.iter().all(|step| !step.is_empty()));
+        });
+    }
+}
