@@ -1,5 +1,6 @@
 //! No change lacks its audit record. Every central node's export verifies, and all of them agree. Each epoch has the
-//! records of exactly one log entry, and those of an acknowledged change name an operator.
+//! records of exactly one log entry, and those of an acknowledged change name an operator. Each change of members has
+//! the record of its Raft entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +60,14 @@ fn unrecorded(evidence: &Evidence, records: &[AuditRecord]) -> Vec<String> {
             entries => Some(format!("epoch {epoch} has the audit records of {entries} log entries")),
         }
     };
-    (1..=newest.unwrap_or_default()).filter_map(fault).collect()
+    (1..=newest.unwrap_or_default()).filter_map(fault).chain(unrecorded_membership(records)).collect()
+}
+
+/// The first list of members is that of the new mesh. Every later one follows a membership entry.
+fn unrecorded_membership(records: &[AuditRecord]) -> Option<String> {
+    let count = |action: &str| records.iter().filter(|record| record.action == action).count();
+    (count("members.change") > count("members.commit") + 1)
+        .then(|| "a membership entry has no audit record".to_owned())
 }
 
 #[cfg(test)]
@@ -110,5 +118,12 @@ mod tests {
             judged(export(&[1, 2], "certificate").replacen("certificate", "token", 1))
                 .contains("was changed")
         );
+    }
+
+    #[test]
+    fn a_change_of_members_without_the_record_of_its_entry_is_found() {
+        let record = |action: &str| AuditRecord { action: action.to_owned(), ..AuditRecord::default() };
+        let records = ["members.change", "members.change", "members.commit"].map(record);
+        assert!(unrecorded_membership(&records[..2]).is_some() && unrecorded_membership(&records).is_none());
     }
 }
