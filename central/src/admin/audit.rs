@@ -63,7 +63,8 @@ pub(super) fn routes(routes: &mut Routes) {
             "since",
             "Only records from this time on: a day, a timestamp, or an age such as 24h.",
         )
-        .query::<String>("until", "Only records before this time.");
+        .query::<String>("until", "Only records before this time.")
+        .status(StatusCode::UNPROCESSABLE_ENTITY);
     routes.get("/v1/audit/checkpoint", checkpoint, Permission::ReadAudit).describe(
         "get_audit_checkpoint",
         "Signs the audit log's present size and root; needs a mesh-wide role.",
@@ -198,7 +199,7 @@ fn take_word<T: DeserializeOwned>(
 /// Parses a time into Unix milliseconds.
 fn take_time(query: &mut QueryReader, name: &'static str, now: WallMs) -> Result<Option<u64>, AdminError> {
     let time = query.take::<String>(name)?.map(|text| parse_time(&text, now).map(WallMs::as_millis));
-    time.transpose().map_err(|why| AdminError::bad_request(format!("{name}: {why}")))
+    time.transpose().map_err(|why| AdminError::unprocessable(format!("{name}: {why}")))
 }
 
 fn require_mesh_wide(by: &Actor) -> Result<(), AdminError> {

@@ -45,7 +45,7 @@ pub(super) async fn set(
     JsonBody(mut request): JsonBody<EditRequest>,
 ) -> ApiResult<ChangeResponse> {
     if request.names.len() != 1 || !(1..=MAX_ITEMS).contains(&request.fields.len()) {
-        return Err(AdminError::bad_request(format!("give one name and 1 to {MAX_ITEMS} fields")));
+        return Err(AdminError::unprocessable(format!("give one name and 1 to {MAX_ITEMS} fields")));
     }
     let fields = request.fields.clone();
     let parsed: Result<Vec<Assignment>, String> =
@@ -54,7 +54,7 @@ pub(super) async fn set(
     request.note.get_or_insert_with(|| format!("set {what}"));
     let done = match parsed {
         Ok(assignments) => admin.set_fields(&by, &request, &assignments).await,
-        Err(why) => Err(AdminError::bad_request(why)),
+        Err(why) => Err(AdminError::unprocessable(why)),
     };
     if !request.dry_run {
         audit(&by, "set", &what, &done);
@@ -72,7 +72,7 @@ fn summary(request: &EditRequest, assignments: &[Assignment]) -> String {
 impl AdminState {
     async fn delete_objects(&self, by: &Actor, request: &EditRequest) -> Result<ChangeResponse, AdminError> {
         if !request.fields.is_empty() || !(1..=MAX_ITEMS).contains(&request.names.len()) {
-            return Err(AdminError::bad_request(format!("give 1 to {MAX_ITEMS} names and no fields")));
+            return Err(AdminError::unprocessable(format!("give 1 to {MAX_ITEMS} names and no fields")));
         }
         // Edits take turns, so that they do not use up their attempts on conflicts with each other.
         let _turn = self.large_files.lock().await;
@@ -100,7 +100,7 @@ impl AdminState {
             let visible = self.visible_catalog(by, &current).await?;
             let files: Result<Vec<_>, String> =
                 ids.iter().map(|id| edit::edited_file(&visible, id, assignments)).collect();
-            let files = files.map_err(AdminError::bad_request)?;
+            let files = files.map_err(AdminError::unprocessable)?;
             let apply = Arc::new(ApplyRequest {
                 files,
                 prune: false,
@@ -127,7 +127,7 @@ impl AdminState {
         let visible = self.visible_catalog(by, &self.current().await?).await?;
         let (kind, names) = (request.kind.clone(), request.names.clone());
         self.compute(move || edit::find(&visible, &kind, &names)).await?.map_err(|error| match error {
-            LookupError::Invalid(why) => AdminError::bad_request(why),
+            LookupError::Invalid(why) => AdminError::unprocessable(why),
             LookupError::NotFound(why) => AdminError::not_found(why),
         })
     }

@@ -75,6 +75,11 @@ impl AdminError {
         error
     }
 
+    /// The request matches its schema, but a value is not acceptable.
+    pub(super) fn unprocessable(message: impl Into<String>) -> Self {
+        Self::invalid(message, Vec::new())
+    }
+
     /// The object is not at the version that the request names.
     pub(super) fn precondition_failed(message: impl Into<String>) -> Self {
         Self::new(StatusCode::PRECONDITION_FAILED, "precondition_failed", message)

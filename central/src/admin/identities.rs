@@ -244,10 +244,10 @@ impl AdminState {
         let api::TokenRequest { role, region, name, ttl_s, uses } = request;
         let ttl_s = seconds_within("a token's lifetime", ttl_s, &TTL_S)?;
         if role == Role::Operator {
-            return Err(AdminError::bad_request(IdentityRejection::OperatorToken.to_string()));
+            return Err(AdminError::unprocessable(IdentityRejection::OperatorToken.to_string()));
         }
         if uses == Some(0) {
-            return Err(AdminError::bad_request(
+            return Err(AdminError::unprocessable(
                 "`uses` must be at least 1; leave it out for unlimited uses",
             ));
         }
@@ -364,7 +364,7 @@ impl AdminState {
 
 fn seconds_within(what: &str, seconds: u64, range: &RangeInclusive<u32>) -> Result<u32, AdminError> {
     u32::try_from(seconds).ok().filter(|seconds| range.contains(seconds)).ok_or_else(|| {
-        AdminError::bad_request(format!(
+        AdminError::unprocessable(format!(
             "{what} must be between {}s and {}d",
             range.start(),
             range.end() / DAY_S

@@ -233,13 +233,12 @@ fn expiry(now: WallMs, at: Option<WallMs>, in_s: Option<u64>) -> Result<Option<W
         (Some(at), None) => at,
         (None, Some(seconds)) => now.plus(Duration::from_secs(seconds)),
         (Some(_), Some(_)) => {
-            return Err(AdminError::invalid("give `expires` or `expires_in_s`, not both", Vec::new()));
+            return Err(AdminError::unprocessable("give `expires` or `expires_in_s`, not both"));
         }
     };
     if expires <= now || expires.since(now) > MAX_LIFETIME {
-        return Err(AdminError::invalid(
+        return Err(AdminError::unprocessable(
             "the expiry must lie in the next 100 years; `expires` is in milliseconds since 1970",
-            Vec::new(),
         ));
     }
     Ok(Some(expires))

@@ -82,18 +82,18 @@ impl AdminState {
     ) -> Result<api::CreatedReplicaToken, AdminError> {
         let api::ReplicaTokenRequest { model, name, regions, networks, domains } = request;
         if regions.len().max(networks.len()).max(domains.len()) > MAX_RESTRICTIONS {
-            return Err(AdminError::bad_request(format!(
+            return Err(AdminError::unprocessable(format!(
                 "a token may have at most {MAX_RESTRICTIONS} regions, networks and domains each"
             )));
         }
         let networks =
             networks.iter().map(|text| text.parse::<AddressRange>().map(|range| range.to_string()));
-        let networks = networks.collect::<Result<_, _>>().map_err(AdminError::bad_request)?;
+        let networks = networks.collect::<Result<_, _>>().map_err(AdminError::unprocessable)?;
         let domains = domains
             .iter()
             .map(|text| parse_domain(text))
             .collect::<Result<_, _>>()
-            .map_err(AdminError::bad_request)?;
+            .map_err(AdminError::unprocessable)?;
         if !self.current().await?.models.contains_key(&model) {
             return Err(AdminError::not_found(format!(
                 "no model {model}; apply it first, with `registration: {{}}`"

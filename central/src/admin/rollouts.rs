@@ -74,7 +74,7 @@ async fn start(
 ) -> ApiResult<RolloutStatus> {
     let name = request.name.clone();
     let starting = async {
-        let spec = spec_of(request, admin.host.random_u64()).map_err(AdminError::bad_request)?;
+        let spec = spec_of(request, admin.host.random_u64()).map_err(AdminError::unprocessable)?;
         admin.commit_rollout(RolloutCommand::Start { spec, by: by.name.clone() }).await
     };
     let done = starting.await;
@@ -89,7 +89,7 @@ async fn set_share(
     JsonBody(request): JsonBody<api::RolloutShareRequest>,
 ) -> ApiResult<RolloutStatus> {
     let api::RolloutShareRequest { share } = request;
-    let share = hundredths("share", share).map_err(AdminError::bad_request)?;
+    let share = hundredths("share", share).map_err(AdminError::unprocessable)?;
     let note = format!("paused at {}", percent(share));
     let change = |record: &RolloutRecord| {
         Ok(RolloutChange { share, ..record.change_to(RolloutPhase::Paused, &by.name, note) })

@@ -58,7 +58,7 @@ pub(super) async fn explain(
     for edge in &edges {
         match admin.host.timeout(QUERY_TIMEOUT, admin.query_route(edge, query.clone())).await {
             Ok(Ok(reply)) => {
-                let mut fields = with_caller(&reply.map_err(AdminError::bad_request)?.json, &key)?;
+                let mut fields = with_caller(&reply.map_err(AdminError::unprocessable)?.json, &key)?;
                 filter_explanation(
                     &reach,
                     &admin.consensus.read(ReplicatedState::shared_catalog),
@@ -99,7 +99,7 @@ impl AdminState {
 
 fn check_size(request: &RouteExplainRequest) -> Result<(), AdminError> {
     if request.body.as_ref().is_some_and(|body| body.len() > MAX_BODY_BYTES) {
-        return Err(AdminError::bad_request(format!(
+        return Err(AdminError::unprocessable(format!(
             "the body is larger than {MAX_BODY_BYTES} bytes; shorten it"
         )));
     }
@@ -109,7 +109,7 @@ fn check_size(request: &RouteExplainRequest) -> Result<(), AdminError> {
         let why = format!(
             "the model, the path and the headers are larger than {MAX_HEAD_BYTES} bytes; shorten them"
         );
-        return Err(AdminError::bad_request(why));
+        return Err(AdminError::unprocessable(why));
     }
     Ok(())
 }
@@ -129,7 +129,7 @@ fn find_key<'a>(catalog: &'a Catalog, reach: &Reach, name: Option<&Name>) -> Res
         (Some(only), None) => Ok(only),
         (None, _) => Err(AdminError::not_found("the mesh has no key; add one to the configuration")),
         (Some(_), Some(_)) => {
-            Err(AdminError::bad_request("the mesh has several keys; name one with `--key`"))
+            Err(AdminError::unprocessable("the mesh has several keys; name one with `--key`"))
         }
     }
 }
