@@ -19,7 +19,7 @@ impl TestSigner {
     /// # Panics
     /// Never: any 32 bytes are a seed.
     #[must_use]
-    #[cfg_attr(not(test), expect(clippy::unwrap_used, reason = "any 32 bytes are a seed"))]
+    #[expect(clippy::unwrap_used, reason = "any 32 bytes are a seed")]
     pub fn new(number: u8) -> Self {
         Self { id: number.to_string(), pair: Ed25519KeyPair::from_seed_unchecked(&[number; 32]).unwrap() }
     }
