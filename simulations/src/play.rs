@@ -238,12 +238,12 @@ fn start_actors(
     }
     if let Some(ms) = scenario.load.mint_every_ms {
         let edges = stage.field.names(MachineKind::Edge);
-        let keys = crate::actors::KeyOperator { operations, edges, stop: stop.clone() };
+        let keys = crate::actors::KeyOperator { operations: operations.clone(), edges, stop: stop.clone() };
         keys.start(Duration::from_millis(ms.max(1)));
     }
     if let Some(ms) = scenario.load.issuer_every_ms {
         let edges = stage.field.names(MachineKind::Edge);
-        let keys = crate::actors::KeyOperator { operations: operations.clone(), edges, stop: stop.clone() };
+        let keys = crate::actors::KeyOperator { operations, edges, stop: stop.clone() };
         crate::actors::IssuerOperator::new(keys, ground.address("operator"))
             .start(Duration::from_millis(ms.max(1)));
     }
