@@ -273,7 +273,7 @@ mod tests {
     fn no_mutated_secret_is_looked_up() {
         let secret = new_secret(1, u128::MAX);
         fuzzing::check(&[&secret], |given| {
-            assert_eq!(secret_hash(given).is_some(), given == secret.as_bytes())
+            assert_eq!(secret_hash(given).is_some(), given == secret.as_bytes());
         });
     }
 }
