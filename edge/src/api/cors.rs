@@ -36,7 +36,7 @@ pub(super) fn allowed_origin(origins: &CorsOrigins, head: &Parts) -> Option<Head
 }
 
 /// Whether the request may rely on its connection's client certificate: it comes from no web page, from a listed origin,
-/// or names the edge itself as its origin, as some WebSocket libraries do. Forms and WebSockets have no preflight.
+/// or names the edge itself as its origin, as some WebSocket libraries do. A form or a socket has no preflight.
 pub(super) fn may_use_certificate(origins: &CorsOrigins, head: &Parts) -> bool {
     let Some(origin) = head.headers.get(ORIGIN).map(HeaderValue::as_bytes) else { return true };
     let is_listed = matches!(origins, CorsOrigins::Listed(listed) if listed.iter().any(|one| one.as_bytes().eq_ignore_ascii_case(origin)));
