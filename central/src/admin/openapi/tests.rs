@@ -65,7 +65,7 @@ fn an_operation_has_the_types_and_the_permission_of_its_route() {
 #[test]
 fn every_list_of_a_file_has_routes_whose_schema_is_that_of_the_file() {
     let document: Value = serde_json::from_str(openapi()).unwrap();
-    let file: Value = serde_json::from_str(schemas::CONFIG_SCHEMA).unwrap();
+    let file: Value = serde_json::from_str(CONFIG_SCHEMA).unwrap();
     for list in file["properties"].as_object().unwrap().keys() {
         let (kind, routes) = (list.trim_end_matches('s'), &document["paths"][format!("/v1/catalog/{list}")]);
         let resolved = |schema: &Value| {
