@@ -42,7 +42,7 @@ await() {
     return 1
 }
 start() {
-    portolan serve -f portolan.yaml --data data >>serve.log 2>&1 &
+    portolan serve -f portolan.yaml --data data --admin-listen 127.0.0.1:7500 >>serve.log 2>&1 &
     gateway=$!
     await portolan audit list --object 'tenant acme'
 }
@@ -65,7 +65,7 @@ check "the file is applied" await has_records --object 'model m'
 cp "$(jq -r .operator data/mesh.json)/ca.pem" .
 secret=$(portolan keys create ci --tenant acme --app web --json | jq -er .secret)
 portolan keys rotate ci >/dev/null
-portolan keys delete ci --yes >/dev/null
+portolan delete key ci --yes >/dev/null
 portolan replica-tokens create m >/dev/null
 token=$(portolan admin-tokens create reader --role viewer)
 as_token whoami >/dev/null
