@@ -16,6 +16,8 @@ use crate::usage::UsageError;
 
 /// Maximum number of configuration errors in one audit line.
 const MAX_LOGGED_FAULTS: usize = 20;
+/// Characters of an error that are logged. It may quote a whole request body, whose redaction would block the thread.
+const MAX_LOGGED_CHARS: usize = 4_096;
 
 /// An error response of the admin API.
 #[derive(Debug)]
@@ -113,7 +115,13 @@ impl AdminError {
         if let more @ 1.. = self.body.faults.len().saturating_sub(MAX_LOGGED_FAULTS) {
             listed = format!("{listed} and {more} more");
         }
-        settings::redact(&format!("{}{}", self.body.message, listed.trim_end_matches(';')))
+        let mut text = format!("{}{}", self.body.message, listed.trim_end_matches(';'));
+        if let Some((end, _next)) = text.char_indices().nth(MAX_LOGGED_CHARS) {
+            // The cut word goes too, because a part of a secret may not look like one.
+            text.truncate(end);
+            text = format!("{}…", text.trim_end_matches(|c: char| !c.is_whitespace()));
+        }
+        settings::redact(&text)
     }
 }
 
@@ -234,4 +242,15 @@ pub(super) async fn no_such_path(uri: http::Uri) -> AdminError {
 pub(super) async fn no_such_method(method: http::Method) -> AdminError {
     let message = format!("{method} is not allowed on this path");
     std::future::ready(AdminError::new(StatusCode::METHOD_NOT_ALLOWED, "bad_request", message)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_error_is_logged_without_its_end() {
+        let error = AdminError::bad_request(format!("invalid: {}", "é".repeat(MAX_LOGGED_CHARS)));
+        assert_eq!(error.message(), "invalid: …");
+    }
 }
