@@ -17,6 +17,7 @@ mod edit;
 mod error;
 mod extract;
 mod identities;
+mod json;
 mod keys;
 mod listener;
 mod members;
@@ -47,9 +48,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::from_fn_with_state;
-use bytes::Bytes;
 use runtime::Host;
-use serde::de::DeserializeOwned;
 
 use crate::allowed_hosts::AllowedHosts;
 use crate::audit::AuditLog;
@@ -63,6 +62,7 @@ use crate::vault::VaultClient;
 use actor::Actor;
 pub(crate) use bearer::BearerState;
 use error::AdminError;
+use json::parse_json;
 pub(crate) use listener::serve;
 pub use openapi::openapi;
 pub(crate) use rate_limit::RateLimiter;
@@ -130,9 +130,4 @@ fn routes(admin: Arc<AdminState>) -> Router {
         .layer(from_fn_with_state(Arc::clone(&admin), rate_limit::enforce))
         .layer(from_fn_with_state(Arc::clone(&admin), audit::record_request))
         .with_state(admin)
-}
-
-fn parse_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, AdminError> {
-    serde_json::from_slice(body)
-        .map_err(|error| AdminError::bad_request(format!("invalid request body: {error}")))
 }

@@ -57,14 +57,12 @@ fn normalize_keywords(fields: &mut Map<String, Value>) {
     // Generators know few formats of integers, so a range takes the place of the others. utoipa spells them `u-int8`.
     let derived = fields.get("format").and_then(Value::as_str).map(|format| format.replace('-', ""));
     let (format, maximum) = match derived.as_deref() {
-        Some("uint8") => ("int32", Some(u32::from(u8::MAX))),
-        Some("uint16") => ("int32", Some(u32::from(u16::MAX))),
-        Some("uint32") => ("int64", Some(u32::MAX)),
-        Some("uint64") => ("uint64", None),
+        Some("uint8") => ("int32", u64::from(u8::MAX)),
+        Some("uint16") => ("int32", u64::from(u16::MAX)),
+        Some("uint32") => ("int64", u64::from(u32::MAX)),
+        Some("uint64") => ("uint64", u64::MAX),
         _other => return,
     };
     fields.insert("format".to_owned(), json!(format));
-    if let Some(maximum) = maximum {
-        fields.entry("maximum").or_insert_with(|| json!(maximum));
-    }
+    fields.entry("maximum").or_insert_with(|| json!(maximum));
 }
