@@ -84,7 +84,9 @@ run "curl -fsS http://127.0.0.1:9400/token"
 first=$(cat token)
 run "curl -fsS http://127.0.0.1:8080/v1/chat" | jq -e '.usage.completion_tokens == 1' >/dev/null
 await is_billed
-echo "PASS: a token of the provider is served, and billed to its app"
+"${clean[@]}" curl -fsS "http://127.0.0.1:$gateway_port/v1/key" -H "authorization: Bearer $first" |
+    jq -e '.name == "jwt.corp" and .app == "search" and (.expires_at - now | . > 500 and . <= 600)' >/dev/null
+echo "PASS: a token of the provider is served, billed to its app, and told its expiry"
 
 brief=$(token https://llm.example.com brief)
 answers 200 "$brief" || die "a token was refused before its expiry"
@@ -92,7 +94,8 @@ await answers 401 "$brief"
 message=$(jq -er .error.message response.json)
 unsigned=$(with_header '{"alg":"none"}' "${first%.*}.")
 symmetric=$(with_header '{"alg":"HS256"}' "$first")
-for bad in "$unsigned" "$symmetric" "$(token https://other.example.com)" "${first%.*}.${brief##*.}" "$first$(printf %017000d 0)"; do
+for bad in "$unsigned" "$symmetric" "$(token https://other.example.com)" "${first%.*}.${brief##*.}" \
+    "$first$(printf %017000d 0)" "$first$(printf %050000d 0)" "$(printf %050000d 0)"; do
     answers 401 "$bad" || die "a bad token did not get 401"
     [ "$(jq -r .error.message response.json)" = "$message" ] || die "the refusals differ"
 done

@@ -18,7 +18,8 @@ async fn start() -> TwoEdgeSetup {
     let setup = TwoEdgeSetup::start(PRICE).await;
     let jwks = jwt::write_key_set(&[TestSigner::new(1).public_key()]);
     let with_issuer = stage::catalog(&format!(
-        "issuers: [{{name: corp, url: idp, jwks: '{jwks}', algorithms: [EdDSA], audiences: [gateway], \
+        "models: [{{name: m, replicas: [{{name: one, region: there, url: 'http://127.0.0.1:1'}}]}}]\n\
+         issuers: [{{name: corp, url: idp, jwks: '{jwks}', algorithms: [EdDSA], audiences: [gateway], \
          clients: [{{name: all, tenant: acme, app: web, user_claim: sub, models: [m]}}]}}]"
     ));
     let issuer = with_issuer.object(&ObjectId::Issuer(base::Only("corp".parse().unwrap()))).unwrap();
