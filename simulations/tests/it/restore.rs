@@ -136,6 +136,73 @@ async fn restored_with_expired_keys(world: World) {
     }
 }
 
+#[test]
+#[ignore = "long; `.ci/full slow` runs it"]
+fn a_revoked_operator_stays_out_of_a_node_that_catches_up_and_of_a_restored_one() {
+    for is_new_machine in [false, true] {
+        run(&EngineOptions::seed(30), move |world| Box::pin(restored_with_operator(world, is_new_machine)))
+            .unwrap();
+    }
+}
+
+async fn restored_with_operator(world: World, is_new_machine: bool) {
+    const CHANGE: &str = "tenants: [{name: intruder}]";
+    let drill = Drill::start(&world, vec!["eu", "us", "ap"]).await;
+    let (operator, ann) = (drill.mesh.operator(), drill.mesh.add_operator(&world, "ann").await.unwrap());
+    let backup = ann.backup("central-eu").await.unwrap();
+    let majority = [drill.machine("central-eu"), drill.machine("central-us")];
+    world.partition(&majority, &[drill.machine("central-ap")], CutMode::Drop);
+    world.sleep(6 * SECOND).await;
+    let role = json!({"role": "operator"});
+    operator.ask::<Value>("central-eu", Method::POST, "/v1/nodes/ann/revoke", &role).await.unwrap();
+    // Some of these requests wait at the node when it learns of the revocation.
+    let mut attempts = Vec::new();
+    for turn in 0..40 {
+        if turn == 5 {
+            world.heal();
+        }
+        let ann = ann.clone();
+        attempts.push(
+            drill.clients.spawn("attempt", async move { ann.apply("central-ap", CHANGE).await.is_ok() }),
+        );
+        world.sleep(200 * MS).await;
+    }
+    for attempt in attempts {
+        assert!(!attempt.await.unwrap(), "a revoked operator made a change");
+    }
+
+    for name in CENTRALS {
+        drill.machine(name).power_off(PowerLoss::Torn);
+    }
+    let central = drill.machine("central-eu");
+    let host = central.start();
+    if is_new_machine {
+        let disk = Arc::clone(host.disk());
+        central
+            .run("wipe", async move { disk.remove(Path::new("/data/directory")).await.unwrap() })
+            .await
+            .unwrap();
+    } else {
+        world.partition(
+            std::slice::from_ref(&central),
+            &EDGES.map(|name| drill.machine(name)),
+            CutMode::Drop,
+        );
+    }
+    central.run("restore", restore_from(host, backup, false)).await.unwrap();
+    drill.mesh.start("central-eu");
+    let is_ready = async || {
+        operator
+            .status("central-eu")
+            .await
+            .is_ok_and(|status| !is_new_machine || status.awaited_edges.is_empty())
+    };
+    drill.until("the restored node", is_ready).await;
+    drill.mesh.apply("central-eu", "tenants: [{name: later}]").await.unwrap();
+    let refusal = format!("{:?}", ann.apply("central-eu", CHANGE).await.unwrap_err());
+    assert!(refusal.contains("403") && refusal.contains("revoked"), "{refusal}");
+}
+
 async fn restored(world: World, twist: Twist) {
     let drill = Drill::start(&world, vec!["eu", "us", "ap"]).await;
     let backup = drill.mesh.operator().backup("central-us").await.unwrap();
