@@ -10,7 +10,8 @@ use wire::control::ToEdge;
 use crate::files;
 use crate::world::{EdgeSession, TestMesh};
 
-#[tokio::test]
+// On one thread of a busy machine, the change could delay the keep-alives past the connection's idle timeout.
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_large_change_is_one_epoch_reaches_edges_in_parts_and_can_be_applied_as_printed() {
     let world = TestMesh::start().await;
     let mut attached = world.edge("e1", 1, None).await;

@@ -52,7 +52,8 @@ async fn a_caller_that_reads_slowly_is_not_cut() {
         let begun = world.host.now();
         let mut body = caller.open(over, caller.post("/v1/chat/completions", STREAM)).await.into_body();
         let mut read = 0;
-        while world.host.now().since(begun) < 3 * stall {
+        // The stream outlasts three timeouts, and at least two reads however slow the machine is.
+        while world.host.now().since(begun) < 3 * stall || read < 2 * HELD {
             // Read more than the buffered amount each time; otherwise the writer would see no progress.
             let mut taken = 0;
             while taken < HELD {

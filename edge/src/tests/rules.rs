@@ -261,7 +261,8 @@ async fn constraints_exclude_targets_and_the_last_resort() {
     setup.server.does(OOPS);
     for (name, reaches_spare) in [("quality", false), ("cost", true)] {
         assert!(setup.post(PATH, REQUESTS[0].1, &[("x", name)]).await.status.is_server_error());
-        assert_eq!(setup.last()["model"] == "spare", reaches_spare);
+        // A health probe of a model that failed may be the last request.
+        assert_eq!(setup.server.asked().iter().any(|asked| asked["model"] == "spare"), reaches_spare);
     }
 }
 
