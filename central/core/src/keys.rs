@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use base::{Name, Only};
 use serde::{Deserialize, Serialize};
-use wire::catalog::{Budget, BudgetScope, Catalog, CatalogObject, Change, ObjectId};
+use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Change, ObjectId, Owner};
 
 use crate::Command;
 pub(crate) use expiries::expiring;
@@ -111,6 +111,26 @@ pub(crate) fn carry_over(old: &mut Catalog, current: &Catalog) {
             }
             None => old.apply(Change::Remove(id)),
         }
+    }
+    keep_used_apps(old, current);
+}
+
+/// Keeps the API's apps that minted keys need, so that an app which a tenant added since blocks no rollback.
+fn keep_used_apps(old: &mut Catalog, current: &Catalog) {
+    let is_of_api =
+        |app: &&App| current.owner(&ObjectId::App(app.tenant.clone(), app.name.clone())) == Owner::Api;
+    let added = current.apps.diff(&old.apps).filter(|app| app.new.is_none()).filter_map(|app| app.old);
+    let mut apps: Vec<App> =
+        added.filter(is_of_api).filter(|app| old.tenants.contains_key(&app.tenant)).cloned().collect();
+    if apps.is_empty() {
+        return;
+    }
+    let used: BTreeSet<_> = old.keys.values().map(|key| (key.tenant.clone(), key.app.clone())).collect();
+    apps.retain(|app| used.contains(&(app.tenant.clone(), app.name.clone())));
+    for app in apps {
+        let id = ObjectId::App(app.tenant.clone(), app.name.clone());
+        old.apply(Change::Put(CatalogObject::App(app)));
+        old.apply(Change::set_owner(id, Owner::Api));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use settings::SettingError;
-use wire::catalog::{Catalog, CatalogObject, ObjectId};
+use wire::catalog::{Catalog, CatalogObject, ObjectId, Owner};
 
 use super::{ChangeAuthority, Denial, Reach, SecretOrigin, is_visible_id};
 use crate::catalog::references;
@@ -46,6 +46,12 @@ impl ChangeAuthority {
         let is_unchanged = |object: &CatalogObject| {
             visible.object(&object.id()).is_some_and(|now| export_object(&now) == export_object(object))
         };
+        // A tenant's files are not the operator's, whose pruning would remove what they add.
+        for (id, stated) in &mut parsed.owners {
+            if visible.object(id).is_none() || visible.owner(id) == Owner::Api {
+                *stated = stated.or(Some(Owner::Api));
+            }
+        }
         parsed.objects.retain(|object| !is_unchanged(object));
         Ok(parsed.objects.iter().map(CatalogObject::id).collect())
     }

@@ -253,6 +253,22 @@ fn an_export_changes_nothing_here_and_moves_keys_with_their_owner_and_expiry() {
 }
 
 #[test]
+fn a_rollback_keeps_an_app_of_the_api_that_a_minted_key_needs() {
+    let mut mesh = Mesh::with("tenants: [{name: acme}]");
+    mesh.apply(
+        "apps: [{tenant: acme, name: web, owner: api}, {tenant: acme, name: idle, owner: api}]",
+        false,
+    );
+    mesh.mint("kept", 1);
+    assert_eq!(mesh.roll_back(1), CommandReply::Changed(Epoch(3)));
+    let catalog = mesh.state.catalog();
+    let owner =
+        |app: &wire::catalog::App| catalog.owner(&ObjectId::App(app.tenant.clone(), app.name.clone()));
+    let apps: Vec<_> = catalog.apps.values().map(|app| (app.name.as_str(), owner(app))).collect();
+    assert_eq!(apps, [("web", Owner::Api)]);
+}
+
+#[test]
 fn a_rollback_keeps_minted_keys_and_revives_no_secret() {
     let mut mesh = Mesh::with(ACME);
     let handed = "keys: [{name: h, tenant: acme, app: web, secret: zzzzzzzzzzzzzzzzzzzzzz, owner: api}]";

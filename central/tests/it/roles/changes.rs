@@ -135,6 +135,8 @@ async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &Tes
         ("/v1/delete", edit("budget", "acme", &[]), 403, "whole tenant"),
         ("/v1/delete", edit("app", "web", &[]), 422, "is used by key own"),
         ("/v1/apply", prune, 403, "pruning"),
+        ("/v1/apply", files("apps: [{tenant: acme, name: new}]"), 200, "1 to add"),
+        ("/v1/apply", files("apps: [{tenant: acme, name: new, limits: {streams: 1}}]"), 200, "1 to change"),
         ("/v1/keys", json!({"name": "a", "tenant": "acme", "app": "web", "debug": true}), 403, "debug"),
         (
             "/v1/keys",
@@ -150,6 +152,7 @@ async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &Tes
         assert!(!response.1.contains(OTHER), "{request}: {response:?}");
         assert_response(response, status, part, &request);
     }
+    assert_eq!(caller.get("/v1/catalog/apps/acme/new").await["owner"], "api");
     let mint = json!({"name": "moved", "tenant": "acme", "app": "web", "id": "1"});
     assert_eq!(caller.post("/v1/keys", mint.clone()).await.0, 200);
     let moving = edit("key", "moved", &["tenant=globex", "app=globex"]);
