@@ -84,11 +84,7 @@ async fn restored_with_minted_keys(world: World) {
         secrets.push(drill.mint(name, (name == "expiring").then_some(2)).await);
     }
     let backup = drill.mesh.operator().backup("central-eu").await.unwrap();
-    drill.post("/v1/keys/revoked/revoke", Value::Null).await;
-    drill.post("/v1/keys/replaced/rotate", json!({"overlap_s": 0})).await;
-    drill.post("/v1/delete", json!({"kind": "key", "names": ["deleted"]})).await;
-    let fields = ["expires=1971-01-01T00:00:00Z"];
-    drill.post("/v1/set", json!({"kind": "key", "names": ["shortened"], "fields": fields})).await;
+    end_secrets(&drill).await;
     world.sleep(3 * SECOND).await;
     // The edge that had the changes serves none of these secrets at any time.
     for secret in &secrets[1..6] {
@@ -112,6 +108,15 @@ async fn restored_with_minted_keys(world: World) {
             "{edge}"
         );
     }
+}
+
+/// Ends one secret in each way that an operator has.
+async fn end_secrets(drill: &Drill) {
+    drill.post("/v1/keys/revoked/revoke", Value::Null).await;
+    drill.post("/v1/keys/replaced/rotate", json!({"overlap_s": 0})).await;
+    drill.post("/v1/delete", json!({"kind": "key", "names": ["deleted"]})).await;
+    let fields = ["expires=1971-01-01T00:00:00Z"];
+    drill.post("/v1/set", json!({"kind": "key", "names": ["shortened"], "fields": fields})).await;
 }
 
 async fn restored_with_expired_keys(world: World) {
