@@ -112,7 +112,7 @@ async fn a_batch_waits_where_its_budget_ends_and_every_line_has_one_result() {
 
 #[tokio::test]
 async fn a_batch_runs_under_an_allow_list_although_no_client_is_connected() {
-    let stage = TwoEdgeSetup::start(PRICE).await;
+    let stage = TwoEdgeSetup::start(&format!("{PRICE}, output_cap: 9")).await;
     for world in [&stage.here, &stage.there] {
         let mut catalog = world.edge.snapshots.load().catalog().clone();
         let policy = std::sync::Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy.0);
