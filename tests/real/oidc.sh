@@ -124,6 +124,8 @@ echo "PASS: 20 unknown keys caused $caused fetch(es)"
 apply "$(block deny:)"
 await answers 401 "$first"
 apply "refresh_s: 10" "max_stale_s: 20"
+"$portolan" get issuer corp --mesh data | grep -q subjects || die "a file without the deny-list lifted it"
+apply "refresh_s: 10" "max_stale_s: 20" "deny: {subjects: [], token_ids: []}"
 await answers 200 "$first"
 echo "PASS: the deny-list ends a remembered token"
 

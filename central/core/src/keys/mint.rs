@@ -59,6 +59,11 @@ pub fn mint(
     definition: &KeyDefinition,
     secret: &NewSecret,
 ) -> Result<Vec<Change>, Vec<SettingError>> {
+    if definition.name.as_str().starts_with("jwt.") {
+        let message =
+            "names that begin with `jwt.` stand for issuers' tokens in receipts; choose another name";
+        return Err(vec![SettingError::unplaced(message.to_owned())]);
+    }
     let text = format!("{}\n", escape_controls(&document(definition).to_string()));
     let source = SourceFile { name: "request".to_owned(), text };
     let parsed = yaml::read(&[source], current, &BTreeSet::<KeyHash>::new(), &|_placeholder| secret.hash)

@@ -19,11 +19,8 @@ const MAX_CLAIM_BYTES: usize = 512;
 const DEFAULT_GROUPS_CLAIM: &str = "groups";
 const DEFAULT_SCOPES: [&str; 2] = ["openid", "offline_access"];
 
-pub(super) fn read(
-    fields: &mut FieldReader<'_, '_>,
-    _context: &mut ReadContext<'_>,
-) -> Option<CatalogObject> {
-    let name = fields.required("name", word);
+pub(super) fn read(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_>) -> Option<CatalogObject> {
+    let name: Option<base::Name> = fields.required("name", word);
     let url = fields.required("url", claim);
     let key_source = key_source(fields);
     let allows_http = fields.or("allow_http", flag, false);
@@ -34,7 +31,9 @@ pub(super) fn read(
     let requires_at_jwt = fields.or("require_at_jwt", flag, false);
     let clients = fields.mappings("clients", client);
     let sign_in = fields.mapping("sign_in", sign_in);
-    let deny = fields.mapping("deny", deny_list);
+    let current = name.as_ref().and_then(|name| context.current.issuers.0.get(name));
+    let denied = current.map(|issuer| DenyList::clone(&issuer.deny)).unwrap_or_default();
+    let deny = fields.mapping("deny", |fields| deny_list(fields, &denied));
     Some(CatalogObject::Issuer(Only(Issuer {
         name: name?,
         url: url?,
@@ -47,7 +46,7 @@ pub(super) fn read(
         requires_at_jwt: requires_at_jwt?,
         clients: Arc::new(clients?),
         sign_in: sign_in?,
-        deny: Arc::new(deny?.unwrap_or_default()),
+        deny: Arc::new(deny?.unwrap_or(denied)),
         fetched: None,
     })))
 }
@@ -152,11 +151,12 @@ fn sign_in(fields: &mut FieldReader<'_, '_>) -> Option<SignIn> {
     })
 }
 
-fn deny_list(fields: &mut FieldReader<'_, '_>) -> Option<DenyList> {
+/// A list that is left out keeps its `current` entries, so that a file from before a denial does not lift it.
+fn deny_list(fields: &mut FieldReader<'_, '_>, current: &DenyList) -> Option<DenyList> {
     let (subjects, token_ids) = (fields.list("subjects", claim), fields.list("token_ids", claim));
     Some(DenyList {
-        subjects: subjects?.into_iter().flatten().collect(),
-        token_ids: token_ids?.into_iter().flatten().collect(),
+        subjects: subjects?.map_or_else(|| current.subjects.clone(), |list| list.into_iter().collect()),
+        token_ids: token_ids?.map_or_else(|| current.token_ids.clone(), |list| list.into_iter().collect()),
     })
 }
 

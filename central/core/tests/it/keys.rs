@@ -193,6 +193,19 @@ fn a_mint_advances_the_stamp_but_not_the_epoch_and_its_id_makes_one_key() {
 }
 
 #[test]
+fn no_minted_key_has_the_name_of_an_issuers_tokens() {
+    let definition = KeyDefinition {
+        name: "jwt.corp".parse().unwrap(),
+        fields: json!({"tenant": "acme", "app": "web"}).as_object().unwrap().clone(),
+        budget: None,
+        expires: None,
+        record: MintRecord { at: WallMs::default(), by: "ops".into(), request: None },
+    };
+    let faults = keys::mint(Mesh::with(ACME).state.catalog(), &definition, &secret(1)).unwrap_err();
+    assert!(faults[0].what.contains("`jwt.`"), "{faults:?}");
+}
+
+#[test]
 fn pruning_keeps_objects_of_the_api_and_refuses_to_strand_them() {
     let mut mesh = Mesh::with(ACME);
     mesh.mint("a", 1);

@@ -61,6 +61,18 @@ fn fetched_keys_reach_edges_without_an_epoch_and_only_new_ones_are_audited() {
 }
 
 #[test]
+fn a_file_lifts_denials_only_of_a_list_that_it_gives() {
+    let mut log = log();
+    let denied_after = |fields: &str| {
+        let changes = planned(&log, &file(fields)).unwrap().changes;
+        log.change(changes);
+        (issuer(&log).deny.subjects.len(), issuer(&log).deny.token_ids.len())
+    };
+    let files = ["deny: {subjects: [eve]}", CLIENTS, "deny: {token_ids: [a]}", "deny: {subjects: []}"];
+    assert_eq!(files.map(denied_after), [(1, 0), (1, 0), (1, 1), (0, 1)]);
+}
+
+#[test]
 fn a_change_keeps_the_newest_keys_unless_it_names_another_source() {
     let mut log = log();
     log.apply(fetch(&log, 1));
