@@ -27,6 +27,7 @@ const EDGE: Layers = &[
 const CENTRAL: Layers = &[
     &["node"],
     &["admin", "publish"],
+    &["audit"],
     &["status", "regions", "rollouts", "metrics", "config", "backup"],
     &[
         "sessions",
@@ -39,7 +40,6 @@ const CENTRAL: Layers = &[
         "verification",
         "status_feeds",
         "key_sets",
-        "audit",
     ],
     &["consensus"],
     &["api", "receipt_feed", "audit_store", "http_server", "listener_certificate", "seal", "allowed_hosts"],

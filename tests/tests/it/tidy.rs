@@ -47,6 +47,7 @@ const BAN_EXEMPT_FILES: &[&str] = &[
     "deploy/cli/tests/it/up.rs",
     "edge/core/benches/admission.rs",
     "edge/dns/benches/answers.rs",
+    "edge/src/tests/clients.rs",
     "edge/steering/benches/decision.rs",
     "shared/mesh/src/pki.rs",
     "shared/mesh/src/tests/reconnecting.rs",
