@@ -24,6 +24,9 @@ use rewrite::BodyRewrite;
 /// The limit put on a search tool that has none.
 const DEFAULT_MAX_SEARCHES: u32 = 5;
 
+/// The field by which `SGLang` selects one of its loaded adapters.
+const ADAPTER_FIELD: &str = "lora_path";
+
 /// The field that limits the searches of the Responses API.
 static MAX_TOOL_CALLS: FieldLocation = FieldLocation::TopLevel("max_tool_calls");
 
@@ -95,6 +98,8 @@ enum PricedFieldKind {
     Region,
     /// The number of fallback attempts at other models.
     Fallbacks(u32),
+    /// The choice of an adapter. It is sent unless the model's `request.remove` lists it.
+    Adapter,
     /// A server tool that no price can cover.
     UnpricedTool,
     /// Any other field that no price can cover.
@@ -237,8 +242,12 @@ impl PricedField {
     fn treatment(&self, to: DestinationModel<'_>) -> UnpricedAction {
         let policy = to.model.request.unpriced.action_for(self.policy);
         let is_covered = match self.kind {
+            PricedFieldKind::Adapter if to.model.request.remove.contains(ADAPTER_FIELD) => {
+                return UnpricedAction::Drop;
+            }
             PricedFieldKind::Tier(ServiceTier::Standard | ServiceTier::Flex)
             | PricedFieldKind::AutoTier
+            | PricedFieldKind::Adapter
             | PricedFieldKind::FreeTool(_) => true,
             PricedFieldKind::Tier(tier) => prices_tier(to.price, tier),
             PricedFieldKind::Search(_) => prices_searches(to.price),
@@ -273,6 +282,7 @@ impl PricedField {
             | PricedFieldKind::UnlimitedSearch
             | PricedFieldKind::ZeroCap(_)
             | PricedFieldKind::Region
+            | PricedFieldKind::Adapter
             | PricedFieldKind::Fallbacks(_)
             | PricedFieldKind::UnpricedTool
             | PricedFieldKind::Unpriced => {}

@@ -1,6 +1,7 @@
 //! Resolves the model names that clients can request. Compiled once per configuration.
 
 mod arrange;
+mod private;
 mod substitutes;
 mod views;
 mod wildcards;
@@ -23,6 +24,7 @@ use wire::catalog::{
 use crate::strategy::{mix, needs_measurements};
 use arrange::GroupOrder;
 pub use arrange::OrderRequest;
+use private::{PrivateModels, withhold_model_fields};
 use substitutes::RouteSubstitutes;
 pub use substitutes::SubstituteGate;
 pub use wildcards::InvalidName;
@@ -455,16 +457,16 @@ impl RouteTable {
     #[must_use]
     pub fn compile(catalog: &Catalog, home: &RegionName) -> Self {
         let (mut table, uses) = (Self::default(), ModelUse::of_all(catalog));
+        let private = PrivateModels::of(catalog);
         for (index, model) in catalog.models.values().enumerate() {
             let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
             let usage = uses.get(&model.name).copied().unwrap_or_default();
-            let candidate = Arc::new(ModelCandidate::new(
-                index,
-                with_base_servers(model, catalog),
-                provider,
-                home,
-                usage,
-            ));
+            let mut candidate =
+                ModelCandidate::new(index, with_base_servers(model, catalog), provider, home, usage);
+            if private.are_exposed_by(&candidate.model) {
+                withhold_model_fields(&mut candidate);
+            }
+            let candidate = Arc::new(candidate);
             table.targets.insert(model.name.clone(), ResolvedTarget::of_model(Arc::clone(&candidate)));
             table.models.insert(model.name.clone(), candidate);
         }

@@ -93,6 +93,38 @@ async fn an_operator_can_refuse_unpriced_fields_and_allow_some() {
     assert!(rig.stage.is_unasked().await);
 }
 
+#[test]
+fn fields_that_name_a_model_are_withheld_beside_a_private_one() {
+    use wire::catalog::UnpricedAction::{Allow, Drop};
+    let model = |name: &str, host: &str, more: &str| {
+        let replicas = format!("[{{name: {name}, region: there, url: 'http://{host}'}}]");
+        format!(
+            "{{name: {name}, {more}{PRICE}, {LIMITS}, request: {{unpriced: allow}}, replicas: {replicas}}}"
+        )
+    };
+    let models =
+        [model("shared", "a", ""), model("tuned", "a", "tenants: [other], "), model("apart", "b", "")];
+    let catalog = catalog(&format!("models: [{}]", models.join(", ")));
+    let table = RouteTable::compile(&catalog, &"here".parse().unwrap());
+    for (name, action) in [("shared", Drop), ("tuned", Allow), ("apart", Allow)] {
+        let request = &table.model(name).unwrap().model.request;
+        let actions = ["models", "fallbacks", "web_search"].map(|field| request.unpriced.action_for(field));
+        assert_eq!(actions, [action, action, Allow], "{name}");
+        assert_eq!(request.remove.contains("lora_path"), action == Drop, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn the_choice_of_an_adapter_is_sent_unless_the_model_removes_it() {
+    for (more, sent, lost) in
+        [("", json!("tuned"), ""), (", request: {remove: [lora_path]}", Value::Null, "lora_path")]
+    {
+        let mut rig = Rig::start(&format!("{PRICE}{more}")).await;
+        let seen = rig.call(CHAT, &json!({"lora_path": "tuned"}), completion(None)).await;
+        assert_eq!((&seen.sent["lora_path"], seen.lost.as_str()), (&sent, lost));
+    }
+}
+
 #[tokio::test]
 async fn a_priced_tier_is_sent_and_charged_as_the_response_names_it() {
     let mut rig = Rig::start(TIERED).await;

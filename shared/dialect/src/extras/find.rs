@@ -8,11 +8,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::{FieldLocation, PricedField, PricedFieldKind, PricedFields, tier};
+use super::{ADAPTER_FIELD, FieldLocation, PricedField, PricedFieldKind, PricedFields, tier};
 use crate::openai::scan::{ScannedFields, non_null};
 
-/// Fields of OpenAI's API and of compatible services: `OpenRouter`, `LiteLLM`, xAI and `DashScope`.
-pub(crate) const OPENAI_FIELDS: &[&str; 10] = &[
+/// Fields of OpenAI's API and of compatible services: `OpenRouter`, `LiteLLM`, xAI, `DashScope` and `SGLang`.
+pub(crate) const OPENAI_FIELDS: &[&str; 11] = &[
     "service_tier",
     "speed",
     "extra_body",
@@ -23,6 +23,7 @@ pub(crate) const OPENAI_FIELDS: &[&str; 10] = &[
     "fallbacks",
     "preset",
     "plugins",
+    ADAPTER_FIELD,
 ];
 
 /// Fields of Anthropic's Messages API, plus `OpenRouter`'s `models`.
@@ -67,9 +68,9 @@ const COMPACTION_TRIGGER: u64 = 150_000;
 
 impl PricedFields {
     /// The fields of a request of OpenAI's API.
-    pub(crate) fn from_openai(fields: ScannedFields<'_, 10>) -> Self {
+    pub(crate) fn from_openai(fields: ScannedFields<'_, 11>) -> Self {
         let [service_tier, speed, extra_body, cache, enable_search, search, others @ ..] = fields;
-        let [models, fallbacks, preset, plugins] = others;
+        let [models, fallbacks, preset, plugins, adapter] = others;
         let mut all = Self { long_cache: is_one_hour_cache_control(cache), ..Self::default() };
         all.service_tier("service_tier", service_tier);
         for (name, policy, value) in [
@@ -83,6 +84,7 @@ impl PricedFields {
         ] {
             all.add_field(name, policy, value, PricedFieldKind::Unpriced);
         }
+        all.add_field(ADAPTER_FIELD, "models", adapter, PricedFieldKind::Adapter);
         for name in object_fields(extra_body).into_keys() {
             if COST_BOUNDING_FIELDS.iter().chain(OPENAI_FIELDS).any(|known| known.eq_ignore_ascii_case(&name))
             {

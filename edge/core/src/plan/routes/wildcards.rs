@@ -12,6 +12,7 @@ use std::sync::Arc;
 use base::{ModelName, Name, RegionName, wildcard};
 use wire::catalog::{Catalog, Model, Provider};
 
+use super::private::{has_more_callers, withhold_model_fields};
 use super::{ModelCandidate, ModelUse, ResolvedRoute, RouteTable};
 
 /// A pattern matches the requested name, but the name cannot be sent upstream.
@@ -38,6 +39,8 @@ struct Template {
     home: RegionName,
     /// The private models at its provider or its servers.
     private: Vec<Arc<ModelCandidate>>,
+    /// Whether one of its callers may not use one of `private`.
+    exposes_private: bool,
 }
 
 impl Template {
@@ -70,8 +73,10 @@ impl Wildcards {
             let is_private = |other: &&Arc<ModelCandidate>| {
                 !catalog.offers_model(&other.model, None) && other.model.shares_upstream(model)
             };
-            let private = table.models.values().filter(is_private).cloned().collect();
-            let template = Template { model: model.clone(), provider, home: home.clone(), private };
+            let private: Vec<_> = table.models.values().filter(is_private).cloned().collect();
+            let exposes_private = private.iter().any(|other| has_more_callers(catalog, model, &other.model));
+            let template =
+                Template { model: model.clone(), provider, home: home.clone(), private, exposes_private };
             wildcards.templates.insert(index, template);
         }
         // Among models of one upstream name: a live one, and then the one that has this name.
@@ -97,7 +102,7 @@ impl Wildcards {
         part: &str,
     ) -> Option<Arc<ModelCandidate>> {
         let template = self.templates.get(&pattern.index)?;
-        let Template { model, provider, home, private } = template;
+        let Template { model, provider, home, private, exposes_private } = template;
         let upstream = wildcard::fill(model.upstream_name(), part)?;
         let matched: ModelName = [model.name.wildcard_prefix()?, part].concat().parse().ok()?;
         let is_offered = |other: &ModelCandidate| table.model(other.model.name.as_str()).is_some();
@@ -112,6 +117,9 @@ impl Wildcards {
         let model = Model { upstream_model: Some(upstream), ..model.clone() };
         let usage = ModelUse { is_scored: pattern.is_scored, is_measured: pattern.is_measured };
         let mut filled = ModelCandidate::new(pattern.index, model, provider.as_ref(), home, usage);
+        if *exposes_private {
+            withhold_model_fields(&mut filled);
+        }
         for other in &mut filled.other_apis {
             Arc::make_mut(other).matched = Some(matched.clone());
         }
