@@ -14,6 +14,7 @@ mod catalog;
 mod connections;
 mod credit;
 mod edit;
+mod epoch_limit;
 mod error;
 mod extract;
 mod identities;

@@ -72,6 +72,9 @@ use serde::{Deserialize, Serialize};
 use settings::SettingError;
 use wire::catalog::Window;
 
+/// The start of the note, in the text of an `apply`, that lists the restrictions which it lifted.
+pub const WIDER_ACCESS_NOTE: &str = "widens access: ";
+
 /// Request body of `POST /v1/plan` and `POST /v1/apply`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]

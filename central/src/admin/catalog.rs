@@ -8,7 +8,7 @@ use axum::{Extension, Json};
 use base::KeyHash;
 use base::level::FIRST_LEVEL;
 use bytes::Bytes;
-use central_core::access::{self, Permission};
+use central_core::access::{self, Denial, Permission};
 use central_core::catalog::limits::{check_change, check_size};
 use central_core::plan::{ChangePlan, PlanContext, ResolvedChange, credentials, resolve};
 use central_core::yaml::{self, PlainCredential, ReadOptions};
@@ -34,7 +34,7 @@ pub(super) async fn plan(
     let request = admin.parse_files(body).await?;
     let current = admin.current().await?;
     let resolved = match admin.with_vault_secrets(&by, request).await? {
-        Ok(request) => admin.resolved(&by, &request, &current).await?,
+        Ok(request) => admin.resolve_files(&by, &request, &current, request.prune).await?,
         Err(faults) => Err(faults),
     };
     let (plan, faults, is_parsed) = match resolved {
@@ -91,7 +91,7 @@ pub(super) async fn raise_level(
     Extension(by): ActorExtension,
     JsonBody(api::LevelRequest { to }): JsonBody<api::LevelRequest>,
 ) -> ApiResult<api::ChangeResponse> {
-    let done = admin.raise_level(to).await;
+    let done = admin.raise_level(&by, to).await;
     audit(&by, "raise level", &to.to_string(), &done);
     done.map(Json)
 }
@@ -134,6 +134,18 @@ impl AdminState {
         request: &Arc<api::ApplyRequest>,
         current: &Arc<Catalog>,
     ) -> Result<ResolveResult, AdminError> {
+        self.resolve_files(by, request, current, false).await
+    }
+
+    /// As [`Self::resolved`]. With `lists_conflicts`, a mesh admin's mistake in role bindings is one of the plan's faults
+    /// instead of an error, so that a pruning plan always names the objects that the files do not define.
+    async fn resolve_files(
+        &self,
+        by: &Actor,
+        request: &Arc<api::ApplyRequest>,
+        current: &Arc<Catalog>,
+        lists_conflicts: bool,
+    ) -> Result<ResolveResult, AdminError> {
         let (authority, visible) = (self.authority(by, current), self.visible_catalog(by, current).await?);
         let (request, current, hosts) =
             (Arc::clone(request), Arc::clone(current), Arc::clone(&self.allowed_hosts));
@@ -152,7 +164,12 @@ impl AdminState {
                 .map(|problem| parsed.locate(problem))
                 .collect();
             let mut resolved = resolve(&current, parsed, request.prune, &known);
-            authority.review_files(&current, &mut resolved, written)?;
+            match authority.review_files(&current, &mut resolved, written) {
+                Err(Denial::Conflict(why)) if lists_conflicts && authority.grants.is_mesh_admin() => {
+                    resolved.faults.push(SettingError::unplaced(why));
+                }
+                reviewed => reviewed?,
+            }
             resolved.faults.extend(unlisted);
             let too_large = check_size(&known.indexed, &resolved.next, level).err();
             resolved.faults.extend(too_large.map(|error| SettingError::unplaced(error.to_string())));
@@ -164,7 +181,7 @@ impl AdminState {
     async fn apply(&self, by: &Actor, request: api::ApplyRequest) -> Result<api::ChangeResponse, AdminError> {
         let request = self.with_vault_secrets(by, request).await?;
         let request = &request.map_err(|faults| AdminError::invalid("nothing was changed:", faults))?;
-        self.commit_change(|current| async move {
+        self.commit_change(by, |current| async move {
             let resolved = match self.resolved(by, request, &current).await? {
                 Ok(resolved) if resolved.faults.is_empty() => resolved,
                 Ok(ResolvedChange { faults, .. }) | Err(faults) => {
@@ -190,6 +207,7 @@ impl AdminState {
             };
             let (level, next) = (self.consensus.read(central_core::ReplicatedState::level), resolved.next);
             self.compute(move || {
+                plan.notes.extend(super::rollback::wider_access_note(&current, &next));
                 drop(next);
                 check_change(&change, level)?;
                 Ok(ChangeStep::Propose(Command::ChangeCatalog(change), plan.to_string()))
@@ -200,7 +218,7 @@ impl AdminState {
     }
 
     async fn revoke(&self, by: &Actor, name: &str) -> Result<api::ChangeResponse, AdminError> {
-        self.commit_change(|current| async move {
+        self.commit_change(by, |current| async move {
             let mut key = super::keys::changeable_key(by, &current, name)?.clone();
             if key.revoked {
                 return Ok(ChangeStep::Unchanged(format!("key {name} is already revoked")));
@@ -225,7 +243,7 @@ impl AdminState {
         request: api::RollbackRequest,
     ) -> Result<api::ChangeResponse, AdminError> {
         let to = request.to;
-        self.commit_change(|current| async move {
+        self.commit_change(by, |current| async move {
             let mut kept = String::new();
             if let Some((content, clauses)) = self.rollback_content(by, &current, request).await? {
                 kept = clauses;
@@ -290,12 +308,12 @@ impl AdminState {
         .await?
     }
 
-    async fn raise_level(&self, to: u16) -> Result<api::ChangeResponse, AdminError> {
+    async fn raise_level(&self, by: &Actor, to: u16) -> Result<api::ChangeResponse, AdminError> {
         if let Some(obstacle) = self.overview.level_blocker(to).await {
             return Err(AdminError::conflict(obstacle));
         }
         // Raising the level is idempotent.
-        self.commit_change(|_current| async move {
+        self.commit_change(by, |_current| async move {
             Ok(ChangeStep::Propose(Command::RaiseLevel { to }, format!("the mesh uses level {to}")))
         })
         .await

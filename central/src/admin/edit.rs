@@ -11,7 +11,7 @@ use central_core::plan::ResolvedChange;
 use central_core::plan::edit::{self, Assignment, LookupError};
 use central_core::{CatalogChange, Command, ReplicatedState};
 use settings::SettingError;
-use wire::catalog::{Catalog, ObjectId};
+use wire::catalog::{Catalog, ObjectId, Owner};
 
 use super::catalog::audit;
 use super::error::AdminError;
@@ -69,6 +69,15 @@ fn summary(request: &EditRequest, assignments: &[Assignment]) -> String {
     words.join(" ").chars().take(MAX_SUMMARY_CHARS).collect()
 }
 
+/// Warns that a change of an object of the files may not last.
+fn ownership_note(catalog: &Catalog, id: &ObjectId) -> Option<String> {
+    (catalog.owner(id) == Owner::Files).then(|| {
+        format!(
+            "files own {id}: change them too, or their next `apply`, or a reload or start of `portolan serve`, undoes this"
+        )
+    })
+}
+
 impl AdminState {
     async fn delete_objects(&self, by: &Actor, request: &EditRequest) -> Result<ChangeResponse, AdminError> {
         if !request.fields.is_empty() || !(1..=MAX_ITEMS).contains(&request.names.len()) {
@@ -77,7 +86,7 @@ impl AdminState {
         // Edits take turns, so that they do not use up their attempts on conflicts with each other.
         let _turn = self.large_files.lock().await;
         let ids = &self.find_objects(by, request).await?;
-        self.commit_change(|current| async move {
+        self.commit_change(by, |current| async move {
             let removal = self.removal(by, &current, ids).await?;
             if !removal.faults.is_empty() {
                 let message = "nothing was deleted; delete or change the dependent objects first:";
@@ -96,7 +105,7 @@ impl AdminState {
     ) -> Result<ChangeResponse, AdminError> {
         let _turn = self.large_files.lock().await;
         let ids = &self.find_objects(by, request).await?;
-        self.commit_change(|current: Arc<Catalog>| async move {
+        self.commit_change(by, |current: Arc<Catalog>| async move {
             let visible = self.visible_catalog(by, &current).await?;
             let files: Result<Vec<_>, String> =
                 ids.iter().map(|id| edit::edited_file(&visible, id, assignments)).collect();
@@ -109,7 +118,11 @@ impl AdminState {
                 secrets: central_core::yaml::ResolvedSecrets::default(),
             });
             match self.resolved(by, &apply, &current).await? {
-                Ok(resolved) if resolved.faults.is_empty() => self.edit_step(by, request, resolved),
+                Ok(mut resolved) if resolved.faults.is_empty() => {
+                    let notes = ids.iter().filter_map(|id| ownership_note(&resolved.next, id));
+                    resolved.plan.notes.extend(notes);
+                    self.edit_step(by, request, resolved)
+                }
                 Ok(ResolvedChange { faults, .. }) | Err(faults) => {
                     let faults: Vec<SettingError> = faults.into_iter().map(edit::without_position).collect();
                     Err(AdminError::invalid("nothing was changed:", faults))

@@ -24,12 +24,19 @@ const MAX_LOGGED_CHARS: usize = 4_096;
 pub(super) struct AdminError {
     status: StatusCode,
     body: ErrorResponse,
+    retry_after_s: Option<u32>,
 }
 
 impl AdminError {
     fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
         let body = ErrorResponse { code: code.to_owned(), message: message.into(), faults: Vec::new() };
-        Self { status, body }
+        Self { status, body, retry_after_s: None }
+    }
+
+    /// Adds the header `Retry-After`.
+    pub(super) const fn with_retry_after(mut self, seconds: u32) -> Self {
+        self.retry_after_s = Some(seconds);
+        self
     }
 
     /// The request is invalid.
@@ -130,7 +137,8 @@ impl IntoResponse for AdminError {
         let text = axum::Extension(ErrorText(self.message()));
         let challenge = (self.status == StatusCode::UNAUTHORIZED)
             .then_some([(http::header::WWW_AUTHENTICATE, "Bearer realm=\"portolan\"")]);
-        (self.status, text, challenge, Json(self.body)).into_response()
+        let retry = self.retry_after_s.map(|seconds| [(http::header::RETRY_AFTER, seconds.to_string())]);
+        (self.status, text, challenge, retry, Json(self.body)).into_response()
     }
 }
 

@@ -150,7 +150,7 @@ impl AdminState {
         let has_secret = |key: &Key| key.hash == secret.stored().hash;
         // The response is made from the last plan: a read after the commit could fail, and lose the secret.
         let outcome: Lock<Option<Catalog>> = Lock::default();
-        self.commit_change(|current: Arc<Catalog>| {
+        self.commit_change(by, |current: Arc<Catalog>| {
             // An attempt whose outcome was unknown may have taken effect.
             let planned =
                 if current.keys.get(name).is_some_and(has_secret) { Ok(None) } else { plan(&current) };

@@ -14,8 +14,8 @@ use base::Epoch;
 use central_core::{Command, CommandRejection, CommandReply, keys};
 use wire::catalog::Catalog;
 
-use super::AdminState;
 use super::error::AdminError;
+use super::{Actor, AdminState};
 use crate::api;
 use crate::consensus::ProposeError;
 
@@ -42,6 +42,7 @@ impl AdminState {
     /// Commits a change. `step` plans it against a given configuration.
     pub(super) async fn commit_change<F>(
         &self,
+        by: &Actor,
         step: impl Fn(Arc<Catalog>) -> F,
     ) -> Result<api::ChangeResponse, AdminError>
     where
@@ -71,6 +72,10 @@ impl AdminState {
                     return Ok(api::ChangeResponse { epoch, changed, text });
                 }
             };
+            if matches!(command, Command::ChangeCatalog(_) | Command::Rollback { .. }) {
+                let admitted = self.check_epoch_rate(by, &current).await;
+                admitted.map_err(|rejection| unknown_if_unconfirmed(unconfirmed.as_ref(), rejection))?;
+            }
             let started = self.host.now();
             match self.propose_change(command).await {
                 Ok(CommandReply::Refused(CommandRejection::Conflict { .. })) => {}

@@ -1,8 +1,10 @@
-//! The confirmation that a rollback needs before it gives access back, and the account of it in the response.
+//! The confirmation that a rollback needs before it gives access back, and the account of wider access in responses.
 
 use central_core::access::WiderAccess;
+use wire::catalog::Catalog;
 
 use super::error::AdminError;
+use crate::api;
 
 /// Maximum number of settings that a message names.
 const MAX_LISTED: usize = 20;
@@ -22,6 +24,12 @@ pub(super) fn confirm_wider_access(wider: WiderAccess, is_confirmed: bool) -> Re
     }
     let all = [to_confirm, to_report].concat();
     Ok(if all.is_empty() { String::new() } else { format!("; it gives back access: {}", list(&all)) })
+}
+
+/// The note of a change that lifts restrictions.
+pub(super) fn wider_access_note(current: &Catalog, next: &Catalog) -> Option<String> {
+    let settings = WiderAccess::of_change(current, next);
+    (!settings.is_empty()).then(|| format!("{}{}", api::WIDER_ACCESS_NOTE, list(&settings)))
 }
 
 fn list(settings: &[String]) -> String {

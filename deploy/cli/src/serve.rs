@@ -127,15 +127,15 @@ impl Gateway<'_> {
         let epoch = tokio::select! {
             biased;
             () = stop.requested() => return Ok(()),
-            epoch = Box::pin(self.configure(&config)) => Some(epoch?),
-            () = self.host.sleep(QUORUM_TIMEOUT), if self.state.edge.is_some() => None,
+            epoch = Box::pin(self.configure_at_start(&config)) => epoch?,
+            () = self.host.sleep(QUORUM_TIMEOUT), if self.state.edge.is_some() => {
+                tracing::warn!(
+                    "central has no majority; serving the last configuration until the files can be applied"
+                );
+                None
+            }
         };
         let pending = epoch.is_none().then_some(config);
-        if pending.is_some() {
-            tracing::warn!(
-                "central has no majority; serving the last configuration until the files can be applied"
-            );
-        }
         let is_secure = configs.edge.ingress.first().is_some_and(|ingress| ingress.tls.is_some());
         let edge_failed = |error: edge::node::NodeError| {
             let hint = matches!(error, edge::node::NodeError::Bind(_))
@@ -173,6 +173,18 @@ impl Gateway<'_> {
             ended = Box::pin(edge.run(stop)) => ended.map_err(edge_failed),
             never = Box::pin(control) => match never {},
         }
+    }
+
+    /// As [`Self::configure`], but returns `None` if a configured mesh refuses valid files, since the remedy, such as a
+    /// revocation, needs a running gateway.
+    async fn configure_at_start(&self, config: &ConfigFiles) -> Result<Option<Epoch>, CliError> {
+        let failure = match self.configure(config).await {
+            Ok(epoch) => return Ok(Some(epoch)),
+            Err(failure) => failure,
+        };
+        let can_serve = failure.has_reason(ExitReason::Refused)
+            && reconcile::current_epoch(&self.admin).await.is_ok_and(|epoch| epoch != Epoch(0));
+        if can_serve { Ok(None) } else { Err(failure) }
     }
 
     /// Applies `config`, as soon as central has a leader. Returns the resulting epoch.

@@ -1,4 +1,4 @@
-//! Finds the access that a rollback would give back.
+//! Finds the access that a rollback would give back, or that another change widens.
 
 use std::collections::BTreeSet;
 
@@ -36,25 +36,38 @@ impl WiderAccess {
                 latest.apply(change.clone());
             }
         }
+        let mut wider = Self::compare(current, &latest, next);
+        for key in current.keys.diff(&next.keys).filter(|one| one.old.is_none()).filter_map(|one| one.new) {
+            if !key.revoked && latest.keys.get(&key.name).is_none_or(|last| !last.revoked) {
+                wider.to_report.push(format!("the deleted key {}", key.name));
+            }
+        }
+        wider
+    }
+
+    /// The settings of existing objects that allow more in `next` than in `current`.
+    #[must_use]
+    pub fn of_change(current: &Catalog, next: &Catalog) -> Vec<String> {
+        let Self { to_confirm, to_report } = Self::compare(current, current, next);
+        [to_confirm, to_report].concat()
+    }
+
+    /// `latest` is `current` with any deleted objects that `next` is to be compared with.
+    fn compare(current: &Catalog, latest: &Catalog, next: &Catalog) -> Self {
         let mut wider = Self::default();
-        wider.add_offers(&latest, next);
+        wider.add_offers(latest, next);
         wider.add_upstream_names(current, next);
         for (now, then) in latest.tenants.diff(&next.tenants).filter_map(|one| one.old.zip(one.new)) {
             wider.add_tenant(now, then);
         }
         for (now, then) in latest.apps.diff(&next.apps).filter_map(|one| one.old.zip(one.new)) {
             let id = ObjectId::App(now.tenant.clone(), now.name.clone());
-            wider.add_policies(&id, app_policies(&latest, now), app_policies(next, then));
+            wider.add_policies(&id, app_policies(latest, now), app_policies(next, then));
         }
         for (now, then) in latest.keys.diff(&next.keys).filter_map(|one| one.old.zip(one.new)) {
             // Revocation is permanent, so such a key has no access after the rollback either.
             if !now.revoked && !then.revoked {
-                wider.add_key((&latest, now), (next, then));
-            }
-        }
-        for key in current.keys.diff(&next.keys).filter(|one| one.old.is_none()).filter_map(|one| one.new) {
-            if !key.revoked && latest.keys.get(&key.name).is_none_or(|last| !last.revoked) {
-                wider.to_report.push(format!("the deleted key {}", key.name));
+                wider.add_key((latest, now), (next, then));
             }
         }
         wider

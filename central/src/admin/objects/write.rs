@@ -224,7 +224,7 @@ impl AdminState {
         write.check_scope(by)?;
         // Edits take turns, so that they do not use up their attempts on conflicts with each other.
         let _turn = self.large_files.lock().await;
-        let done = self.commit_change(|current| self.write_step(by, write, current, outcome)).await?;
+        let done = self.commit_change(by, |current| self.write_step(by, write, current, outcome)).await?;
         let refusal = outcome.lock().refusal.take();
         match refusal {
             Some(refusal) if !done.changed => Err(refusal),

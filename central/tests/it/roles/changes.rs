@@ -164,6 +164,38 @@ async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &Tes
 }
 
 #[tokio::test]
+async fn a_tenants_admin_cannot_push_every_epoch_out_of_the_history() {
+    let world = start().await;
+    let (mut tenant, mut admin) = (Caller::new(&world, "acme-admin"), Caller::new(&world, "admin"));
+    let app = |number: u32| files(&format!("apps: [{{tenant: acme, name: app-{number}}}]"));
+    // Epoch 1 made the tenant, and so counts too.
+    for number in 2..=48 {
+        assert_eq!(tenant.post("/v1/apply", app(number)).await.0, 200);
+    }
+    assert_response(tenant.post("/v1/apply", app(49)).await, 429, "48 epochs in 15 minutes", "one more");
+    let other = files("apps: [{tenant: globex, name: more}]");
+    assert_eq!(Caller::new(&world, OTHER).post("/v1/apply", other).await.0, 200);
+    assert_eq!(admin.post("/v1/apply", app(49)).await.0, 200);
+    let mint = json!({"name": "minted", "tenant": "acme", "app": "web"});
+    assert_eq!(tenant.post("/v1/keys", mint).await.0, 200);
+    assert_eq!(tenant.post("/v1/keys/minted/revoke", Value::Null).await.0, 200);
+    drop((tenant, admin));
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn a_set_warns_that_files_undo_it_and_their_apply_names_the_wider_access() {
+    let world = start().await;
+    let mut admin = Caller::new(&world, "admin");
+    let set = admin.post("/v1/set", edit("model", "m", &["tenants=[acme, globex]"])).await;
+    assert_response(set, 200, "files own model m", "set");
+    let applied = admin.post("/v1/apply", files(super::MESH)).await;
+    assert_response(applied, 200, "! widens access: `tenants` of model m", "apply");
+    drop(admin);
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn at_level_1_a_rollback_that_would_restore_a_replaced_secret_is_refused() {
     let world = TestMesh::upgraded_from_level_1().await;
     drop(world.edge("new", 1, None).await);

@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use base::Epoch;
-use central::api::{ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, PlanResponse};
+use central::api::{
+    ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, PlanResponse, WIDER_ACCESS_NOTE,
+};
 use central_core::plan::PlanAction;
 use central_core::yaml::SourceFile;
 use serde_json::Value;
@@ -158,8 +160,16 @@ impl FileChange {
             let (count, names) = (self.removed.len(), names.join(", "));
             tracing::info!(count, names, "removed the objects that the files no longer define");
         }
+        if let Some(settings) = widened_settings(&done.text) {
+            tracing::warn!(settings, "the files widened access; to keep a restriction, add it to them");
+        }
         tracing::info!(epoch = %done.epoch, changed = done.changed, "the configuration files are in force");
     }
+}
+
+/// The restrictions that an `apply` lifted, according to the text of its response.
+fn widened_settings(text: &str) -> Option<&str> {
+    text.lines().find_map(|line| line.strip_prefix("! ")?.strip_prefix(WIDER_ACCESS_NOTE))
 }
 
 /// Keeps the objects of an exported configuration whose names `keep` accepts, and the lists that then have any.
@@ -180,4 +190,19 @@ fn retain(catalog: &mut Value, mut keep: impl FnMut(String) -> bool) {
         });
         !objects.is_empty()
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use central_core::plan::ChangePlan;
+
+    use super::*;
+
+    #[test]
+    fn wider_access_is_found_among_the_notes_of_a_change() {
+        let mut plan = ChangePlan { notes: vec!["a rollout runs".to_owned()], ..ChangePlan::default() };
+        assert_eq!(widened_settings(&plan.to_string()), None);
+        plan.notes.push(format!("{WIDER_ACCESS_NOTE}`tenants` of model m"));
+        assert_eq!(widened_settings(&plan.to_string()), Some("`tenants` of model m"));
+    }
 }

@@ -179,11 +179,37 @@ fn a_key_that_was_deleted_from_the_file_does_not_outlive_a_restore_into_a_new_di
 
     fs::create_dir(site.path("data")).unwrap();
     fs::copy(site.path("lost/seal.keys"), site.path("data/seal.keys")).unwrap();
-    site.json("restore saved --data data --json");
+    let restored = site.run("restore saved --data data --json");
+    assert!(serde_json::from_slice::<Value>(&restored.stdout).unwrap().is_object());
+    assert!(restored.status.success() && stderr(&restored).contains("AN ADMIN OF THE MESH"), "{restored:?}");
     site.configure(&[("first", KEY)]);
     let gateway = site.serve("");
     assert_eq!([KEY, SECOND_KEY, APPLIED_KEY].map(|key| chat(&gateway.url, key, "hi").0), [200, 401, 200]);
     assert_eq!(site.json("status --json --mesh data")["edges"][0]["region"], "eu");
+}
+
+#[test]
+fn role_bindings_never_keep_a_gateway_from_starting() {
+    let site = Site::new();
+    let binding =
+        |name: &str| format!("role_bindings: [{{name: {name}, role: viewer, certificates: [{name}]}}]");
+    let bindings = || site.json("get role_bindings --json --mesh data")["role_bindings"].clone();
+    site.write("config.yaml", &format!("tenants: [{{name: t}}, {{name: u}}]\n{}", binding("filed")));
+    let gateway = site.serve("");
+    site.write("more.yaml", &binding("applied"));
+    assert!(site.run("apply -f more.yaml --mesh data").status.success());
+    let both = bindings();
+    assert_eq!(both.as_array().unwrap().len(), 2);
+    site.write("config.yaml", &format!("tenants: [{{name: t}}]\n{}", binding("filed")));
+    gateway.signal("HUP");
+    until(|| site.json("get tenants --json --mesh data")["tenants"].as_array().unwrap().len() == 1);
+    assert_eq!(bindings(), both);
+    drop(gateway);
+
+    site.write("config.yaml", "tenants: [{name: t}]");
+    let _gateway = site.serve("");
+    until(|| site.info()["reload_error"].as_str().is_some_and(|why| why.contains("certificate filed would")));
+    assert_eq!(bindings(), both);
 }
 
 #[test]

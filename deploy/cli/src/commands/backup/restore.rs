@@ -21,6 +21,10 @@ use crate::{files, node, out};
 
 /// Awaited edges that are listed by name.
 const MAX_LISTED_EDGES: usize = 20;
+/// Printed last, and also with `--json`: only the operator knows which certificates were issued after the backup.
+const LOST_BINDINGS: &str = "\nwarning: an operator's certificate whose role binding was made after the backup is now AN ADMIN \
+    OF THE MESH.\nKeep the admin port closed to others, start the node, and first run `portolan apply -f FILE` with your \
+    role bindings, or `portolan nodes revoke NAME --role operator`. Check with `portolan get role_bindings`.";
 
 /// The node to restore to.
 struct Destination {
@@ -33,9 +37,11 @@ struct Destination {
 pub(crate) fn run(arguments: &RestoreArgs) -> CliResult {
     let report = node::block_on(Box::pin(restore(&Host::real(), arguments)))?;
     if arguments.json {
-        return crate::commands::print_json(&report);
+        crate::commands::print_json(&report)?;
+    } else {
+        show(&report, arguments);
     }
-    show(&report, arguments);
+    out::stderr_line(LOST_BINDINGS);
     Ok(())
 }
 
