@@ -16,6 +16,7 @@ use base::{KeyHash, Mono, RegionName, WallMs};
 use edge_core::plan::RouteTable;
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
+use jwt::TokenErrorKind;
 use percent_encoding::percent_decode_str;
 use ring::digest;
 use wire::catalog::storage::TenantStorage;
@@ -61,8 +62,9 @@ pub(crate) enum AuthError {
     /// A rotation replaced the secret, and its overlap is over.
     #[error("the secret was replaced")]
     Replaced,
+    /// The reason is for the operator only. A token that ends during a connection has none.
     #[error("the JWT is not valid")]
-    InvalidToken,
+    InvalidToken(Option<TokenErrorKind>),
     /// During a flood of bad tokens, the queue of new tokens is full.
     #[error("too many JWTs wait for their verification")]
     TooManyTokens,
@@ -246,7 +248,7 @@ fn credential(sent: &[u8]) -> Result<Credential, AuthError> {
     } else if sent.len() <= MAX_KEY_BYTES {
         Ok(Credential::Key(hash(sent)))
     } else {
-        Err(AuthError::InvalidToken)
+        Err(AuthError::InvalidToken(Some(TokenErrorKind::TooLong)))
     }
 }
 
@@ -310,7 +312,10 @@ mod tests {
         assert_eq!(bearer("Bearer sk-revoked"), AuthError::Revoked);
         let twice = [("authorization", "Bearer sk-test"), ("authorization", "Bearer sk-other")];
         assert_eq!(refused(&twice), AuthError::Malformed);
-        assert_eq!(refused(&[("x-api-key", &"k".repeat(MAX_KEY_BYTES + 1))]), AuthError::InvalidToken);
+        assert_eq!(
+            refused(&[("x-api-key", &"k".repeat(MAX_KEY_BYTES + 1))]),
+            AuthError::InvalidToken(Some(TokenErrorKind::TooLong))
+        );
         assert_eq!(refused(&[("x-api-key", " ")]), AuthError::Missing);
     }
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use dialect::{ClientApi, ClientFormat};
 use http::header::{ALLOW, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{Response, StatusCode};
+use jwt::TokenErrorKind;
 use wire::call::CallFailure;
 
 use crate::ingress::{ResponseBody, headers};
@@ -36,6 +37,8 @@ pub(crate) struct Rejection {
     headers: Option<Box<HeaderMap>>,
     /// The debug header, for keys with debug permission.
     debug: Option<Box<HeaderValue>>,
+    /// The reason why a JWT was refused. It reaches the failure log, and never the client.
+    token_error: Option<TokenErrorKind>,
 }
 
 impl Rejection {
@@ -50,6 +53,7 @@ impl Rejection {
             allow: None,
             headers: None,
             debug: None,
+            token_error: None,
         }
     }
 
@@ -64,6 +68,14 @@ impl Rejection {
             self.headers.get_or_insert_default().insert(egress::call::headers::UPSTREAM_REQUEST_ID, id);
         }
         self
+    }
+
+    pub(crate) fn with_token_error(self, token_error: Option<TokenErrorKind>) -> Self {
+        Self { token_error, ..self }
+    }
+
+    pub(crate) const fn token_error(&self) -> Option<TokenErrorKind> {
+        self.token_error
     }
 
     pub(crate) fn with_param(self, param: impl Into<Cow<'static, str>>) -> Self {

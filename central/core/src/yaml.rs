@@ -62,6 +62,7 @@ use crate::catalog::CatalogProblem;
 pub use export::{export, object as export_object};
 pub(crate) use export::{item as export_item, list_of};
 pub use presets::PRESETS;
+pub(crate) use prices::instant_json;
 pub(crate) use registry::default_upstream;
 use secrets::SecretReader;
 pub use secrets::{FoundReference, ResolvedSecrets, references};

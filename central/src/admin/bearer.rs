@@ -87,6 +87,8 @@ impl BearerState {
 enum BearerError {
     /// The credential is not valid, for this reason.
     Invalid(String),
+    /// The credential is genuine, but not accepted. `holder` is the name of its principal.
+    Refused { holder: String, why: String },
     /// This node cannot tell, but another may.
     NoQuorum,
 }
@@ -187,6 +189,19 @@ fn verify_user(credential: &[u8], catalog: &Catalog, now: WallMs) -> Result<Prin
     Ok(Principal::User { issuer: token.issuer.name.clone(), subject: token.subject, groups })
 }
 
+fn user_refusal(credential: &[u8], catalog: &Catalog, now: WallMs, error: &TokenError) -> BearerError {
+    let why = error.to_string();
+    // A token costs at most one verification.
+    if *error == TokenError::Signature {
+        return BearerError::Invalid(why);
+    }
+    let Some((issuer, subject)) = jwt::signed_subject(credential, catalog.issuers.values(), now) else {
+        return BearerError::Invalid(why);
+    };
+    let user = Principal::User { issuer: issuer.name.clone(), subject, groups: Vec::new() };
+    BearerError::Refused { holder: user.to_string(), why }
+}
+
 impl AdminState {
     /// Whether the mesh has any way in without a certificate. An ended token counts while it is listed, so that its
     /// holder gets a 401 instead of a failed handshake.
@@ -214,7 +229,7 @@ impl AdminState {
             }
             verified = verify_user(credential, &catalog, self.consensus.wall());
         }
-        verified.map_err(|error| BearerError::Invalid(error.to_string()))
+        verified.map_err(|error| user_refusal(credential, &catalog, self.consensus.wall(), &error))
     }
 
     /// A token works from its creation until its revocation at every node that has a quorum. A node without one serves
@@ -236,7 +251,14 @@ impl AdminState {
     fn check_token(&self, hash: &KeyHash) -> Result<(Principal, Option<WallMs>), BearerError> {
         let now = self.consensus.wall();
         self.consensus.read(|state| {
-            let token = state.usable_admin_token(hash, now).map_err(BearerError::Invalid)?;
+            let refusal = |why: String| match state.admin_tokens().get(hash) {
+                Some(token) => {
+                    let holder = Principal::Token(Box::new(token.identity.clone())).to_string();
+                    BearerError::Refused { holder, why }
+                }
+                None => BearerError::Invalid(why),
+            };
+            let token = state.usable_admin_token(hash, now).map_err(refusal)?;
             Ok((Principal::Token(Box::new(token.identity.clone())), token.last_used))
         })
     }
@@ -267,11 +289,15 @@ impl AdminState {
 
     async fn refuse(&self, peer: SocketAddr, error: BearerError) -> Response {
         self.host.sleep(STRANGER_DELAY).await;
-        let BearerError::Invalid(why) = error else {
-            return AdminError::unavailable("this node cannot check tokens without a majority")
-                .into_response();
+        let (caller, why) = match error {
+            BearerError::Invalid(why) => (AuditActor::anonymous(Some(peer)), why),
+            BearerError::Refused { holder, why } => (AuditActor::refused(&holder, peer), why),
+            BearerError::NoQuorum => {
+                return AdminError::unavailable("this node cannot check tokens without a majority")
+                    .into_response();
+            }
         };
-        self.audit.record(AuditEvent::sign_in(AuditActor::anonymous(Some(peer)), Err(&why)));
+        self.audit.record(AuditEvent::sign_in(caller, Err(&why)));
         if self.bearers.may_warn(self.host.now()) {
             tracing::warn!(target: "audit", %peer, action = "sign in", %why, "refused");
         }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use central_core::access::Reach;
-use central_core::audit::{AuditCategory, AuditEntry, AuditHead, AuditRecord, AuditResult, to_ocsf};
+use central_core::audit::{
+    AuditActor, AuditCategory, AuditEntry, AuditHead, AuditRecord, AuditResult, to_ocsf,
+};
 use tokio::sync::mpsc;
 
 use super::AuditLog;
@@ -23,10 +25,11 @@ pub(crate) struct AuditFilter {
     /// The tenants whose records the caller may read.
     pub(crate) reach: Reach,
     pub(crate) tenant: Option<String>,
+    /// A full name, a token's name, a user's subject, or `anonymous`.
     pub(crate) actor: Option<String>,
-    /// An action, or the part of some before the dot.
+    /// An action, or the part of some before the dot, with or without `.*`.
     pub(crate) action: Option<String>,
-    /// Kind and name of a changed object, or a target.
+    /// A changed object or a target, or one word of it.
     pub(crate) object: Option<String>,
     pub(crate) category: Option<AuditCategory>,
     pub(crate) result: Option<AuditResult>,
@@ -60,14 +63,15 @@ impl AuditFilter {
         let is_action = |action: &String| {
             record
                 .action
-                .strip_prefix(action.as_str())
+                .strip_prefix(action.strip_suffix(".*").unwrap_or(action.as_str()))
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
         let names = |object: &String| {
-            record.target == *object || record.changes.iter().any(|change| change.object == *object)
+            is_object(&record.target, object)
+                || record.changes.iter().any(|change| is_object(&change.object, object))
         };
         self.tenant.as_ref().is_none_or(|tenant| record.tenant.as_ref() == Some(tenant))
-            && self.actor.as_ref().is_none_or(|actor| record.actor.name == *actor)
+            && self.actor.as_ref().is_none_or(|actor| is_actor(&record.actor, actor))
             && self.action.as_ref().is_none_or(is_action)
             && self.object.as_ref().is_none_or(names)
             && self.category.is_none_or(|category| record.category == category)
@@ -75,6 +79,21 @@ impl AuditFilter {
             && self.since.is_none_or(|since| record.time >= since)
             && self.until.is_none_or(|until| record.time < until)
     }
+}
+
+fn is_actor(actor: &AuditActor, wanted: &str) -> bool {
+    // A subject may contain colons, but an issuer's name cannot.
+    let subject = actor.name.strip_prefix("user:").and_then(|user| user.split_once(':'));
+    actor.name == wanted
+        || actor.name.strip_prefix("token:") == Some(wanted)
+        || subject.is_some_and(|(_issuer, subject)| subject == wanted)
+        || (actor.is_anonymous() && actor.method == wanted)
+}
+
+/// `described` is such as `key ci` or `app acme/chat`.
+fn is_object(described: &str, wanted: &str) -> bool {
+    described == wanted
+        || described.split(' ').any(|word| word == wanted || word.split('/').any(|part| part == wanted))
 }
 
 impl AuditLog {
@@ -181,7 +200,22 @@ mod tests {
         assert_eq!(filter.select(record(Some("beta"))), None);
         filter.reach = Reach::Mesh;
         assert_eq!(filter.select(record(Some("beta"))), Some(record(Some("beta"))));
+        filter.action = Some("config.*".to_owned());
+        assert_eq!(filter.select(record(Some("beta"))), Some(record(Some("beta"))));
         filter.action = Some("conf".to_owned());
         assert_eq!(filter.select(record(Some("beta"))), None);
+    }
+
+    #[test]
+    fn actors_and_objects_are_found_by_their_short_names() {
+        let found = |name: &str, wanted: &str| is_actor(&AuditActor::system(name), wanted);
+        assert!(found("token:lead", "lead") && found("token:lead", "token:lead") && found("lead", "lead"));
+        assert!(found("user:corp:urn:ann", "urn:ann") && !found("user:corp:urn:ann", "ann"));
+        assert!(!found("token:leader", "lead") && !found("lead", "token:lead"));
+        assert!(is_actor(&AuditActor::anonymous(None), "anonymous") && !found("lead", "anonymous"));
+
+        assert!(is_object("key trial", "trial") && is_object("key trial", "key trial"));
+        assert!(is_object("app acme/chat", "chat") && is_object("app acme/chat", "acme/chat"));
+        assert!(!is_object("key trial-2", "trial") && !is_object("key trial", "tenant trial"));
     }
 }

@@ -258,6 +258,6 @@ async fn sign_ins_and_the_reasons_of_refusals_are_recorded() {
     let mut seen: Vec<_> =
         items.iter().map(|one| (one.actor.name.as_str(), one.note.as_str(), one.count)).collect();
     seen.sort_unstable();
-    assert_eq!(seen, [("", "the token has expired", 1), ("user:corp:ann", "", 1)]);
+    assert_eq!(seen, [("user:corp:ann", "", 1), ("user:corp:ann", "the token has expired", 1)]);
     world.stop().await;
 }

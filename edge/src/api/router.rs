@@ -90,8 +90,8 @@ pub(crate) async fn handle(
         Ok(PathMatch::Ready) => Ok(info::ready(&edge)),
         Ok(PathMatch::Metrics) => info::metrics(&edge, &head.headers),
         // An oversized token gets the response of every other bad token.
-        Err(PathError::HeadersTooLarge { .. }) if key == Err(AuthError::InvalidToken) => {
-            Err(AuthError::InvalidToken.into())
+        Err(PathError::HeadersTooLarge { .. }) if matches!(key, Err(AuthError::InvalidToken(_))) => {
+            Err(key.err().unwrap_or(AuthError::InvalidToken(None)).into())
         }
         Err(no_call) => Err(no_call.into()),
     };

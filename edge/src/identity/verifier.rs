@@ -118,7 +118,10 @@ impl TokenVerifier {
         let (Ok(key), Some(token)) = (key, token) else { return key };
         let snapshot = self.snapshots.load();
         let verify = || self.cache().verify(&token.0, &snapshot, self.host.wall()).ok();
-        self.find(token, &snapshot).or_else(verify).filter(|now| *now == key).ok_or(AuthError::InvalidToken)
+        self.find(token, &snapshot)
+            .or_else(verify)
+            .filter(|now| *now == key)
+            .ok_or(AuthError::InvalidToken(None))
     }
 
     /// Finds a token that was verified before, or an API key that only looks like a token.
@@ -147,17 +150,18 @@ impl TokenVerifier {
             result = self.verify(token, client).await?;
         }
         metrics.record_token(result.as_ref().map_or_else(TokenError::as_str, |_caller| "ok"));
-        match result {
+        let error = match result {
             Ok(caller) => return Ok(caller),
-            Err(error) => tracing::debug!(reason = %error, "refused a JWT"),
-        }
+            Err(error) => error,
+        };
+        tracing::debug!(reason = %error, "refused a JWT");
         self.flood.lock().record_failure(self.host.now());
         if self.is_flooded()
             && let Ok(_delayed) = self.delayed.try_acquire()
         {
             self.host.sleep(REFUSAL_DELAY).await;
         }
-        Err(AuthError::InvalidToken)
+        Err(AuthError::InvalidToken(Some(error.kind())))
     }
 
     async fn verify(

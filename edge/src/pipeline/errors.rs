@@ -104,7 +104,7 @@ impl From<AuthError> for Rejection {
             ),
             AuthError::NoSuchKey => Self::new(
                 Code::InvalidKey,
-                "The API key is not valid. Check it for typing errors, or ask your operator for a new one.",
+                "The API key is not valid. It may be mistyped, or may have been replaced or deleted. Ask your operator for a new one.",
             ),
             AuthError::Revoked => {
                 Self::new(Code::InvalidKey, "The API key was revoked. Ask your operator for a new one.")
@@ -116,10 +116,11 @@ impl From<AuthError> for Rejection {
                 Code::InvalidKey,
                 "The API key was rotated, and this secret has ended. Use the new secret.",
             ),
-            AuthError::InvalidToken => Self::new(
+            AuthError::InvalidToken(reason) => Self::new(
                 Code::InvalidKey,
                 "The token is not valid. Get a new one, and if that fails too, ask your operator.",
-            ),
+            )
+            .with_token_error(reason),
             AuthError::TooManyTokens => {
                 Self::new(Code::Overloaded, "This node has too many new tokens to verify. Retry shortly.")
                     .retry_after(DEFAULT_RETRY_AFTER)

@@ -87,3 +87,13 @@ async fn a_rejected_client_can_finish_its_upload_and_then_reads_the_status() {
     assert_eq!(response.status(), 401);
     assert!(!response.into_body().collect().await.unwrap().to_bytes().is_empty());
 }
+
+#[tokio::test]
+async fn the_reason_for_a_refused_jwt_is_recorded_but_not_sent() {
+    let server = MockServer::start(&runtime::Host::real(), Behaviour::Fail(500, "{}")).await;
+    let world = TestEdge::start(&server.url, |_, _| {}).await;
+    let response = world.caller().with_key("eyJ.not.signed").chat(CHAT).await;
+    assert!(!response.json().to_string().contains("malformed"));
+    let record = find(&world, &response).await.unwrap();
+    assert_eq!(record.message.as_deref(), Some("The JWT was refused for the reason `malformed`."));
+}

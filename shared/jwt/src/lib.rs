@@ -18,7 +18,7 @@ pub use claims::Claims;
 pub use discovery::{Discovery, check_url, discovery_url};
 pub use key_set::{MAX_KEYS, read_key_set, write_key_set};
 pub use mapping::{ClientIdentity, map_client};
-pub use verify::{Purpose, VerifiedToken, looks_like_token, unverified_expiry, verify};
+pub use verify::{Purpose, VerifiedToken, looks_like_token, signed_subject, unverified_expiry, verify};
 
 /// Longer tokens are refused without being decoded.
 pub const MAX_TOKEN_BYTES: usize = 16 * 1024;
@@ -58,10 +58,30 @@ pub enum TokenError {
     Unmapped,
 }
 
-impl TokenError {
+/// A [`TokenError`] without its details.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants are those of `TokenError`")]
+pub enum TokenErrorKind {
+    TooLong,
+    Malformed,
+    Issuer,
+    Algorithm,
+    Type,
+    Audience,
+    Claims,
+    Expired,
+    NotYetValid,
+    Denied,
+    UnknownKey,
+    StaleKeys,
+    Signature,
+    Unmapped,
+}
+
+impl TokenErrorKind {
     /// A word for metrics and logs.
     #[must_use]
-    pub const fn as_str(&self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::TooLong => "too_long",
             Self::Malformed => "malformed",
@@ -73,11 +93,40 @@ impl TokenError {
             Self::Expired => "expired",
             Self::NotYetValid => "not_yet_valid",
             Self::Denied => "denied",
-            Self::UnknownKey { .. } => "unknown_key",
-            Self::StaleKeys(_) => "stale_keys",
+            Self::UnknownKey => "unknown_key",
+            Self::StaleKeys => "stale_keys",
             Self::Signature => "signature",
             Self::Unmapped => "unmapped",
         }
+    }
+}
+
+impl TokenError {
+    /// The error without its details.
+    #[must_use]
+    pub const fn kind(&self) -> TokenErrorKind {
+        match self {
+            Self::TooLong => TokenErrorKind::TooLong,
+            Self::Malformed => TokenErrorKind::Malformed,
+            Self::Issuer => TokenErrorKind::Issuer,
+            Self::Algorithm => TokenErrorKind::Algorithm,
+            Self::Type => TokenErrorKind::Type,
+            Self::Audience => TokenErrorKind::Audience,
+            Self::Claims => TokenErrorKind::Claims,
+            Self::Expired => TokenErrorKind::Expired,
+            Self::NotYetValid => TokenErrorKind::NotYetValid,
+            Self::Denied => TokenErrorKind::Denied,
+            Self::UnknownKey { .. } => TokenErrorKind::UnknownKey,
+            Self::StaleKeys(_) => TokenErrorKind::StaleKeys,
+            Self::Signature => TokenErrorKind::Signature,
+            Self::Unmapped => TokenErrorKind::Unmapped,
+        }
+    }
+
+    /// A word for metrics and logs.
+    #[must_use]
+    pub const fn as_str(&self) -> &'static str {
+        self.kind().as_str()
     }
 
     /// The issuer whose current keys may verify the token.

@@ -64,6 +64,18 @@ fn every_algorithm_verifies_tokens_of_another_implementation_only_if_it_is_pinne
 }
 
 #[test]
+fn a_refused_token_names_its_subject_only_if_the_issuer_signed_it() {
+    let deny = DenyList { subjects: ["ann".to_owned()].into(), token_ids: ["lost".to_owned()].into() };
+    let issuer = Issuer { deny: Arc::new(deny), ..issuer() };
+    let subject = |token: &str| signed_subject(token.as_bytes(), [&issuer], NOW).map(|signed| signed.1);
+    assert_eq!(subject(&token(&json!({ "exp": 1, "aud": "other" }))).as_deref(), Some("ann"));
+    assert_eq!(subject(&TestSigner::new(2).sign(&claims(&json!({})))), None);
+    let (signed, other) = (token(&json!({})), token(&json!({ "sub": "bob" })));
+    let altered = signed.replace(signed.split('.').nth(1).unwrap(), other.split('.').nth(1).unwrap());
+    assert_eq!(subject(&altered), None);
+}
+
+#[test]
 fn each_claim_is_checked() {
     let deny = DenyList { subjects: ["eve".to_owned()].into(), token_ids: ["lost".to_owned()].into() };
     let issuer = Issuer { deny: Arc::new(deny), ..issuer() };

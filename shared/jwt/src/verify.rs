@@ -58,11 +58,7 @@ pub fn verify<'a>(
         return Err(TokenError::TooLong);
     }
     let DecodedToken { header, claims, message, tag } = decode(token).ok_or(TokenError::Malformed)?;
-    let url = claims.text("iss").ok_or(TokenError::Issuer)?;
-    let issuer = issuers.into_iter().find(|issuer| issuer.url == url).ok_or(TokenError::Issuer)?;
-    let algorithm = header.get("alg").and_then(Value::as_str).and_then(SignatureAlgorithm::from_name);
-    let algorithm =
-        algorithm.filter(|named| issuer.algorithms.contains(named)).ok_or(TokenError::Algorithm)?;
+    let (issuer, algorithm) = find_issuer(&header, &claims, issuers)?;
     check_use(&header, &claims, issuer, purpose)?;
     let expires = check_times(&claims, now)?;
     let subject = check_subject(&claims, issuer)?.to_owned();
@@ -71,6 +67,24 @@ pub fn verify<'a>(
         return Err(TokenError::Signature);
     }
     Ok(VerifiedToken { issuer, subject, expires, claims })
+}
+
+/// The issuer and the subject of a token whose signature is right, whatever its audience, times and denial. It names the
+/// holder of a refused token, and must grant nothing.
+#[must_use]
+pub fn signed_subject<'a>(
+    token: &[u8],
+    issuers: impl IntoIterator<Item = &'a Issuer>,
+    now: WallMs,
+) -> Option<(&'a Issuer, String)> {
+    if token.len() > MAX_TOKEN_BYTES {
+        return None;
+    }
+    let DecodedToken { header, claims, message, tag } = decode(token)?;
+    let (issuer, algorithm) = find_issuer(&header, &claims, issuers).ok()?;
+    let subject = claims.text("sub").filter(|subject| is_subject(subject))?.to_owned();
+    let key = find_key(&header, issuer, algorithm, now).ok()?;
+    signature::is_valid(key, algorithm, message, &tag).then_some((issuer, subject))
 }
 
 /// The claim `exp` of a token, without any check.
@@ -103,6 +117,19 @@ fn decode(token: &[u8]) -> Option<DecodedToken<'_>> {
         return None;
     }
     Some(DecodedToken { header, claims, message, tag: URL_SAFE_NO_PAD.decode(tag).ok()? })
+}
+
+fn find_issuer<'a>(
+    header: &Value,
+    claims: &Claims,
+    issuers: impl IntoIterator<Item = &'a Issuer>,
+) -> Result<(&'a Issuer, SignatureAlgorithm), TokenError> {
+    let url = claims.text("iss").ok_or(TokenError::Issuer)?;
+    let issuer = issuers.into_iter().find(|issuer| issuer.url == url).ok_or(TokenError::Issuer)?;
+    let algorithm = header.get("alg").and_then(Value::as_str).and_then(SignatureAlgorithm::from_name);
+    let algorithm =
+        algorithm.filter(|named| issuer.algorithms.contains(named)).ok_or(TokenError::Algorithm)?;
+    Ok((issuer, algorithm))
 }
 
 /// Checks the audience and the type, so that a token for one use serves no other.
@@ -154,10 +181,14 @@ fn check_times(claims: &Claims, now: WallMs) -> Result<WallMs, TokenError> {
     Ok(expires)
 }
 
+fn is_subject(text: &str) -> bool {
+    (1..=MAX_SUBJECT_BYTES).contains(&text.len()) && !text.chars().any(char::is_control)
+}
+
 fn check_subject<'a>(claims: &'a Claims, issuer: &Issuer) -> Result<&'a str, TokenError> {
     let subject = claims.text("sub").ok_or(TokenError::Claims)?;
     let id = claims.get("jti").map(|id| id.as_str().ok_or(TokenError::Claims)).transpose()?;
-    if !(1..=MAX_SUBJECT_BYTES).contains(&subject.len()) || subject.chars().any(char::is_control) {
+    if !is_subject(subject) {
         return Err(TokenError::Claims);
     }
     if issuer.deny.subjects.contains(subject) || id.is_some_and(|id| issuer.deny.token_ids.contains(id)) {

@@ -3,13 +3,16 @@
 use serde_json::{Map, Value, json};
 use wire::catalog::{CatalogObject, Model};
 
-use crate::yaml::export_object;
+use crate::yaml::{export_object, instant_json};
 
 pub(super) fn of(object: &CatalogObject) -> Value {
     let state = match object {
         CatalogObject::Model(model) => model_state(model),
         CatalogObject::Provider(provider) => {
             json!({ "outage": provider.policy.status_feed.as_ref().and_then(|feed| feed.outage.as_ref()) })
+        }
+        CatalogObject::Key(key) => {
+            json!({ "overlap_until": key.previous().map(|previous| instant_json(previous.until)) })
         }
         _other => Value::Null,
     };

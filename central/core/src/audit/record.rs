@@ -44,6 +44,13 @@ impl AuditActor {
         Self { method: Self::ANONYMOUS.to_owned(), address, ..Self::default() }
     }
 
+    /// The holder of a genuine credential that was refused. It counts as anonymous, so that whoever has such a credential
+    /// cannot use up the holder's limit of records.
+    #[must_use]
+    pub fn refused(name: &str, peer: SocketAddr) -> Self {
+        Self { name: clip(name), ..Self::anonymous(Some(peer)) }
+    }
+
     /// A part of central that acts by itself.
     #[must_use]
     pub fn system(name: &str) -> Self {

@@ -51,9 +51,10 @@ fn authorities(value: &SettingValue) -> Result<Vec<Vec<u8>>, String> {
     Ok(certificates.iter().map(|der| der.to_vec()).collect())
 }
 
-/// Accepts the colons and capitals that OpenSSL prints.
+/// Accepts the prefix `serial=`, the colons and the capitals that OpenSSL prints.
 fn serial_number(value: &SettingValue) -> Result<String, String> {
-    let digits = text(value)?.replace(':', "").to_ascii_lowercase();
+    let printed = text(value)?.replace(':', "").to_ascii_lowercase();
+    let digits = printed.strip_prefix("serial=").unwrap_or(&printed);
     if !(1..=MAX_SERIAL_DIGITS).contains(&digits.len())
         || !digits.bytes().all(|byte| byte.is_ascii_hexdigit())
     {

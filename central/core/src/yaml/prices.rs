@@ -261,7 +261,7 @@ fn rates_json(rates: &Rates, inherited: &Rates) -> Map<String, Json> {
 }
 
 /// Formats as RFC 3339. Times that this cannot express never come from a file.
-pub(super) fn instant_json(at: WallMs) -> Json {
+pub(crate) fn instant_json(at: WallMs) -> Json {
     let ms = i64::try_from(at.as_millis()).ok();
     ms.and_then(|ms| Timestamp::from_millisecond(ms).ok())
         .map_or_else(|| json!(at), |at| json!(at.to_string()))

@@ -169,10 +169,14 @@ fn revoked(
     if given.or(unchanged) == Some(true) {
         return Some(true);
     }
-    const MESSAGE: &str = "this secret was revoked, and revocation is permanent; give the key another secret";
+    let message = if known.is_some_and(|key| key.hash != hash && !key.revoked) {
+        "this secret was replaced or revoked, and cannot be used again; to keep the key's current secret, remove `hash` or `secret`, or export the key again"
+    } else {
+        "this secret was revoked, and revocation is permanent; give the key another secret"
+    };
     match given {
-        Some(_reopened) => fields.invalid("revoked", MESSAGE),
-        None => fields.missing("revoked", MESSAGE),
+        Some(_reopened) => fields.invalid("revoked", message),
+        None => fields.missing("revoked", message),
     }
     None
 }

@@ -51,6 +51,8 @@ fn a_list_that_is_empty_or_names_nothing_is_refused() {
         let found = faults(&Catalog::default(), &FILE.replacen(old, new, 1));
         assert!(found.iter().any(|fault| fault.contains(hint)), "{new}: {found:?}");
     }
+    let listed = |serial: &str| applied(&Catalog::default(), &with_authority(serial));
+    assert_eq!(listed("'serial=2F68'"), listed("'2f68'"));
     let fingerprint = with_authority(&"ab".repeat(32));
     assert!(faults(&Catalog::default(), &fingerprint)[0].contains("serial number"));
 }

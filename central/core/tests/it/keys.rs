@@ -446,3 +446,18 @@ fn a_restore_can_end_both_secrets_of_every_minted_key_and_leaves_those_of_files(
     assert_eq!((mesh.key("a").expires(), mesh.key("a").previous().unwrap().until), (Some(at), at));
     assert_eq!(mesh.key("f").expires(), None);
 }
+
+#[test]
+fn a_rotation_records_its_overlap_and_an_older_export_is_told_the_fix() {
+    let mut mesh = Mesh::with(ACME);
+    mesh.mint("ci", 1);
+    let text = yaml::export(mesh.state.catalog()).to_string();
+    let record = mesh.run(mesh.rotating("ci", 2)).records[0].record().unwrap();
+    let overlap = record.changes[0].fields.iter().find(|field| field.field == "state.overlap_until").unwrap();
+    assert_eq!((&overlap.old, &overlap.new), (&json!(null), &json!("1970-01-01T00:00:09Z")));
+
+    mesh.run(mesh.rotating("ci", 3));
+    let (source, hash) = (SourceFile { name: "f".into(), text }, |_secret: &[u8]| KeyHash([0; 32]));
+    let faults = yaml::read(&[source], mesh.state.catalog(), &mesh.state.revoked(), &hash).unwrap_err();
+    assert!(faults[0].to_string().contains("to keep the key's current secret"), "{}", faults[0]);
+}

@@ -44,13 +44,13 @@ pub(crate) struct ListAuditArgs {
     /// Only records of this tenant
     #[arg(long)]
     pub(crate) tenant: Option<String>,
-    /// Only records of this actor: a certificate's name, user:ISSUER:SUBJECT or token:NAME
+    /// Only records of this actor: a name or subject, or in full user:ISSUER:SUBJECT or token:NAME
     #[arg(long)]
     pub(crate) actor: Option<String>,
-    /// Only this action, such as config.change, or all that begin with a word, such as config
+    /// Only this action, such as config.change, or a group, such as config or 'config.*'
     #[arg(long)]
     pub(crate) action: Option<String>,
-    /// Only changes of this object, such as 'key ci'
+    /// Only changes of this object, such as 'key ci', or of all with a name, such as ci
     #[arg(long)]
     pub(crate) object: Option<String>,
     /// Only records of this kind

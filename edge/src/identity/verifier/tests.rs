@@ -89,7 +89,10 @@ async fn a_token_leads_to_an_existing_app_and_shares_its_limiters_with_keys() {
     assert!(principal.may_use_model("tiny") && !principal.may_use_model("other"));
 
     let of_new_app = setup.token(1, "ann", "new");
-    assert_eq!(setup.resolve(&of_new_app).await, Err(AuthError::InvalidToken));
+    assert_eq!(
+        setup.resolve(&of_new_app).await,
+        Err(AuthError::InvalidToken(Some(jwt::TokenErrorKind::Unmapped)))
+    );
     let mut catalog = setup.catalog.clone();
     let app = App { name: "new".parse().unwrap(), ..catalog.apps.values().next().unwrap().clone() };
     catalog.apps.insert((app.tenant.clone(), app.name.clone()), app);
@@ -117,7 +120,7 @@ async fn a_remembered_token_ends_with_its_expiry_its_key_its_subject_and_its_iss
         setup.publish(setup.catalog.clone());
         assert_eq!(setup.verifier.confirm(Ok(caller), Some(&token)), Ok(caller));
         setup.publish(catalog);
-        assert_eq!(setup.verifier.confirm(Ok(caller), Some(&token)), Err(AuthError::InvalidToken));
+        assert_eq!(setup.verifier.confirm(Ok(caller), Some(&token)), Err(AuthError::InvalidToken(None)));
         assert_eq!(setup.verifier.snapshots.load().principal(&caller).is_some(), keeps_batches);
     }
 }

@@ -83,8 +83,10 @@ pub(crate) fn rejected(edge: &Edge, request: RequestId, rejection: &Rejection) {
         outcome: observe::outcome(rejection.code()),
         code: Some(public_name(rejection.code())),
         // An upstream's message may quote the request. The record of the admitted call has it without the quotes.
-        message: (!rejection.is_from_upstream())
-            .then(|| telemetry::redact::redact(rejection.message(), MAX_MESSAGE_CHARS)),
+        message: (!rejection.is_from_upstream()).then(|| match rejection.token_error() {
+            Some(reason) => format!("The JWT was refused for the reason `{}`.", reason.as_str()),
+            None => telemetry::redact::redact(rejection.message(), MAX_MESSAGE_CHARS),
+        }),
         ..FailureRecord::new(request, edge.host.wall(), edge.node.clone(), edge.region.clone())
     });
 }
