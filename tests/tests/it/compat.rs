@@ -10,6 +10,8 @@ use tests::until::until;
 
 const KEY: &str = "sk-compat-acme-00000000000000000000";
 const REVOKED_KEY: &str = "sk-compat-leaked-000000000000000000";
+/// The frozen usage would otherwise expire as it ages.
+const LONGEST_RETENTION: &str = "\n[usage]\nkeep_receipts_days = 3660\nkeep_hours_days = 3660\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_of_level_1_opens_with_its_catalog_ledger_and_usage() {
@@ -20,10 +22,16 @@ async fn data_of_level_1_opens_with_its_catalog_ledger_and_usage() {
     mesh.restart("edge-eu");
     let (client, url) = (mesh.client(), mesh.url("eu"));
     let status = async |key| client.ask(&url, get("/v1/models", key)).await.ok().map(|answer| answer.status);
-    until("the saved configuration", async || status(KEY).await.filter(|status| *status == 200)).await;
-    assert_eq!(status(REVOKED_KEY).await.unwrap(), 401);
+    // An edge without a configuration responds with 503 to every key.
+    until("the saved configuration", async || status(REVOKED_KEY).await.filter(|status| *status == 401))
+        .await;
+    // The frozen data is older than any `max_stale_s`. An unknown key would get 401.
+    assert_eq!(client.ask(&url, get("/v1/models", KEY)).await.unwrap().code(), "config_stale");
 
+    let config = mesh.node("central-eu").config.clone();
+    mesh::rewrite(&config, &(mesh::text(&config) + LONGEST_RETENTION));
     mesh.restart("central-eu");
+    until("the refreshed configuration", async || status(KEY).await.filter(|status| *status == 200)).await;
     let crashed = until("the receipts in the edge's spool", async || {
         let rows = query(&mesh, &["usage"])?;
         let row =
