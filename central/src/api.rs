@@ -117,6 +117,11 @@ pub struct ChangeResponse {
     pub text: String,
 }
 
+impl ChangeResponse {
+    /// The last line of `text` for a change that took effect within the current epoch.
+    pub const NO_NEW_EPOCH: &'static str = "the change is active; keys of the API change without a new epoch";
+}
+
 /// Request body of `POST /v1/rollback`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]

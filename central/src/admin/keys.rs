@@ -236,12 +236,18 @@ fn expiry(now: WallMs, at: Option<WallMs>, in_s: Option<u64>) -> Result<Option<W
             return Err(AdminError::unprocessable("give `expires` or `expires_in_s`, not both"));
         }
     };
-    if expires <= now || expires.since(now) > MAX_LIFETIME {
-        return Err(AdminError::unprocessable(
-            "the expiry must lie in the next 100 years; `expires` is in milliseconds since 1970",
-        ));
+    expiry_fault(now, expires).map_or(Ok(Some(expires)), |why| Err(AdminError::unprocessable(why)))
+}
+
+fn expiry_fault(now: WallMs, expires: WallMs) -> Option<&'static str> {
+    if expires > now {
+        (expires.since(now) > MAX_LIFETIME).then_some("the expiry must lie in the next 100 years")
+    } else if expires.as_millis() < now.as_millis() / 100 {
+        // Most likely a time in seconds.
+        Some("the expiry is in the past; `expires` is in milliseconds since 1970")
+    } else {
+        Some("the expiry is in the past; give a later time")
     }
-    Ok(Some(expires))
 }
 
 fn definition(request: &api::CreateKeyRequest, record: MintRecord) -> Result<KeyDefinition, AdminError> {
@@ -290,5 +296,12 @@ mod tests {
         assert_eq!(json!(defined.fields), json!({"name": "k", "tenant": "t", "app": "a"}));
         assert_eq!(json!(defined.budget), json!({"limit": 2.5, "unit": "usd", "window": "month"}));
         assert_eq!(defined.expires, Some(WallMs::from_millis(1_000)));
+    }
+
+    #[test]
+    fn a_past_expiry_names_the_unit_only_if_it_looks_like_seconds() {
+        let fault = |ms| expiry_fault(WallMs::from_millis(1_800_000_000_000), WallMs::from_millis(ms));
+        assert_eq!(fault(1_577_836_800_000), Some("the expiry is in the past; give a later time"));
+        assert!(fault(1_900_000_000).unwrap().contains("in milliseconds"));
     }
 }

@@ -65,7 +65,12 @@ impl AdminState {
             let planned =
                 planned.map_err(|rejection| unknown_if_unconfirmed(unconfirmed.as_ref(), rejection))?;
             let (command, text) = match planned {
-                ChangeStep::Propose(command, text) => (keys::without_epoch(command, &current), text),
+                ChangeStep::Propose(command, text) => match keys::without_epoch(command, &current) {
+                    command @ Command::ChangeKeys(_) => {
+                        (command, format!("{}\n{}\n", text.trim_end(), api::ChangeResponse::NO_NEW_EPOCH))
+                    }
+                    command => (command, text),
+                },
                 ChangeStep::Unchanged(text) => {
                     let changed = unconfirmed.is_some();
                     let text = unconfirmed.map_or(text, |last| last.text);

@@ -178,7 +178,8 @@ async fn a_tenants_admin_cannot_push_every_epoch_out_of_the_history() {
     assert_eq!(admin.post("/v1/apply", app(49)).await.0, 200);
     let mint = json!({"name": "minted", "tenant": "acme", "app": "web"});
     assert_eq!(tenant.post("/v1/keys", mint).await.0, 200);
-    assert_eq!(tenant.post("/v1/keys/minted/revoke", Value::Null).await.0, 200);
+    let revoked = tenant.post("/v1/keys/minted/revoke", Value::Null).await;
+    assert_response(revoked, 200, "without a new epoch", "a revocation");
     drop((tenant, admin));
     world.stop().await;
 }

@@ -73,7 +73,7 @@ pub(super) fn print_change(changed: &ChangeResponse, as_json: bool) -> CliResult
     }
     let text = changed.text.trim_end();
     print_plan(text);
-    if changed.changed {
+    if changed.changed && !text.ends_with(ChangeResponse::NO_NEW_EPOCH) {
         out::line(format_args!("epoch {} is now active", changed.epoch));
     } else if text.is_empty() {
         out::line(format_args!("nothing to change; epoch {} remains active", changed.epoch));
