@@ -15,7 +15,7 @@ use crate::ingress::headers::user_hash;
 const CHAT: &str = "/v1/chat/completions";
 
 async fn start() -> TwoEdgeSetup {
-    let setup = TwoEdgeSetup::start(PRICE).await;
+    let setup = TwoEdgeSetup::start(&format!("{PRICE}, output_cap: 9")).await;
     let jwks = jwt::write_key_set(&[TestSigner::new(1).public_key()]);
     let with_issuer = stage::catalog(&format!(
         "models: [{{name: m, replicas: [{{name: one, region: there, url: 'http://127.0.0.1:1'}}]}}]\n\
