@@ -101,7 +101,9 @@ fn catalog(url: &str) -> String {
         writeln!(yaml, "- {{name: faulty-{number}, base_url: \"{url}\", credential: sk-faulty}}").unwrap();
     }
     yaml.push_str("models:\n");
-    for (number, (fault, ..)) in TABLE.iter().enumerate() {
+    for (number, (fault, whole, _streamed)) in TABLE.iter().enumerate() {
+        // On a busy machine, short timeouts would also end the calls that must fail for another reason.
+        let ms = if matches!(whole, Refused(504, _)) { 1_000 } else { 10_000 };
         for (path, _) in PATHS {
             let served = match path {
                 "near" => format!("replicas: [{{name: a, region: eu, url: \"{url}\"}}]"),
@@ -113,8 +115,9 @@ fn catalog(url: &str) -> String {
                     yaml,
                     "- {{name: {path}-{number}-{kind}, upstream_model: \"{}\", price: {{input: 1, output: 2}}, context: 8192, \
                      output_cap: 64, {served}, \
-                     timeouts: {{connect_ms: 1000, first_byte_ms: 1000, idle_ms: 1000, total_ms: 5000}}}}",
-                    fault.model()
+                     timeouts: {{connect_ms: {ms}, first_byte_ms: {ms}, idle_ms: {ms}, total_ms: {}}}}}",
+                    fault.model(),
+                    5 * ms
                 )
                 .unwrap();
             }
