@@ -255,4 +255,4 @@ fn before(now: WallMs, retention: Duration) -> WallMs {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

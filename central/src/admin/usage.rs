@@ -29,6 +29,8 @@ const ROW_LIMITS: (usize, usize) = (1_000, 10_000);
 /// Default and maximum number of receipts per page.
 const RECEIPT_LIMITS: (usize, usize) = (100, 1_000);
 const DAY_MS: u64 = 24 * HOUR_MS;
+/// The dimensions that a tenant's members may not see, group by or filter by.
+const MESH_DIMENSIONS: [Dimension; 2] = [Dimension::Provider, Dimension::ProviderKey];
 
 /// The query parameters of both endpoints.
 #[derive(Debug, Default)]
@@ -88,7 +90,7 @@ pub(super) async fn totals(
     if pairs.is_empty() {
         return Ok(Json(api::UsageResponse::Lifetime(lifetime_totals(&admin, &reach).await?)));
     }
-    let params = UsageParams::parse(&pairs, admin.host.wall())?.within(&reach);
+    let params = UsageParams::parse(&pairs, admin.host.wall())?.authorized(&reach)?;
     if params.request.is_some() {
         return Err(AdminError::bad_request("request is only valid for GET /v1/receipts"));
     }
@@ -147,7 +149,7 @@ pub(super) async fn receipts(
     QueryParams(pairs): QueryParams,
 ) -> ApiResult<api::ReceiptsResponse> {
     let reach = by.grants.reach(Permission::ReadUsage);
-    let params = UsageParams::parse(&pairs, admin.host.wall())?.within(&reach);
+    let params = UsageParams::parse(&pairs, admin.host.wall())?.authorized(&reach)?;
     if !params.by.is_empty() {
         return Err(AdminError::bad_request("by is only valid for GET /v1/usage"));
     }
@@ -166,7 +168,10 @@ pub(super) async fn receipts(
     Ok(Json(api::ReceiptsResponse {
         unknown: filters::unknown(&admin, &reach, suspects).await?,
         missing_entries: missing_entries(&admin.usage.status()),
-        receipts: receipts.into_iter().map(|(edge, receipt)| receipt_row(edge, receipt)).collect(),
+        receipts: receipts
+            .into_iter()
+            .map(|(edge, receipt)| visible(&reach, receipt_row(edge, receipt)))
+            .collect(),
         next: next.map(|cursor| format!("{}.{}", cursor.at.as_millis(), cursor.place)),
     }))
 }
@@ -180,6 +185,18 @@ impl UsageParams {
                 .map_err(|why| AdminError::bad_request(format!("{name}={value}: {why}")))?;
         }
         Ok(params)
+    }
+
+    /// Refuses the dimensions that `reach` does not cover, and adds the tenant filter.
+    fn authorized(self, reach: &Reach) -> Result<Self, AdminError> {
+        let mut named = self.by.iter().chain(self.filter.equal.iter().map(|(dimension, _value)| dimension));
+        if let Some(hidden) = named.find(|one| *reach != Reach::Mesh && MESH_DIMENSIONS.contains(one)) {
+            return Err(AdminError::forbidden(format!(
+                "usage by {} needs a role for the whole mesh",
+                hidden.as_str()
+            )));
+        }
+        Ok(self.within(reach))
     }
 
     /// Adds the tenant filter.
@@ -290,6 +307,14 @@ fn start(number: &str, ms: u64) -> String {
     start.unwrap_or_else(|| number.to_owned())
 }
 
+/// Removes from a receipt what a tenant's members may not see.
+fn visible(reach: &Reach, mut row: api::ReceiptRow) -> api::ReceiptRow {
+    if *reach != Reach::Mesh {
+        row.values.extend(MESH_DIMENSIONS.map(|hidden| (hidden, None)));
+    }
+    row
+}
+
 fn receipt_row(edge: Name, receipt: Receipt) -> api::ReceiptRow {
     let dimensions = Dimensions::of(&receipt);
     let own_fields =
@@ -369,6 +394,27 @@ mod tests {
         assert_eq!(read("user", "ann").unwrap().filter.user, read("user", " ann ").unwrap().filter.user);
         assert!(read("request", "req_1").unwrap_err().contains("32 hexadecimal digits"));
         assert_eq!(read("by", "tenant,day").unwrap().by, [Dimension::Tenant, Dimension::Day]);
+    }
+
+    #[test]
+    fn a_tenant_sees_no_provider_or_provider_key() {
+        let tenant = Reach::Tenants(["acme".parse().unwrap()].into());
+        for (name, value) in
+            [("by", "app,provider"), ("by", "provider_key"), ("provider", "p"), ("provider_key", "")]
+        {
+            let params =
+                || UsageParams::parse(&[(name.to_owned(), value.to_owned())], WallMs::default()).unwrap();
+            assert!(params().authorized(&tenant).unwrap_err().message().contains("whole mesh"));
+            assert!(params().authorized(&Reach::Mesh).is_ok());
+        }
+        let shown = |reach: &Reach| {
+            let mut receipt = crate::usage::tests::receipt(1);
+            (receipt.provider, receipt.provider_key) = ("p".parse().ok(), "k".parse().ok());
+            let row = visible(reach, receipt_row("edge".parse().unwrap(), receipt));
+            MESH_DIMENSIONS.map(|dimension| row.values[&dimension].clone())
+        };
+        assert_eq!(shown(&tenant), [None, None]);
+        assert_eq!(shown(&Reach::Mesh), [Some("p".to_owned()), Some("k".to_owned())]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub(super) fn edge() -> Name {
     "edge".parse().unwrap()
 }
 
-fn receipt(n: u64) -> Receipt {
+pub(crate) fn receipt(n: u64) -> Receipt {
     Receipt {
         request: RequestId(u128::from(n) << 80 | 1),
         kind: ReceiptKind::Call,
