@@ -95,11 +95,11 @@ async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
         })
         .await;
         profile(&mesh, "regions: [us]").await;
-        assert!(
-            operate(&mesh, "placement apply --no-wait")
-                .unwrap()
-                .contains("wave 1: start m in us\nwave 2: stop m in eu")
-        );
+        // Placement leaves a region alone while it is down, as `eu` may still be after its edge's restart.
+        let moves = |plan: &String| plan.contains("wave 1: start m in us\nwave 2: stop m in eu");
+        until("a plan that moves it", async || operate(&mesh, "placement plan").ok().filter(moves)).await;
+        let applied = operate(&mesh, "placement apply --no-wait").unwrap();
+        assert!(moves(&applied), "{applied}");
         served_until(&mesh, &["eu v1 draining", "us v1 ready"]).await;
         profile(&mesh, "regions: [us], version: v2").await;
         served_until(&mesh, &["eu v1 draining", "us v2 ready"]).await;
