@@ -1,6 +1,11 @@
 //! The rules of the state machine, tested through `apply`.
 
-#![expect(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test helpers panic on failure")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "test helpers panic on failure"
+)]
 
 mod access;
 mod admin_tokens;
