@@ -1,6 +1,5 @@
-//! Benchmarks a route of 50 rules of ten kinds, none of which matches, so that every condition is evaluated. The
-//! best and the worst round are printed first, and the benchmark fails if the best one's 99th percentile exceeds 20 µs:
-//! a shared machine slows some rounds, but a tail of the code itself is in all. Criterion then reports the mean.
+//! Benchmarks a route of 50 rules of ten kinds, none of which matches, so that every condition is evaluated. The 99th
+//! percentile is printed first, and the benchmark fails if it exceeds 20 µs. Criterion then reports the mean.
 
 #![expect(
     clippy::unwrap_used,
@@ -19,9 +18,7 @@ use serde_json::json;
 use wire::catalog::policy::rule::{RouteRules, Rule};
 
 const RULES: usize = 50;
-const ROUNDS: usize = 20;
-/// Evaluations per round.
-const CALLS: usize = 50_000;
+const CALLS: usize = 100_000;
 const TARGET: Duration = Duration::from_micros(20);
 
 /// `#` becomes the rule's number.
@@ -79,17 +76,10 @@ fn evaluation(criterion: &mut Criterion) {
         evaluate();
         started.elapsed()
     };
-    let round = |_round| {
-        let mut times: Vec<_> = (0..CALLS).map(time).collect();
-        times.sort_unstable();
-        [99, 50].map(|percent| *times.get(CALLS * percent / 100).unwrap())
-    };
-    let rounds: Vec<_> = (0..ROUNDS).map(round).collect();
-    let (best, worst) = (*rounds.iter().min().unwrap(), *rounds.iter().max().unwrap());
-    for (name, [p99, median]) in [("best", best), ("worst", worst)] {
-        println!("{RULES} rules, {name} of {ROUNDS} rounds: median {median:?}, p99 {p99:?}");
-    }
-    let [p99, _median] = best;
+    let mut times: Vec<_> = (0..CALLS).map(time).collect();
+    times.sort_unstable();
+    let [median, p99] = [50, 99].map(|percent| *times.get(CALLS * percent / 100).unwrap());
+    println!("{RULES} rules: median {median:?}, p99 {p99:?}");
     assert!(p99 <= TARGET || cfg!(debug_assertions), "the target is {TARGET:?}");
     criterion.bench_function("50 rules", |bencher| bencher.iter(evaluate));
 }
