@@ -20,8 +20,7 @@ async fn a_server_is_out_after_three_failures_and_one_call_at_a_time_finds_out_w
     pair.sick.does(OOPS);
     pair.until_asked(3).await;
     assert_eq!(pair.world.edge.dispatcher.ejected_instances(), 1);
-    // Few requests, because they must all start within the first ejection time of a second.
-    pair.others_go_elsewhere(3).await;
+    pair.others_go_elsewhere(10).await;
 
     // After the ejection time one call probes the server, while others go elsewhere.
     pair.sick.does(Behaviour::Silent);
