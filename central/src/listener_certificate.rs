@@ -19,7 +19,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 pub struct CertificateFiles {
     /// The chain, beginning with the server's certificate.
     pub certificate: PathBuf,
-    /// Its private key, unencrypted.
+    /// The private key of the certificate, unencrypted.
     pub key: PathBuf,
 }
 

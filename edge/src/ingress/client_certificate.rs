@@ -33,7 +33,7 @@ const VERDICT_LIFETIME: Duration = Duration::from_secs(60);
 /// The reason why a certificate authenticates nobody.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CertificateRefusal {
-    /// Its validity has ended or has not begun.
+    /// The certificate has expired or is not yet valid.
     Expired,
     /// No key has one of its names, or no CA of that key's tenant signed it.
     Untrusted,

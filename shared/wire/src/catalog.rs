@@ -142,7 +142,7 @@ pub struct Key {
     /// Labels and routing settings. They take precedence over the app's.
     #[serde(default)]
     pub policy: base::Since<2, Option<Arc<policy::CallerPolicy>>>,
-    /// Its expiry, its replaced secret and its origin.
+    /// The key's expiry, replaced secret and origin.
     #[serde(default)]
     pub lifecycle: base::Since<2, Option<Arc<KeyLifecycle>>>,
 }
