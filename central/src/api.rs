@@ -16,6 +16,7 @@ mod registration;
 mod rollouts;
 mod route;
 mod sign_in;
+mod spend;
 mod usage;
 mod verification;
 
@@ -52,6 +53,7 @@ pub use route::RouteExplainRequest;
 pub use sign_in::{
     AdminTokenPage, AdminTokenRow, CreateAdminTokenRequest, CreatedAdminToken, SignInIssuer, SignInResponse,
 };
+pub use spend::{Currency, CurrencyRequest, CurrencyResponse, SpendReport, SpendRow, SpendStep, SpendTotal};
 pub use usage::{
     ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageResponse, UsageRow,
 };
