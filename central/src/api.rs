@@ -3,6 +3,7 @@
 
 mod acme;
 mod audit;
+mod console;
 mod credit;
 mod diagnostics;
 mod edit;
@@ -22,6 +23,10 @@ mod verification;
 
 pub use acme::CertificateRow;
 pub use audit::{AuditFormat, AuditPage};
+pub use console::{
+    ConsoleLink, ConsoleLinkRequest, ConsoleSession, ConsoleSessionRequest, ConsoleSignIn, OwnKey,
+    PlaygroundRequest, SignedOut,
+};
 pub use credit::{
     BudgetAccount, BudgetHolder, BudgetsResponse, CorrectionRequest, CrashRefundRequest, CrashRow,
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
