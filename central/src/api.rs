@@ -9,6 +9,7 @@ mod diagnostics;
 mod edit;
 mod identities;
 mod keys;
+mod live;
 mod me;
 mod objects;
 mod refusal;
@@ -38,6 +39,12 @@ pub use identities::{
 };
 pub use keys::{
     ApiKeyRow, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyPage, KeyState, RotateKeyRequest,
+};
+pub use live::{
+    AttentionItem, AttentionKind, AttentionSeverity, LiveCoordinates, LiveEdge, LiveFlow, LiveLink, LiveMark,
+    LiveMarkKind, LiveMember, LiveModel, LiveModelHealth, LiveModelRegion, LivePoint, LiveProvider,
+    LiveRegion, LiveRegionPoint, LiveRegionState, LiveSeries, LiveSpend, LiveSummary, LiveTenant,
+    LiveTraffic,
 };
 pub use me::{HeldRole, MeResponse};
 pub use objects::{ObjectChangeResponse, ObjectsResponse};
