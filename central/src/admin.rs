@@ -10,6 +10,7 @@ mod actor;
 mod audit;
 mod backup;
 mod bearer;
+mod budgets;
 mod catalog;
 mod connections;
 mod credit;
@@ -115,6 +116,7 @@ fn route_table() -> Routes {
     usage::routes(&mut routes);
     identities::routes(&mut routes);
     keys::routes(&mut routes);
+    budgets::routes(&mut routes);
     rollouts::routes(&mut routes);
     registration::routes(&mut routes);
     audit::routes(&mut routes);

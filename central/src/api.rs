@@ -12,6 +12,7 @@ mod keys;
 mod live;
 mod me;
 mod objects;
+mod propagation;
 mod refusal;
 mod regions;
 mod registration;
@@ -48,6 +49,7 @@ pub use live::{
 };
 pub use me::{HeldRole, MeResponse};
 pub use objects::{ObjectChangeResponse, ObjectsResponse};
+pub use propagation::{PropagationResponse, PropagationRow};
 pub use refusal::{RefusalBudget, RefusalLastGrant, RefusalResponse};
 pub use regions::{
     AutoPlacementRequest, FlowRow, LatchRow, PlacementResponse, PoolRow, ProposalResponse, RegionsResponse,

@@ -1,6 +1,7 @@
 //! Scans all ledger accounts in small batches, so that the scan does not delay applying the log. Per-user budgets may
 //! have a million accounts. Each account is read atomically.
 
+use base::BudgetId;
 use central_core::ledger::{BalanceScan, LeaseRow, LeaseScan, LedgerRow};
 
 use crate::consensus::Consensus;
@@ -10,7 +11,16 @@ const BATCH_SIZE: usize = 1_000;
 
 /// Returns the retained windows of every budget, oldest first.
 pub(crate) async fn rows(consensus: &Consensus) -> Vec<LedgerRow> {
-    let mut check = BalanceScan::default();
+    scan_rows(consensus, BalanceScan::default()).await
+}
+
+/// Returns the retained windows and the leases of one budget.
+pub(crate) async fn of_budget(consensus: &Consensus, budget: BudgetId) -> (Vec<LedgerRow>, Vec<LeaseRow>) {
+    let rows = scan_rows(consensus, BalanceScan::of(budget)).await;
+    (rows, scan_leases(consensus, LeaseScan::of(budget)).await)
+}
+
+async fn scan_rows(consensus: &Consensus, mut check: BalanceScan) -> Vec<LedgerRow> {
     while !consensus.read(|state| state.ledger().scan_balances(&mut check, BATCH_SIZE)) {
         tokio::task::yield_now().await;
     }
@@ -19,7 +29,10 @@ pub(crate) async fn rows(consensus: &Consensus) -> Vec<LedgerRow> {
 
 /// Returns all outstanding leases and credit requests.
 pub(crate) async fn leases(consensus: &Consensus) -> Vec<LeaseRow> {
-    let mut listing = LeaseScan::default();
+    scan_leases(consensus, LeaseScan::default()).await
+}
+
+async fn scan_leases(consensus: &Consensus, mut listing: LeaseScan) -> Vec<LeaseRow> {
     while !consensus.read(|state| state.ledger().scan_leases(&mut listing, BATCH_SIZE)) {
         tokio::task::yield_now().await;
     }

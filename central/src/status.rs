@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::level::FIRST_LEVEL;
-use base::{Epoch, ModelName, Name, RegionName, Revision, Role};
+use base::{Epoch, ModelName, Name, RegionName, Revision, Role, Stamp};
 use central_core::ledger::LedgerRow;
 use central_core::{EdgeNode, ReplicatedState};
 use futures_util::future::join_all;
@@ -87,6 +87,9 @@ struct EdgeView {
     /// not report it.
     #[serde(skip)]
     supported: u16,
+    /// The last change of the configuration that the edge has applied. Sent in a later frame, like `missing`.
+    #[serde(skip)]
+    stamp: Option<Stamp>,
 }
 
 /// The tokenizers that edges lack, by edge.
@@ -94,6 +97,9 @@ type MissingTokenizersByEdge = BTreeMap<Name, Vec<MissingTokenizer>>;
 
 /// Newest format level that each edge supports.
 type SupportedLevels = BTreeMap<Name, u16>;
+
+/// The last change of the configuration that each edge has applied.
+type AppliedStamps = BTreeMap<Name, Stamp>;
 
 impl StatusCollector {
     /// Serves another central node's status request.
@@ -110,10 +116,13 @@ impl StatusCollector {
         sender.send(FrameKind::RPC_REPLY, &view).await?;
         let supported: SupportedLevels =
             view.edges.iter().map(|edge| (edge.edge.clone(), edge.supported)).collect();
+        let stamps: AppliedStamps =
+            view.edges.iter().filter_map(|edge| Some((edge.edge.clone(), edge.stamp?))).collect();
         let missing = view.edges.into_iter().filter(|edge| !edge.missing.is_empty());
         let missing: MissingTokenizersByEdge = missing.map(|edge| (edge.edge, edge.missing)).collect();
         sender.send(FrameKind::RPC_REPLY, &missing).await?;
         sender.send(FrameKind::RPC_REPLY, &supported).await?;
+        sender.send(FrameKind::RPC_REPLY, &stamps).await?;
         sender.finish()?;
         sender.stopped().await;
         Ok(())
@@ -126,6 +135,7 @@ impl StatusCollector {
             health: attached.health,
             missing: attached.missing,
             supported: attached.supported,
+            stamp: attached.applied.map(|(stamp, _epoch)| stamp),
         };
         NodeView {
             level: self.host.formats().supported(),
@@ -157,6 +167,12 @@ impl StatusCollector {
                 let supported: SupportedLevels = frame.decode()?;
                 for edge in &mut view.edges {
                     edge.supported = supported.get(&edge.edge).copied().unwrap_or_default();
+                }
+            }
+            if let Some(frame) = receiver.recv().await? {
+                let stamps: AppliedStamps = frame.decode()?;
+                for edge in &mut view.edges {
+                    edge.stamp = stamps.get(&edge.edge).copied();
                 }
             }
             Ok::<_, MeshError>(view)
@@ -234,6 +250,24 @@ impl StatusCollector {
         // The work is interrupted only when the process ends.
         let budgets = self.host.compute(move || budgets(&catalog, &rows)).await.unwrap_or_default();
         api::StatusResponse { models, budgets, verifications, registered_replicas, ..status }
+    }
+
+    /// Which edges have applied the configuration up to `stamp`.
+    pub(crate) async fn propagation(&self, stamp: Stamp) -> Vec<api::PropagationRow> {
+        let (_members, views) = self.gather(&self.consensus.status()).await;
+        // An edge that has just moved to another node can be in two views.
+        let mut newest: BTreeMap<Name, Option<Stamp>> = BTreeMap::new();
+        for edge in views.into_iter().flat_map(|(_central, view)| view.edges) {
+            let known = newest.entry(edge.edge).or_default();
+            *known = (*known).max(edge.stamp);
+        }
+        let row = |(name, edge): (&Name, &EdgeNode)| api::PropagationRow {
+            edge: name.clone(),
+            region: edge.region.clone(),
+            applied: newest.get(name).copied().flatten().map(|applied| applied >= stamp),
+        };
+        self.consensus
+            .read(|state| state.registry().edges.iter().filter(|(_name, edge)| !edge.left).map(row).collect())
     }
 
     /// Describes the central node or attached edge that prevents raising the mesh to `level`, if there is one.

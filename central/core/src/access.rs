@@ -16,6 +16,5 @@ pub use epochs::visible_change_counts;
 pub use grants::{Grant, Grants, Permission, Principal, Reach, TokenIdentity};
 pub use rollback::{keep_withdrawn, rollback_errors};
 pub use tokens::{AdminToken, AdminTokenCommand, AdminTokenRejection, AdminTokens};
-pub(crate) use visibility::tenant_of_budget;
-pub use visibility::{is_visible, is_visible_id, is_visible_name, shown, tenant_of, view};
+pub use visibility::{is_visible, is_visible_id, is_visible_name, shown, tenant_of, tenant_of_budget, view};
 pub use widening::WiderAccess;

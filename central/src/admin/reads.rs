@@ -1,20 +1,19 @@
 //! Read-only admin handlers.
 
-use std::collections::BTreeMap;
-
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
-use base::{Amount, BudgetId, WindowId};
+use base::Revision;
 use central_core::access::{self, Permission, Reach};
-use central_core::ledger::{LeaseRow, Ledger, LedgerRow};
-use central_core::{EpochRecord, yaml};
-use wire::catalog::{Budget, BudgetMode, ObjectId};
+use central_core::ledger::{LeaseRow, LedgerRow};
+use central_core::{EpochRecord, ReplicatedState, yaml};
 
 use super::error::AdminError;
+use super::extract::QueryParams;
+use super::paging::QueryReader;
 use super::{ActorExtension, ApiResult, SharedState};
 use crate::api;
-use crate::{ledger_scan, status};
+use crate::ledger_scan;
 
 pub(super) async fn status(State(admin): SharedState) -> Result<Response, AdminError> {
     let status = admin.overview.status().await;
@@ -76,13 +75,33 @@ fn epoch_row(record: &EpochRecord) -> api::EpochRow {
     }
 }
 
-pub(super) async fn ledger(State(admin): SharedState) -> ApiResult<api::LedgerResponse> {
+pub(super) async fn ledger(
+    State(admin): SharedState,
+    QueryParams(parameters): QueryParams,
+) -> ApiResult<api::LedgerResponse> {
+    let mut query = QueryReader::new(parameters)?;
+    let only_unbalanced = query.take::<bool>("unbalanced")?.unwrap_or_default();
+    query.finish()?;
     admin.consensus.read_index().await?;
     let rows = ledger_scan::rows(&admin.consensus).await;
     Ok(Json(api::LedgerResponse {
         balanced: rows.iter().all(|row| row.balanced),
-        rows: rows.into_iter().map(ledger_row).collect(),
+        rows: rows.into_iter().filter(|row| !(only_unbalanced && row.balanced)).map(ledger_row).collect(),
     }))
+}
+
+pub(super) async fn propagation(
+    State(admin): SharedState,
+    QueryParams(parameters): QueryParams,
+) -> ApiResult<api::PropagationResponse> {
+    let mut query = QueryReader::new(parameters)?;
+    let revision = query.take::<u64>("revision")?;
+    query.finish()?;
+    admin.consensus.read_index().await?;
+    let mut stamp = admin.consensus.read(ReplicatedState::catalog_stamp);
+    stamp.revision = revision.map_or(stamp.revision, Revision);
+    let edges = admin.overview.propagation(stamp).await;
+    Ok(Json(api::PropagationResponse { revision: stamp.revision.0, edges }))
 }
 
 fn ledger_row(row: LedgerRow) -> api::LedgerRow {
@@ -106,99 +125,6 @@ fn ledger_row(row: LedgerRow) -> api::LedgerRow {
         corrected: row.corrected,
         left: row.left,
         balanced: row.balanced,
-    }
-}
-
-pub(super) async fn budgets(
-    State(admin): SharedState,
-    Extension(by): ActorExtension,
-) -> Result<Response, AdminError> {
-    admin.consensus.read_index().await?;
-    let rows = ledger_scan::rows(&admin.consensus).await.into_iter();
-    let open: BTreeMap<_, _> = rows.filter(|row| row.open).map(|row| (row.budget, row)).collect();
-    let mut holders: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for lease in ledger_scan::leases(&admin.consensus).await {
-        if lease.granted > lease.returned {
-            let of: &mut Vec<api::BudgetHolder> = holders.entry((lease.budget, lease.window)).or_default();
-            merge_holder(of, holder(lease));
-        }
-    }
-    // The ledger's clock does not advance while no edge reports.
-    let (catalog, now) =
-        admin.consensus.read(|state| (state.shared_catalog(), state.ledger().now().max(admin.host.wall())));
-    admin
-        .compute(move || {
-            let account = |budget: &Budget| {
-                let is_current = |row: &&LedgerRow| budget.window_end(row.window).is_none_or(|end| now < end);
-                let row = open.get(&budget.id).filter(is_current);
-                let since = row.map_or_else(|| budget.window_at(now), |row| row.window);
-                account(budget, since, row, holders.remove(&(budget.id, since)).unwrap_or_default())
-            };
-            let reach = by.grants.reach(Permission::ReadUsage);
-            let visible = (catalog.budgets.values()).filter(|budget| {
-                access::is_visible_id(&reach, &catalog, &ObjectId::Budget(budget.name.clone()))
-            });
-            Json(api::BudgetsResponse { budgets: visible.map(account).collect() }).into_response()
-        })
-        .await
-}
-
-/// The status of one account of a budget: the shared account, or an end user's.
-pub(super) fn account_status(ledger: &Ledger, budget: &Budget, account_id: BudgetId) -> api::BudgetAccount {
-    let row = ledger.current_row(account_id);
-    let since = row.as_ref().map_or_else(|| budget.window_at(ledger.now()), |row| row.window);
-    let is_open = |lease: &LeaseRow| lease.window == since && lease.granted > lease.returned;
-    let holders = ledger.leases_of(account_id).filter(is_open).map(holder).collect();
-    api::BudgetAccount { accounts: 1, ..account(budget, since, row.as_ref(), holders) }
-}
-
-fn account(
-    budget: &Budget,
-    since: WindowId,
-    row: Option<&LedgerRow>,
-    holders: Vec<api::BudgetHolder>,
-) -> api::BudgetAccount {
-    let of = |part: fn(&LedgerRow) -> Amount| row.map(part).unwrap_or_default();
-    let untouched = if budget.is_per_user() { Amount::ZERO } else { budget.limit };
-    api::BudgetAccount {
-        budget: budget.name.clone(),
-        scope: status::scope(&budget.scope),
-        unit: budget.unit,
-        window: budget.window,
-        soft: budget.mode != BudgetMode::Strict,
-        since,
-        until: budget.window_end(since),
-        accounts: row.map_or_else(|| u64::from(!budget.is_per_user()), |row| row.accounts),
-        limit: budget.limit,
-        spent: of(|row| row.spent),
-        held: of(|row| row.outstanding.saturating_add(row.orphaned)),
-        // A window without any credit request yet has its whole limit left.
-        remaining: row.map_or(untouched, |row| row.left),
-        debt: of(|row| row.overrun),
-        written_off: of(|row| row.written_off),
-        corrected: row.map(|row| row.corrected).unwrap_or_default(),
-        holders,
-    }
-}
-
-/// Adds an incarnation's credit to `holders`, summing over the accounts of all end users.
-fn merge_holder(holders: &mut Vec<api::BudgetHolder>, more: api::BudgetHolder) {
-    match holders.iter_mut().find(|known| (&known.edge, known.life) == (&more.edge, more.life)) {
-        Some(known) => {
-            known.granted = known.granted.saturating_add(more.granted);
-            known.held = known.held.saturating_add(more.held);
-        }
-        None => holders.push(more),
-    }
-}
-
-fn holder(lease: LeaseRow) -> api::BudgetHolder {
-    api::BudgetHolder {
-        edge: lease.edge,
-        life: lease.incarnation,
-        granted: lease.granted.saturating_sub(lease.returned),
-        held: if lease.lost { Amount::ZERO } else { lease.unspent },
-        lives: lease.is_active,
     }
 }
 

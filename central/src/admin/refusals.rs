@@ -9,9 +9,9 @@ use wire::catalog::Budget;
 use wire::control::NodeAddr;
 use wire::refusal::{BudgetAtRefusal, RefusalRecord};
 
+use super::budgets::account_status;
 use super::error::AdminError;
 use super::extract::PathParams;
-use super::reads::account_status;
 use super::tenant_filter::filter_search;
 use super::{Actor, ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;

@@ -13,9 +13,9 @@ use wire::control::{NodeAddr, StreamPurpose};
 use wire::explain::{AccountBalance, MAX_BODY_BYTES, RouteQuery, RouteReply};
 use wire::frame::FrameKind;
 
+use super::budgets::account_status;
 use super::error::AdminError;
 use super::extract::JsonBody;
-use super::reads::account_status;
 use super::tenant_filter::filter_explanation;
 use super::{ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api::RouteExplainRequest;

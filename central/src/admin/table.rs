@@ -29,6 +29,13 @@ fn configuration_routes(routes: &mut Routes) {
         .get("/v1/epochs", reads::epochs, ReadConfig)
         .describe("list_epochs", "Lists the retained epochs, at most 64, newest first.");
     routes
+        .get("/v1/propagation", reads::propagation, ReadConfig)
+        .describe(
+            "get_propagation",
+            "Lists which edges have every change of the configuration, keys included.",
+        )
+        .query::<u64>("revision", "The `revision` of an earlier response, to ignore the changes since then.");
+    routes
         .post("/v1/plan", catalog::plan, ChangeConfig)
         .describe("plan_files", "Returns the changes that applying the files would make, and their errors.")
         .takes::<api::ApplyRequest>()
@@ -92,12 +99,9 @@ fn cluster_routes(routes: &mut Routes) {
 
 fn ledger_routes(routes: &mut Routes) {
     routes
-        .get("/v1/budgets", reads::budgets, ReadUsage)
-        .describe("list_budget_accounts", "Lists each budget's open window, with the edges that hold credit.")
-        .returns::<api::BudgetsResponse>();
-    routes
         .get("/v1/ledger", reads::ledger, ReadMesh)
-        .describe("get_ledger", "Returns the totals of each budget window, and whether they balance.");
+        .describe("get_ledger", "Returns the totals of each budget window, and whether they balance.")
+        .query::<bool>("unbalanced", "Whether to list only the windows that do not balance.");
     routes
         .get("/v1/leases", reads::leases, ReadMesh)
         .describe("list_leases", "Lists the credit of each budget window at each incarnation of an edge.");

@@ -1,6 +1,6 @@
 //! Admin API types for budgets and for operators' credit decisions.
 
-use base::{Amount, Incarnation, Name, NanoUsd, Unit, WallMs, WindowId};
+use base::{Amount, Incarnation, Name, NanoUsd, TenantName, Unit, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Window;
 
@@ -9,6 +9,9 @@ use wire::catalog::Window;
 pub struct BudgetsResponse {
     /// One per budget, sorted by name.
     pub budgets: Vec<BudgetAccount>,
+    /// The `cursor` of the next page; absent on the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
 }
 
 /// A budget's open window, in the budget's unit. `limit = spent + held + remaining`, unless more than the limit is
@@ -17,6 +20,9 @@ pub struct BudgetsResponse {
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct BudgetAccount {
     pub budget: Name,
+    /// In the list of budgets: the tenant whose requests it pays for; absent for a budget of the mesh.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<TenantName>,
     /// Human-readable description of the calls that the budget covers.
     pub scope: String,
     pub unit: Unit,

@@ -134,6 +134,8 @@ async fn a_tenants_member_reads_only_its_own_part_of_the_mesh() {
     );
     assert_eq!((&shown["credentials"], shown["catalog"]["models"][0].get("provider")), (&json!([]), None));
     assert_eq!(names(&member.get("/v1/budgets").await["budgets"], "budget"), json!(["acme"]));
+    assert_eq!(names(&admin.get("/v1/budgets?cursor=acme").await["budgets"], "tenant"), json!([OTHER]));
+    assert_eq!(admin.get("/v1/ledger?unbalanced=true").await, json!({"balanced": true, "rows": []}));
     let epochs = member.get("/v1/epochs").await;
     assert_eq!(
         [names(&epochs, "epoch"), names(&epochs, "changes"), names(&epochs, "note")],

@@ -28,7 +28,9 @@ pub fn tenant_of<'a>(catalog: &'a Catalog, object: &'a CatalogObject) -> Option<
     }
 }
 
-pub(crate) fn tenant_of_budget<'a>(catalog: &'a Catalog, budget: &'a Budget) -> Option<&'a TenantName> {
+/// The tenant whose requests a budget pays for; `None` for a budget of the mesh.
+#[must_use]
+pub fn tenant_of_budget<'a>(catalog: &'a Catalog, budget: &'a Budget) -> Option<&'a TenantName> {
     match &budget.scope {
         BudgetScope::Tenant(tenant)
         | BudgetScope::App(tenant, _)

@@ -45,15 +45,25 @@ pub struct LeaseRow {
 /// A resumable scan of all leases. Each account is read atomically, but the ledger may change between accounts.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseScan {
+    /// Restricts the scan to one budget.
+    only: Option<BudgetId>,
     after: Option<ScanCursor>,
     /// The leases found so far, ordered by budget, user and window.
     pub rows: Vec<LeaseRow>,
 }
 
+impl LeaseScan {
+    /// A scan of one budget's leases.
+    #[must_use]
+    pub fn of(budget: BudgetId) -> Self {
+        Self { only: Some(budget), ..Self::default() }
+    }
+}
+
 impl Ledger {
     /// All leases, including holders that only request credit, ordered by budget, user and window.
     pub fn leases(&self) -> impl Iterator<Item = LeaseRow> {
-        self.accounts_after(None)
+        self.accounts_after(None, None)
             .flat_map(|(cursor, budget_accounts, account)| self.holders(cursor, budget_accounts, account))
     }
 
@@ -76,7 +86,9 @@ impl Ledger {
     /// Scans up to `max_accounts` more accounts. Returns whether the scan is complete.
     pub fn scan_leases(&self, listing: &mut LeaseScan, max_accounts: usize) -> bool {
         let (mut visited, mut after) = (0, listing.after);
-        for (cursor, budget_accounts, account) in self.accounts_after(listing.after).take(max_accounts) {
+        for (cursor, budget_accounts, account) in
+            self.accounts_after(listing.only, listing.after).take(max_accounts)
+        {
             listing.rows.extend(self.holders(cursor, budget_accounts, account));
             (visited, after) = (visited + 1, Some(cursor));
         }

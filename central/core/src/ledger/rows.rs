@@ -60,12 +60,20 @@ pub(super) type ScanCursor = (BudgetId, AccountSlot);
 /// A resumable scan of all balances. Each account is read atomically, but the ledger may change between accounts.
 #[derive(Clone, Debug, Default)]
 pub struct BalanceScan {
+    /// Restricts the scan to one budget.
+    only: Option<BudgetId>,
     after: Option<ScanCursor>,
     /// Rows by budget and window, summed over all users' accounts.
     rows: BTreeMap<(BudgetId, WindowId), LedgerRow>,
 }
 
 impl BalanceScan {
+    /// A scan of one budget's accounts.
+    #[must_use]
+    pub fn of(budget: BudgetId) -> Self {
+        Self { only: Some(budget), ..Self::default() }
+    }
+
     /// The retained windows of every budget, oldest first.
     #[must_use]
     pub fn rows(self) -> Vec<LedgerRow> {
@@ -92,7 +100,9 @@ impl Ledger {
     /// Scans up to `max_accounts` more accounts. Returns whether the scan is complete.
     pub fn scan_balances(&self, check: &mut BalanceScan, max_accounts: usize) -> bool {
         let (mut visited, mut after) = (0, check.after);
-        for (cursor, budget_accounts, account) in self.accounts_after(check.after).take(max_accounts) {
+        for (cursor, budget_accounts, account) in
+            self.accounts_after(check.only, check.after).take(max_accounts)
+        {
             let (_budget, (_user, window)) = cursor;
             let open = budget_accounts.open_window(self.now) == Some(window);
             check.add(row(budget_accounts, window, open, account, &self.edges));
@@ -102,13 +112,15 @@ impl Ledger {
         visited < max_accounts
     }
 
-    /// All accounts, or those after the cursor.
+    /// The accounts of all budgets or of `only` one, from the start or after the cursor.
     pub(super) fn accounts_after(
         &self,
+        only: Option<BudgetId>,
         after: Option<ScanCursor>,
     ) -> impl Iterator<Item = (ScanCursor, &BudgetAccounts, &LedgerAccount)> {
         let (first, slot) = after.unzip();
-        let budgets = self.budgets.iter_from(&first.unwrap_or_default());
+        let budgets = self.budgets.iter_from(&first.or(only).unwrap_or_default());
+        let budgets = budgets.take_while(move |(id, _accounts)| only.is_none_or(|only| **id == only));
         budgets.flat_map(move |(id, budget_accounts)| {
             let from = match slot {
                 Some(slot) if first == Some(*id) => Bound::Excluded(slot),
