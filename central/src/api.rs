@@ -16,6 +16,7 @@ mod propagation;
 mod refusal;
 mod regions;
 mod registration;
+mod requests;
 mod rollouts;
 mod route;
 mod sign_in;
@@ -59,6 +60,7 @@ pub use registration::{
     CreatedReplicaToken, RegisteredReplicaRow, ReplicaTokenRequest, ReplicaTokenRow,
     RevokeReplicaTokenRequest,
 };
+pub use requests::{RequestResponse, RequestSource, RequestsResponse, WithheldRequests};
 pub use rollouts::{
     PromoteRolloutRequest, RolloutCheckRow, RolloutShareRequest, RolloutStatus, RolloutsResponse,
     StartRolloutRequest,

@@ -7,6 +7,7 @@ pub mod failures;
 pub mod logs;
 pub mod metrics;
 pub mod names;
+pub mod recent;
 pub mod record;
 pub mod redact;
 pub mod trace;
