@@ -19,6 +19,7 @@ mod epoch_limit;
 mod error;
 mod extract;
 mod identities;
+mod inspect;
 mod json;
 mod keys;
 mod listener;
@@ -115,6 +116,7 @@ fn route_table() -> Routes {
     tokens::routes(&mut routes);
     usage::routes(&mut routes);
     identities::routes(&mut routes);
+    inspect::routes(&mut routes);
     keys::routes(&mut routes);
     budgets::routes(&mut routes);
     rollouts::routes(&mut routes);

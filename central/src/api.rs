@@ -8,6 +8,7 @@ mod credit;
 mod diagnostics;
 mod edit;
 mod identities;
+mod inspect;
 mod keys;
 mod live;
 mod me;
@@ -39,6 +40,7 @@ pub use edit::EditRequest;
 pub use identities::{
     CreatedToken, IssuerRequest, IssuerResponse, NodeRow, RevokeNodeRequest, TokenRequest, TokenRow,
 };
+pub use inspect::{EpochResponse, NodeCertificateRow, NodeCertificatesResponse, PresetsResponse};
 pub use keys::{
     ApiKeyRow, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyPage, KeyState, RotateKeyRequest,
 };
@@ -149,6 +151,9 @@ pub struct RollbackRequest {
     /// Confirms a rollback that gives back access, such as one that makes a private model public. Otherwise it gets 409.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restore_access: bool,
+    /// The epoch that the rollback was planned on. If the configuration was edited since, it gets 409.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base: Option<Epoch>,
 }
 
 /// Body of every error response.

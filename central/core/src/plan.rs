@@ -1,5 +1,6 @@
 //! The plan of a configuration change: a diff by object and field, with warnings.
 
+mod compare;
 pub mod credentials;
 pub mod edit;
 mod holds;
@@ -23,6 +24,7 @@ use crate::CredentialId;
 use crate::catalog::{CatalogProblem, IndexedCatalog, missing_credentials, references};
 use crate::rollouts;
 use crate::yaml::{ParsedConfig, PlainCredential, accounts, defaults, export_object};
+pub use compare::CatalogDiff;
 
 /// New objects whose fields a plan lists. Further new objects appear by name, since the files show their fields.
 const MAX_DETAILED_STEPS: usize = 10_000;

@@ -259,6 +259,10 @@ impl AdminState {
                     )));
                 }
             }
+            if let Some(base) = request.base.filter(|base| self.is_outdated(*base, current.epoch)) {
+                let message = format!("planned on epoch {base}, but the current epoch is {}", current.epoch);
+                return Err(AdminError::conflict(message));
+            }
             let command = Command::Rollback { base: current.epoch, to, by: by.name.clone() };
             Ok(ChangeStep::Propose(
                 command,
@@ -274,7 +278,7 @@ impl AdminState {
         &self,
         by: &Actor,
         current: &Arc<Catalog>,
-        api::RollbackRequest { to, restore_access }: api::RollbackRequest,
+        api::RollbackRequest { to, restore_access, .. }: api::RollbackRequest,
     ) -> Result<Option<(Catalog, String)>, AdminError> {
         let Some(mut content) = self.content(to).await? else { return Ok(None) };
         let (history, level) = self.consensus.read(|state| (state.history().clone(), state.level()));

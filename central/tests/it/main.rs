@@ -7,6 +7,7 @@
 mod acme;
 mod audit;
 mod configuration;
+mod inspect;
 mod levels;
 mod objects;
 mod roles;

@@ -130,7 +130,7 @@ pub(super) async fn rollback(
     restore_access: bool,
     as_json: bool,
 ) -> CliResult {
-    let request = RollbackRequest { to: Epoch(epoch), restore_access };
+    let request = RollbackRequest { to: Epoch(epoch), restore_access, base: None };
     let changed: ChangeResponse = admin.post("/v1/rollback", &request).await?;
     print_change(&changed, as_json)
 }
