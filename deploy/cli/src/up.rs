@@ -10,6 +10,7 @@ mod files;
 mod layout;
 mod ready;
 mod summary;
+mod traffic;
 mod upstream;
 mod wan;
 
@@ -39,9 +40,14 @@ pub(crate) fn run(arguments: &Up) -> CliResult {
         let _links = arguments.wan.then(|| wan::start(&layout)).transpose()?;
         let upstream = DemoUpstream::from_args(&host, arguments).await?;
         let (tokenizers, traces) = (arguments.tokenizers.as_deref(), arguments.traces.as_deref());
-        let mesh = files::write(&host, &layout, upstream.as_ref(), tokenizers, traces)?;
+        let mut mesh = files::write(&host, &layout, upstream.as_ref(), tokenizers, traces)?;
+        let traffic_rate = arguments.traffic.then_some(arguments.traffic_rate);
+        if arguments.traffic {
+            mesh.catalog.push_str(&traffic::catalog(&layout, &mesh.key, &mesh.provider_key));
+            disk::write(&layout.path("demo.yaml"), &mesh.catalog, disk::ReadAccess::Owner)?;
+        }
         let mut children = ChildProcesses::new(&layout, &mesh)?;
-        let setup = MeshSetup { layout: &layout, mesh: &mesh, upstream: upstream.as_ref() };
+        let setup = MeshSetup { layout: &layout, mesh: &mesh, upstream: upstream.as_ref(), traffic_rate };
         let result = serve(&host, &setup, &mut children, &signals.stop).await;
         out::stderr_line("stopping the mesh; press Ctrl-C again to kill its processes…");
         children.stop(&host, &signals.force).await;
@@ -59,6 +65,8 @@ struct MeshSetup<'a> {
     layout: &'a LocalMeshLayout,
     mesh: &'a files::GeneratedFiles,
     upstream: Option<&'a DemoUpstream>,
+    /// Requests per second of `--traffic`.
+    traffic_rate: Option<u16>,
 }
 
 async fn serve(
@@ -80,6 +88,10 @@ async fn serve(
     ready?;
     summary::mesh_info(setup.layout, setup.mesh, children)?;
     summary::print_next_steps(setup.layout, setup.mesh, children, setup.upstream, host.now().since(started));
+    let _traffic = setup.traffic_rate.map(|rate| {
+        out::line(format_args!("Sending about {rate} requests per second from four demo customers."));
+        traffic::start(host, setup.layout, &setup.mesh.key, rate)
+    });
     loop {
         tokio::select! {
             biased;

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::CONTEXT_TOKENS;
 use super::problem::DemoError;
+use super::{CACHED_MARKER, CONTEXT_TOKENS, FAIL_MARKER, FLAKY_MARKER};
 
 /// Maximum number of words echoed from the last user message. Long prompts thus produce long replies.
 const ECHO_WORDS: usize = 1_000;
@@ -21,8 +21,11 @@ pub(super) struct DemoChatRequest {
     pub(super) stream: bool,
     /// Whether the stream ends with a usage chunk.
     pub(super) include_usage: bool,
+    /// The chance of failure that the messages ask for.
+    pub(super) failure_percent: u64,
     max_tokens: u64,
     prompt_tokens: u64,
+    cached_tokens: u64,
     last_user_message: String,
 }
 
@@ -43,6 +46,7 @@ pub(super) struct DemoReply {
     tokens: Vec<String>,
     truncated: bool,
     prompt_tokens: u64,
+    cached_tokens: u64,
 }
 
 impl DemoChatRequest {
@@ -53,12 +57,20 @@ impl DemoChatRequest {
         let messages = request.get("messages").and_then(Value::as_array).filter(|list| !list.is_empty());
         let messages = messages
             .ok_or_else(|| DemoError::invalid_param("messages", "'messages' must be a list of messages."))?;
-        let mut prompt_tokens = 0u64;
+        let (mut prompt_tokens, mut cached_tokens, mut failure_percent) = (0u64, 0u64, 0);
         let mut last_user_message = String::new();
         for message in messages {
             let text = text(message)?;
             prompt_tokens =
                 prompt_tokens.saturating_add(MESSAGE_TOKENS).saturating_add(estimate_tokens(&text));
+            if text.contains(CACHED_MARKER) {
+                cached_tokens = cached_tokens.saturating_add(estimate_tokens(&text));
+            }
+            if text.contains(FAIL_MARKER) {
+                failure_percent = 100;
+            } else if text.contains(FLAKY_MARKER) {
+                failure_percent = failure_percent.max(50);
+            }
             if message.get("role").and_then(Value::as_str) == Some("user") {
                 last_user_message = text;
             }
@@ -71,8 +83,10 @@ impl DemoChatRequest {
             model: model.to_owned(),
             stream: flag(request.get("stream"), "stream")?,
             include_usage: flag(options, "stream_options")?,
+            failure_percent,
             max_tokens: max_tokens(request)?,
             prompt_tokens,
+            cached_tokens,
             last_user_message,
         })
     }
@@ -154,6 +168,7 @@ impl DemoReply {
             truncated: words.next().is_some(),
             tokens,
             prompt_tokens: request.prompt_tokens,
+            cached_tokens: request.cached_tokens,
         }
     }
 
@@ -225,7 +240,7 @@ impl DemoReply {
             "prompt_tokens": self.prompt_tokens,
             "completion_tokens": completion,
             "total_tokens": self.prompt_tokens.saturating_add(completion),
-            "prompt_tokens_details": {"cached_tokens": 0, "audio_tokens": 0},
+            "prompt_tokens_details": {"cached_tokens": self.cached_tokens, "audio_tokens": 0},
             "completion_tokens_details": {"reasoning_tokens": 0, "audio_tokens": 0},
         })
     }
@@ -269,6 +284,20 @@ mod tests {
         assert_eq!(truncated["choices"][0]["message"]["content"], "I am alder,");
         assert_eq!(truncated["choices"][0]["finish_reason"], "length");
         assert_eq!(truncated["usage"]["completion_tokens"], 3);
+    }
+
+    #[test]
+    fn markers_ask_for_failures_and_cached_input() {
+        let with = |marker: &str| {
+            let messages = json!([{"role": "system", "content": marker}, {"role": "user", "content": "hi"}]);
+            read(&json!({"model": "m", "messages": messages})).unwrap()
+        };
+        let chances = ["", CACHED_MARKER, FLAKY_MARKER, FAIL_MARKER].map(|text| with(text).failure_percent);
+        assert_eq!(chances, [0, 0, 50, 100]);
+        for (marker, cached) in [("plain", 0), (CACHED_MARKER, 4)] {
+            let usage = DemoReply::new(&with(marker), VOICE, 7, 1).usage();
+            assert_eq!(usage["prompt_tokens_details"]["cached_tokens"], cached);
+        }
     }
 
     #[test]

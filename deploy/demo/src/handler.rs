@@ -103,6 +103,10 @@ impl DemoHandler {
     async fn chat(self: Arc<Self>, request: &Map<String, Value>) -> Result<Response<Body>, DemoError> {
         let start = self.host.now();
         let chat = DemoChatRequest::parse(request)?;
+        if chat.failure_percent > 0 && self.host.random_u64() % 100 < chat.failure_percent {
+            self.host.sleep(self.options.first_token).await;
+            return Err(DemoError::overloaded());
+        }
         let server = ServerIdentity { name: &self.options.name, region: &self.options.region };
         let created_s = self.host.wall().as_millis() / 1_000;
         let reply = DemoReply::new(&chat, server, self.host.random_u64(), created_s);

@@ -26,6 +26,13 @@ use handler::DemoHandler;
 /// Context length in tokens; longer prompts are rejected.
 pub const CONTEXT_TOKENS: u64 = 8192;
 
+/// A chat request with this text in a message gets status 503.
+pub const FAIL_MARKER: &str = "[demo:fail]";
+/// A chat request with this text in a message gets status 503 half of the time.
+pub const FLAKY_MARKER: &str = "[demo:flaky]";
+/// The tokens of a message with this text are reported as cached input.
+pub const CACHED_MARKER: &str = "[demo:cached]";
+
 /// Time allowed for in-flight responses to finish after shutdown begins.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -62,11 +62,16 @@ impl DemoError {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed for this URL.")
     }
 
+    /// The failure that a marker in the prompt asks for.
+    pub(super) fn overloaded() -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "The server is overloaded. Please try again later.")
+    }
+
     /// The error response body.
     pub(super) fn body_json(&self) -> Value {
         json!({"error": {
             "message": self.message,
-            "type": "invalid_request_error",
+            "type": if self.status.is_server_error() { "server_error" } else { "invalid_request_error" },
             "param": self.param,
             "code": self.code,
         }})

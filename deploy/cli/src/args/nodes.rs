@@ -59,6 +59,13 @@ pub(crate) struct Up {
     /// Emulate intercontinental network latency between regions
     #[arg(long)]
     pub(crate) wan: bool,
+    /// Add demo customers and keep sending their requests
+    #[arg(long)]
+    pub(crate) traffic: bool,
+    /// Mean requests per second of --traffic, at most 1000
+    #[arg(long, value_name = "RATE", default_value_t = 20, requires = "traffic")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
+    pub(crate) traffic_rate: u16,
     /// URL of an OpenAI-compatible server to add as a provider; its models cost $0, so budgets do not limit them
     #[arg(long, value_name = "URL")]
     pub(crate) upstream: Option<String>,
