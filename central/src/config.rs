@@ -12,8 +12,8 @@ use std::time::Duration;
 use base::{Name, NodeId, RegionName, Role};
 use egress::Origin;
 use settings::{
-    FieldReader, HostPort, SettingError, SettingNode, SettingValue, address, collector, host_port,
-    list_faults, path, text, whole, word,
+    FieldReader, HostPort, SettingError, SettingNode, SettingValue, address, host_port, list_faults, path,
+    text, whole, word,
 };
 use wire::control::NodeAddr;
 
@@ -76,8 +76,8 @@ pub struct CentralConfig {
     pub seal_keys: Option<PathBuf>,
     /// PEM file of CAs to trust for providers, in addition to the public ones.
     pub upstream_authorities: Option<PathBuf>,
-    /// Base URL of an OTLP/HTTP collector for the spans of relayed calls; `None` disables export.
-    pub traces: Option<String>,
+    /// The collector for the spans of relayed calls; `None` disables export.
+    pub traces: Option<settings::CollectorConfig>,
     /// The members that bootstrap the cluster on its first start; empty on a node that is added later.
     pub members: Vec<InitialMember>,
     /// The longest round-trip time between two members, used until this node has measured it. Raft's timeouts derive
@@ -178,7 +178,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     let metrics = fields.mapping("metrics", |metrics| metrics.required("listen", address));
     let seal_keys = fields.optional("seal_keys", path);
     let upstream_authorities = fields.optional("upstream_authorities", path);
-    let traces = fields.mapping("traces", |traces| traces.required("endpoint", collector));
+    let traces = fields.mapping("traces", settings::CollectorConfig::read);
     let members = fields.mappings("members", member);
     let round_trip_ms = fields.or("round_trip_ms", whole::<u32>, DEFAULT_RTT_MS);
     let drain_s = fields.or("drain_s", whole::<u32>, 30);
@@ -362,7 +362,7 @@ mesh = "127.0.0.1:7001"
         assert_eq!((config.metrics, config.traces), (None, None));
         let traced = format!("{GOOD}[traces]\nendpoint = \"http://127.0.0.1:4318\"\n");
         let config = CentralConfig::parse("central.toml", &traced).unwrap();
-        assert_eq!(config.traces.as_deref(), Some("http://127.0.0.1:4318"));
+        assert_eq!(config.traces.unwrap().endpoint, "http://127.0.0.1:4318");
         let shorter = format!("{GOOD}[usage]\nkeep_receipts_days = 10\n");
         let config = CentralConfig::parse("central.toml", &shorter).unwrap();
         assert_eq!(config.clickhouse, None);
@@ -401,7 +401,7 @@ mesh = "127.0.0.1:7001"
             .replace("round_trip_ms = 80", "round_trip_ms = 8000")
             .replace("[admin]\nlisten = \"127.0.0.1:7101\"", "[admin]\nlisten = \"localhost\"")
             + "[[members]]\nid = 1\nname = \"c2\"\nregion = \"eu\"\nmesh = \"127.0.0.1:7001\"\n\
-               [traces]\nendpoint = \"https://127.0.0.1:4318\"\n[usage]\nkeep_receipts_days = 500\n";
+               [traces]\nendpoint = \"grpc://127.0.0.1:4317\"\n[usage]\nkeep_receipts_days = 500\n";
         let ConfigError(faults) = CentralConfig::parse("central.toml", &text).unwrap_err();
         let got: Vec<_> = faults.iter().map(ToString::to_string).collect();
         for expected in [

@@ -63,9 +63,8 @@ impl NodeMetrics {
         self.handles.exporter()
     }
 
-    /// The counter of spans dropped because the collector was too slow.
-    pub(crate) fn spans_dropped(&self) -> Counter {
-        self.handles.spans_dropped.clone()
+    pub(crate) fn traces(&self) -> telemetry::metrics::TraceMetrics {
+        self.handles.traces.clone()
     }
 
     pub(crate) fn vault(&self) -> telemetry::metrics::VaultMetrics {

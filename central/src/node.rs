@@ -18,7 +18,7 @@ use egress::{Egress, UpstreamTls};
 use futures_util::future::BoxFuture;
 use mesh::{CredentialsError, MeshEndpoint, MeshError, NodeCredentials, NodeIdentity};
 use runtime::{AbortOnDrop, Host, StopHandle, StopToken, StreamListener};
-use telemetry::trace::{self, TraceError, Tracer};
+use telemetry::trace::{self, Tracer};
 use tokio::sync::mpsc;
 use wal::WalError;
 use wire::control::NodeAddr;
@@ -94,7 +94,7 @@ pub enum CentralNodeError {
     Log(#[from] ConsensusStartError),
     /// Trace export cannot be set up.
     #[error("traces cannot be sent")]
-    Traces(#[from] TraceError),
+    Traces(#[from] egress::CollectorError),
     /// TLS cannot be set up.
     #[error("TLS cannot be set up: {0}")]
     Tls(String),
@@ -204,7 +204,7 @@ impl CentralNode {
             Consensus::start(host, options, &endpoint, central_core::ReplicatedState::default()).await?;
         let metrics = Arc::<NodeMetrics>::default();
         let (trace_stopper, until) = StopHandle::new();
-        let tracer = tracer(host, &config, &credentials.identity(), &metrics, until)?;
+        let tracer = tracer(host, &config, &credentials.identity(), &metrics, until).await?;
         let serving = egress_options(&credentials, &config, host).await?;
         let egress = Egress::new(host, egress::EgressOptions { tracer, keys: metrics.keys(), ..serving });
         let relay = ProviderRelay::new(&consensus, &egress, keys.clone());
@@ -318,21 +318,22 @@ fn initial_members(config: &CentralConfig) -> BTreeMap<NodeId, NodeAddr> {
     config.members.iter().map(|member| (member.id, member.addr.clone())).collect()
 }
 
-fn tracer(
+async fn tracer(
     host: &Host,
     config: &CentralConfig,
     identity: &NodeIdentity,
     metrics: &NodeMetrics,
     stop: StopToken,
 ) -> Result<Tracer, CentralNodeError> {
-    let Some(endpoint) = &config.traces else { return Ok(Tracer::default()) };
+    let Some(collector) = &config.traces else { return Ok(Tracer::default()) };
     let node = trace::TraceResource {
         service: "portolan-central",
         name: identity.node.to_string(),
         region: identity.region.to_string(),
         version: env!("CARGO_PKG_VERSION"),
     };
-    Ok(Tracer::otlp(host, endpoint, &node, metrics.spans_dropped(), stop)?)
+    let transport = egress::collector_transport(host, collector).await?;
+    Ok(Tracer::otlp(host, transport, &node, metrics.traces(), stop))
 }
 
 async fn egress_options(

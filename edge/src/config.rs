@@ -277,10 +277,12 @@ impl Default for RecordConfig {
 /// Trace export settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TracesConfig {
-    /// Root of an OTLP/HTTP collector.
-    pub endpoint: String,
+    /// The destination of spans.
+    pub collector: settings::CollectorConfig,
     /// Sampling rate, in thousandths, of calls that arrive without a trace context.
     pub sample_per_mille: u16,
+    /// The rate of new traces, per second, above which the sampling rate falls.
+    pub max_per_s: Option<u32>,
 }
 
 impl Config {

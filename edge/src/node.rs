@@ -10,6 +10,7 @@ pub(crate) mod peers;
 mod placement;
 mod sealed_file;
 mod start_gate;
+mod traces;
 pub(crate) mod upstreams;
 
 use std::net::SocketAddr;
@@ -27,7 +28,6 @@ use runtime::{Host, JoinError, Lock, StopHandle, StopToken, Task};
 use telemetry::failures::FailureLog;
 use telemetry::metrics::EdgeMetrics;
 use telemetry::record::CallRecorder;
-use telemetry::trace::{self, TraceError, Tracer};
 use tokio::sync::oneshot;
 use wal::WalError;
 
@@ -98,7 +98,7 @@ pub enum NodeError {
     Placement(String),
     /// Traces cannot be sent.
     #[error("traces cannot be sent")]
-    Traces(#[from] TraceError),
+    Traces(#[from] egress::CollectorError),
     /// The geolocation databases cannot be read, or DNS cannot be served.
     #[error(transparent)]
     Geo(#[from] geodns::GeoStartError),
@@ -224,7 +224,7 @@ impl BoundEdge {
         let bound = self.mesh_address()?;
         let Self { host, config, credentials, identity, listeners, endpoint, geo, gate } = self;
         let metrics = EdgeMetrics::new();
-        let tracer = tracer(&host, &config, &identity, &metrics, background)?;
+        let (tracer, trace_sampler) = traces::start(&host, &config, &identity, &metrics, background).await?;
         let (recorder, failures) = start_logs(&host, &config, &metrics, background);
         let snapshots = SnapshotStore::new(identity.region.clone());
         let (budgets, writer) = Budgets::open(&host, &config.data).await?;
@@ -267,7 +267,7 @@ impl BoundEdge {
             model_names: ModelNameLimiter::default(),
             sampling: config.record.sampling,
             tracer,
-            traced_per_mille: config.traces.as_ref().map_or(0, |traces| traces.sample_per_mille),
+            trace_sampler,
             rng: Rng::new(&host),
             stall_monitor: StallMonitor::default(),
             pending_settlements: WaitGroup::new(),
@@ -401,23 +401,6 @@ fn watch_tokenizers(edge: &Edge, dir: PathBuf, stop: StopToken) {
     let (host, snapshots, metrics) = (edge.host.clone(), edge.snapshots.clone(), edge.metrics.edge().clone());
     let following = edge.token_counter.clone().watch_files(host, dir, snapshots, metrics, stop);
     drop(edge.host.spawn("tokenizers", following));
-}
-
-fn tracer(
-    host: &Host,
-    config: &Config,
-    identity: &NodeIdentity,
-    metrics: &EdgeMetrics,
-    stop: &StopToken,
-) -> Result<Tracer, NodeError> {
-    let Some(traces) = &config.traces else { return Ok(Tracer::default()) };
-    let node = trace::TraceResource {
-        service: "portolan-edge",
-        name: identity.node.to_string(),
-        region: identity.region.to_string(),
-        version: env!("CARGO_PKG_VERSION"),
-    };
-    Ok(Tracer::otlp(host, &traces.endpoint, &node, metrics.spans_dropped.clone(), stop.clone())?)
 }
 
 async fn egress_options(

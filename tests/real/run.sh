@@ -129,7 +129,8 @@ spans() { # trace, the caller's span
         ours && $1 == "Parent" { above = $NF }
         ours && $1 == "ID" { id = $NF }
         ours && $1 == "Name" {
-            if (above in below) name[above] = name[above] "+" $NF; else name[above] = $NF
+            sub(/^[^:]*: */, "")
+            if (above in below) name[above] = name[above] "+" $0; else name[above] = $0
             below[above] = id
         }
         END { while (parent in below) { printf "%s ", name[parent]; parent = below[parent] } }'
@@ -148,9 +149,9 @@ traced() { # label, region, model, number of the trace, spans
     done
     verdict "traced, $1: $seen" "$([ "$seen" = "$5 " ] && echo 0 || echo 1)"
 }
-traced local eu smollm2-135m 1 "chat attempt upstream"
-traced "peer region" ap smollm2-135m 2 "chat attempt serve upstream"
-traced "relayed by central" us smollm2-relayed 3 "chat attempt serve upstream"
+traced local eu smollm2-135m 1 "chat attempt chat smollm2-135m"
+traced "peer region" ap smollm2-135m 2 "chat attempt serve chat smollm2-135m"
+traced "relayed by central" us smollm2-relayed 3 "chat attempt serve chat smollm2-relayed"
 
 echo "-- metrics at a real Prometheus"
 for region in eu us ap; do

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use settings::{FieldReader, SettingNode, SettingValue, address, collector, flag, host_port, path, whole};
+use settings::{FieldReader, SettingNode, SettingValue, address, flag, host_port, path, whole};
 use telemetry::record::{RecordSampling, RecordSink};
 use wire::catalog::Limits;
 
@@ -317,9 +317,10 @@ fn failure_bytes(value: &SettingValue) -> Result<usize, String> {
 }
 
 fn traces(fields: &mut FieldReader<'_, '_>) -> Option<TracesConfig> {
-    let endpoint = fields.required("endpoint", collector);
+    let collector = settings::CollectorConfig::read(fields);
     let sample = fields.or("sample_per_mille", per_mille, 1_000);
-    Some(TracesConfig { endpoint: endpoint?, sample_per_mille: sample? })
+    let max_per_s = fields.optional("max_per_s", |value| ranged(value, 1, 1_000_000).and_then(narrow));
+    Some(TracesConfig { collector: collector?, sample_per_mille: sample?, max_per_s: max_per_s? })
 }
 
 /// A time in milliseconds, up to a day.

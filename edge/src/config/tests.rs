@@ -40,7 +40,7 @@ fn tls_brings_http3_and_every_table_is_read() {
 #[test]
 fn every_fault_is_told_at_once_with_its_place_and_mend() {
     let text = "data = \"d\"\ncentral = []\ntypo = 1\n[mesh]\nlisten = \"localhost\"\n[[ingress]]\nhttp3 = true\n\
-                [guard]\nbody_bytes = \"much\"\n[traces]\nendpoint = \"https://collector\"\n";
+                [guard]\nbody_bytes = \"much\"\n[traces]\nendpoint = \"grpc://collector\"\n";
     let error = Config::parse("edge.toml", text).unwrap_err();
     let told = error.to_string();
     for expected in [

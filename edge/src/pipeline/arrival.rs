@@ -173,7 +173,8 @@ fn trace(edge: &Edge, headers: &HeaderMap) -> (TraceContext, Option<u64>) {
         Some(caller) => (caller, None),
         None => {
             let (wide, narrow) = (edge.rng.next_u128(), edge.rng.next_u64());
-            let sampled = edge.tracer.is_enabled() && narrow % 1_000 < u64::from(edge.traced_per_mille);
+            let sampled =
+                edge.tracer.is_enabled() && edge.trace_sampler.sample(&edge.tracer, narrow, edge.host.now());
             (TraceContext::root((wide, narrow), sampled), None)
         }
     }

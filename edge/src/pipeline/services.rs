@@ -8,7 +8,7 @@ use egress::MemoryBudget;
 use runtime::{Host, StopToken};
 use telemetry::failures::FailureLog;
 use telemetry::record::{CallRecorder, RecordSampling};
-use telemetry::trace::Tracer;
+use telemetry::trace::{TraceSampler, Tracer};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::budget::Budgets;
@@ -67,7 +67,7 @@ pub(crate) struct Edge {
     pub(crate) model_names: ModelNameLimiter,
     pub(crate) sampling: RecordSampling,
     pub(crate) tracer: Tracer,
-    pub(crate) traced_per_mille: u16,
+    pub(crate) trace_sampler: TraceSampler,
     pub(crate) rng: Rng,
     pub(crate) stall_monitor: StallMonitor,
     /// Cancelled calls that wait for the serving node's usage report before they settle.

@@ -30,6 +30,7 @@ pub mod progress;
 mod raw_object;
 pub mod shape;
 pub mod stops;
+pub mod summary;
 mod table;
 mod target;
 mod tree;

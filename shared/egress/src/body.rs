@@ -16,6 +16,7 @@ use crate::call::opaque::OpaqueStream;
 use crate::call::{AttemptProgress, ResponseContent};
 use crate::forward::ForwardedBody;
 use crate::pool::EgressState;
+use crate::spans::AttemptOutcome;
 use crate::transport::websocket::Uplink;
 
 /// How long to wait for the upstream's usage report after the finish reason, once the client has disconnected.
@@ -68,13 +69,14 @@ impl UpstreamBody {
         shared: &Arc<EgressState>,
         status: u16,
         content: ResponseContent,
-        attempt: AttemptProgress,
+        mut attempt: AttemptProgress,
         hops: Vec<Hop>,
     ) -> Self {
         let (content, ended) = match content {
             ResponseContent::Events(events) => (LocalContent::Events(events), None),
             ResponseContent::Opaque(opaque) => (LocalContent::Opaque(opaque), None),
             ResponseContent::Buffered(body, usage) => {
+                attempt.trace.iter_mut().for_each(|trace| trace.read_response(&body));
                 (LocalContent::Buffered(Some(body), usage), Some(shared.host.now()))
             }
         };
@@ -195,6 +197,9 @@ impl LocalBody {
             LocalContent::Events(events) => events.poll_next(cx),
             LocalContent::Opaque(opaque) => opaque.poll_next(cx),
         };
+        if let (Poll::Ready(Some(item)), Some(trace)) = (&next, &mut self.attempt.trace) {
+            trace.read_response(item);
+        }
         if matches!(next, Poll::Ready(None)) && self.ended.is_none() {
             self.ended = Some(self.shared.host.now());
         }
@@ -277,8 +282,9 @@ impl LocalBody {
 
 impl Drop for LocalBody {
     fn drop(&mut self) {
-        let (_outcome, code, _usage) = self.current_result();
-        self.attempt.finish(&self.shared.options.tracer, Some(self.status), code, self.end_time());
+        let (_outcome, error, usage) = self.current_result();
+        let outcome = AttemptOutcome { ended: self.end_time(), status: Some(self.status), error, usage };
+        self.attempt.finish(&self.shared.options.tracer, &outcome);
         if base::mutant!(CancelNotForwarded)
             && let LocalContent::Events(mut events) =
                 mem::replace(&mut self.content, LocalContent::Buffered(None, None))

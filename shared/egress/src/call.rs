@@ -65,7 +65,7 @@ pub(crate) struct AttemptProgress {
     /// The usage in a preamble that is being held back.
     pub(crate) usage: Option<Box<Usage>>,
     /// Set if the call is traced.
-    trace: Option<AttemptTrace>,
+    pub(crate) trace: Option<Box<AttemptTrace>>,
 }
 
 /// A successful response that has started.
@@ -115,7 +115,7 @@ struct ExchangeError {
 }
 
 impl AttemptProgress {
-    pub(crate) fn begin(permit: &InstancePermit, now: Mono, trace: Option<AttemptTrace>) -> Self {
+    pub(crate) fn begin(permit: &InstancePermit, now: Mono, trace: Option<Box<AttemptTrace>>) -> Self {
         let (upstream, key) = (permit.instance().spec.name.clone(), permit.key().cloned());
         Self {
             upstream,
@@ -135,17 +135,13 @@ impl AttemptProgress {
     }
 
     fn span(&self) -> Option<TraceContext> {
-        self.trace.as_ref().map(AttemptTrace::context)
+        self.trace.as_deref().map(AttemptTrace::context)
     }
 
     /// Exports the attempt's span, if the call is traced.
-    pub(crate) fn finish(&self, tracer: &Tracer, status: Option<u16>, error: Option<Code>, now: Mono) {
+    pub(crate) fn finish(&self, tracer: &Tracer, outcome: &AttemptOutcome) {
         if let Some(trace) = &self.trace {
-            trace.finish(
-                tracer,
-                &self.upstream,
-                AttemptOutcome { begun: self.started, ended: now, status, error },
-            );
+            trace.finish(tracer, self.first_byte, outcome);
         }
     }
 

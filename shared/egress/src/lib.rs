@@ -15,6 +15,7 @@
 mod batching;
 mod body;
 pub mod call;
+mod collector;
 mod credential;
 mod detour;
 mod exchange;
@@ -29,6 +30,7 @@ pub mod transport;
 
 pub use body::UpstreamBody;
 pub use call::api::target_of;
+pub use collector::{CollectorError, collector_transport};
 pub use credential::Credential;
 pub use detour::forward_detour;
 pub use dialect::ApiAdapter;
@@ -45,6 +47,7 @@ pub use pool::provider::{KeyModelSummary, KeySummary, UpstreamKey};
 pub use pool::{Egress, EgressOptions, Upstream};
 pub use provider::provider_upstreams;
 pub use replica::replica_upstream;
+pub use spans::gen_ai_provider;
 pub use transport::fetch::{FetchError, fetch};
 pub use transport::origin::{Origin, ParseOriginError};
 pub use transport::proxy::{ProxyError, check_proxy_variables};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Blame, Code, Elsewhere, Mono, Since, Usage};
+use telemetry::trace::TraceContext;
 use upstream::{KeyBlock, KeyBlockReason};
 use wire::call::{AttemptNote, CallFailure, CallHead, CallPurpose, CallTail, Hop, ServeAt};
 use wire::ledger::Outcome;
@@ -15,14 +16,14 @@ use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
 use crate::pool::waiting::{SlotRequest, TriedTargets};
 use crate::pool::{EgressState, SlotResult};
-use crate::spans::AttemptTrace;
+use crate::spans::{AttemptOutcome, AttemptTrace};
 use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse};
 
 /// The attempts of one call so far.
 struct AttemptHistory<'a> {
     shared: &'a EgressState,
     /// Set if this node traces the call.
-    trace: Option<AttemptTrace>,
+    trace: Option<TraceContext>,
     tried: TriedTargets,
     /// The attempt in progress.
     current: Option<AttemptProgress>,
@@ -85,7 +86,8 @@ impl Egress {
                 SlotResult::Acquired(permit) => permit,
                 unavailable => return Err(history.into_error(&unavailable)),
             };
-            let (instance, attempt_progress) = (Arc::clone(permit.instance()), history.begin(&permit, now));
+            let (instance, attempt_progress) =
+                (Arc::clone(permit.instance()), history.begin(&call, &permit, now));
             let error = match attempt.run(permit, attempt_progress).await {
                 Ok(response) => return Ok(self.reply(response, history.into_attempts())),
                 Err(error) => error,
@@ -123,7 +125,7 @@ impl<'a> AttemptHistory<'a> {
     fn new(shared: &'a EgressState, call: &CallHead, progress: Option<&'a mut CallProgress>) -> Self {
         Self {
             shared,
-            trace: AttemptTrace::for_call(&shared.options.tracer, call),
+            trace: shared.options.tracer.sampled_context(call.traceparent.as_deref()),
             tried: TriedTargets::default(),
             current: None,
             hops: Vec::new(),
@@ -135,8 +137,9 @@ impl<'a> AttemptHistory<'a> {
         }
     }
 
-    fn begin(&mut self, permit: &InstancePermit, now: Mono) -> &mut AttemptProgress {
-        let trace = self.trace.as_ref().map(|trace| trace.nth(self.hops.len() + 1));
+    fn begin(&mut self, call: &CallHead, permit: &InstancePermit, now: Mono) -> &mut AttemptProgress {
+        let (number, upstream) = (self.hops.len() + 1, &permit.instance().spec);
+        let trace = self.trace.map(|parent| AttemptTrace::begin(parent, number, call, upstream, now));
         self.current.insert(AttemptProgress::begin(permit, now, trace))
     }
 
@@ -176,13 +179,20 @@ impl<'a> AttemptHistory<'a> {
                 request_id,
             });
         }
-        self.record_hop(&error.progress, error.status, error.verdict.code);
+        self.record_hop(&error.progress, error.status, error.verdict.code, error.usage);
         self.last = Some(error);
     }
 
-    fn record_hop(&mut self, attempt_progress: &AttemptProgress, status: Option<u16>, code: Code) {
+    fn record_hop(
+        &mut self,
+        attempt_progress: &AttemptProgress,
+        status: Option<u16>,
+        code: Code,
+        usage: Option<Usage>,
+    ) {
         let (options, now) = (&self.shared.options, self.shared.host.now());
-        attempt_progress.finish(&options.tracer, status, Some(code), now);
+        attempt_progress
+            .finish(&options.tracer, &AttemptOutcome { ended: now, status, error: Some(code), usage });
         self.hops.push(attempt_progress.hop(&options.node, Err(code), now));
     }
 
@@ -239,7 +249,7 @@ impl Drop for AttemptHistory<'_> {
         if let Some(attempt_progress) = self.current.take() {
             usage = attempt_progress.usage.as_deref().copied();
             self.reached |= attempt_progress.reached_upstream();
-            self.record_hop(&attempt_progress, None, Code::CallerGone);
+            self.record_hop(&attempt_progress, None, Code::CallerGone, usage);
         }
         if let Some(progress) = self.progress.take() {
             *progress = CallProgress::Known(CallTail {

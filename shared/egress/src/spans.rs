@@ -3,71 +3,155 @@
 
 use std::mem;
 
-use base::{Code, ModelName, Mono, Name};
+use base::{Code, Mono, Usage};
+use bytes::Bytes;
+use dialect::summary::ResponseSummary;
 use runtime::Host;
-use telemetry::trace::{FinishedSpan, SpanRole, TraceContext, Tracer};
-use wire::call::CallHead;
+use telemetry::trace::{AttributeValue, FinishedSpan, SpanRole, TraceContext, Tracer, usage_attributes};
+use wire::call::{CallHead, ServeAt};
+use wire::catalog::{Dialect, Operation};
 
-use crate::Egress;
+use crate::{Egress, Upstream};
 
-/// The duration and result of one attempt, as its span records them.
+/// The values of `gen_ai.provider.name` that OpenTelemetry defines, by the domain of the provider's API.
+const PROVIDER_DOMAINS: [(&str, &str); 14] = [
+    ("anthropic.com", "anthropic"),
+    ("cohere.com", "cohere"),
+    ("deepseek.com", "deepseek"),
+    ("generativelanguage.googleapis.com", "gcp.gemini"),
+    ("googleapis.com", "gcp.vertex_ai"),
+    ("groq.com", "groq"),
+    ("mistral.ai", "mistral_ai"),
+    ("ml.cloud.ibm.com", "ibm.watsonx.ai"),
+    ("openai.azure.com", "azure.ai.openai"),
+    ("cognitiveservices.azure.com", "azure.ai.openai"),
+    ("ai.azure.com", "azure.ai.inference"),
+    ("openai.com", "openai"),
+    ("perplexity.ai", "perplexity"),
+    ("x.ai", "x_ai"),
+];
+
+/// The `gen_ai.provider.name` of an upstream: by its `host` if that is a known provider's, and otherwise by its API.
+#[must_use]
+pub fn gen_ai_provider(dialect: Dialect, host: &str) -> &'static str {
+    let is_in =
+        |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    if let Some((_domain, name)) = PROVIDER_DOMAINS.into_iter().find(|(domain, _name)| is_in(domain)) {
+        return name;
+    }
+    if host.starts_with("bedrock") && (is_in("amazonaws.com") || is_in("api.aws")) {
+        return "aws.bedrock";
+    }
+    match dialect {
+        Dialect::Openai | Dialect::Responses => "openai",
+        Dialect::Anthropic => "anthropic",
+        Dialect::Gemini => "gcp.gen_ai",
+        Dialect::Bedrock => "aws.bedrock",
+        Dialect::Cohere => "cohere",
+        Dialect::Ollama => "ollama",
+        Dialect::Kserve | Dialect::KserveGrpc | Dialect::Triton | Dialect::TritonGrpc => "kserve",
+        Dialect::Mapped => "custom",
+    }
+}
+
+/// The result of one attempt, as its span records it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AttemptOutcome {
-    pub(crate) begun: Mono,
     pub(crate) ended: Mono,
     /// The upstream's HTTP status, if a response arrived.
     pub(crate) status: Option<u16>,
     pub(crate) error: Option<Code>,
+    /// The usage that the upstream reported.
+    pub(crate) usage: Option<Usage>,
 }
 
-/// The position of an upstream attempt in its call's trace.
+/// The span of an upstream attempt in progress. It follows OpenTelemetry's conventions for generative AI clients.
 #[derive(Clone, Debug)]
 pub(crate) struct AttemptTrace {
-    context: TraceContext,
-    parent: u64,
-    model: ModelName,
+    span: FinishedSpan,
+    is_stream: bool,
+    /// `None` if the operation's responses have no id, model or finish reason.
+    response: Option<ResponseSummary>,
 }
 
 impl AttemptTrace {
-    /// Returns `None` unless the call is sampled and this node exports traces.
-    pub(crate) fn for_call(tracer: &Tracer, call: &CallHead) -> Option<Self> {
-        let context = tracer.sampled_context(call.traceparent.as_deref())?;
-        Some(Self { context, parent: context.span, model: call.model.clone() })
-    }
-
-    /// The `n`th attempt of the call.
-    pub(crate) fn nth(&self, n: usize) -> Self {
-        let n = u16::try_from(n).unwrap_or(u16::MAX);
-        Self { context: self.context.nth(n), ..self.clone() }
+    /// Starts the span of the `n`th attempt under `parent`.
+    pub(crate) fn begin(
+        parent: TraceContext,
+        n: usize,
+        call: &CallHead,
+        upstream: &Upstream,
+        now: Mono,
+    ) -> Box<Self> {
+        let operation = if call.operation == Operation::Completions {
+            "text_completion"
+        } else {
+            call.operation.as_str()
+        };
+        let mut attributes: Vec<(&'static str, AttributeValue)> = vec![
+            ("gen_ai.operation.name", operation.into()),
+            ("gen_ai.provider.name", gen_ai_provider(upstream.dialect, upstream.origin.host()).into()),
+            ("gen_ai.request.model", call.model.to_string().into()),
+            ("gen_ai.request.stream", AttributeValue::Flag(call.stream)),
+            ("server.address", upstream.origin.host().to_owned().into()),
+            ("server.port", i64::from(upstream.origin.port()).into()),
+            ("portolan.upstream", upstream.name.to_string().into()),
+        ];
+        if upstream.at == ServeAt::Provider {
+            attributes.push(("portolan.provider", upstream.name.to_string().into()));
+        }
+        let span = FinishedSpan {
+            context: parent.nth(u16::try_from(n).unwrap_or(u16::MAX)),
+            parent: Some(parent.span),
+            name: format!("{operation} {}", call.model).into(),
+            role: SpanRole::Client,
+            started: now,
+            ended: now,
+            attributes,
+            error: None,
+        };
+        let has_summary =
+            matches!(call.operation, Operation::Chat | Operation::Completions | Operation::Embeddings);
+        Box::new(Self { span, is_stream: call.stream, response: has_summary.then(ResponseSummary::default) })
     }
 
     /// The trace context sent to the upstream.
     pub(crate) const fn context(&self) -> TraceContext {
-        self.context
+        self.span.context
+    }
+
+    /// Reads a whole response, or complete events of a stream.
+    pub(crate) fn read_response(&mut self, item: &Bytes) {
+        match &mut self.response {
+            Some(response) if self.is_stream => response.read_events(item),
+            Some(response) => response.read_body(item),
+            None => {}
+        }
     }
 
     /// Exports the attempt's span.
-    pub(crate) fn finish(
-        &self,
-        tracer: &Tracer,
-        upstream: &Name,
-        AttemptOutcome { begun: started, ended, status, error }: AttemptOutcome,
-    ) {
-        let mut attributes = vec![
-            ("portolan.upstream", upstream.to_string().into()),
-            ("gen_ai.request.model", self.model.to_string().into()),
-        ];
-        attributes.extend(status.map(|status| ("http.response.status_code", i64::from(status).into())));
-        tracer.finish(FinishedSpan {
-            context: self.context,
-            parent: Some(self.parent),
-            name: "upstream",
-            role: SpanRole::Client,
-            started,
-            ended,
-            attributes,
-            error: error.map(Code::as_str),
-        });
+    pub(crate) fn finish(&self, tracer: &Tracer, first_byte: Option<Mono>, outcome: &AttemptOutcome) {
+        let mut span = FinishedSpan {
+            ended: outcome.ended,
+            error: outcome.error.map(Code::as_str),
+            ..self.span.clone()
+        };
+        let attributes = &mut span.attributes;
+        attributes
+            .extend(outcome.status.map(|status| ("http.response.status_code", i64::from(status).into())));
+        attributes.extend(outcome.usage.iter().flat_map(usage_attributes));
+        if let Some(at) = first_byte.filter(|_at| self.is_stream) {
+            let seconds = at.since(self.span.started).as_secs_f64();
+            attributes.push(("gen_ai.response.time_to_first_chunk", AttributeValue::Float(seconds)));
+        }
+        if let Some(ResponseSummary { id, model, finish_reasons, .. }) = self.response.clone() {
+            attributes.extend(id.map(|id| ("gen_ai.response.id", id.into())));
+            attributes.extend(model.map(|model| ("gen_ai.response.model", model.into())));
+            if !finish_reasons.is_empty() {
+                attributes.push(("gen_ai.response.finish_reasons", AttributeValue::Texts(finish_reasons)));
+            }
+        }
+        tracer.finish(span);
     }
 }
 
@@ -90,7 +174,7 @@ impl ServerSpan {
         let span = FinishedSpan {
             context,
             parent: Some(parent_context.span),
-            name: "serve",
+            name: "serve".into(),
             role: SpanRole::Server,
             started: now,
             ended: now,
@@ -115,5 +199,25 @@ impl Drop for ServerSpan {
     fn drop(&mut self) {
         let attributes = mem::take(&mut self.span.attributes);
         self.tracer.finish(FinishedSpan { ended: self.host.now(), attributes, ..self.span.clone() });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_provider_is_named_by_its_domain_and_otherwise_by_its_api() {
+        for (dialect, host, name) in [
+            (Dialect::Openai, "api.groq.com", "groq"),
+            (Dialect::Openai, "acme.openai.azure.com", "azure.ai.openai"),
+            (Dialect::Gemini, "generativelanguage.googleapis.com", "gcp.gemini"),
+            (Dialect::Anthropic, "us-east5-aiplatform.googleapis.com", "gcp.vertex_ai"),
+            (Dialect::Anthropic, "bedrock-runtime.us-east-1.amazonaws.com", "aws.bedrock"),
+            (Dialect::Openai, "api.minimax.ai", "openai"),
+            (Dialect::Anthropic, "10.0.0.7", "anthropic"),
+        ] {
+            assert_eq!(gen_ai_provider(dialect, host), name, "{host}");
+        }
     }
 }

@@ -3,6 +3,7 @@
 mod auth;
 mod batching;
 mod cancelling;
+mod collector;
 mod content;
 mod dialects;
 mod failing;

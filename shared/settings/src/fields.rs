@@ -340,25 +340,6 @@ pub fn address(value: &SettingValue) -> Result<SocketAddr, String> {
     })
 }
 
-/// Parses the base URL of an OTLP/HTTP collector. Only cleartext is supported: the collector runs beside the node and
-/// encrypts onward traffic.
-///
-/// # Errors
-/// A message with the problem and a hint.
-pub fn collector(value: &SettingValue) -> Result<String, String> {
-    let given = text(value)?;
-    let uri = given.parse::<http::Uri>().ok();
-    let good = uri.is_some_and(|uri| {
-        uri.scheme() == Some(&http::uri::Scheme::HTTP) && uri.host().is_some() && uri.query().is_none()
-    });
-    if good {
-        Ok(given)
-    } else {
-        Err("is not a collector URL; give the root of its OTLP/HTTP endpoint, such as http://127.0.0.1:4318"
-            .to_owned())
-    }
-}
-
 /// Parses a boolean.
 ///
 /// # Errors

@@ -3,6 +3,7 @@
 //! An error reads `file:line:column: field: problem and hint`. Unknown fields are errors. Numbers keep their original
 //! digits, so money never passes through a float. This crate does no file I/O.
 
+mod collector;
 pub mod decimal;
 mod error;
 mod escape;
@@ -15,11 +16,11 @@ mod toml_file;
 mod value;
 mod yaml;
 
+pub use collector::{CollectorConfig, collector_header};
 pub use error::{SettingError, list as list_faults};
 pub use escape::escape_controls;
 pub use fields::{
-    FieldReader, SettingNode, ValueParser, address, collector, dollars, flag, number, path, positive, text,
-    whole, word,
+    FieldReader, SettingNode, ValueParser, address, dollars, flag, number, path, positive, text, whole, word,
 };
 pub use host::{HostPort, host_port};
 pub use redact::{redact, redact_stable};

@@ -19,6 +19,7 @@ mod rules;
 mod runtime;
 mod shadow;
 mod store;
+mod traces;
 mod vault;
 mod verification;
 
@@ -37,6 +38,7 @@ pub use rollouts::{RolloutArmMetrics, RolloutMetrics};
 pub use rules::RuleMetrics;
 pub use shadow::{ShadowMeasures, ShadowMetrics};
 pub use store::StoreMetrics;
+pub use traces::TraceMetrics;
 pub use vault::VaultMetrics;
 pub use verification::VerificationMetrics;
 

@@ -66,6 +66,8 @@ metrics! {
     UNSETTLED_DROPS = "portolan_unsettled_drops", "Holds that were dropped without a settlement and charged in full";
     RECORDS_DROPPED = "portolan_records_dropped", "Call records dropped because their sink could not keep up";
     SPANS_DROPPED = "portolan_spans_dropped", "Trace spans dropped because the collector could not keep up";
+    SPANS_EXPORTED = "portolan_spans_exported", "Trace spans that the collector accepted";
+    TRACES_SKIPPED = "portolan_traces_skipped", "Requests that sampling left untraced because of the request rate or a slow collector";
     INSTANCES_EJECTED = "portolan_upstreams_out", "Model servers ejected by their circuit breaker";
     TOKENIZERS_MISSING = "portolan_tokenizers_missing", "Tokenizers that models reference and this node lacks, so that their calls are bounded by byte count; see `portolan status` and the log for the cause and the fix";
     LEASE_WAITS = "portolan_lease_waits", "Calls that had to wait for credit, by result (granted, refused)";

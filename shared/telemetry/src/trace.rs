@@ -4,22 +4,23 @@
 //! A propagated `traceparent` always names a span that exists. A node that traces a call sends its own span. A node
 //! that does not (no collector, or not sampled) passes on the header that it received.
 
+mod encode;
 mod export;
+mod sampling;
 
+use std::borrow::Cow;
 use std::fmt;
-use std::time::Duration;
 
-use base::Mono;
-use opentelemetry::{KeyValue, Value};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
-use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::trace::SpanExporter as _;
-use prometheus_client::metrics::counter::Counter;
+use base::{Mono, Tokens, Usage};
 use runtime::{Host, StopToken};
 use tokio::sync::mpsc;
 
+use crate::metrics::TraceMetrics;
+pub use export::{ExportError, SpanTransport};
+pub use sampling::TraceSampler;
+
 /// Maximum spans queued for the exporter. Further spans are dropped and counted.
-const QUEUE_CAPACITY: usize = 4_096;
+const QUEUE_CAPACITY: usize = 16_384;
 
 /// The trace id, span id and sampling flag of a span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +95,47 @@ pub enum SpanRole {
     Internal,
 }
 
+/// The value of a span attribute.
+#[derive(Clone, Debug, PartialEq)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub enum AttributeValue {
+    Text(Cow<'static, str>),
+    Texts(Vec<String>),
+    Integer(i64),
+    Float(f64),
+    Flag(bool),
+}
+
+impl From<&'static str> for AttributeValue {
+    fn from(text: &'static str) -> Self {
+        Self::Text(text.into())
+    }
+}
+
+impl From<String> for AttributeValue {
+    fn from(text: String) -> Self {
+        Self::Text(text.into())
+    }
+}
+
+impl From<i64> for AttributeValue {
+    fn from(number: i64) -> Self {
+        Self::Integer(number)
+    }
+}
+
+/// The `gen_ai.usage` attributes of `usage`. The counts of cached and reasoning tokens are left out if they are zero.
+pub fn usage_attributes(usage: &Usage) -> impl Iterator<Item = (&'static str, AttributeValue)> + use<> {
+    let totals = [("gen_ai.usage.input_tokens", usage.input), ("gen_ai.usage.output_tokens", usage.output)];
+    let parts = [
+        ("gen_ai.usage.cache_read.input_tokens", usage.cached_input),
+        ("gen_ai.usage.cache_creation.input_tokens", usage.cache_write),
+        ("gen_ai.usage.reasoning.output_tokens", usage.reasoning),
+    ];
+    let counts = totals.into_iter().chain(parts.into_iter().filter(|(_name, tokens)| *tokens != Tokens(0)));
+    counts.map(|(name, tokens)| (name, AttributeValue::Integer(i64::try_from(tokens.0).unwrap_or(i64::MAX))))
+}
+
 /// A completed span, ready for export.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "self-explanatory names")]
@@ -102,13 +144,13 @@ pub struct FinishedSpan {
     /// The parent's span id.
     pub parent: Option<u64>,
     /// A low-cardinality name.
-    pub name: &'static str,
+    pub name: Cow<'static, str>,
     pub role: SpanRole,
     pub started: Mono,
     pub ended: Mono,
     /// Attributes, named by OpenTelemetry's conventions.
-    pub attributes: Vec<(&'static str, Value)>,
-    /// The error code, if the work failed.
+    pub attributes: Vec<(&'static str, AttributeValue)>,
+    /// The error code, if the work failed. It becomes the status and the attribute `error.type`.
     pub error: Option<&'static str>,
 }
 
@@ -116,48 +158,31 @@ pub struct FinishedSpan {
 #[derive(Clone, Debug, Default)]
 pub struct Tracer {
     queue: Option<mpsc::Sender<FinishedSpan>>,
-    dropped: Counter,
-}
-
-/// The exporter could not be set up.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot export traces to {endpoint}")]
-pub struct TraceError {
-    /// The collector's URL.
-    pub endpoint: String,
-    source: opentelemetry_otlp::ExporterBuildError,
+    metrics: TraceMetrics,
 }
 
 impl Tracer {
-    /// Creates a tracer that exports to an OTLP/HTTP collector's base URL, such as `http://127.0.0.1:4318`, until
-    /// `stop`.
-    ///
-    /// # Errors
-    /// [`TraceError`] when the address is malformed.
+    /// Creates a tracer that exports through `transport` until `stop`.
+    #[must_use]
     pub fn otlp(
         host: &Host,
-        endpoint: &str,
+        transport: SpanTransport,
         node: &TraceResource,
-        dropped: Counter,
+        metrics: TraceMetrics,
         stop: StopToken,
-    ) -> Result<Self, TraceError> {
-        let mut exporter = SpanExporter::builder()
-            .with_http()
-            .with_endpoint(format!("{}/v1/traces", endpoint.trim_end_matches('/')))
-            .with_timeout(Duration::from_secs(5))
-            .build()
-            .map_err(|source| TraceError { endpoint: endpoint.to_owned(), source })?;
-        exporter.set_resource(&node.resource());
-        let (tracer, spans) = Self::queue(dropped.clone());
-        drop(host.spawn("traces", export::run(host.clone(), exporter, spans, stop, dropped)));
-        Ok(tracer)
+    ) -> Self {
+        let (tracer, spans) = Self::queue(metrics.clone());
+        let exporter = export::SpanExporter::new(host, transport, metrics);
+        let encoder = encode::SpanEncoder::new(node, host.now(), host.wall());
+        drop(host.spawn("traces", exporter.run(encoder, spans, stop)));
+        tracer
     }
 
     /// Creates a tracer that delivers spans to the returned channel.
     #[must_use]
-    pub fn queue(dropped: Counter) -> (Self, mpsc::Receiver<FinishedSpan>) {
+    pub fn queue(metrics: TraceMetrics) -> (Self, mpsc::Receiver<FinishedSpan>) {
         let (queue, spans) = mpsc::channel(QUEUE_CAPACITY);
-        (Self { queue: Some(queue), dropped }, spans)
+        (Self { queue: Some(queue), metrics }, spans)
     }
 
     /// Whether there is an exporter.
@@ -184,7 +209,7 @@ impl Tracer {
         if let Some(queue) = self.queue.as_ref().filter(|_| span.context.sampled)
             && queue.try_send(span).is_err()
         {
-            self.dropped.inc();
+            self.metrics.dropped.inc();
         }
     }
 }
@@ -200,19 +225,6 @@ pub struct TraceResource {
     pub region: String,
     /// The build's version.
     pub version: &'static str,
-}
-
-impl TraceResource {
-    fn resource(&self) -> Resource {
-        Resource::builder_empty()
-            .with_attributes([
-                KeyValue::new("service.name", self.service),
-                KeyValue::new("service.version", self.version),
-                KeyValue::new("service.instance.id", self.name.clone()),
-                KeyValue::new("cloud.region", self.region.clone()),
-            ])
-            .build()
-    }
 }
 
 #[cfg(test)]

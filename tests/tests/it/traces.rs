@@ -34,7 +34,7 @@ async fn every_path_joins_caller_edge_serving_node_and_upstream() {
     let local = world.call("eu", "near", 1).await;
     assert_eq!(
         tree(&local),
-        ["chat Server edge-eu", "attempt Internal edge-eu", "upstream Client edge-eu"],
+        ["chat Server edge-eu", "attempt Internal edge-eu", "chat near Client edge-eu"],
         "{local:#?}"
     );
     assert_eq!((local[1].fact("portolan.path"), local[1].fact("portolan.node")), ("local", "edge-eu"));
@@ -42,7 +42,7 @@ async fn every_path_joins_caller_edge_serving_node_and_upstream() {
     let peer = world.call("ap", "near", 2).await;
     assert_eq!(
         tree(&peer),
-        ["chat Server edge-ap", "attempt Client edge-ap", "serve Server edge-eu", "upstream Client edge-eu"],
+        ["chat Server edge-ap", "attempt Client edge-ap", "serve Server edge-eu", "chat near Client edge-eu"],
         "{peer:#?}"
     );
     assert_eq!((peer[1].fact("portolan.path"), peer[1].fact("portolan.node")), ("peer", "edge-eu"));
@@ -55,14 +55,24 @@ async fn every_path_joins_caller_edge_serving_node_and_upstream() {
             "chat Server edge-us",
             "attempt Client edge-us",
             &format!("serve Server {central}"),
-            &format!("upstream Client {central}")
+            &format!("chat provided Client {central}")
         ],
         "{relayed:#?}"
     );
     assert!(central.starts_with("central-") && relayed[1].fact("portolan.path") == "relay", "{relayed:#?}");
 
+    for (name, value) in [
+        ("gen_ai.provider.name", "openai"),
+        ("gen_ai.response.id", "c1"),
+        ("gen_ai.response.model", "m"),
+        ("portolan.provider", "watched"),
+    ] {
+        assert_eq!(relayed[3].fact(name), value);
+    }
+
     let refused = world.refused("eu", 4).await;
     assert_eq!(tree(std::slice::from_ref(&refused)), ["chat Server edge-eu"]);
+    assert_eq!(refused.fact("error.type"), "model_not_found");
     assert_eq!(
         (refused.fact("gen_ai.request.model"), refused.fact("portolan.request_id").is_empty()),
         ("nonsense", false)

@@ -3,12 +3,16 @@
 
 use base::{Code, ModelName, Mono};
 use edge_core::plan::UpstreamPath;
-use telemetry::trace::{FinishedSpan, SpanRole};
+use egress::Origin;
+use telemetry::trace::{FinishedSpan, SpanRole, usage_attributes};
 
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::observe::RequestDetails;
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::{OpenCall, SettledCall};
+
+/// The `gen_ai.provider.name` of a call that tried no upstream.
+const NO_UPSTREAM: &str = "portolan";
 
 /// Emits the span of a settled call.
 pub(crate) fn call(edge: &Edge, closed: &SettledCall<'_>) {
@@ -18,10 +22,15 @@ pub(crate) fn call(edge: &Edge, closed: &SettledCall<'_>) {
     }
     let mut span = server_span(&open.arrival, open.requested_model.as_ref(), open.status, receipt.code);
     span.ended = closed.ended;
+    span.attributes.extend(usage_attributes(&receipt.usage));
     span.attributes.extend([
-        ("gen_ai.usage.input_tokens", signed(receipt.usage.input.0).into()),
-        ("gen_ai.usage.output_tokens", signed(receipt.usage.output.0).into()),
+        ("gen_ai.provider.name", provider_name(edge, open).into()),
+        ("portolan.tenant", receipt.tenant.to_string().into()),
+        ("portolan.cost_nanousd", i64::try_from(receipt.cost.0).unwrap_or(i64::MAX).into()),
     ]);
+    span.attributes.extend(receipt.model.as_ref().map(|model| ("portolan.model", model.to_string().into())));
+    span.attributes
+        .extend(receipt.provider.as_ref().map(|name| ("portolan.provider", name.to_string().into())));
     span.attributes.extend(receipt.served_by.clone().map(|path| ("portolan.served_by", path.into())));
     edge.tracer.finish(span);
 }
@@ -29,7 +38,8 @@ pub(crate) fn call(edge: &Edge, closed: &SettledCall<'_>) {
 /// Emits the span of a call that was not admitted.
 pub(crate) fn refused(edge: &Edge, arrival: &Arrival, details: &RequestDetails, (code, status): (Code, u16)) {
     if edge.tracer.is_exported(arrival.trace) {
-        let span = server_span(arrival, details.requested_model.as_ref(), status, Some(code));
+        let mut span = server_span(arrival, details.requested_model.as_ref(), status, Some(code));
+        span.attributes.push(("gen_ai.provider.name", NO_UPSTREAM.into()));
         edge.tracer.finish(FinishedSpan { ended: edge.host.now(), ..span });
     }
 }
@@ -50,7 +60,7 @@ fn server_span(
     FinishedSpan {
         context: arrival.trace,
         parent: arrival.parent,
-        name: arrival.operation.as_str(),
+        name: arrival.operation.as_str().into(),
         role: SpanRole::Server,
         started: arrival.started,
         ended: arrival.started,
@@ -73,7 +83,7 @@ pub(crate) fn attempt(edge: &Edge, open: &OpenCall, started: Mono, code: Option<
     edge.tracer.finish(FinishedSpan {
         context: open.span_of(open.attempts),
         parent: Some(call.span),
-        name: "attempt",
+        name: "attempt".into(),
         role,
         started,
         ended,
@@ -87,6 +97,11 @@ pub(crate) fn attempt(edge: &Edge, open: &OpenCall, started: Mono, code: Option<
     });
 }
 
-fn signed(tokens: u64) -> i64 {
-    i64::try_from(tokens).unwrap_or(i64::MAX)
+/// The `gen_ai.provider.name` of the call's last attempt.
+fn provider_name(edge: &Edge, open: &OpenCall) -> &'static str {
+    let Some((attempt, _bound)) = &open.attempt else { return NO_UPSTREAM };
+    let origin: Option<Origin> = open
+        .provider()
+        .and_then(|name| edge.snapshots.load().catalog().providers.get(&name)?.base_url.parse().ok());
+    egress::gen_ai_provider(attempt.candidate.model.dialect, origin.as_ref().map_or("", Origin::host))
 }

@@ -1,7 +1,7 @@
 //! Each upstream attempt is a child span of the call, and is propagated to the upstream.
 
-use prometheus_client::metrics::counter::Counter;
-use telemetry::trace::{FinishedSpan, SpanRole, TraceContext, Tracer};
+use telemetry::metrics::TraceMetrics;
+use telemetry::trace::{AttributeValue, FinishedSpan, SpanRole, TraceContext, Tracer};
 use tokio::sync::mpsc;
 
 use super::*;
@@ -68,8 +68,38 @@ async fn a_node_that_does_not_trace_a_call_passes_on_what_it_got() {
     assert!(spans.try_recv().is_err());
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_attempt_is_named_by_operation_and_model_and_has_the_attributes_of_its_response() {
+    let named = "data: {\"id\":\"c\",\"choices\":[{\"index\":0,\"delta\":{\"content\":\"A\"}}]}\n\n";
+    let events = [named, FINISH, USAGE, DONE].map(chunk);
+    let streamed: Vec<_> = [sent(STREAM)].into_iter().chain(events).chain([sent(LAST_CHUNK)]).collect();
+    for (stream, steps) in [(false, vec![ok(ANSWER)]), (true, streamed)] {
+        let net = network::MemoryNetwork::new();
+        let fake = FakeUpstream::start(&net, move |_request| steps.clone()).await;
+        let (egress, mut spans) = traced(&net.host(), &[&fake]);
+        read(ask(&egress, stream).await.unwrap()).await;
+        let span = spans.try_recv().unwrap();
+        assert_eq!(span.name, "chat m");
+        let expected: [(&str, AttributeValue); 8] = [
+            ("gen_ai.operation.name", "chat".into()),
+            ("gen_ai.provider.name", "openai".into()),
+            ("gen_ai.response.id", "c".into()),
+            ("gen_ai.response.finish_reasons", AttributeValue::Texts(vec!["stop".to_owned()])),
+            ("gen_ai.usage.input_tokens", AttributeValue::Integer(9)),
+            ("gen_ai.usage.output_tokens", AttributeValue::Integer(2)),
+            ("server.address", "127.0.0.1".into()),
+            ("portolan.upstream", "a".into()),
+        ];
+        for attribute in expected {
+            assert!(span.attributes.contains(&attribute), "{attribute:?} in {span:?}");
+        }
+        let has = |name: &str| span.attributes.iter().any(|(key, _value)| *key == name);
+        assert_eq!(has("gen_ai.response.time_to_first_chunk"), stream);
+    }
+}
+
 fn traced(host: &Host, fakes: &[&FakeUpstream]) -> (Egress, mpsc::Receiver<FinishedSpan>) {
-    let (tracer, spans) = Tracer::queue(Counter::default());
+    let (tracer, spans) = Tracer::queue(TraceMetrics::default());
     let egress = Egress::new(host, EgressOptions { tracer, ..options() });
     let names = ["a", "b"];
     egress.install(names.iter().zip(fakes).map(|(name, fake)| upstream(name, fake)).collect());

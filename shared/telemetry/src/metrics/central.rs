@@ -83,8 +83,8 @@ pub struct CentralMetrics {
     pub epoch: Gauge,
     /// Expiry of the node's mesh certificate, in Unix seconds.
     pub certificate_expiry: Gauge,
-    /// Spans dropped because the collector could not keep up.
-    pub spans_dropped: Counter,
+    /// The export of traces.
+    pub traces: super::TraceMetrics,
 }
 
 impl Default for CentralMetrics {
@@ -133,7 +133,7 @@ impl CentralMetrics {
             clickhouse_lost: Counter::default(),
             epoch: Gauge::default(),
             certificate_expiry: Gauge::default(),
-            spans_dropped: Counter::default(),
+            traces: super::TraceMetrics::default(),
         };
         let mut registry = Registry::default();
         register(&mut registry, names::LINK_RTT_SECONDS, &metrics.link_rtt);
@@ -171,7 +171,7 @@ impl CentralMetrics {
         register(&mut registry, names::CLICKHOUSE_LOST, &metrics.clickhouse_lost);
         register(&mut registry, names::EPOCH, &metrics.epoch);
         register(&mut registry, names::NODE_CERTIFICATE_EXPIRY, &metrics.certificate_expiry);
-        register(&mut registry, names::SPANS_DROPPED, &metrics.spans_dropped);
+        metrics.traces.register(&mut registry);
         registry.register_collector(Box::new(TaskCountCollector));
         metrics.exporter = MetricsExporter(Arc::new(registry));
         metrics

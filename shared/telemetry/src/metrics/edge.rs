@@ -118,8 +118,8 @@ pub struct EdgeMetrics {
     pub unsettled_drops: Counter,
     /// Call records dropped.
     pub records_dropped: Counter,
-    /// Spans dropped.
-    pub spans_dropped: Counter,
+    /// The export of traces.
+    pub traces: super::TraceMetrics,
     /// Model servers ejected after failures.
     pub instances_ejected: Gauge,
     /// Tokenizers that models reference and this node lacks.
@@ -191,7 +191,7 @@ impl EdgeMetrics {
             streams: Gauge::default(),
             unsettled_drops: Counter::default(),
             records_dropped: Counter::default(),
-            spans_dropped: Counter::default(),
+            traces: super::TraceMetrics::default(),
             instances_ejected: Gauge::default(),
             tokenizers_missing: Gauge::default(),
             spool_pending: Gauge::default(),
@@ -251,7 +251,7 @@ impl EdgeMetrics {
         register(registry, names::STREAMS, &self.streams);
         register(registry, names::UNSETTLED_DROPS, &self.unsettled_drops);
         register(registry, names::RECORDS_DROPPED, &self.records_dropped);
-        register(registry, names::SPANS_DROPPED, &self.spans_dropped);
+        self.traces.register(registry);
         register(registry, names::INSTANCES_EJECTED, &self.instances_ejected);
         register(registry, names::TOKENIZERS_MISSING, &self.tokenizers_missing);
         register(registry, names::SPOOL_PENDING, &self.spool_pending);

@@ -1,135 +1,275 @@
-//! The background span exporter: converts spans to wall-clock time and sends them in batches, off the request path.
+//! The background span exporter. It sends a batch when it is full or a second old, several at once, and retries the
+//! failures that OTLP defines as temporary. Every span ends up counted as exported or dropped.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use base::{Mono, WallMs};
-use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState};
-use opentelemetry::{InstrumentationScope, KeyValue};
-use opentelemetry_otlp::SpanExporter;
-use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
-use prometheus_client::metrics::counter::Counter;
+use base::Mono;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
+use prost::Message as _;
 use runtime::{Host, StopToken};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
-use super::{FinishedSpan, SpanRole};
+use super::FinishedSpan;
+use super::encode::SpanEncoder;
+use crate::metrics::TraceMetrics;
 
-/// Maximum spans per export.
-const MAX_BATCH: usize = 512;
-/// How long spans accumulate before an export.
+/// Maximum spans per export, which keeps a request well below the 4 MiB that collectors accept by default.
+const MAX_BATCH: usize = 1_024;
+/// Maximum time that a span waits for its batch to fill.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
-const WALL_CLOCK_RESOLUTION: Duration = Duration::from_millis(1);
+/// Maximum exports in progress.
+const MAX_EXPORTS: usize = 8;
+/// Timeout of one request, connecting included.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay before each retry of a batch.
+const RETRY_DELAYS: [Duration; 3] =
+    [Duration::from_millis(500), Duration::from_secs(2), Duration::from_secs(5)];
+/// Limit for the delay that a collector asks for.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
-pub(super) async fn run(
+/// Sends the body of an OTLP request to the collector, and returns the body of a successful response.
+pub type SpanTransport = Box<dyn Fn(Bytes) -> BoxFuture<'static, Result<Bytes, ExportError>> + Send + Sync>;
+
+/// An export failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct ExportError {
+    /// The cause, for the log.
+    pub reason: String,
+    /// The least delay before a retry; `None` if the request must not be repeated.
+    pub retry_after: Option<Duration>,
+}
+
+/// Delivers batches to one collector.
+pub(super) struct SpanExporter {
     host: Host,
-    exporter: SpanExporter,
-    mut spans: mpsc::Receiver<FinishedSpan>,
-    stop: StopToken,
-    dropped: Counter,
-) {
-    let scope = InstrumentationScope::builder("portolan").build();
-    let mut clock = WallClockAnchor::read(host.now(), host.wall());
-    let mut failing = false;
-    while let Some(first) = next(&mut spans, &stop).await {
-        clock = clock.resynced(host.now(), host.wall());
-        let mut batch = vec![data(first, &scope, clock)];
-        host.sleep(BATCH_DELAY).await;
-        while let Some(more) = (batch.len() < MAX_BATCH).then(|| spans.try_recv().ok()).flatten() {
-            batch.push(data(more, &scope, clock));
+    transport: SpanTransport,
+    metrics: TraceMetrics,
+    /// Whether the last export lost spans. Only the first loss in a row is logged.
+    is_failing: AtomicBool,
+}
+
+impl SpanExporter {
+    pub(super) fn new(host: &Host, transport: SpanTransport, metrics: TraceMetrics) -> Arc<Self> {
+        Arc::new(Self { host: host.clone(), transport, metrics, is_failing: AtomicBool::new(false) })
+    }
+
+    /// Exports until `stop`, and then the rest of the queue.
+    pub(super) async fn run(
+        self: Arc<Self>,
+        mut encoder: SpanEncoder,
+        mut spans: mpsc::Receiver<FinishedSpan>,
+        stop: StopToken,
+    ) {
+        let slots = Arc::new(Semaphore::new(MAX_EXPORTS));
+        let mut batch = Vec::new();
+        while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
+            self.fill(&mut batch, &mut spans, &stop).await;
+            if batch.is_empty() {
+                return;
+            }
+            let count = batch.len() as u64;
+            let body = encoder.encode(mem::take(&mut batch), self.host.now(), self.host.wall());
+            let exporter = Arc::clone(&self);
+            drop(self.host.spawn("trace-export", async move {
+                exporter.export(body, count).await;
+                drop(slot);
+            }));
         }
-        let lost = batch.len();
-        match exporter.export(batch).await {
-            Ok(()) => failing = false,
-            Err(error) => {
-                dropped.inc_by(lost as u64);
-                if !failing {
-                    tracing::warn!(%error, "failed to export traces; dropping spans until the collector responds");
+    }
+
+    /// Collects the next batch. It stays empty only if the queue is empty after a stop, or has no senders.
+    async fn fill(
+        &self,
+        batch: &mut Vec<FinishedSpan>,
+        spans: &mut mpsc::Receiver<FinishedSpan>,
+        stop: &StopToken,
+    ) {
+        let mut due: Option<Mono> = None;
+        while batch.len() < MAX_BATCH {
+            let (room, until) = (MAX_BATCH - batch.len(), due.unwrap_or_else(|| self.host.now()));
+            tokio::select! {
+                biased;
+                count = spans.recv_many(batch, room) => {
+                    if count == 0 {
+                        return;
+                    }
+                    due = due.or_else(|| Some(self.host.now() + BATCH_DELAY));
                 }
-                failing = true;
+                () = stop.requested() => return,
+                () = self.host.sleep_until(until), if due.is_some() => return,
             }
         }
     }
-}
 
-async fn next(spans: &mut mpsc::Receiver<FinishedSpan>, stop: &StopToken) -> Option<FinishedSpan> {
-    tokio::select! {
-        biased;
-        span = spans.recv() => span,
-        () = stop.requested() => spans.try_recv().ok(),
-    }
-}
-
-/// Converts monotonic instants to wall time. One reading is reused while it agrees with the wall clock, so a node's
-/// spans keep their order and spacing to the microsecond.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct WallClockAnchor {
-    at: Mono,
-    wall: Duration,
-}
-
-impl WallClockAnchor {
-    const fn read(now: Mono, wall: WallMs) -> Self {
-        Self { at: now, wall: Duration::from_millis(wall.as_millis()) }
-    }
-
-    /// Returns this anchor, or a new one if the wall clock has drifted or jumped.
-    fn resynced(self, now: Mono, wall: WallMs) -> Self {
-        let fresh = Self::read(now, wall);
-        if self.since_epoch(now).abs_diff(fresh.wall) <= WALL_CLOCK_RESOLUTION { self } else { fresh }
-    }
-
-    const fn since_epoch(self, instant: Mono) -> Duration {
-        if instant.as_nanos() < self.at.as_nanos() {
-            self.wall.saturating_sub(self.at.since(instant))
-        } else {
-            self.wall.saturating_add(instant.since(self.at))
+    async fn export(&self, body: Bytes, count: u64) {
+        let (lost, reason) = match self.send_with_retries(body).await {
+            Ok(response) => {
+                let partial =
+                    ExportTraceServiceResponse::decode(response).ok().and_then(|it| it.partial_success);
+                let rejected =
+                    partial.map_or(0, |partial| u64::try_from(partial.rejected_spans).unwrap_or(0));
+                (rejected.min(count), "the collector rejected some spans".to_owned())
+            }
+            Err(error) => (count, error.reason),
+        };
+        self.metrics.exported.inc_by(count - lost);
+        self.metrics.dropped.inc_by(lost);
+        if !self.is_failing.swap(lost > 0, Ordering::Relaxed) && lost > 0 {
+            tracing::warn!(error = %reason, "failed to export traces; dropping spans until the collector accepts them");
         }
     }
 
-    fn time(self, instant: Mono) -> SystemTime {
-        UNIX_EPOCH + self.since_epoch(instant)
-    }
-}
-
-fn data(span: FinishedSpan, scope: &InstrumentationScope, clock: WallClockAnchor) -> SpanData {
-    let flags = if span.context.sampled { TraceFlags::SAMPLED } else { TraceFlags::default() };
-    SpanData {
-        span_context: SpanContext::new(
-            TraceId::from(span.context.trace),
-            SpanId::from(span.context.span),
-            flags,
-            false,
-            TraceState::default(),
-        ),
-        parent_span_id: span.parent.map_or(SpanId::INVALID, SpanId::from),
-        parent_span_is_remote: span.role == SpanRole::Server,
-        span_kind: match span.role {
-            SpanRole::Server => SpanKind::Server,
-            SpanRole::Client => SpanKind::Client,
-            SpanRole::Internal => SpanKind::Internal,
-        },
-        name: span.name.into(),
-        start_time: clock.time(span.started),
-        end_time: clock.time(span.ended),
-        attributes: span.attributes.into_iter().map(|(key, value)| KeyValue::new(key, value)).collect(),
-        dropped_attributes_count: 0,
-        events: SpanEvents::default(),
-        links: SpanLinks::default(),
-        status: span.error.map_or(Status::Unset, Status::error),
-        instrumentation_scope: scope.clone(),
+    async fn send_with_retries(&self, body: Bytes) -> Result<Bytes, ExportError> {
+        let mut delays = RETRY_DELAYS.into_iter();
+        loop {
+            let error = match self.host.timeout(REQUEST_TIMEOUT, (self.transport)(body.clone())).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(error)) => error,
+                Err(_elapsed) => ExportError {
+                    reason: "the collector did not respond in time".to_owned(),
+                    retry_after: Some(Duration::ZERO),
+                },
+            };
+            let Some((asked, delay)) = error.retry_after.zip(delays.next()) else { return Err(error) };
+            self.host.sleep(asked.clamp(delay, MAX_RETRY_AFTER)).await;
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::sync::atomic::AtomicUsize;
 
-    #[test]
-    fn one_reading_of_the_clock_serves_until_the_wall_clock_steps() {
-        let at = |ms: u64| Mono::from_nanos(ms * 1_000_000);
-        let clock = WallClockAnchor::read(at(10), WallMs::from_millis(1_000));
-        assert_eq!(clock.since_epoch(at(4)), Duration::from_millis(994));
-        assert_eq!(clock.resynced(at(500), WallMs::from_millis(1_490)), clock);
-        let stepped = clock.resynced(at(500), WallMs::from_millis(9_000));
-        assert_eq!(stepped.since_epoch(at(500)), Duration::from_millis(9_000));
+    use opentelemetry_proto::tonic::collector::trace::v1::{
+        ExportTracePartialSuccess, ExportTraceServiceRequest,
+    };
+    use runtime::StopHandle;
+
+    use super::*;
+    use crate::trace::{SpanRole, TraceContext, TraceResource, Tracer};
+
+    #[tokio::test(start_paused = true)]
+    async fn five_thousand_spans_a_second_reach_a_collector_that_takes_a_second_to_respond() {
+        let setup = ExportSetup::start(Duration::from_secs(1), |_number| Ok(Bytes::new()));
+        for _tenth in 0..80 {
+            setup.finish(500);
+            setup.host.sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(setup.outcome(40_000).await, (40_000, 0));
+        assert_eq!(setup.received.load(Ordering::SeqCst), 40_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_temporary_failure_is_retried_after_the_delay_that_the_collector_asks_for() {
+        let busy = ExportError { reason: "503".to_owned(), retry_after: Some(Duration::from_secs(20)) };
+        let setup = ExportSetup::start(Duration::ZERO, move |number| {
+            if number == 0 { Err(busy.clone()) } else { Ok(Bytes::new()) }
+        });
+        let began = setup.host.now();
+        setup.finish(3);
+        assert_eq!(setup.outcome(3).await, (3, 0));
+        assert!(setup.host.now().since(began) >= Duration::from_secs(20));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn spans_that_cannot_be_delivered_are_counted_after_a_bounded_number_of_requests() {
+        for (latency, retry_after, requests) in [
+            (Duration::ZERO, None, 1),
+            (Duration::ZERO, Some(Duration::ZERO), 4),
+            (REQUEST_TIMEOUT * 2, None, 4),
+        ] {
+            let error = ExportError { reason: "no".to_owned(), retry_after };
+            let setup = ExportSetup::start(latency, move |_number| Err(error.clone()));
+            setup.finish(1);
+            assert_eq!(setup.outcome(1).await, (0, 1));
+            assert_eq!(setup.received.load(Ordering::SeqCst), requests);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn spans_that_a_partial_success_rejects_count_as_dropped() {
+        let partial = ExportTracePartialSuccess { rejected_spans: 2, error_message: String::new() };
+        let response =
+            Bytes::from(ExportTraceServiceResponse { partial_success: Some(partial) }.encode_to_vec());
+        let setup = ExportSetup::start(Duration::ZERO, move |_number| Ok(response.clone()));
+        setup.finish(5);
+        assert_eq!(setup.outcome(5).await, (3, 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_sends_the_queue_at_once() {
+        let setup = ExportSetup::start(Duration::ZERO, |_number| Ok(Bytes::new()));
+        let began = setup.host.now();
+        setup.finish(2_500);
+        setup.stopper.stop();
+        assert_eq!(setup.outcome(2_500).await, (2_500, 0));
+        assert!(setup.host.now().since(began) < BATCH_DELAY);
+    }
+
+    struct ExportSetup {
+        host: Host,
+        tracer: Tracer,
+        stopper: StopHandle,
+        /// The spans in all requests, repeated ones included.
+        received: Arc<AtomicUsize>,
+    }
+
+    impl ExportSetup {
+        /// `respond` gets the number of the request, from 0.
+        fn start(
+            latency: Duration,
+            respond: impl Fn(usize) -> Result<Bytes, ExportError> + Send + Sync + 'static,
+        ) -> Self {
+            let (host, received, requests) =
+                (Host::real(), Arc::new(AtomicUsize::new(0)), AtomicUsize::new(0));
+            let (clock, counted) = (host.clone(), Arc::clone(&received));
+            let transport: SpanTransport = Box::new(move |body| {
+                let request = ExportTraceServiceRequest::decode(body).unwrap();
+                counted.fetch_add(request.resource_spans[0].scope_spans[0].spans.len(), Ordering::SeqCst);
+                let (response, clock) = (respond(requests.fetch_add(1, Ordering::SeqCst)), clock.clone());
+                Box::pin(async move {
+                    clock.sleep(latency).await;
+                    response
+                })
+            });
+            let node =
+                TraceResource { service: "s", name: "n".to_owned(), region: "eu".to_owned(), version: "1" };
+            let (stopper, stop) = StopHandle::new();
+            let tracer = Tracer::otlp(&host, transport, &node, TraceMetrics::default(), stop);
+            Self { host, tracer, stopper, received }
+        }
+
+        fn finish(&self, spans: u64) {
+            for span in 0..spans {
+                self.tracer.finish(FinishedSpan {
+                    context: TraceContext::root((1, span), true),
+                    parent: None,
+                    name: "chat".into(),
+                    role: SpanRole::Server,
+                    started: self.host.now(),
+                    ended: self.host.now(),
+                    attributes: Vec::new(),
+                    error: None,
+                });
+            }
+        }
+
+        /// Waits until `spans` are accounted for, and returns how many were exported and dropped.
+        async fn outcome(&self, spans: u64) -> (u64, u64) {
+            let TraceMetrics { exported, dropped, .. } = &self.tracer.metrics;
+            let waiting = async {
+                while exported.get() + dropped.get() < spans {
+                    self.host.sleep(Duration::from_millis(100)).await;
+                }
+            };
+            self.host.timeout(Duration::from_secs(120), waiting).await.unwrap();
+            (exported.get(), dropped.get())
+        }
     }
 }

@@ -1,0 +1,124 @@
+//! The HTTP client that delivers spans to an OTLP collector, in cleartext or over TLS.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use http::{HeaderMap, HeaderValue, Method, Request, Uri};
+use percent_encoding::percent_decode_str;
+use runtime::Host;
+use settings::{CollectorConfig, collector_header};
+use telemetry::trace::{ExportError, SpanTransport};
+use wire::catalog::network::ProxyChoice;
+
+use crate::{FetchError, Origin, UpstreamTls, fetch};
+
+/// OpenTelemetry's variables for headers: `name=value` pairs, percent-encoded and separated by commas. The first one
+/// that is set applies.
+const HEADER_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_HEADERS", "OTEL_EXPORTER_OTLP_HEADERS"];
+
+/// Maximum size of a collector's response, in bytes.
+const MAX_RESPONSE: usize = 64 * 1024;
+
+/// A setting of the collector cannot be used. The message quotes no header value.
+#[derive(Debug, thiserror::Error)]
+#[error("{setting}: {problem}")]
+pub struct CollectorError {
+    setting: String,
+    problem: String,
+}
+
+/// One collector, with everything that a request to it needs.
+struct Collector {
+    host: Host,
+    origin: Origin,
+    tls: UpstreamTls,
+    headers: HeaderMap,
+}
+
+/// Reads the files that `config` names, and returns the transport to its collector. Each export opens a connection.
+///
+/// # Errors
+/// [`CollectorError`] if a file or a variable cannot be used.
+pub async fn collector_transport(
+    host: &Host,
+    config: &CollectorConfig,
+) -> Result<SpanTransport, CollectorError> {
+    let origin: Origin = config.endpoint.parse().map_err(|error| invalid("traces.endpoint", &error))?;
+    let pem = match &config.authorities {
+        Some(file) => read(host, "traces.authorities", file).await?,
+        None => Bytes::new(),
+    };
+    let tls = UpstreamTls::new(host, &pem).map_err(|error| invalid("traces.authorities", &error))?;
+    let headers = headers(host, config).await?;
+    let origin = origin.with_proxy(ProxyChoice::Environment);
+    let collector = Arc::new(Collector { host: host.clone(), origin, tls, headers });
+    Ok(Box::new(move |body| Box::pin(Arc::clone(&collector).send(body))))
+}
+
+impl Collector {
+    async fn send(self: Arc<Self>, body: Bytes) -> Result<Bytes, ExportError> {
+        let mut request = Request::new(body);
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = Uri::from_static("/v1/traces");
+        *request.headers_mut() = self.headers.clone();
+        let response = fetch(&self.host, Some(&self.tls), &self.origin, request, MAX_RESPONSE).await;
+        let response = response.map_err(|error| ExportError {
+            reason: error.to_string(),
+            retry_after: (!matches!(error, FetchError::TooLong(_))).then_some(Duration::ZERO),
+        })?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response.into_body());
+        }
+        let asked = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let asked = asked.and_then(|value| upstream::retry_after(value, self.host.wall()));
+        // OTLP allows a retry after these statuses only.
+        let is_temporary = matches!(status.as_u16(), 429 | 502 | 503 | 504);
+        Err(ExportError {
+            reason: format!("the collector responded with status {status}"),
+            retry_after: is_temporary.then(|| asked.unwrap_or_default()),
+        })
+    }
+}
+
+/// The headers of every export. Those of the configuration replace those of the environment.
+async fn headers(host: &Host, config: &CollectorConfig) -> Result<HeaderMap, CollectorError> {
+    let mut headers = HeaderMap::new();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
+    headers.insert(USER_AGENT, HeaderValue::from_static(concat!("portolan/", env!("CARGO_PKG_VERSION"))));
+    let mut add = |setting: &str, name: &str, value: &[u8]| {
+        let header = collector_header(name.trim(), &String::from_utf8_lossy(value));
+        header
+            .map(|(name, value)| drop(headers.insert(name, value)))
+            .map_err(|error| invalid(setting, &error))
+    };
+    let listed = HEADER_VARIABLES.into_iter().find_map(|name| Some((name, host.environment().get(name)?)));
+    if let Some((variable, pairs)) = listed {
+        for pair in pairs.split(',').filter(|pair| !pair.trim().is_empty()) {
+            let (name, value) =
+                pair.split_once('=').ok_or_else(|| invalid(variable, &"must be a list such as a=1,b=2"))?;
+            add(variable, name, &percent_decode_str(value).collect::<Vec<u8>>())?;
+        }
+    }
+    for (name, value) in &config.headers {
+        add("traces.headers", name, value.as_bytes())?;
+    }
+    for (name, file) in &config.header_files {
+        let setting = format!("traces.header_files.{name}");
+        let value = read(host, &setting, file).await?;
+        add(&setting, name, &value)?;
+    }
+    Ok(headers)
+}
+
+async fn read(host: &Host, setting: &str, file: &Path) -> Result<Bytes, CollectorError> {
+    let content = runtime::read_text(host, file).await;
+    content.map_err(|error| invalid(setting, &format!("cannot read {}: {error}", file.display())))
+}
+
+fn invalid(setting: &str, problem: &impl ToString) -> CollectorError {
+    CollectorError { setting: setting.to_owned(), problem: problem.to_string() }
+}

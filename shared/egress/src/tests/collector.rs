@@ -1,0 +1,110 @@
+//! Exports to an OTLP collector: TLS, headers and the statuses that allow a retry.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use http::{HeaderValue, Request, Response};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use runtime::{Environment, OpenMode};
+use settings::CollectorConfig;
+
+use super::*;
+use crate::collector_transport;
+
+#[tokio::test]
+async fn an_export_over_tls_needs_a_trusted_certificate_and_carries_the_configured_headers() {
+    let variables = [("OTEL_EXPORTER_OTLP_HEADERS", "x-team=old, x-zone=eu%20west")];
+    let host = network::MemoryNetwork::new().host().with_environment(Environment::new(variables));
+    let dir = tempfile::tempdir().unwrap();
+    for protocol in ["h2", "http/1.1"] {
+        let (url, authority) = echoing_collector(&host, protocol).await;
+        let untrusted = collector_transport(&host, &config(&url)).await.unwrap();
+        let error = untrusted(Bytes::new()).await.unwrap_err();
+        assert!(error.reason.contains("TLS handshake failed"), "{error}");
+
+        let file = |name: &str| dir.path().join(format!("{name}-{}", protocol.len()));
+        let token = write(&host, file("token"), "Bearer sesame\n").await;
+        let trusted = CollectorConfig {
+            authorities: Some(write(&host, file("ca"), &authority).await),
+            headers: [("x-team".to_owned(), HeaderValue::from_static("new"))].into(),
+            header_files: [("authorization".to_owned(), token)].into(),
+            ..config(&url)
+        };
+        let transport = collector_transport(&host, &trusted).await.unwrap();
+        let echoed = transport(Bytes::from_static(b"spans")).await.unwrap();
+        assert_eq!(echoed, "/otlp/v1/traces|application/x-protobuf|Bearer sesame|new|eu west");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_temporary_statuses_allow_a_retry() {
+    for (status, headers, retry_after) in [
+        ("503 Busy", "retry-after: 7\r\n", Some(Duration::from_secs(7))),
+        ("429 Slow", "", Some(Duration::ZERO)),
+        ("401 No", "", None),
+        ("500 No", "", None),
+    ] {
+        let net = network::MemoryNetwork::new();
+        let fake = FakeUpstream::start(&net, move |_request| vec![with_status(status, headers, "")]).await;
+        let transport = collector_transport(&net.host(), &config(&fake.url())).await.unwrap();
+        assert_eq!(transport(Bytes::new()).await.unwrap_err().retry_after, retry_after, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn an_unusable_file_or_variable_is_named_without_its_content() {
+    let (host, dir) = (network::MemoryNetwork::new().host(), tempfile::tempdir().unwrap());
+    let header_files = [("authorization".to_owned(), dir.path().join("absent"))].into();
+    let missing = CollectorConfig { header_files, ..config("http://127.0.0.1:4318") };
+    let error = collector_transport(&host, &missing).await.err().unwrap().to_string();
+    assert!(error.starts_with("traces.header_files.authorization: cannot read"), "{error}");
+
+    let host = host.with_environment(Environment::new([("OTEL_EXPORTER_OTLP_HEADERS", "sesame")]));
+    let error = collector_transport(&host, &missing).await.err().unwrap().to_string();
+    assert_eq!(error, "OTEL_EXPORTER_OTLP_HEADERS: must be a list such as a=1,b=2");
+}
+
+fn config(url: &str) -> CollectorConfig {
+    CollectorConfig {
+        endpoint: url.to_owned(),
+        authorities: None,
+        headers: BTreeMap::new(),
+        header_files: BTreeMap::new(),
+    }
+}
+
+async fn write(host: &Host, path: PathBuf, text: &str) -> PathBuf {
+    let file = host.disk().open(&path, OpenMode::Create).await.unwrap();
+    file.write_at(0, Bytes::copy_from_slice(text.as_bytes())).await.unwrap();
+    path
+}
+
+/// Starts a TLS server that responds with the path and some headers of each request. Returns its URL and its CA.
+async fn echoing_collector(host: &Host, protocol: &str) -> (String, String) {
+    let (acceptor, authority) = secured::acceptor(host, protocol);
+    let listener = host.listen((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
+    let url = format!("https://127.0.0.1:{}/otlp", listener.local_addr().unwrap().port());
+    drop(host.spawn("collector", async move {
+        while let Ok((stream, _peer)) = listener.accept().await {
+            let Ok(stream) = acceptor.accept(stream).await else { continue };
+            let service = service_fn(|request: Request<Incoming>| async move {
+                let values = ["content-type", "authorization", "x-team", "x-zone"]
+                    .map(|name| request.headers()[name].to_str().unwrap());
+                let echo = format!("{}|{}", request.uri().path(), values.join("|"));
+                Ok::<_, Infallible>(Response::new(Full::new(Bytes::from(echo))))
+            });
+            drop(
+                auto::Builder::new(TokioExecutor::new())
+                    .serve_connection(TokioIo::new(stream), service)
+                    .await,
+            );
+        }
+    }));
+    (url, authority)
+}

@@ -1,0 +1,129 @@
+//! The settings of an OTLP/HTTP collector, which edges and central nodes share in their `[traces]` tables.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use http::{HeaderName, HeaderValue, Uri};
+
+use crate::{FieldReader, SettingValue, path, text};
+
+/// Headers that describe the request itself, and that the exporter therefore sets.
+const RESERVED_HEADERS: [&str; 6] =
+    ["connection", "content-encoding", "content-length", "content-type", "host", "transfer-encoding"];
+
+/// The place and the credentials of a collector.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CollectorConfig {
+    /// The URL that `/v1/traces` is appended to.
+    pub endpoint: String,
+    /// PEM file of CAs to trust, in addition to the public ones and the system's.
+    pub authorities: Option<PathBuf>,
+    /// Headers of every export, by lower-case name. The values are marked sensitive, so `Debug` hides them.
+    pub headers: BTreeMap<String, HeaderValue>,
+    /// Headers whose values are the contents of files.
+    pub header_files: BTreeMap<String, PathBuf>,
+}
+
+impl CollectorConfig {
+    /// Reads the collector's fields of a `[traces]` table.
+    pub fn read(fields: &mut FieldReader<'_, '_>) -> Option<Self> {
+        let endpoint = fields.required("endpoint", endpoint);
+        let authorities = fields.optional("authorities", path);
+        let headers = fields.entries("headers", header_name, |value| header_value(&text(value)?));
+        let header_files = fields.entries("header_files", header_name, path);
+        let (headers, header_files) = (headers?, header_files?);
+        if let Some(name) = header_files.keys().find(|name| headers.contains_key(*name)) {
+            fields.invalid("header_files", format!("{name:?} is also in `headers`; remove one of them"));
+        }
+        Some(Self { endpoint: endpoint?, authorities: authorities?, headers, header_files })
+    }
+}
+
+/// Parses a header for a collector.
+///
+/// # Errors
+/// A message with the problem, which quotes neither the name nor the value.
+pub fn collector_header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), String> {
+    Ok((allowed_name(name)?, header_value(value)?))
+}
+
+fn endpoint(value: &SettingValue) -> Result<String, String> {
+    let given = text(value)?;
+    let is_valid = given.parse::<Uri>().is_ok_and(|uri| {
+        let has_plain_host = uri.authority().is_some_and(|authority| !authority.as_str().contains('@'));
+        matches!(uri.scheme_str(), Some("http" | "https")) && has_plain_host && uri.query().is_none()
+    });
+    if is_valid {
+        return Ok(given);
+    }
+    Err("is not a collector URL; give the root of its OTLP/HTTP endpoint, such as http://127.0.0.1:4318 or \
+         https://otlp.example.com, and put credentials in `header_files`"
+        .to_owned())
+}
+
+fn header_name(value: &SettingValue) -> Result<String, String> {
+    allowed_name(&text(value)?).map(|name| name.as_str().to_owned())
+}
+
+fn allowed_name(name: &str) -> Result<HeaderName, String> {
+    match name.parse::<HeaderName>() {
+        Ok(name) if RESERVED_HEADERS.contains(&name.as_str()) => {
+            Err("is a header that the exporter sets itself; remove it".to_owned())
+        }
+        Ok(name) => Ok(name),
+        Err(_invalid) => Err("is not a header name; use letters, digits and '-'".to_owned()),
+    }
+}
+
+fn header_value(given: &str) -> Result<HeaderValue, String> {
+    let value = HeaderValue::from_str(given.trim()).ok().filter(|value| !value.is_empty());
+    let mut value = value.ok_or("is not a header value; give one line of text")?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{SettingNode, list_faults};
+
+    #[test]
+    fn a_collector_may_use_tls_and_headers_whose_values_are_never_shown() {
+        let config = read(
+            "endpoint = 'https://otlp.example.com/otlp'\nauthorities = 'ca.pem'\n\
+             headers = { X-Team = 'sesame' }\nheader_files = { authorization = 'token' }",
+        )
+        .unwrap();
+        assert_eq!(config.headers["x-team"], "sesame");
+        assert_eq!(config.header_files["authorization"], PathBuf::from("token"));
+        assert!(!format!("{config:?}").contains("sesame"));
+    }
+
+    #[test]
+    fn each_mistake_is_reported_at_its_field_without_the_value() {
+        for (text, expected) in [
+            ("endpoint = 'grpc://otlp:4317'", "endpoint: is not a collector URL"),
+            ("endpoint = 'https://me:sesame@otlp'", "endpoint: is not a collector URL"),
+            ("endpoint = 'http://c'\nheaders = { 'a b' = 'sesame' }", "is not a header name"),
+            (
+                "endpoint = 'http://c'\nheaders = { Host = 'sesame' }",
+                "headers.Host: is a header that the exporter",
+            ),
+            ("endpoint = 'http://c'\nheaders = { a = \"sesame\\nb\" }", "headers.a: is not a header value"),
+            (
+                "endpoint = 'http://c'\nheaders = { a = 'sesame' }\nheader_files = { A = 'f' }",
+                "is also in `headers`",
+            ),
+        ] {
+            let errors = read(text).unwrap_err();
+            assert!(errors.contains(expected) && !errors.contains("sesame"), "{errors}");
+        }
+    }
+
+    fn read(text: &str) -> Result<CollectorConfig, String> {
+        let (value, mut errors) = (crate::toml(text).unwrap(), Vec::new());
+        let node = SettingNode { file: "node.toml", path: String::new(), value: &value };
+        let config = CollectorConfig::read(&mut FieldReader::open(&node, &mut errors).unwrap());
+        config.filter(|_config| errors.is_empty()).ok_or_else(|| list_faults(&errors))
+    }
+}
