@@ -357,6 +357,7 @@ async fn start_background_tasks(
         view: view.clone(),
         egress: edge.dispatcher.egress().clone(),
         draining: edge.draining.clone(),
+        coordinates: regions::dns_coordinates(config),
     };
     regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, background.clone()).await;
     drop(host.spawn("kept", stored::maintain(Arc::clone(objects))));

@@ -15,6 +15,7 @@ mod reasons;
 mod registrations;
 mod routers;
 mod ticker;
+mod traffic;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +34,8 @@ use neighbours::Neighbours;
 pub(crate) use pick::{PlannedAttempt, SteeringContext};
 use plan::CurrentPlan;
 use routers::Routers;
-pub(crate) use ticker::{LocalEdge, start};
+pub(crate) use ticker::{LocalEdge, dns_coordinates, start};
+pub(crate) use traffic::RequestEnd;
 
 /// This edge's view of all regions, and its choice among them.
 #[derive(Debug)]
@@ -54,6 +56,8 @@ pub(crate) struct RegionSteering {
     pub(crate) fleet: Lock<Option<Fleet>>,
     /// Heartbeats of the servers that registered themselves, for the report to central.
     pub(crate) registrations: registrations::Registrations,
+    /// Ended requests, for the report to central.
+    pub(crate) traffic: traffic::TrafficCounter,
     pub(crate) metrics: SteeringMetrics,
 }
 
@@ -71,6 +75,7 @@ impl RegionSteering {
             digest: watch::Sender::default(),
             fleet: Lock::default(),
             registrations: registrations::Registrations::default(),
+            traffic: traffic::TrafficCounter::default(),
             metrics,
         }
     }

@@ -27,11 +27,12 @@ pub enum ObjectKind {
     Budget,
     Issuer,
     RoleBinding,
+    Region,
 }
 
 impl ObjectKind {
     /// Every kind.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Tenant,
         Self::App,
         Self::Key,
@@ -42,6 +43,7 @@ impl ObjectKind {
         Self::Budget,
         Self::Issuer,
         Self::RoleBinding,
+        Self::Region,
     ];
 
     /// The kind's name. That of its list in a file has an `s` appended.
@@ -58,6 +60,7 @@ impl ObjectKind {
             Self::Budget => "budget",
             Self::Issuer => "issuer",
             Self::RoleBinding => "role_binding",
+            Self::Region => "region",
         }
     }
 
@@ -86,6 +89,7 @@ impl ObjectKind {
             Self::Budget => ObjectId::Budget(name.parse()?),
             Self::Issuer => ObjectId::Issuer(Only(name.parse()?)),
             Self::RoleBinding => ObjectId::RoleBinding(Only(name.parse()?)),
+            Self::Region => ObjectId::Region(Only(name.parse()?)),
         })
     }
 

@@ -28,6 +28,7 @@ mod presets;
 mod prices;
 mod principals;
 mod profile;
+mod regions;
 mod registry;
 mod replicas;
 mod response;
@@ -296,7 +297,7 @@ impl ReadContext<'_> {
     }
 }
 
-const LISTS: [(&str, ReadObject); 10] = [
+const LISTS: [(&str, ReadObject); 11] = [
     ("tenants", principals::tenant),
     ("apps", principals::app),
     ("keys", principals::key),
@@ -307,6 +308,7 @@ const LISTS: [(&str, ReadObject); 10] = [
     ("budgets", budgets::budget),
     ("issuers", issuers::read),
     ("role_bindings", role_bindings::read),
+    ("regions", regions::read),
 ];
 
 impl ConfigReader<'_> {

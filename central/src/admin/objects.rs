@@ -48,6 +48,7 @@ fn object_path(kind: ObjectKind) -> (String, Vec<SchemaSource>) {
     let (tenant, name) = (SchemaSource::of::<TenantName>(), SchemaSource::of::<Name>());
     let (rest, schemas) = match kind {
         ObjectKind::Tenant => ("{name}", vec![tenant]),
+        ObjectKind::Region => ("{name}", vec![SchemaSource::of::<base::RegionName>()]),
         ObjectKind::App => ("{tenant}/{name}", vec![tenant, name]),
         ObjectKind::Model | ObjectKind::Group | ObjectKind::Route => {
             ("{*name}", vec![SchemaSource::of::<ModelName>()])

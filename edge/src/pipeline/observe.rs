@@ -5,6 +5,7 @@ pub(crate) mod failures;
 pub(crate) mod metrics;
 pub(crate) mod refusals;
 pub(crate) mod spans;
+pub(crate) mod traffic;
 
 use std::time::Duration;
 
@@ -36,6 +37,7 @@ pub(crate) fn served_by(path: &UpstreamPath) -> String {
 /// Records a settled call, subject to sampling.
 pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
     failures::settled(edge, closed);
+    traffic::settled(edge, closed);
     if let Some(tap) = &closed.open.arrival.tap {
         tap.record(closed);
     }

@@ -13,6 +13,7 @@ use base::{ModelName, Mono, Name, RegionName, Role, Stamp};
 use egress::{Egress, PoolLoad};
 use runtime::{AbortOnDrop, Host, StopToken};
 use upstream::BreakerOutcome;
+use wire::catalog::Coordinates;
 use wire::control::NodeAddr;
 use wire::regions::{
     EdgeObservations, LoadDatagram, LoadSignal, PoolLoadReport, PoolObservations, Site, SiteName, SiteSet,
@@ -21,6 +22,7 @@ use wire::regions::{
 
 use super::RegionSteering;
 use super::reachability::LinkView;
+use crate::config::Config;
 use crate::snapshot::SnapshotStore;
 
 const TICK: Duration = Duration::from_millis(125);
@@ -42,6 +44,18 @@ pub(crate) struct LocalEdge {
     pub(crate) egress: Egress,
     /// Signalled when the edge stops accepting requests.
     pub(crate) draining: StopToken,
+    /// The result of [`dns_coordinates`].
+    pub(crate) coordinates: BTreeMap<RegionName, Coordinates>,
+}
+
+/// The positions of the regions in the edge's DNS zone, if it serves one.
+pub(crate) fn dns_coordinates(config: &Config) -> BTreeMap<RegionName, Coordinates> {
+    let regions = config.dns.iter().flat_map(|dns| &dns.regions);
+    let located = regions.filter_map(|region| {
+        let [north, east] = region.point.degrees();
+        Some((region.name.clone(), Coordinates::new(north, east)?))
+    });
+    located.collect()
 }
 
 /// Restores the plan in `data` and keeps the view of regions up to date until `stop`.
@@ -53,6 +67,7 @@ pub(crate) async fn start(edge: LocalEdge, regions: Arc<RegionSteering>, data: &
         edge,
         regions,
         ticks: 0,
+        last_digest: host.now(),
         router_stamps: None,
         rtts: BTreeMap::new(),
         silent: SiteSet::NONE,
@@ -73,6 +88,7 @@ struct RegionTicker {
     edge: LocalEdge,
     regions: Arc<RegionSteering>,
     ticks: u64,
+    last_digest: Mono,
     /// Stamps of the configuration and the plan that the routers were built from.
     router_stamps: Option<[Stamp; 2]>,
     /// The last measured round-trip times.
@@ -105,6 +121,7 @@ impl RegionTicker {
         }
         if let Some(own) = own.filter(|_| digests) {
             self.regions.digest.send_replace(Arc::new(self.digest(own, now)));
+            self.last_digest = now;
         }
     }
 
@@ -308,6 +325,8 @@ impl RegionTicker {
                 .alarms(self.edge.snapshots.load().catalog().tenants.len(), now),
             fleet: self.regions.fleet.lock().clone(),
             missed_heartbeats: missed.into(),
+            traffic: Some(self.regions.traffic.take_report(now.since(self.last_digest))).into(),
+            coordinates: self.edge.coordinates.clone().into(),
         }
     }
 }

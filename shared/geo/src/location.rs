@@ -70,6 +70,12 @@ impl GeoPoint {
             .then(|| Self { latitude: latitude.round() as i16, longitude: longitude.round() as i16 })
     }
 
+    /// Degrees north and east.
+    #[must_use]
+    pub fn degrees(self) -> [f64; 2] {
+        [self.latitude, self.longitude].map(f64::from)
+    }
+
     /// The great-circle distance in kilometres.
     #[must_use]
     pub fn km_to(self, other: Self) -> f64 {

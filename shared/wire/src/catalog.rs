@@ -1,5 +1,5 @@
-//! The configuration that every node holds: tenants, apps, keys, providers, models, groups, routes, budgets, issuers
-//! and role bindings.
+//! The configuration that every node holds: tenants, apps, keys, providers, models, groups, routes, budgets, issuers,
+//! role bindings and regions.
 //!
 //! Central validates a whole change before it becomes an epoch, so a [`Catalog`] is always consistent: every name that
 //! an object refers to exists. Credentials are sent separately, as [`crate::credentials`], to the edges that need them.
@@ -31,6 +31,7 @@ mod owner;
 pub mod policy;
 mod pricing;
 mod profile;
+mod region;
 pub mod response;
 mod roles;
 pub mod rollout;
@@ -56,6 +57,7 @@ pub use overrides::RequestOverrides;
 pub use owner::Owner;
 pub use pricing::{DefaultPrices, GUARDED_FIELDS, TIER_FIELDS, UnpricedAction, UnpricedPolicy};
 pub use profile::UpstreamProfile;
+pub use region::{Coordinates, Region};
 pub use roles::{AdminRole, RoleBinding};
 pub use schema::ModelSchema;
 pub use scoring::{GroupScoring, Learning, ModelRating, ScoreTerm, ScoreWeights};
@@ -392,6 +394,7 @@ pub enum CatalogObject {
     Budget(Budget),
     Issuer(Only<2, Issuer>),
     RoleBinding(Only<2, RoleBinding>),
+    Region(Only<2, Region>),
 }
 
 /// Identifies any configured object by kind and name.
@@ -408,6 +411,7 @@ pub enum ObjectId {
     Budget(Name),
     Issuer(Only<2, Name>),
     RoleBinding(Only<2, Name>),
+    Region(Only<2, RegionName>),
 }
 
 impl CatalogObject {
@@ -425,6 +429,7 @@ impl CatalogObject {
             Self::Budget(budget) => ObjectId::Budget(budget.name.clone()),
             Self::Issuer(issuer) => ObjectId::Issuer(Only(issuer.name.clone())),
             Self::RoleBinding(binding) => ObjectId::RoleBinding(Only(binding.name.clone())),
+            Self::Region(region) => ObjectId::Region(Only(region.name.clone())),
         }
     }
 }
@@ -442,6 +447,7 @@ impl fmt::Display for ObjectId {
             Self::Budget(name) => write!(f, "budget {name}"),
             Self::Issuer(Only(name)) => write!(f, "issuer {name}"),
             Self::RoleBinding(Only(name)) => write!(f, "role_binding {name}"),
+            Self::Region(Only(name)) => write!(f, "region {name}"),
         }
     }
 }
@@ -481,6 +487,8 @@ pub struct Catalog {
     /// The objects of [`Owner::Api`]. Empty at edges.
     #[serde(default)]
     pub api_owned: base::Since<2, SharedMap<ObjectId, ()>>,
+    #[serde(default)]
+    pub regions: base::Since<2, SharedMap<RegionName, Region>>,
 }
 
 impl Catalog {
@@ -507,6 +515,7 @@ impl Catalog {
             CatalogObject::RoleBinding(Only(binding)) => {
                 drop(self.role_bindings.insert(binding.name.clone(), binding));
             }
+            CatalogObject::Region(Only(region)) => drop(self.regions.insert(region.name.clone(), region)),
         }
     }
 
@@ -523,11 +532,12 @@ impl Catalog {
             ObjectId::Budget(name) => drop(self.budgets.remove(name)),
             ObjectId::Issuer(Only(name)) => drop(self.issuers.remove(name)),
             ObjectId::RoleBinding(Only(name)) => drop(self.role_bindings.remove(name)),
+            ObjectId::Region(Only(name)) => drop(self.regions.remove(name)),
         }
     }
 
-    /// All objects, ordered by kind: tenants, apps, keys, providers, models, groups, routes, budgets, issuers and role
-    /// bindings.
+    /// All objects, ordered by kind: tenants, apps, keys, providers, models, groups, routes, budgets, issuers, role
+    /// bindings and regions.
     pub fn objects(&self) -> impl Iterator<Item = CatalogObject> {
         let tenants = self.tenants.values().cloned().map(CatalogObject::Tenant);
         let apps = self.apps.values().cloned().map(CatalogObject::App);
@@ -549,5 +559,6 @@ impl Catalog {
             .chain(budgets)
             .chain(issuers)
             .chain(bindings)
+            .chain(self.regions.values().cloned().map(Only).map(CatalogObject::Region))
     }
 }

@@ -26,6 +26,7 @@ pub mod responses;
 pub mod rollout;
 pub mod spend;
 pub mod stored;
+pub mod traffic;
 pub mod verification;
 
 /// The newest format level that this build supports; `Hello` carries it.

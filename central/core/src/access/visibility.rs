@@ -24,7 +24,8 @@ pub fn tenant_of<'a>(catalog: &'a Catalog, object: &'a CatalogObject) -> Option<
         | CatalogObject::Model(_)
         | CatalogObject::Group(_)
         | CatalogObject::Route(_)
-        | CatalogObject::Issuer(_) => None,
+        | CatalogObject::Issuer(_)
+        | CatalogObject::Region(_) => None,
     }
 }
 
@@ -59,7 +60,7 @@ pub fn is_visible_id(reach: &Reach, catalog: &Catalog, id: &ObjectId) -> bool {
         ObjectId::Model(_) | ObjectId::Group(_) | ObjectId::Route(_) => {
             tenants.iter().any(|tenant| is_offered(catalog, tenant, id))
         }
-        ObjectId::Provider(_) | ObjectId::Issuer(_) => false,
+        ObjectId::Provider(_) | ObjectId::Issuer(_) | ObjectId::Region(_) => false,
     }
 }
 

@@ -268,6 +268,7 @@ fn resized(mut size: usize, old: &Catalog, new: &Catalog) -> usize {
     resize(&mut size, &old.budgets, &new.budgets);
     resize(&mut size, &old.issuers.0, &new.issuers.0);
     resize(&mut size, &old.role_bindings.0, &new.role_bindings.0);
+    resize(&mut size, &old.regions.0, &new.regions.0);
     size
 }
 

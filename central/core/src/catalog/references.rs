@@ -18,7 +18,8 @@ pub(crate) fn target(id: &ObjectId) -> ObjectId {
         | ObjectId::Model(_)
         | ObjectId::Budget(_)
         | ObjectId::Issuer(_)
-        | ObjectId::RoleBinding(_) => id.clone(),
+        | ObjectId::RoleBinding(_)
+        | ObjectId::Region(_) => id.clone(),
     }
 }
 
@@ -43,7 +44,7 @@ pub(crate) fn referrers(
 
 fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
     match object {
-        CatalogObject::Provider(_) => Vec::new(),
+        CatalogObject::Provider(_) | CatalogObject::Region(_) => Vec::new(),
         CatalogObject::Issuer(issuer) => of_issuer(issuer),
         CatalogObject::RoleBinding(binding) => of_role_binding(binding),
         CatalogObject::Tenant(tenant) => of_tenant(tenant),

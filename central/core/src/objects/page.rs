@@ -86,6 +86,9 @@ fn entries<'a>(catalog: &'a Catalog, kind: ObjectKind, query: &'a PageQuery) -> 
         ObjectKind::Issuer => Box::new(
             named(&catalog.issuers.0, query).map(|one| (ObjectId::Issuer(Only(one.name.clone())), None)),
         ),
+        ObjectKind::Region => Box::new(
+            named(&catalog.regions.0, query).map(|one| (ObjectId::Region(Only(one.name.clone())), None)),
+        ),
         ObjectKind::RoleBinding => Box::new(
             named(&catalog.role_bindings.0, query)
                 .map(|one| (ObjectId::RoleBinding(Only(one.name.clone())), one.tenant.as_ref())),

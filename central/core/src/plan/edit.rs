@@ -14,8 +14,19 @@ use crate::yaml::{self, SourceFile, accounts};
 pub use document::Assignment;
 use document::DocumentNode;
 
-const KINDS: [&str; 10] =
-    ["tenant", "app", "key", "provider", "model", "group", "route", "budget", "issuer", "role_binding"];
+const KINDS: [&str; 11] = [
+    "tenant",
+    "app",
+    "key",
+    "provider",
+    "model",
+    "group",
+    "route",
+    "budget",
+    "issuer",
+    "role_binding",
+    "region",
+];
 
 /// Maximum number of dependents that an error lists for one object.
 const MAX_LISTED_DEPENDENTS: usize = 50;

@@ -134,7 +134,8 @@ fn url_mistakes(object: &CatalogObject) -> Vec<(CatalogProblem, bool)> {
         | CatalogObject::Route(_)
         | CatalogObject::Budget(_)
         | CatalogObject::Issuer(_)
-        | CatalogObject::RoleBinding(_) => Vec::new(),
+        | CatalogObject::RoleBinding(_)
+        | CatalogObject::Region(_) => Vec::new(),
     }
 }
 

@@ -80,7 +80,8 @@ pub(super) fn for_object(
         | CatalogObject::Group(_)
         | CatalogObject::Route(_)
         | CatalogObject::Issuer(_)
-        | CatalogObject::RoleBinding(_) => Vec::new(),
+        | CatalogObject::RoleBinding(_)
+        | CatalogObject::Region(_) => Vec::new(),
     }
 }
 

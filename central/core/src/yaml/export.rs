@@ -70,6 +70,7 @@ pub fn object(object: &CatalogObject) -> Value {
         CatalogObject::Budget(budget) => budget_json(budget),
         CatalogObject::Issuer(issuer) => super::issuers::to_json(issuer),
         CatalogObject::RoleBinding(binding) => super::role_bindings::to_json(binding),
+        CatalogObject::Region(region) => super::regions::to_json(region),
     })
 }
 
@@ -85,6 +86,7 @@ pub(crate) const fn list_of(object: &CatalogObject) -> &'static str {
         CatalogObject::Budget(_) => "budgets",
         CatalogObject::Issuer(_) => "issuers",
         CatalogObject::RoleBinding(_) => "role_bindings",
+        CatalogObject::Region(_) => "regions",
     }
 }
 

@@ -95,6 +95,7 @@ fn select(catalog: &Value, kind: &str, name: Option<&str>) -> Result<Value, CliE
         "budgets",
         "issuers",
         "role_bindings",
+        "regions",
     ];
     if !kinds.contains(&kind.as_str()) {
         let message = format!("unknown object kind {kind:?}; expected one of {}", kinds.join(", "));

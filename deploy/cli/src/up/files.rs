@@ -220,6 +220,7 @@ fn catalog(
     if let Some(upstream) = upstream {
         text.push_str(&upstream.models());
     }
+    text.push_str(&wan::regions_document(&layout.regions));
     text
 }
 

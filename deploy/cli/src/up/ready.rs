@@ -14,6 +14,7 @@ use telemetry::names::LINK_RTT_SECONDS;
 
 use super::files::GeneratedFiles;
 use super::layout::LocalMeshLayout;
+use super::wan;
 use crate::client::AdminClient;
 use crate::commands::catalog;
 use crate::failure::{CliError, CliResult, ExitReason};
@@ -32,7 +33,7 @@ pub(super) async fn wait(host: &Host, layout: &LocalMeshLayout, generated: &Gene
     let nodes: Vec<String> = layout.centrals.iter().map(|central| central.admin.to_string()).collect();
     let admin = AdminClient::new(host, &nodes, &credentials)?;
     let ready = async {
-        with_progress(host, "central to elect a leader", apply(host, &admin, generated)).await?;
+        with_progress(host, "central to elect a leader", apply(host, &admin, layout, generated)).await?;
         for edge in &layout.edges {
             let edges = layout.edges.iter().map(|other| &other.name).filter(|other| **other != edge.name);
             let others: Vec<_> = edges.chain(layout.centrals.iter().map(|central| &central.name)).collect();
@@ -70,10 +71,18 @@ async fn with_progress<T>(host: &Host, awaited: &str, work: impl Future<Output =
 }
 
 /// Applies the demo catalog as soon as central has a leader.
-async fn apply(host: &Host, admin: &AdminClient, generated: &GeneratedFiles) -> CliResult {
+async fn apply(
+    host: &Host,
+    admin: &AdminClient,
+    layout: &LocalMeshLayout,
+    generated: &GeneratedFiles,
+) -> CliResult {
+    let (mut text, regions) = (generated.catalog.clone(), wan::regions_document(&layout.regions));
     loop {
-        match catalog::apply_text(admin, "demo.yaml", &generated.catalog).await {
+        match catalog::apply_text(admin, "demo.yaml", &text).await {
             Err(failure) if failure.has_reason(ExitReason::Unreachable) => host.sleep(POLL_INTERVAL).await,
+            // A mesh that was saved at format level 1 cannot store regions.
+            Err(_refused) if text.contains(&regions) => text = text.replace(&regions, ""),
             done => return done,
         }
     }

@@ -26,6 +26,18 @@ const LOCATIONS: [(&str, &str, &[u64]); MAX_REGIONS] = [
     ("af", "Cape Town", &[164, 220, 370, 335, 156, 403, 141]),
 ];
 
+/// Degrees north and east of each of [`LOCATIONS`].
+const COORDINATES: [[f64; 2]; MAX_REGIONS] = [
+    [50.1, 8.7],
+    [39.0, -77.5],
+    [35.7, 139.7],
+    [-23.5, -46.6],
+    [19.1, 72.9],
+    [-33.9, 151.2],
+    [26.1, 50.6],
+    [-33.9, 18.4],
+];
+
 /// Round-trip time in milliseconds between two regions with the same prefix, such as `eu-west` and `eu-north`.
 const SAME_LOCATION_RTT_MS: u64 = 20;
 
@@ -68,6 +80,19 @@ pub(super) fn describe_locations(regions: &[RegionName]) -> String {
     let describe =
         |site: &RegionLocation| Some(format!("{} in {}", site.region, LOCATIONS.get(site.location)?.1));
     sites(regions).iter().filter_map(describe).collect::<Vec<_>>().join(", ")
+}
+
+/// A YAML document with the coordinates of each region. Regions in one location are set apart, so that a map shows each.
+pub(super) fn regions_document(regions: &[RegionName]) -> String {
+    let (mut text, mut taken) = ("---\nregions:\n".to_owned(), Vec::new());
+    for RegionLocation { region, location } in sites(regions) {
+        let earlier = taken.iter().filter(|other| **other == location).count() as f64;
+        let [north, east] = COORDINATES.get(location).copied().unwrap_or_default();
+        let (north, east) = (north + 3.0 * earlier, east - 9.0 * earlier);
+        text.push_str(&format!("  - {{name: \"{region}\", at: [{north:.1}, {east:.1}]}}\n"));
+        taken.push(location);
+    }
+    text
 }
 
 impl LinkModel for NodeLocations {
@@ -119,6 +144,13 @@ fn emulator_error(error: &NetemError) -> CliError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn regions_in_one_location_get_different_coordinates() {
+        let text = regions_document(&["eu-west", "us", "eu-north"].map(|name| name.parse().unwrap()));
+        let places: Vec<_> = text.lines().filter_map(|line| Some(line.split_once("at: ")?.1)).collect();
+        assert_eq!(places, ["[50.1, 8.7]}", "[39.0, -77.5]}", "[53.1, -0.3]}"]);
+    }
 
     #[test]
     fn a_region_is_where_its_name_says_or_where_no_other_is() {

@@ -148,6 +148,7 @@ pub(crate) fn observe_rejection(
     if let (Some(caller), (Code::CallerGone, status)) = (caller, end) {
         failures::refused(edge, arrival, (caller, details), status, None);
     }
+    observe::traffic::rejected(edge, caller, details.requested_model.as_ref(), end.0);
     edge.metrics.refused(arrival.operation, caller, details, observe::outcome(end.0));
 }
 

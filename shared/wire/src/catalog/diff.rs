@@ -33,6 +33,7 @@ impl Catalog {
         changes.add(&self.budgets, &new.budgets, CatalogObject::Budget);
         changes.add(&self.issuers.0, &new.issuers.0, |issuer| CatalogObject::Issuer(Only(issuer)));
         changes.add(&self.role_bindings.0, &new.role_bindings.0, |one| CatalogObject::RoleBinding(Only(one)));
+        changes.add(&self.regions.0, &new.regions.0, |region| CatalogObject::Region(Only(region)));
         let Changes { mut removals, mut puts } = changes;
         removals.reserve_exact(puts.len());
         removals.append(&mut puts);
@@ -60,6 +61,9 @@ impl Catalog {
             ObjectId::RoleBinding(Only(name)) => {
                 self.role_bindings.get(name).cloned().map(Only).map(CatalogObject::RoleBinding)
             }
+            ObjectId::Region(Only(name)) => {
+                self.regions.get(name).cloned().map(Only).map(CatalogObject::Region)
+            }
         }
     }
 
@@ -77,7 +81,8 @@ impl Catalog {
     pub const fn object_count(&self) -> usize {
         let callers = self.tenants.len() + self.apps.len() + self.keys.len() + self.budgets.len();
         let access = self.issuers.0.len() + self.role_bindings.0.len();
-        callers + access + self.providers.len() + self.models.len() + self.groups.len() + self.routes.len()
+        let serving = self.providers.len() + self.models.len() + self.groups.len() + self.routes.len();
+        callers + access + serving + self.regions.0.len()
     }
 }
 

@@ -4,13 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Epoch, ModelName, Name, Stamp};
+use base::{Epoch, ModelName, Name, RegionName, Stamp};
 use serde::{Deserialize, Serialize};
 
 use super::{
     EdgeReport, Fleet, IdMap, PoolId, PoolLoadReport, Site, SiteName, SiteSet, TableDelta, TrafficTable,
 };
-use crate::catalog::{Catalog, Replica};
+use crate::catalog::{Catalog, Coordinates, Replica};
+use crate::traffic::TrafficReport;
 
 /// One edge's view of the mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +34,10 @@ pub struct EdgeObservations {
     pub fleet: Option<Fleet>,
     /// The IDs of the registrations in its region whose heartbeats it has missed for their model's timeout.
     pub missed_heartbeats: base::Since<2, BTreeSet<u64>>,
+    /// The requests that ended since its last report; `None` below level 2.
+    pub traffic: base::Since<2, Option<TrafficReport>>,
+    /// The positions of the regions in its DNS zone.
+    pub coordinates: base::Since<2, BTreeMap<RegionName, Coordinates>>,
 }
 
 /// One edge's view of one pool.
