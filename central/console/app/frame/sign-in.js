@@ -1,0 +1,84 @@
+// The start and end of a session, and the sign-in page.
+import { effect, html, signal, useEffect, useState } from "../vendor.js";
+import { ApiError, api, apiUrl, me, replaceUrl, unauthenticated, useAction, useApi } from "../lib.js";
+import { Button, Code, ErrorNotice, Field, Input, Notice, submitWith, toast } from "../ui.js";
+
+/** Whether the first check for a session is still running. */
+export const signingIn = signal(true);
+const problem = signal("");
+
+/** Signs in with the code in the URL, or else continues the cookie's session. */
+async function resume() {
+  const fragment = new URLSearchParams(location.hash.startsWith("#/") ? "" : location.hash.slice(1));
+  const [code, error] = [fragment.get("code"), fragment.get("error")];
+  // The code leaves the address bar and the history before it is used.
+  if (code || error) replaceUrl("#/");
+  problem.value = error ? `Sign-in failed: ${error}` : "";
+  /** @param {unknown} error */
+  const report = (error) => void (problem.value = ApiError.from(error).message);
+  const session = code && (await api.post("/v1/console/session", { code }).catch(report));
+  try {
+    if (session || (await api.get("/v1/console/sign-in")).signed_in) me.value = await api.get("/v1/me");
+    if (me.value && problem.value) toast(problem.value, "warn");
+  } catch (error) {
+    report(error);
+  }
+  signingIn.value = false;
+}
+
+export function startSession() {
+  resume();
+  addEventListener("hashchange", () => location.hash.startsWith("#code=") && resume());
+  effect(() => {
+    if (!unauthenticated.value || !me.peek()) return;
+    me.value = null;
+    problem.value = "Your session has ended. Sign in again.";
+  });
+}
+
+export async function signOut() {
+  try {
+    await api.delete("/v1/console/session");
+    problem.value = "";
+    me.value = null;
+    replaceUrl("#/");
+  } catch (error) {
+    toast(`You are still signed in. ${ApiError.from(error).message}`, "bad");
+  }
+}
+
+export function SignIn() {
+  /** @type {Resource<Api.ConsoleSignIn>} */
+  const ways = useApi("/v1/console/sign-in");
+  useEffect(() => void (document.title = "Sign in · Portolan"), []);
+  const next = location.hash.slice(1) || "/";
+  return html`<main class="sign-in">
+    <div class="sign-in-card stack">
+      <img src="icon.svg" alt="" width="44" height="44" />
+      <h1>Sign in to Portolan</h1>
+      ${problem.value && html`<${Notice} tone="warn">${problem.value}<//>`}
+      <${ErrorNotice} error=${ways.error} onRetry=${() => location.reload()} />
+      ${ways.data?.issuers.map((issuer) => html`<${Button} kind="primary" href=${apiUrl("/v1/console/oidc/start", { issuer, next })}>Continue with ${issuer}<//>`)}
+      <div class="stack tight">
+        <h2>With a one-time link</h2>
+        <p class="muted">Run this command with your operator's credentials, and open the link that it prints.</p>
+        <${Code} text="portolan console" label="the command" />
+      </div>
+      ${ways.data?.keys && html`<${KeyForm} />`}
+    </div>
+  </main>`;
+}
+
+function KeyForm() {
+  const [key, setKey] = useState("");
+  const action = useAction(async () => {
+    await api.post("/v1/console/session", { key: key.trim() });
+    replaceUrl("#/");
+    me.value = await api.get("/v1/me");
+  });
+  return html`<form class="stack tight divided" onSubmit=${submitWith(action.run)}>
+    <${Field} label="API key" hint="Opens a read-only view of the key's own spend and budgets."><${Input} type="password" required value=${key} onValue=${setKey} /><//>
+    <${ErrorNotice} error=${action.error} />
+    <${Button} type="submit" icon="key" busy=${action.busy}>Sign in with the key<//>
+  </form>`;
+}
