@@ -226,6 +226,7 @@ impl NodeMetrics {
                 granted: Amount(granted),
                 debt: row.overrun,
                 stranded: row.orphaned.saturating_add(row.written_off),
+                window_end: consensus.read(|state| state.ledger().budget(row.budget)?.window_end(row.window)),
             };
             self.handles.set_budget(&row.name, &levels);
             seen.insert(row.name);

@@ -26,6 +26,7 @@ mod learning;
 mod lifecycle;
 mod limits;
 mod malformed;
+mod metrics;
 mod northbound;
 mod operations;
 mod overrides;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use base::WallMs;
 use bytes::Bytes;
 use runtime::{Host, StopToken};
 use rustls::crypto::CryptoProvider;
@@ -14,6 +15,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, version};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use telemetry::metrics::CertificateMetrics;
 
 use super::client_certificate;
 use crate::config::{ClientSettings, TlsFiles};
@@ -69,8 +71,11 @@ impl CertificateReloader {
     }
 
     /// Reloads the files until `stop`. Invalid files are logged once, and the current certificate stays in use.
-    pub(crate) async fn watch(mut self, host: &Host, stop: &StopToken) {
+    pub(crate) async fn watch(mut self, host: &Host, metrics: &CertificateMetrics, stop: &StopToken) {
         while !stop.is_requested() {
+            if let Some(expires) = self.certificate.expires() {
+                metrics.set_expiry(&self.files.certificate, expires);
+            }
             tokio::select! {
                 biased;
                 () = stop.requested() => return,
@@ -105,6 +110,11 @@ impl CertificateReloader {
 }
 
 impl ListenerCertificate {
+    fn expires(&self) -> Option<WallMs> {
+        let current = self.0.load_full()?;
+        mesh::pki::describe(current.cert.first()?).ok().map(|leaf| leaf.expires)
+    }
+
     pub(super) fn is_missing(&self) -> bool {
         self.0.load().is_none()
     }

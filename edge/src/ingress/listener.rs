@@ -194,8 +194,8 @@ impl Listeners {
                 self.geo.clone(),
             ));
             if let Some(reloader) = bound.reloader.take() {
-                let (host, stop) = (self.host.clone(), stop.clone());
-                let watch = async move { reloader.watch(&host, &stop).await };
+                let (host, metrics, stop) = (self.host.clone(), metrics.certificates.clone(), stop.clone());
+                let watch = async move { reloader.watch(&host, &metrics, &stop).await };
                 tasks.push(self.host.spawn("certificate", watch));
             }
             if let Some(udp) = bound.udp.clone() {

@@ -36,6 +36,7 @@ pub(crate) fn served_by(path: &UpstreamPath) -> String {
 
 /// Records a settled call, subject to sampling.
 pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
+    edge.metrics.charged_at_provider(closed.receipt);
     failures::settled(edge, closed);
     traffic::settled(edge, closed);
     if let Some(tap) = &closed.open.arrival.tap {

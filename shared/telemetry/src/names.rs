@@ -24,6 +24,9 @@ macro_rules! metrics {
 metrics! {
     CALLS = "portolan_calls", "Finished calls, by model, operation and outcome";
     TENANT_CALLS = "portolan_tenant_calls", "Finished calls, by tenant and outcome";
+    CALL_ERRORS = "portolan_call_errors", "Calls that failed or were cut, by model and cause (client: the request, its key or its budget; service: an upstream or the mesh)";
+    RETRIED_CALLS = "portolan_retried_calls", "Calls that made more than one attempt, by model and result (succeeded, failed)";
+    DOWNGRADES = "portolan_downgrades", "Calls that a budget made cheaper at admission, by tenant and reason (threshold; shortfall: the output limit was lowered to fit the credit)";
     REJECTIONS = "portolan_rejections", "Calls that got an error response from the gateway, by code";
     REFUSALS = "portolan_refusals", "Calls rejected by a limit or a budget, by its level (node, tenant, app, key, scenario, user, model, provider) and the exhausted resource (a rate, concurrency, streams, queue, budget, credit)";
     JWT_VERIFICATIONS = "portolan_jwt_verifications", "Clients' JWTs that were not in the cache, by result (ok, or the reason for the refusal)";
@@ -56,6 +59,9 @@ metrics! {
     QUEUE_WAIT_SECONDS = "portolan_queue_wait_seconds", "Time that served calls spent queued, in seconds, by queue and priority";
     MICRO_BATCH_CALLS = "portolan_micro_batch_calls", "Calls in each upstream request that this node joined from two or more";
     TOKENS = "portolan_tokens", "Tokens settled, by model and kind (input, cached, output)";
+    PROMPT_CACHE_CALLS = "portolan_prompt_cache_calls", "Calls with reported input tokens, by model and result (hit: some were read from the prompt cache; miss)";
+    BILLED_CALLS = "portolan_billed_calls", "Calls that were charged for usage, by model and basis (reported by the upstream, or estimated)";
+    ESTIMATED_COST = "portolan_estimated_cost_nanousd", "The part of `portolan_cost_nanousd` that rests on estimated usage, by model";
     INPUT_RATIO = "portolan_input_ratio", "Ratio of a call's counted or estimated input tokens to those that its upstream reported, by model";
     INPUT_DEVIATES = "portolan_input_deviates", "1 while the token-weighted input ratio over an hour is more than 15 % off, 0 otherwise, by model";
     TENANT_TOKENS = "portolan_tenant_tokens", "Tokens settled, by tenant";
@@ -63,12 +69,18 @@ metrics! {
     TENANT_COST = "portolan_tenant_cost_nanousd", "Money charged in billionths of a dollar, by tenant";
     ATTEMPTS = "portolan_attempts", "Attempts at targets, by path (local, peer, relay, direct) and result";
     OVERHEAD_ATTEMPTS = "portolan_overhead_attempts", "Failed attempts that their upstream may bill, by path";
+    PROVIDER_ATTEMPTS = "portolan_provider_attempts", "Requests that this edge sent to a provider, itself or through central, by provider and result (ok, or the error code)";
+    PROVIDER_TIMEOUTS = "portolan_provider_timeouts", "Those of these requests that a model's timeout ended, by provider";
+    PROVIDER_FIRST_BYTE_SECONDS = "portolan_provider_first_byte_seconds", "Time from the start of an attempt at a provider to its first content at this edge (for streams, TTFT), in seconds, by provider and stream (true, false)";
+    PROVIDER_TOKENS = "portolan_provider_tokens", "Tokens settled at a provider, shadow copies included, by provider and kind (input, which includes cached and `cache_write`; output)";
+    PROVIDER_COST = "portolan_provider_cost_nanousd", "Cost at a provider in billionths of a dollar, by provider and kind (call, shadow, overhead: the most that failed attempts may be billed)";
     UNSETTLED_DROPS = "portolan_unsettled_drops", "Holds that were dropped without a settlement and charged in full";
     RECORDS_DROPPED = "portolan_records_dropped", "Call records dropped because their sink could not keep up";
     SPANS_DROPPED = "portolan_spans_dropped", "Trace spans dropped because the collector could not keep up";
     SPANS_EXPORTED = "portolan_spans_exported", "Trace spans that the collector accepted";
     TRACES_SKIPPED = "portolan_traces_skipped", "Requests that sampling left untraced because of the request rate or a slow collector";
     INSTANCES_EJECTED = "portolan_upstreams_out", "Model servers ejected by their circuit breaker";
+    REPLICA_MEMORY = "portolan_replica_memory_ratio", "The highest KV cache or GPU memory utilization that a model's replicas in this region report, from 0 to 1, by model";
     TOKENIZERS_MISSING = "portolan_tokenizers_missing", "Tokenizers that models reference and this node lacks, so that their calls are bounded by byte count; see `portolan status` and the log for the cause and the fix";
     LEASE_WAITS = "portolan_lease_waits", "Calls that had to wait for credit, by result (granted, refused)";
     LEASE_GRANTED = "portolan_lease_granted", "Credit granted to this edge in the current window, in the budget's unit, by budget";
@@ -78,6 +90,7 @@ metrics! {
     LEASE_RECALLED = "portolan_lease_recalled", "Credit returned by recalls, by budget level and unit; money is in billionths of a dollar";
     SPOOL_PENDING = "portolan_spool_pending", "Receipts not yet applied by central";
     NODE_CERTIFICATE_EXPIRY = "portolan_node_certificate_expiry_timestamp_seconds", "End of the validity of this node's mesh certificate, in Unix time";
+    LISTENER_CERTIFICATE_EXPIRY = "portolan_listener_certificate_expiry_timestamp_seconds", "End of the validity of a certificate that a listener serves from a file, in Unix time, by file";
     EPOCH = "portolan_config_epoch", "Version of the configuration in force";
     CONFIG_AGE_SECONDS = "portolan_config_age_seconds", "Time since central last confirmed the configuration, in seconds";
     LINK_RTT_SECONDS = "portolan_link_rtt_seconds", "Round-trip time to another node, in seconds, by node";
@@ -131,6 +144,7 @@ metrics! {
     VAULT_FAILING = "portolan_vault_failing_credentials", "Credentials whose last refresh from Vault failed, at the central leader; 0 elsewhere";
     VAULT_ROTATIONS = "portolan_vault_rotations", "New versions of credentials that this node read from Vault and sealed";
     BUDGET_LIMIT = "portolan_budget_limit", "Limit of the current window, in the budget's unit, by budget";
+    BUDGET_WINDOW_END = "portolan_budget_window_end_timestamp_seconds", "End of the current window in Unix time, by budget; absent if it never ends";
     BUDGET_SPENT = "portolan_budget_spent", "Spent in the current window, in the budget's unit, by budget";
     BUDGET_GRANTED = "portolan_budget_granted", "Granted and not returned in the current window, in the budget's unit, by budget";
     BUDGET_DEBT = "portolan_budget_debt", "Cost of the current window's calls in excess of their holds, in the budget's unit, by budget; included in the spent amount";

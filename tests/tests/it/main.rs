@@ -21,6 +21,7 @@ mod lifecycle;
 mod lines;
 mod lost;
 mod members;
+mod metrics;
 mod northbound;
 mod operating;
 mod overhead;

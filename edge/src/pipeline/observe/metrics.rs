@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use base::{Amount, BudgetId, Code, ModelName, Mono, SharedMap, TenantName, Tokens};
+use base::{Amount, BudgetId, Code, ModelName, Mono, Name, SharedMap, TenantName, Tokens};
 use edge_core::bound::CostBound;
 use edge_core::deviation::DeviationTracker;
 use edge_core::plan::UpstreamPath;
 use egress::CallError;
 use runtime::Lock;
-use telemetry::metrics::{AttemptPath, EdgeMetrics, ModelMetrics, TenantMetrics};
+use telemetry::metrics::{AttemptPath, EdgeMetrics, ModelMetrics, ProviderMetrics, TenantMetrics};
 use wire::catalog::{Budget, Catalog, Operation};
 use wire::ledger::{Outcome, Receipt};
 
@@ -30,6 +30,7 @@ pub(crate) struct CallMetrics {
     /// By model and operation; the model is `None` for calls that resolved to none.
     models: HandleCache<(Option<ModelName>, Operation), ModelMetrics>,
     tenants: HandleCache<TenantName, TenantMetrics>,
+    providers: HandleCache<Name, ProviderMetrics>,
     /// The budgets that have gauges.
     budgets: Lock<BTreeSet<BudgetId>>,
     /// Deviation of the input estimates from billed input, per configured model.
@@ -63,6 +64,7 @@ impl CallMetrics {
             catalog: ArcSwap::default(),
             models: HandleCache(ArcSwap::default()),
             tenants: HandleCache(ArcSwap::default()),
+            providers: HandleCache(ArcSwap::default()),
             budgets: Lock::default(),
             deviations: Lock::default(),
         }
@@ -92,12 +94,37 @@ impl CallMetrics {
         self.tenants.get_or_create(name, || Some(self.edge.tenant(name)))
     }
 
+    /// The handles of a configured provider.
+    pub(crate) fn provider(&self, name: &Name) -> Option<Arc<ProviderMetrics>> {
+        self.providers.get_or_create(name, || Some(self.edge.providers.provider(name)))
+    }
+
+    /// Adds a receipt to the tokens and the cost of its provider, if it has one.
+    pub(crate) fn charged_at_provider(&self, receipt: &Receipt) {
+        if let Some(provider) = receipt.provider.as_ref().and_then(|name| self.provider(name)) {
+            provider.record_receipt(receipt);
+        }
+    }
+
+    /// Counts a call that a budget made cheaper at admission.
+    pub(crate) fn downgraded(&self, caller: &Caller, permit: &AdmissionPermit) {
+        let reason = if permit.lowered_cap.is_some() { "shortfall" } else { "threshold" };
+        self.edge.quality.record_downgrade(&caller.principal().tenant, reason);
+    }
+
     /// Counts a call that made no attempt.
-    fn record_unattempted(&self, asked: Option<&ModelName>, operation: Operation, outcome: Outcome) {
+    fn record_unattempted(
+        &self,
+        asked: Option<&ModelName>,
+        operation: Operation,
+        outcome: Outcome,
+        code: Option<Code>,
+    ) {
         let nowhere =
             || self.models.get_or_create(&(None, operation), || Some(self.edge.no_model(operation)));
         if let Some(model) = asked.and_then(|model| self.model(model, operation)).or_else(nowhere) {
             model.record_refusal(outcome);
+            model.quality.record_error(outcome, code);
         }
     }
 
@@ -113,6 +140,7 @@ impl CallMetrics {
             self.edge.set_link_rtt(&node, rtt);
         }
         self.edge.instances_ejected.set(signed(edge.dispatcher.ejected_instances()));
+        self.edge.set_replica_memory(edge.dispatcher.egress().replica_memory());
         let (budgets, receipts) = edge.budgets.balances();
         self.edge.spool_pending.set(signed(receipts as u64));
         let (recalls, mut shown) = (edge.budgets.take_recalls(), self.budgets.lock());
@@ -179,9 +207,10 @@ impl CallMetrics {
         operation: Operation,
         caller: Option<&Caller>,
         details: &RequestDetails,
-        outcome: Outcome,
+        code: Code,
     ) {
-        self.record_unattempted(details.requested_model.as_ref(), operation, outcome);
+        let outcome = super::outcome(code);
+        self.record_unattempted(details.requested_model.as_ref(), operation, outcome, Some(code));
         if let Some(tenant) = caller.and_then(|caller| self.tenant(&caller.principal().tenant)) {
             tenant.record_refusal(outcome);
         }
@@ -196,13 +225,19 @@ impl CallMetrics {
         let attempted = open.attempt.as_ref().map(|(attempt, _)| &attempt.candidate.model.name);
         let operation = open.arrival.operation;
         let Some(model) = attempted.and_then(|model| self.model(model, operation)) else {
-            self.record_unattempted(open.requested_model.as_ref(), operation, receipt.outcome);
+            self.record_unattempted(open.requested_model.as_ref(), operation, receipt.outcome, receipt.code);
             return;
         };
         let started = open.arrival.started;
         let first_byte = open.times.first_byte.map(|at| at.since(started));
         model.record_end(receipt.outcome, closed.ended.since(started), first_byte, open.times.longest_gap);
         model.record_settlement(receipt.usage, receipt.cost);
+        model.quality.record_error(receipt.outcome, receipt.code);
+        model.quality.record_receipt(receipt);
+        // Each response of a realtime session has a receipt with an id of its own, and only the session was retried.
+        if receipt.request == open.arrival.request && (open.attempts > 1 || open.hops.len() > 1) {
+            model.quality.record_retried(receipt.outcome);
+        }
         // Verification's artificial prompts would distort the comparison.
         if let Some((attempt, bound)) = open.attempt.as_ref().filter(|_| open.arrival.tap.is_none()) {
             self.compare_input_estimate(&attempt.candidate.model.name, &model, bound, receipt, closed.ended);
@@ -255,7 +290,7 @@ mod tests {
         counters.configure(&fixtures::catalog());
         assert!(!page().contains("model=") && !page().contains("tenant="), "{}", page());
         for asked in ["tiny", "tiny", "made-up"] {
-            counters.record_unattempted(asked.parse().ok().as_ref(), Operation::Chat, Outcome::Failed);
+            counters.record_unattempted(asked.parse().ok().as_ref(), Operation::Chat, Outcome::Failed, None);
         }
         let page = page();
         assert!(page.contains(r#"calls_total{model="tiny",operation="chat",outcome="failed"} 2"#), "{page}");

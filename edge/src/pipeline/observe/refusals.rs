@@ -149,7 +149,7 @@ pub(crate) fn observe_rejection(
         failures::refused(edge, arrival, (caller, details), status, None);
     }
     observe::traffic::rejected(edge, caller, details.requested_model.as_ref(), end.0);
-    edge.metrics.refused(arrival.operation, caller, details, observe::outcome(end.0));
+    edge.metrics.refused(arrival.operation, caller, details, end.0);
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Timing of the attempt in progress, and the hop that is recorded for it if no other node reported one: the node was
 //! unreachable, disconnected or had no slot, or the client disconnected first.
 
-use base::{Mono, Name};
+use base::{Code, Mono, Name};
 use edge_core::plan::UpstreamPath;
 use telemetry::trace::TraceContext;
 use wire::call::{CallTail, Hop};
@@ -45,6 +45,26 @@ impl OpenCall {
         self.hops.extend(local_hop);
         if let Some(timer) = self.current_attempt.take() {
             spans::attempt(&self.edge, self, timer.started, tail.code, now);
+            self.count_at_provider(timer, now);
+        }
+    }
+
+    /// Counts the requests that the attempt of `timer` sent to a provider: one per hop, as each key is tried in its own.
+    fn count_at_provider(&self, timer: AttemptTimer, now: Mono) {
+        let Some(name) = self.provider() else { return };
+        let Some(provider) = self.edge.metrics.provider(&name) else { return };
+        for hop in self.hops.iter().skip(timer.earlier_hops).filter(|hop| hop.upstream == name) {
+            let error = hop.result.err();
+            provider.record_attempt(error);
+            if let Some(code @ (Code::UpstreamTimeout | Code::DeadlineExceeded)) = error
+                && !self.is_caller_timeout(code, now)
+            {
+                provider.record_timeout();
+            }
+        }
+        // A later segment of a continued stream starts after the response's first content.
+        if let Some(head) = self.times.head.filter(|head| *head >= timer.started) {
+            provider.record_first_byte(head.since(timer.started), self.stream);
         }
     }
 

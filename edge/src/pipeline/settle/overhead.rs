@@ -51,6 +51,7 @@ impl OpenCall {
             attempts: 1,
             ..self.receipt(bill, outcome, code)
         };
+        self.edge.metrics.charged_at_provider(&receipt);
         let tokens = bill.usage.input.saturating_add(bill.usage.output);
         let (cost, remainder) = (bill.cost, outcome != Outcome::Failed);
         self.overhead.extend(self.provider().map(|provider| OverheadRecord {

@@ -75,6 +75,14 @@ impl Egress {
             .collect()
     }
 
+    /// Returns the highest memory utilization, in percent, of each model whose replicas report it.
+    #[must_use]
+    pub fn replica_memory(&self) -> Vec<(ModelName, u8)> {
+        let (now, groups) = (self.shared.host.now(), self.shared.groups.load());
+        let percent = |group: &InstanceGroup| group.replicas.lock().occupancy(now).memory_percent;
+        groups.iter().filter_map(|(model, group)| Some((model.clone(), percent(group)?))).collect()
+    }
+
     /// Returns this node's in-flight calls and prefill backlog by [`replica_key`], including removed instances that
     /// still have calls.
     #[must_use]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use base::{Amount, Name};
+use base::{Amount, Name, WallMs};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -28,7 +28,10 @@ pub struct CentralMetrics {
     budget_granted: Family<Labels, Gauge>,
     budget_debt: Family<Labels, Gauge>,
     budget_stranded: Family<Labels, Gauge>,
+    budget_window_end: Family<Labels, Gauge>,
     proposal: Histogram,
+    /// Listener certificates from files.
+    pub certificates: super::CertificateMetrics,
     /// Credit recalls.
     pub recalls: RecallMetrics,
     /// The region plan.
@@ -105,7 +108,9 @@ impl CentralMetrics {
             budget_granted: Family::default(),
             budget_debt: Family::default(),
             budget_stranded: Family::default(),
+            budget_window_end: Family::default(),
             proposal: SECONDS(),
+            certificates: super::CertificateMetrics::default(),
             recalls: RecallMetrics::default(),
             plan: PlanMetrics::default(),
             keys: KeyMetrics::default(),
@@ -142,6 +147,8 @@ impl CentralMetrics {
         register(&mut registry, names::BUDGET_GRANTED, &metrics.budget_granted);
         register(&mut registry, names::BUDGET_DEBT, &metrics.budget_debt);
         register(&mut registry, names::BUDGET_STRANDED, &metrics.budget_stranded);
+        register(&mut registry, names::BUDGET_WINDOW_END, &metrics.budget_window_end);
+        metrics.certificates.register(&mut registry);
         metrics.recalls.register(&mut registry);
         metrics.plan.register(&mut registry);
         metrics.keys.register(&mut registry);
@@ -205,6 +212,12 @@ impl CentralMetrics {
         ] {
             gauge.get_or_create(&labels).set(signed(level));
         }
+        if let Some(end) = levels.window_end {
+            let seconds = i64::try_from(end.as_millis() / 1_000).unwrap_or(i64::MAX);
+            self.budget_window_end.get_or_create(&labels).set(seconds);
+        } else {
+            self.budget_window_end.remove(&labels);
+        }
     }
 
     /// Removes the gauges of a deleted budget.
@@ -216,6 +229,7 @@ impl CentralMetrics {
             &self.budget_granted,
             &self.budget_debt,
             &self.budget_stranded,
+            &self.budget_window_end,
         ] {
             gauge.remove(&labels);
         }
@@ -234,4 +248,6 @@ pub struct BudgetLevels {
     pub debt: Amount,
     /// Credit left with edge incarnations that ended without a final report, or written off.
     pub stranded: Amount,
+    /// `None` if the window never ends.
+    pub window_end: Option<WallMs>,
 }

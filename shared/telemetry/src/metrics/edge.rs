@@ -90,6 +90,13 @@ pub struct EdgeMetrics {
     queue_depth: Family<Labels<2>, Gauge>,
     queue_wait: Family<Labels<2>, Histogram, fn() -> Histogram>,
     batch_sizes: Histogram,
+    replica_memory: Family<Labels<1>, Gauge<f64, std::sync::atomic::AtomicU64>>,
+    /// Attempts, tokens and cost by provider.
+    pub providers: super::ProviderFamilies,
+    /// Errors, retries, downgrades, cache hits and estimated charges.
+    pub quality: super::QualityFamilies,
+    /// Listener certificates from files.
+    pub certificates: super::CertificateMetrics,
     /// Credit recalls.
     pub recalls: RecallMetrics,
     /// Geolocation and DNS.
@@ -183,6 +190,10 @@ impl EdgeMetrics {
             queue_depth: Family::default(),
             queue_wait: Family::new_with_constructor(SECONDS),
             batch_sizes: super::queue::BATCH_SIZES(),
+            replica_memory: Family::default(),
+            providers: super::ProviderFamilies::default(),
+            quality: super::QualityFamilies::default(),
+            certificates: super::CertificateMetrics::default(),
             recalls: RecallMetrics::default(),
             geo: GeoMetrics::default(),
             keys: super::KeyMetrics::default(),
@@ -229,6 +240,10 @@ impl EdgeMetrics {
         register(registry, names::LEASE_GRANTED, &self.lease_granted);
         register(registry, names::LEASE_SPENT, &self.lease_spent);
         register(registry, names::LEASE_HELD, &self.lease_held);
+        register(registry, names::REPLICA_MEMORY, &self.replica_memory);
+        self.providers.register(registry);
+        self.quality.register(registry);
+        self.certificates.register(registry);
         self.recalls.register(registry);
         self.geo.register(registry);
         self.steering.register(registry);
@@ -292,6 +307,7 @@ impl EdgeMetrics {
         let tokens =
             |kind: &str| self.tokens.get_or_create_owned(&[("model", name()), ("kind", kind.to_owned())]);
         ModelMetrics {
+            quality: self.quality.model(model),
             calls,
             call_seconds: self.call_seconds.get_or_create_owned(&one()),
             first_byte: self.first_byte.get_or_create_owned(&one()),
@@ -393,6 +409,16 @@ impl EdgeMetrics {
         }
     }
 
+    /// Replaces the memory utilization of each model's replicas, given in percent.
+    pub fn set_replica_memory(&self, models: impl IntoIterator<Item = (ModelName, u8)>) {
+        self.replica_memory.clear();
+        for (model, percent) in models {
+            self.replica_memory
+                .get_or_create(&[("model", model.to_string())])
+                .set(f64::from(percent) / 100.0);
+        }
+    }
+
     /// Sets the round-trip time to a node.
     pub fn set_link_rtt(&self, node: &Name, rtt: Duration) {
         self.link_rtt.get_or_create(&[("node", node.as_str().to_owned())]).set(rtt.as_secs_f64());
@@ -402,6 +428,8 @@ impl EdgeMetrics {
 /// Metric handles of one model and operation.
 #[derive(Clone, Debug)]
 pub struct ModelMetrics {
+    /// Errors, retries, cache hits and estimated charges.
+    pub quality: super::QualityMetrics,
     calls: [(Outcome, Counter); 5],
     call_seconds: Histogram,
     first_byte: Histogram,
