@@ -13,6 +13,7 @@ mod bearer;
 mod budgets;
 mod catalog;
 mod connections;
+mod console;
 mod credit;
 mod edit;
 mod epoch_limit;
@@ -27,6 +28,7 @@ mod members;
 mod objects;
 mod openapi;
 mod paging;
+mod playground;
 mod propose;
 mod rate_limit;
 mod reads;
@@ -64,6 +66,7 @@ use crate::usage::UsageService;
 use crate::vault::VaultClient;
 use actor::Actor;
 pub(crate) use bearer::BearerState;
+pub(crate) use console::{ConsoleState, serve as serve_console};
 use error::AdminError;
 use json::parse_json;
 pub(crate) use listener::serve;
@@ -98,6 +101,7 @@ pub(crate) struct AdminState {
     pub(crate) backup_turn: Arc<tokio::sync::Mutex<()>>,
     pub(crate) rate_limiter: RateLimiter,
     pub(crate) bearers: BearerState,
+    pub(crate) console: ConsoleState,
     /// The node's data directory.
     pub(crate) data: std::path::PathBuf,
 }
@@ -113,6 +117,8 @@ fn route_table() -> Routes {
     objects::routes(&mut routes);
     access::routes(&mut routes);
     bearer::routes(&mut routes);
+    console::routes(&mut routes);
+    playground::routes(&mut routes);
     tokens::routes(&mut routes);
     usage::routes(&mut routes);
     identities::routes(&mut routes);

@@ -20,6 +20,7 @@ use wire::control::NodeAddr;
 use crate::acme::config::AcmeConfig;
 use crate::allowed_hosts::AllowedHosts;
 use crate::consensus::timing::MAX_RTT_MS;
+use crate::console::ConsoleConfig;
 use crate::listener_certificate::CertificateFiles;
 use crate::usage::{ClickHouseConfig, UsageRetention};
 use crate::vault::VaultConfig;
@@ -70,6 +71,8 @@ pub struct CentralConfig {
     pub admin_requests_per_s: u32,
     /// The admin listener's certificate for clients that do not know the mesh's CA.
     pub admin_tls: Option<CertificateFiles>,
+    /// The listener for browsers; `None` disables it.
+    pub console: Option<ConsoleConfig>,
     /// Cleartext listen address for `/metrics`, `/healthz` and `/readyz`; `None` disables it.
     pub metrics: Option<SocketAddr>,
     /// File with the keys that encrypt provider credentials. Without it, this node neither encrypts nor decrypts any.
@@ -176,6 +179,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         Some((listen?, requests_per_s?, tls?))
     });
     let metrics = fields.mapping("metrics", |metrics| metrics.required("listen", address));
+    let console = fields.mapping("console", ConsoleConfig::read);
     let seal_keys = fields.optional("seal_keys", path);
     let upstream_authorities = fields.optional("upstream_authorities", path);
     let traces = fields.mapping("traces", settings::CollectorConfig::read);
@@ -204,6 +208,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         admin,
         admin_requests_per_s,
         admin_tls,
+        console: console?,
         metrics: metrics?,
         seal_keys: seal_keys?,
         upstream_authorities: upstream_authorities?,

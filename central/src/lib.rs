@@ -14,6 +14,7 @@ mod audit_store;
 pub mod backup;
 pub mod config;
 pub mod consensus;
+pub mod console;
 mod http_server;
 mod identities;
 mod key_sets;

@@ -28,6 +28,7 @@ use crate::config::CentralConfig;
 use crate::consensus::{
     ApplyEvent, Consensus, ConsensusOptions, ConsensusStartError, LogStoreError, MemberChange,
 };
+use crate::console::ConsoleListener;
 use crate::listener_certificate::ListenerCertificate;
 use crate::metrics::NodeMetrics;
 use crate::relay::ProviderRelay;
@@ -98,6 +99,9 @@ pub enum CentralNodeError {
     /// TLS cannot be set up.
     #[error("TLS cannot be set up: {0}")]
     Tls(String),
+    /// The console's certificate or directory cannot be used.
+    #[error("cannot serve the console: {0}")]
+    Console(String),
     /// The node stopped by itself.
     #[error("the node had to stop: {0}")]
     Stopped(String),
@@ -148,6 +152,7 @@ pub struct CentralNode {
     vault: Option<Arc<VaultClient>>,
     admin: Box<dyn StreamListener>,
     admin_certificate: Option<Arc<ListenerCertificate>>,
+    console: Option<ConsoleListener>,
     probes: Option<Box<dyn StreamListener>>,
     metrics: Arc<NodeMetrics>,
     usage: UsageService,
@@ -187,6 +192,7 @@ impl CentralNode {
         identity::prepare(host, &endpoint, &config).await;
         let admin = listen(host, config.admin, "operators").await?;
         let admin_certificate = admin_certificate(host, &config).await?;
+        let console = console(host, &config).await?;
         let probes = match config.metrics {
             Some(at) => Some(listen(host, at, "metrics").await?),
             None => None,
@@ -227,6 +233,7 @@ impl CentralNode {
             vault,
             admin,
             admin_certificate,
+            console,
             probes,
             metrics,
             usage,
@@ -251,6 +258,12 @@ impl CentralNode {
     pub fn admin_addr(&self) -> Result<SocketAddr, CentralNodeError> {
         let gone = |source| CentralNodeError::Listen { at: self.config.admin, what: "operators", source };
         self.admin.local_addr().map_err(gone)
+    }
+
+    /// The address of the console's listener, if there is one.
+    #[must_use]
+    pub fn console_addr(&self) -> Option<SocketAddr> {
+        self.console.as_ref().map(|console| console.site.bound)
     }
 
     /// Serves until `stop` or a fatal error.
@@ -364,6 +377,13 @@ async fn admin_certificate(
 ) -> Result<Option<Arc<ListenerCertificate>>, CentralNodeError> {
     let Some(files) = &config.admin_tls else { return Ok(None) };
     ListenerCertificate::load(host, files.clone()).await.map(Some).map_err(CentralNodeError::Tls)
+}
+
+/// The console's listener, if one is configured.
+async fn console(host: &Host, config: &CentralConfig) -> Result<Option<ConsoleListener>, CentralNodeError> {
+    let Some(console) = &config.console else { return Ok(None) };
+    let socket = listen(host, console.listen, "the console").await?;
+    ConsoleListener::new(host, console, socket).await.map(Some).map_err(CentralNodeError::Console)
 }
 
 /// The Vault client, if one is configured.

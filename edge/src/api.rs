@@ -10,6 +10,7 @@ mod grpc;
 pub(crate) mod info;
 mod key_info;
 mod kserve;
+pub(crate) mod playground;
 mod realtime;
 mod registration;
 mod responses;

@@ -112,6 +112,8 @@ pub enum Command {
     KeySetFetched(Only<2, Box<crate::KeySetFetch>>),
     /// A change of the admin API's tokens.
     AdminToken(Only<2, crate::access::AdminTokenCommand>),
+    /// A change of the console's links and sessions.
+    Console(Only<2, crate::access::ConsoleCommand>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

@@ -4,6 +4,7 @@ mod acme;
 mod admin_tokens;
 mod audit;
 mod catalog;
+mod console;
 mod crash;
 mod identities;
 mod issuers;
@@ -67,6 +68,7 @@ pub struct ReplicatedState {
     key_records: Since<2, crate::keys::KeyRecords>,
     audit: Since<2, crate::audit::AuditState>,
     admin_tokens: Since<2, crate::access::AdminTokens>,
+    console_sessions: Since<2, crate::access::ConsoleSessions>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -153,6 +155,7 @@ impl ReplicatedState {
             Command::SetMembers(members) => self.set_members(now, members, effects),
             Command::Identity(command) => self.change_identities(now, command, effects),
             Command::AdminToken(command) => self.change_admin_tokens(now, command),
+            Command::Console(command) => self.change_console_sessions(now, command),
             Command::Joined(members) => self.joined(members),
             Command::Decide(decision) => self.decide(now, decision, effects),
             Command::Recover(command) => self.recover(now, command, effects),

@@ -28,7 +28,7 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn me(Extension(by): ActorExtension) -> Json<api::MeResponse> {
     let groups = match &by.principal {
         Principal::User { groups, .. } => groups.clone(),
-        Principal::Certificate(_) | Principal::Token(_) => Vec::new(),
+        Principal::Certificate(_) | Principal::Token(_) | Principal::Key(_) => Vec::new(),
     };
     let permissions = Permission::ALL.into_iter().filter(|permission| by.grants.allows(*permission));
     let response = api::MeResponse {

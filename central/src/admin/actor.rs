@@ -114,6 +114,8 @@ fn refuse_barred(admin: &AdminState, principal: &Principal) -> Result<(), AdminE
         Principal::Certificate(name) => {
             Err(AdminError::revoked(&format!("the certificate of {name} is revoked")))
         }
-        Principal::User { .. } | Principal::Token(_) => Err(AdminError::unauthenticated()),
+        Principal::User { .. } | Principal::Token(_) | Principal::Key(_) => {
+            Err(AdminError::unauthenticated())
+        }
     }
 }

@@ -32,7 +32,7 @@ use crate::api;
 const SIGN_IN_PATH: &str = "/v1/sign-in";
 
 /// Delay of each response to a stranger. With the size of their pool, it bounds the work that strangers cause.
-const STRANGER_DELAY: Duration = Duration::from_millis(100);
+pub(super) const STRANGER_DELAY: Duration = Duration::from_millis(100);
 /// How long a request waits for an issuer's new signing key.
 const KEY_TIMEOUT: Duration = Duration::from_secs(2);
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -84,7 +84,7 @@ impl BearerState {
 }
 
 /// The reason why a request has no principal.
-enum BearerError {
+pub(super) enum BearerError {
     /// The credential is not valid, for this reason.
     Invalid(String),
     /// The credential is genuine, but not accepted. `holder` is the name of its principal.
@@ -130,7 +130,7 @@ pub(super) fn authenticate(
     }))
 }
 
-async fn run(
+pub(super) async fn run(
     admin: &Arc<AdminState>,
     slot: &ConnectionSlot,
     peer: SocketAddr,
@@ -174,7 +174,7 @@ async fn run(
 }
 
 /// The token of the only `Authorization` header (RFC 6750, section 2.1).
-fn credential(headers: &HeaderMap) -> Option<&[u8]> {
+pub(super) fn credential(headers: &HeaderMap) -> Option<&[u8]> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let only = values.next().filter(|_first| values.next().is_none())?;
     let (scheme, token) = only.as_bytes().split_at_checked("Bearer ".len())?;
@@ -213,7 +213,7 @@ impl AdminState {
         })
     }
 
-    async fn user(&self, credential: &[u8], is_read: bool) -> Result<Principal, BearerError> {
+    pub(super) async fn user(&self, credential: &[u8], is_read: bool) -> Result<Principal, BearerError> {
         if !is_read && !self.overview.sessions.has_quorum() && !self.catch_up().await {
             return Err(BearerError::NoQuorum);
         }
@@ -265,7 +265,7 @@ impl AdminState {
 
     /// Waits until this node's state has every change that was acknowledged before the call. Concurrent callers share one
     /// read, so a flood of them causes one message to the leader at a time.
-    async fn catch_up(&self) -> bool {
+    pub(super) async fn catch_up(&self) -> bool {
         let begun_before = self.bearers.reads_begun.load(Ordering::SeqCst);
         let mut last = self.bearers.last_read.lock().await;
         if last.0 <= begun_before {

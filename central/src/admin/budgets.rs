@@ -17,7 +17,7 @@ use super::extract::QueryParams;
 use super::paging::{PAGE_LIMITS, QueryReader};
 use super::routes::Routes;
 use super::signature::SchemaSource;
-use super::{ActorExtension, SharedState};
+use super::{ActorExtension, AdminState, SharedState};
 use crate::{api, ledger_scan, status};
 
 /// The values of [`BudgetScope::level`].
@@ -46,6 +46,21 @@ async fn list(
     QueryParams(parameters): QueryParams,
 ) -> Result<Response, AdminError> {
     let (query, reach) = (BudgetQuery::parse(parameters)?, by.grants.reach(Permission::ReadUsage));
+    let page = read_page(&admin, query, reach).await?;
+    admin.compute(move || Json(page).into_response()).await
+}
+
+/// The first page of the budgets of a key, of its app and of its tenant.
+pub(super) async fn of_key(admin: &AdminState, key: &Name) -> Result<Vec<api::BudgetAccount>, AdminError> {
+    let query = BudgetQuery::parse(vec![("key".to_owned(), key.to_string())])?;
+    Ok(read_page(admin, query, Reach::Mesh).await?.budgets)
+}
+
+async fn read_page(
+    admin: &AdminState,
+    query: BudgetQuery,
+    reach: Reach,
+) -> Result<api::BudgetsResponse, AdminError> {
     admin.consensus.read_index().await?;
     // The ledger's clock does not advance while no edge reports.
     let (catalog, now) =
@@ -65,7 +80,7 @@ async fn list(
     }
     let respond = move || {
         let budgets = accounts(&catalog, &budgets, rows, leases, now);
-        Json(api::BudgetsResponse { budgets, next }).into_response()
+        api::BudgetsResponse { budgets, next }
     };
     admin.compute(respond).await
 }

@@ -44,12 +44,8 @@ pub(super) struct ConnectionSlot {
 impl ConnectionTable {
     /// Adds a new connection, which must close when the token says so.
     pub(super) fn admit(&self, peer: IpAddr) -> (ConnectionSlot, StopToken) {
-        let network = match peer.to_canonical() {
-            IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64))),
-            v4 @ IpAddr::V4(_) => v4,
-        };
         let ((closer, evicted), mut table) = (StopHandle::new(), self.0.lock());
-        let (id, holder) = (table.next_id, Holder::Stranger(network));
+        let (id, holder) = (table.next_id, Holder::Stranger(network(peer)));
         table.next_id += 1;
         // Also among its own group, because a load balancer gives a flood and an operator the same address.
         if let Some((victim, _count)) = table.victim(&holder) {
@@ -57,6 +53,14 @@ impl ConnectionTable {
         }
         table.open.insert(id, (holder, closer));
         (ConnectionSlot { table: self.clone(), id }, evicted)
+    }
+}
+
+/// An IPv4 address, or the /64 of an IPv6 address.
+pub(super) fn network(peer: IpAddr) -> IpAddr {
+    match peer.to_canonical() {
+        IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64))),
+        v4 @ IpAddr::V4(_) => v4,
     }
 }
 

@@ -54,6 +54,11 @@ impl AdminError {
         Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", "the bearer token is missing or not valid")
     }
 
+    /// A browser has no valid session, or cannot get one.
+    pub(super) fn signed_out(message: &str) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", message)
+    }
+
     /// The caller's certificate is revoked.
     pub(super) fn revoked(why: &str) -> Self {
         let message = format!(

@@ -1,6 +1,6 @@
 //! Admin handlers that mint and rotate API keys. A secret exists only in the response that issues it.
 
-mod list;
+pub(super) mod list;
 mod secret;
 
 use std::sync::Arc;

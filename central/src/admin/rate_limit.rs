@@ -43,7 +43,7 @@ impl RateLimiter {
     }
 
     /// Counts one request, or returns the time until one is allowed.
-    fn admit(&self, actor: &str, now: Mono) -> Result<(), Duration> {
+    pub(super) fn admit(&self, actor: &str, now: Mono) -> Result<(), Duration> {
         let mut buckets = self.buckets.lock();
         let Buckets { by_actor, overflow, next_sweep } = &mut *buckets;
         if !by_actor.contains_key(actor) {

@@ -219,7 +219,7 @@ impl Route {
         self
     }
 
-    /// Serves the route without credentials. The layer in [`super::bearer`] must let its path through.
+    /// Serves the route without credentials. Each listener's layer of authentication decides whether its path passes.
     pub(super) const fn public(&mut self) -> &mut Self {
         self.is_public = true;
         self

@@ -32,6 +32,8 @@ pub struct ConsoleSignIn {
     pub keys: bool,
     /// Whether the request has the cookie of a valid session.
     pub signed_in: bool,
+    /// The base URL at which clients reach the gateway, if it is configured and the caller is signed in.
+    pub gateway_url: Option<String>,
 }
 
 /// Body of `POST /v1/console/links`.

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 /// Response to `GET /v1/me`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct MeResponse {
-    /// A certificate's name, `user:ISSUER:SUBJECT` or `token:NAME`.
+    /// A certificate's name, `user:ISSUER:SUBJECT`, `token:NAME` or `key:NAME`.
     pub name: String,
-    /// The way of authentication: `certificate`, `oidc` or `token`.
+    /// The way of authentication: `certificate`, `oidc`, `token` or `key`.
     pub method: String,
     /// A user's groups at its issuer.
     pub groups: Vec<String>,

@@ -271,6 +271,8 @@ fn is_idempotent(command: &Command) -> bool {
         Command::Attributed(attributed) => is_idempotent(&attributed.command),
         // Records are always attributed, and the ID of their context makes a repetition harmless.
         Command::Audit(_) => true,
+        // A repeated addition would revive a link that was redeemed meanwhile.
+        Command::Console(command) => !matches!(command.0, central_core::access::ConsoleCommand::Add(..)),
         Command::Register(_)
         | Command::AdminToken(_)
         | Command::Reports(_)

@@ -159,6 +159,7 @@ impl MeshAcceptor {
             | StreamPurpose::Responses(_)
             | StreamPurpose::Feedback(_)
             | StreamPurpose::Verification(_)
+            | StreamPurpose::Playground(_)
             | StreamPurpose::Health => Ok(()),
         }
     }
@@ -222,6 +223,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Responses(_)
         | StreamPurpose::Feedback(_)
         | StreamPurpose::Verification(_)
+        | StreamPurpose::Playground(_)
         | StreamPurpose::Health => false,
     }
 }

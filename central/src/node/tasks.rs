@@ -14,8 +14,10 @@ use super::{CentralNode, identity, probes};
 use crate::admin::{self, AdminState};
 use crate::audit::AuditLog;
 use crate::config::CentralConfig;
+use crate::console::ConsoleListener;
 use crate::identities::NodeIssuer;
 use crate::key_sets::KeySetFetcher;
+use crate::listener_certificate::ListenerCertificate;
 use crate::metrics::{MetricSources, NodeMetrics};
 use crate::publish::{self, EffectPublisher};
 use crate::regions::RegionScheduler;
@@ -104,6 +106,7 @@ impl NodeTasks {
             backup_turn: Arc::default(),
             rate_limiter: admin::RateLimiter::new(node.config.admin_requests_per_s),
             bearers: admin::BearerState::default(),
+            console: admin::ConsoleState::new(node.console.as_ref()),
             data: node.config.data.clone(),
         });
         let mut others = vec![
@@ -119,8 +122,8 @@ impl NodeTasks {
         others.extend(start_reporting(&host, node.probes, node.sink, metrics, sources, stop));
         let (rotating, until, closed) = (credentials.clone(), stop.clone(), stop.clone());
         others.push(host.spawn("credentials", async move { rotating.watch(until).await }).abort_on_drop());
-        let listener = (node.admin, node.admin_certificate);
-        let serving = async move { admin::serve(admin_state, listener, &credentials, closed).await };
+        let serving =
+            serve(admin_state, (node.admin, node.admin_certificate), node.console, credentials, closed);
         Self { admin: host.spawn("admin", serving), calls, level, trace_stopper, _others: others }
     }
 
@@ -149,6 +152,18 @@ impl NodeTasks {
         }
         drop((others, trace_stopper));
     }
+}
+
+/// Serves the admin API at its own listener and at the console's.
+async fn serve(
+    state: Arc<AdminState>,
+    listener: (Box<dyn StreamListener>, Option<Arc<ListenerCertificate>>),
+    console: Option<ConsoleListener>,
+    credentials: mesh::NodeCredentials,
+    stop: StopToken,
+) -> Result<(), rustls::Error> {
+    let browsers = admin::serve_console(Arc::clone(&state), console, stop.clone());
+    futures_util::future::join(admin::serve(state, listener, &credentials, stop), browsers).await.0
 }
 
 /// Starts the background work of the services that the admin API uses.

@@ -327,6 +327,7 @@ fn config(dir: &TempDir) -> CentralConfig {
         admin: LOOPBACK,
         admin_requests_per_s: central::config::DEFAULT_ADMIN_REQUESTS_PER_S,
         admin_tls: None,
+        console: None,
         metrics: None,
         seal_keys: Some(dir.path().join("seal.keys")),
         upstream_authorities: None,

@@ -176,6 +176,8 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: login::AdminTokensCommand,
     },
+    /// Print a one-time link that signs you in to the web console
+    Console(login::ConsoleArgs),
     /// Show your identity, roles and permissions
     Whoami(ReportArgs),
     /// List epochs (configuration versions), newest first

@@ -6,6 +6,7 @@ pub(crate) mod backup;
 mod bills;
 mod budgets;
 pub(crate) mod catalog;
+pub(crate) mod console;
 mod decisions;
 pub(crate) mod edit;
 pub(crate) mod explain;

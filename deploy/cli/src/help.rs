@@ -16,7 +16,10 @@ use crate::out;
 
 /// The headings of the top-level help, and their commands in order.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Getting started", &["init", "import", "serve", "up", "context", "login", "logout", "whoami", "status"]),
+    (
+        "Getting started",
+        &["init", "import", "serve", "up", "console", "context", "login", "logout", "whoami", "status"],
+    ),
     (
         "Configuration",
         &[

@@ -93,6 +93,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Login(options) => commands::login::login(&options),
         Command::Logout(options) => commands::login::logout(&options),
         Command::AdminTokens { command } => commands::admin_tokens::run(&command),
+        Command::Console(options) => commands::console::run(&options),
         Command::Whoami(report) => commands::whoami::whoami(&report),
         Command::Rollback { epoch, restore_access, confirm, report } => {
             commands::rollback(epoch, restore_access, confirm.yes, &report)

@@ -160,7 +160,7 @@ impl IssuerClient {
             .map_err(|why| OAuthError::other(format!("its discovery document {why}")))?;
         let session = Session {
             client_id: issuer.client_id.clone(),
-            resource: resource_indicator(&issuer.audience),
+            resource: jwt::resource_indicator(&issuer.audience).map(str::to_owned),
             token_endpoint: checked("token_endpoint", endpoints.token_endpoint)?,
             revocation_endpoint: checked("revocation_endpoint", endpoints.revocation_endpoint).ok(),
             ..Session::default()
@@ -289,14 +289,6 @@ fn read_response(status: StatusCode, body: &[u8]) -> Result<Value, OAuthError> {
         None if status.is_success() => Ok(response),
         None => Err(OAuthError::other(format!("the issuer answered {status}"))),
     }
-}
-
-/// The audience, if it can be a resource indicator. Microsoft's `api://` names are chosen by a scope instead.
-fn resource_indicator(audience: &str) -> Option<String> {
-    ["https://", "http://", "urn:"]
-        .iter()
-        .any(|scheme| audience.starts_with(scheme))
-        .then(|| audience.to_owned())
 }
 
 fn text(response: &Value, field: &str) -> Option<String> {

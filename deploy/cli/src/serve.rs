@@ -12,6 +12,7 @@ pub(crate) mod state;
 
 use std::cell::Cell;
 use std::convert::Infallible;
+use std::io::IsTerminal as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::args::Serve;
 use crate::client::AdminClient;
-use crate::commands::identities;
+use crate::commands::{console, identities};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::{files, node, out};
 use directory::ServeDirectory;
@@ -152,11 +153,13 @@ impl Gateway<'_> {
             _off => None,
         };
         let client = addresses.first().copied().ok_or_else(|| CliError::local("the edge has no listener"))?;
+        let console = if epoch.is_some() { self.console_link().await } else { None };
         let info = RunningInfo {
             admin: vec![self.admin_address.clone()],
             operator: self.dir.credentials(base::Role::Operator),
             url: format!("{}://{}", if is_secure { "https" } else { "http" }, reachable(client)),
             metrics: metrics.as_ref().map(|(at, _server)| format!("http://{}", reachable(*at))),
+            console,
             pid: std::process::id(),
             reload_error: None,
         };
@@ -251,6 +254,35 @@ impl Gateway<'_> {
             tracing::warn!(%at, "API keys and prompts arrive in cleartext; add --tls-cert and --tls-key, or a TLS proxy");
         }
         let data = out::shell_quote(&self.arguments.data);
-        out::line(format_args!("Portolan is ready at {}/v1 (see `portolan status --mesh {data}`)", info.url));
+        let another = format!("`portolan console --mesh {data}`");
+        let console = match info.console.as_deref().filter(|link| may_print(link)) {
+            Some(link) => {
+                format!("Console: {link} ({}; {another} prints another)", console::STARTUP_LINK_NOTE)
+            }
+            None => format!("Console: {another} prints a sign-in link"),
+        };
+        out::line(format_args!(
+            "Portolan is ready at {}/v1 (see `portolan status --mesh {data}`)\n{console}",
+            info.url
+        ));
     }
+
+    /// A gateway also serves without a link, as it must at format level 1.
+    async fn console_link(&self) -> Option<String> {
+        match self.host.timeout(QUORUM_TIMEOUT, Box::pin(console::startup_link(&self.admin))).await {
+            Ok(Ok(link)) => return link.url,
+            Ok(Err(failure)) => tracing::warn!("the console has no sign-in link: {}", failure.message()),
+            Err(_elapsed) => {
+                tracing::warn!("the console has no sign-in link, because central has no majority")
+            }
+        }
+        None
+    }
+}
+
+/// A link makes its reader an admin, so it stays out of systemd's journal, and out of any log if it works from another
+/// machine.
+fn may_print(link: &str) -> bool {
+    let is_local = link.starts_with("http://") && crate::environment::variable("JOURNAL_STREAM").is_none();
+    is_local || std::io::stdout().is_terminal()
 }

@@ -85,13 +85,14 @@ async fn serve(
         death = children.next_exit() => return Err(death.failure()),
         ready = Box::pin(ready::wait(host, setup.layout, setup.mesh)) => ready,
     };
-    ready?;
-    summary::mesh_info(setup.layout, setup.mesh, children)?;
+    let console = ready?;
+    summary::mesh_info(setup.layout, setup.mesh, children, &console)?;
     summary::print_next_steps(setup.layout, setup.mesh, children, setup.upstream, host.now().since(started));
     let _traffic = setup.traffic_rate.map(|rate| {
         out::line(format_args!("Sending about {rate} requests per second from four demo customers."));
         traffic::start(host, setup.layout, &setup.mesh.key, rate)
     });
+    summary::print_console(setup.layout, children, &console);
     loop {
         tokio::select! {
             biased;

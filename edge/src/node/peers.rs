@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use wire::control::StreamPurpose;
 
 use crate::api::stored::{self, StoredObjects};
-use crate::api::verification;
+use crate::api::{playground, verification};
 use crate::node::dns;
 use crate::pipeline::explain;
 use crate::pipeline::observe::refusals;
@@ -31,6 +31,12 @@ pub(crate) struct PeerServer {
 impl PeerServer {
     pub(crate) fn new(edge: &Arc<Edge>, objects: &Arc<StoredObjects>, calls: &WaitGroup) -> Self {
         Self { edge: Arc::clone(edge), objects: Arc::clone(objects), calls: calls.clone() }
+    }
+
+    async fn spawn_playground(&self, origin: &MeshConnection, streams: (FrameSender, FrameReceiver)) {
+        let permit = self.calls.enter_unless_draining(&self.edge.draining).await;
+        let serving = playground::serve(Arc::clone(&self.edge), origin.clone(), streams, permit);
+        drop(self.edge.host.spawn("playground", serving));
     }
 }
 
@@ -145,6 +151,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                     verification::serve(Arc::clone(&server.edge), connection.clone(), sender, receiver);
                 drop(host.spawn("verification", serving));
             }
+            StreamPurpose::Playground(_) => server.spawn_playground(&connection, (sender, receiver)).await,
             StreamPurpose::Ping(_) => drop(host.spawn("ping", MeshConnection::pong(sender))),
             StreamPurpose::Refusal => {
                 let serving = serve_refusal(Arc::clone(&server.edge), connection.clone(), sender, receiver);

@@ -60,6 +60,12 @@ pub fn discovery_url(url: &str) -> String {
     format!("{}/.well-known/openid-configuration", url.trim_end_matches('/'))
 }
 
+/// The audience, if it can be a resource indicator (RFC 8707). Microsoft's `api://` names are chosen by a scope instead.
+#[must_use]
+pub fn resource_indicator(audience: &str) -> Option<&str> {
+    ["https://", "http://", "urn:"].iter().any(|scheme| audience.starts_with(scheme)).then_some(audience)
+}
+
 /// Checks a URL of an issuer. Whoever can alter its responses can forge tokens, so plain HTTP needs a loopback host or
 /// `allows_http`.
 ///

@@ -15,7 +15,7 @@ mod verify;
 use base::Name;
 
 pub use claims::Claims;
-pub use discovery::{Discovery, check_url, discovery_url};
+pub use discovery::{Discovery, check_url, discovery_url, resource_indicator};
 pub use key_set::{MAX_KEYS, read_key_set, write_key_set};
 pub use mapping::{ClientIdentity, map_client};
 pub use verify::{Purpose, VerifiedToken, looks_like_token, signed_subject, unverified_expiry, verify};

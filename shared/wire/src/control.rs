@@ -59,6 +59,8 @@ pub enum StreamPurpose {
     RouteQuery(Only<2, ()>),
     /// An edge asks a central node for the spend of some accounts; see [`crate::spend`].
     Spend(Only<2, ()>),
+    /// A central node sends an edge a [`crate::playground::RelayedRequest`].
+    Playground(Only<2, ()>),
 }
 
 /// A provider's request not to use a key for a while.

@@ -18,6 +18,7 @@ pub mod health;
 pub mod idempotency;
 pub mod identity;
 pub mod ledger;
+pub mod playground;
 pub mod recovery;
 pub mod refusal;
 pub mod regions;

@@ -40,6 +40,7 @@ const CENTRAL: Layers = &[
         "verification",
         "status_feeds",
         "key_sets",
+        "console",
     ],
     &["consensus"],
     &["api", "receipt_feed", "audit_store", "http_server", "listener_certificate", "seal", "allowed_hosts"],

@@ -23,6 +23,8 @@ pub enum Principal {
     },
     /// The holder of an admin API token.
     Token(Box<TokenIdentity>),
+    /// The holder of the API key with this name, signed in to the console. It has no role.
+    Key(Name),
 }
 
 /// The parts of an admin API token that decide its roles.
@@ -57,13 +59,14 @@ impl TokenIdentity {
 }
 
 impl Principal {
-    /// The way of authentication: `certificate`, `oidc` or `token`.
+    /// The way of authentication: `certificate`, `oidc`, `token` or `key`.
     #[must_use]
     pub const fn method(&self) -> &'static str {
         match self {
             Self::Certificate(_) => "certificate",
             Self::User { .. } => "oidc",
             Self::Token(_) => "token",
+            Self::Key(_) => "key",
         }
     }
 
@@ -98,17 +101,19 @@ impl Principal {
                         || binding.groups.iter().any(|group| groups.contains(group)))
             }
             Self::Token(token) => binding.tokens.contains(&token.name),
+            Self::Key(_) => false,
         }
     }
 }
 
 impl fmt::Display for Principal {
-    /// `NAME`, `user:ISSUER:SUBJECT` or `token:NAME`. A [`Name`] has no colon, so no two principals look alike.
+    /// `NAME`, `user:ISSUER:SUBJECT`, `token:NAME` or `key:NAME`. A [`Name`] has no colon, so no two principals look alike.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Certificate(name) => write!(f, "{name}"),
             Self::User { issuer, subject, .. } => write!(f, "user:{issuer}:{subject}"),
             Self::Token(token) => write!(f, "token:{}", token.name),
+            Self::Key(name) => write!(f, "key:{name}"),
         }
     }
 }

@@ -154,6 +154,15 @@ impl IndexedCatalog {
         self.secrets.count(hash) > 0
     }
 
+    /// The key with this secret, as its current or its replaced one. Only a known secret costs a pass over the keys.
+    #[must_use]
+    pub fn key_with_secret(&self, hash: &KeyHash) -> Option<&Key> {
+        if !self.has_secret(hash) {
+            return None;
+        }
+        self.catalog.keys.values().find(|key| key.hashes().any(|own| own == *hash))
+    }
+
     fn has_own_secrets(&self, key: &Key) -> bool {
         key.hashes().all(|hash| self.secrets.count(&hash) == 1)
     }

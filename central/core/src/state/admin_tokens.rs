@@ -43,6 +43,7 @@ impl ReplicatedState {
                 issuer.is_none_or(|issuer| issuer.sign_in.is_none() || issuer.deny.subjects.contains(subject))
             }
             Principal::Token(token) => self.is_barred(&token.creator),
+            Principal::Key(name) => self.catalog().keys.get(name).is_none_or(|key| key.revoked),
         }
     }
 

@@ -160,6 +160,8 @@ impl ReplicatedState {
 
         let epoch = Epoch(self.epoch().0.saturating_add(1));
         let mut next = Catalog { epoch, ..Catalog::clone(&self.catalog) };
+        // A sign-out may be among the lost entries.
+        self.console_sessions.0 = crate::access::ConsoleSessions::default();
         if !keeps_tokens {
             self.identities.tokens.clear();
             self.admin_tokens.0.revoke_all(at);

@@ -144,7 +144,7 @@ fn state(key: &Key, now: WallMs) -> KeyState {
     }
 }
 
-pub(super) fn row(catalog: &Catalog, records: &KeyRecords, key: &Key, now: WallMs) -> ApiKeyRow {
+pub(in crate::admin) fn row(catalog: &Catalog, records: &KeyRecords, key: &Key, now: WallMs) -> ApiKeyRow {
     let state = state(key, now);
     let overlap_end = key.previous().map(|previous| previous.until);
     let budget = keys::budget_of(catalog, &key.name).cloned().map(CatalogObject::Budget);

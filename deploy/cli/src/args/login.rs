@@ -1,6 +1,7 @@
-//! Options of `portolan login`, `logout` and `admin-tokens`.
+//! Options of `portolan login`, `logout`, `console` and `admin-tokens`.
 
 use base::{Name, TenantName};
+use central::console::ConsoleUrl;
 use clap::{Args, Subcommand};
 
 use super::regions::seconds;
@@ -29,6 +30,21 @@ pub(crate) struct LogoutArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  portolan console\n  portolan console --expires-in 10m --url http://localhost:9000"
+)]
+pub(crate) struct ConsoleArgs {
+    /// Time for which the link works, at most 1d
+    #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = seconds)]
+    pub(crate) expires_in: u64,
+    /// The console of any central node, or a tunnel to it [default: that of the node that responds]
+    #[arg(long)]
+    pub(crate) url: Option<ConsoleUrl>,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
 }
 
 #[derive(Debug, Subcommand)]

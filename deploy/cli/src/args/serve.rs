@@ -49,6 +49,9 @@ pub(crate) struct Serve {
     /// Address of the admin API, which requires mTLS [default: a free port on 127.0.0.1]
     #[arg(long, value_name = "ADDR", value_parser = listen_address)]
     pub(crate) admin_listen: Option<SocketAddr>,
+    /// Loopback address of the web console; for any other, use a console table in --central-config [default: a free port]
+    #[arg(long, value_name = "ADDR", value_parser = listen_address)]
+    pub(crate) console_listen: Option<SocketAddr>,
     /// Further settings of the edge, in the format of edge.toml
     #[arg(long, value_name = "FILE")]
     pub(crate) edge_config: Option<PathBuf>,

@@ -215,6 +215,14 @@ pub(crate) fn of_central(config: &mut CentralConfig) -> PathFields<'_> {
             ("admin.tls.key", Some(&mut tls.key)),
         ]));
     }
+    if let Some(console) = &mut config.console {
+        let (certificate, key) = console.tls.as_mut().map(|tls| (&mut tls.certificate, &mut tls.key)).unzip();
+        fields.extend(named([
+            ("console.tls.certificate", certificate),
+            ("console.tls.key", key),
+            ("console.directory", console.directory.as_mut()),
+        ]));
+    }
     if let Some(sink) = &mut config.clickhouse {
         fields.extend(named([
             ("usage.clickhouse.password_file", sink.password_file.as_mut()),

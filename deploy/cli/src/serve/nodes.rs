@@ -9,6 +9,7 @@ use std::path::Path;
 
 use base::Role;
 use central::config::CentralConfig;
+use central::console::ConsoleConfig;
 use runtime::Host;
 use settings::{SettingError, ValueKind};
 
@@ -52,6 +53,7 @@ impl NodeConfigs {
             central.metrics =
                 Some(free.map_err(|error| CliError::local(format!("cannot find a free port: {error}")))?);
         }
+        central.console = Some(console_config(central.console.take(), &edge, arguments)?);
         Ok(Self { edge, central })
     }
 }
@@ -127,6 +129,29 @@ fn central_config(
         .map_err(|error| invalid(error.0, head.lines().count()))?;
     let resolved = paths::resolve(Path::new(&file.name), &file.text, paths::of_central(&mut config))?;
     Ok(log_warnings(config, &resolved))
+}
+
+/// The console of `--central-config`, or else one on loopback.
+fn console_config(
+    configured: Option<ConsoleConfig>,
+    edge: &edge::config::Config,
+    arguments: &Serve,
+) -> Result<ConsoleConfig, CliError> {
+    let listen = arguments.console_listen.unwrap_or(ANY_LOCAL_PORT);
+    if !listen.ip().is_loopback() || (configured.is_some() && arguments.console_listen.is_some()) {
+        let message = "--console-listen takes only a loopback address, and excludes a [console] table";
+        return Err(CliError::new(ExitReason::Invalid, message)
+            .hint("remove it, and set `listen` and `url` in a [console] table of --central-config"));
+    }
+    let mut console = configured.unwrap_or_else(|| ConsoleConfig::local(listen));
+    // The name under which clients reach any other listener is not known.
+    let is_known = |at: SocketAddr| at.ip().is_loopback() && at.port() != 0;
+    if let Some(ingress) =
+        edge.ingress.first().filter(|ingress| ingress.tls.is_none() && is_known(ingress.listen))
+    {
+        console.gateway_url.get_or_insert_with(|| format!("http://{}", ingress.listen));
+    }
+    Ok(console)
 }
 
 /// A TOML file with further settings of one node. It is empty if none was given.

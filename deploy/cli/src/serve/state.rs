@@ -68,6 +68,9 @@ pub(crate) struct RunningInfo {
     pub(crate) url: String,
     /// Root URL of `--metrics-listen`.
     pub(crate) metrics: Option<String>,
+    /// The console's one-time link of this start.
+    #[serde(default)]
+    pub(crate) console: Option<String>,
     pub(crate) pid: u32,
     /// Set if the last reload failed.
     pub(crate) reload_error: Option<String>,

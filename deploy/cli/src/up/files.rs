@@ -152,7 +152,8 @@ fn central_config(layout: &LocalMeshLayout, central: &CentralLayout, traces: Opt
     let mut text = format!(
         "data = {data:?}\nid = {number}\nseal_keys = {seal:?}\ndrain_s = 5\n{round_trip}\n\
          [mesh]\nlisten = \"{mesh}\"\ncredentials = {credentials:?}\n\n\
-         [admin]\nlisten = \"{admin}\"\n",
+         [admin]\nlisten = \"{admin}\"\n\n\
+         [console]\nlisten = \"{console}\"\n{gateway}",
         data = layout.data(&central.name),
         number = central.number,
         seal = layout.path("seal.keys"),
@@ -162,6 +163,12 @@ fn central_config(layout: &LocalMeshLayout, central: &CentralLayout, traces: Opt
         mesh = central.listen,
         credentials = layout.credentials(&central.name),
         admin = central.admin,
+        console = central.console,
+        gateway = layout
+            .edges
+            .first()
+            .map(|edge| format!("gateway_url = \"http://{}\"\n", edge.plain))
+            .unwrap_or_default(),
     );
     text.push_str(&traces_table(traces));
     for member in &layout.centrals {

@@ -44,6 +44,8 @@ pub(super) struct CentralLayout {
     /// The bound address; differs from `mesh` with `--wan`.
     pub(super) listen: SocketAddr,
     pub(super) admin: SocketAddr,
+    /// TCP, on the port number that `mesh` has in UDP.
+    pub(super) console: SocketAddr,
 }
 
 /// The name, region and addresses of one edge of the local mesh.
@@ -134,6 +136,7 @@ impl LocalMeshLayout {
             mesh: local(mesh),
             listen: local(mesh),
             admin: local(admin),
+            console: local(mesh),
         });
         let edges = regions.iter().zip(&ports.edge).zip(&ports.secure).zip(&ports.plain).map(
             |(((region, &mesh), &secure), &plain)| EdgeLayout {
@@ -211,6 +214,7 @@ impl LocalMeshLayout {
         for central in &self.centrals {
             check_udp(host, central.mesh, &format!("{} (mesh)", central.name), base)?;
             check_tcp(host, central.admin, &format!("{} (admin)", central.name), base).await?;
+            check_tcp(host, central.console, &format!("{} (console)", central.name), base).await?;
         }
         for edge in &self.edges {
             check_udp(host, edge.mesh, &format!("{} (mesh)", edge.name), base)?;

@@ -16,7 +16,7 @@ use super::files::GeneratedFiles;
 use super::layout::LocalMeshLayout;
 use super::wan;
 use crate::client::AdminClient;
-use crate::commands::catalog;
+use crate::commands::{catalog, console};
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 
@@ -28,7 +28,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Largest response that is read from an edge, in bytes.
 const MAX_PAGE: usize = 16 * 1024 * 1024;
 
-pub(super) async fn wait(host: &Host, layout: &LocalMeshLayout, generated: &GeneratedFiles) -> CliResult {
+/// Returns a link that signs the operator in to the console.
+pub(super) async fn wait(
+    host: &Host,
+    layout: &LocalMeshLayout,
+    generated: &GeneratedFiles,
+) -> Result<String, CliError> {
     let credentials = NodeCredentials::load(host, &generated.operator).await.map_err(CliError::local)?;
     let nodes: Vec<String> = layout.centrals.iter().map(|central| central.admin.to_string()).collect();
     let admin = AdminClient::new(host, &nodes, &credentials)?;
@@ -44,7 +49,7 @@ pub(super) async fn wait(host: &Host, layout: &LocalMeshLayout, generated: &Gene
             })
             .await;
         }
-        Ok(())
+        console_link(host, &admin).await
     };
     host.timeout(READY_TIMEOUT, ready).await.unwrap_or_else(|_elapsed| {
         let message = format!("the mesh did not become ready within {} s", READY_TIMEOUT.as_secs());
@@ -84,6 +89,15 @@ async fn apply(
             // A mesh that was saved at format level 1 cannot store regions.
             Err(_refused) if text.contains(&regions) => text = text.replace(&regions, ""),
             done => return done,
+        }
+    }
+}
+
+async fn console_link(host: &Host, admin: &AdminClient) -> Result<String, CliError> {
+    loop {
+        match console::startup_link(admin).await {
+            Err(failure) if failure.has_reason(ExitReason::Unreachable) => host.sleep(POLL_INTERVAL).await,
+            done => return done?.url.ok_or_else(|| CliError::local("central serves no console")),
         }
     }
 }

@@ -9,6 +9,7 @@ use super::files::GeneratedFiles;
 use super::layout::LocalMeshLayout;
 use super::upstream::DemoUpstream;
 use super::wan;
+use crate::commands::console::STARTUP_LINK_NOTE;
 use crate::failure::{CliError, CliResult};
 use crate::files::{self, ReadAccess};
 use crate::out::{self, shell_quote};
@@ -17,6 +18,7 @@ pub(super) fn mesh_info(
     layout: &LocalMeshLayout,
     generated: &GeneratedFiles,
     children: &ChildProcesses,
+    console: &str,
 ) -> CliResult {
     let admin: Vec<String> = layout.centrals.iter().map(|central| central.admin.to_string()).collect();
     let mesh_info = json!({
@@ -24,6 +26,7 @@ pub(super) fn mesh_info(
         "key": generated.key,
         "operator": generated.operator,
         "admin": admin,
+        "console": console,
         "nodes": nodes(layout, children),
         "demo": layout.demos.iter().map(|demo| json!({
             "name": demo.name,
@@ -33,7 +36,7 @@ pub(super) fn mesh_info(
         })).collect::<Vec<_>>(),
     });
     let text = serde_json::to_string_pretty(&mesh_info).map_err(CliError::local)?;
-    // The file contains the demo key.
+    // The file contains the demo key and the sign-in link.
     files::write(&layout.path(files::MESH_INFO_FILE), &format!("{text}\n"), ReadAccess::Owner)
 }
 
@@ -42,6 +45,7 @@ fn nodes(layout: &LocalMeshLayout, children: &ChildProcesses) -> Vec<Value> {
         json!({
             "name": node.name,
             "role": "central",
+            "console": format!("http://{}/", node.console),
             "region": node.region,
             "pid": children.pid(&node.name),
             "log": layout.log(&node.name),
@@ -131,6 +135,13 @@ pub(super) fn print_next_steps(
     out::line(format_args!("Simulate a region outage:\n\n{}", outage_commands(layout, children).text(2)));
     let home = layout.home().display();
     out::line(format_args!("Logs and call records are in {home}. Ctrl-C stops the mesh."));
+}
+
+pub(super) fn print_console(layout: &LocalMeshLayout, children: &ChildProcesses, link: &str) {
+    let (portolan, mesh) = (shell_quote(children.executable()), shell_quote(layout.home()));
+    out::line(format_args!(
+        "\nOpen the console:\n\n  {link}\n\nThe link {STARTUP_LINK_NOTE}. For another, run `{portolan} console --mesh {mesh}`."
+    ));
 }
 
 /// For each region, the commands that pause and resume all its processes.

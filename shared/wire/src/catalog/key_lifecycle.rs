@@ -95,6 +95,16 @@ impl Key {
         std::iter::once(self.hash).chain(self.previous().map(|previous| previous.hash))
     }
 
+    /// Whether the secret with this hash authenticates the key at `now`.
+    #[must_use]
+    pub fn accepts(&self, secret: &KeyHash, now: WallMs) -> bool {
+        let is_previous =
+            self.previous().is_some_and(|previous| previous.hash == *secret && now < previous.until);
+        let is_valid =
+            !self.revoked && self.certificate().is_none() && self.expires().is_none_or(|end| now < end);
+        is_valid && (self.hash == *secret || is_previous)
+    }
+
     /// Changes the lifecycle. An empty one is not stored, so that the key stays valid at format level 1.
     pub fn edit_lifecycle(&mut self, edit: impl FnOnce(&mut KeyLifecycle)) {
         let mut lifecycle = self.lifecycle.0.take().map(Arc::unwrap_or_clone).unwrap_or_default();

@@ -65,6 +65,7 @@ impl ReplicatedState {
             }
             Command::Identity(identity) => identity_subject(identity),
             Command::AdminToken(command) => self.admin_token_subject(command),
+            Command::Console(command) => subject("console.link", command.adds_link()),
             Command::Acme(acme) => match &acme.change {
                 AcmeChange::Account(_) => subject("acme.account", true),
                 AcmeChange::Certificate(name, _) => AuditSubject::new("acme.certificate", name, true),

@@ -1,0 +1,196 @@
+//! The console's one-time links and browser sessions, of which the state keeps only the hashes of the secrets.
+//!
+//! They are replicated, so a link works once in the whole mesh, and a session starts and ends at every node.
+
+use base::{KeyHash, SharedMap, WallMs};
+use serde::{Deserialize, Serialize};
+
+use super::Principal;
+
+/// Maximum number of credentials of each kind: links, sessions of API keys, and other sessions.
+const MAX_PER_KIND: usize = 4_096;
+/// Maximum number of credentials of one kind and holder.
+const MAX_PER_HOLDER: usize = 64;
+
+/// A link or a session, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsoleCredential {
+    /// The caller who is signed in.
+    pub principal: Principal,
+    /// The hash of the admin token or API key that the principal showed. The credential ends with that secret.
+    pub source: Option<KeyHash>,
+    /// A link authenticates no request; it can only be redeemed.
+    pub is_link: bool,
+    /// The end of its validity.
+    pub expires: WallMs,
+}
+
+impl ConsoleCredential {
+    fn kind(&self) -> (bool, bool) {
+        (self.is_link, matches!(self.principal, Principal::Key(_)))
+    }
+
+    /// Tokens count toward their creator, who could otherwise fill the table with them.
+    fn holder(&self) -> &Principal {
+        match &self.principal {
+            Principal::Token(token) => &token.creator,
+            Principal::Certificate(_) | Principal::User { .. } | Principal::Key(_) => &self.principal,
+        }
+    }
+}
+
+/// A change of [`ConsoleSessions`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ConsoleCommand {
+    /// Adds a link or a session. At a limit, it replaces the one that would expire first.
+    Add(KeyHash, Box<ConsoleCredential>),
+    /// Turns a valid link into a session. Without such a link, it changes nothing.
+    Redeem {
+        /// The hash of the link's code.
+        link: KeyHash,
+        /// The hash of the new session's secret.
+        session: KeyHash,
+        /// The end of the session.
+        expires: WallMs,
+    },
+    /// Ends a session.
+    Remove(KeyHash),
+}
+
+impl ConsoleCommand {
+    /// Only a new link gets the audit record of a change. A session gets that of a sign-in.
+    pub(crate) fn adds_link(&self) -> bool {
+        matches!(self, Self::Add(_hash, credential) if credential.is_link)
+    }
+}
+
+/// The mesh's links and sessions, by the SHA-256 of their secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsoleSessions(SharedMap<KeyHash, ConsoleCredential>);
+
+impl ConsoleSessions {
+    /// The link or session with this hash, unless it has expired.
+    #[must_use]
+    pub fn get(&self, hash: &KeyHash, now: WallMs) -> Option<&ConsoleCredential> {
+        self.0.get(hash).filter(|credential| now < credential.expires)
+    }
+
+    pub(crate) fn apply(&mut self, now: WallMs, command: &ConsoleCommand) {
+        match command {
+            ConsoleCommand::Add(hash, credential) => {
+                self.add(now, *hash, ConsoleCredential::clone(credential))
+            }
+            ConsoleCommand::Redeem { link, session, expires } => {
+                if let Some(found) = self.get(link, now).filter(|found| found.is_link).cloned() {
+                    self.0.remove(link);
+                    self.add(now, *session, ConsoleCredential { is_link: false, expires: *expires, ..found });
+                }
+            }
+            ConsoleCommand::Remove(hash) => {
+                self.0.remove(hash);
+            }
+        }
+    }
+
+    fn add(&mut self, now: WallMs, hash: KeyHash, new: ConsoleCredential) {
+        let (mut obsolete, mut of_kind, mut of_holder) = (Vec::new(), Vec::new(), Vec::new());
+        for (known, credential) in self.0.iter() {
+            if now >= credential.expires {
+                obsolete.push(*known);
+            } else if credential.kind() == new.kind() {
+                of_kind.push((credential.expires, *known));
+                if credential.holder().is_same_caller(new.holder()) {
+                    of_holder.push((credential.expires, *known));
+                }
+            }
+        }
+        let mut groups = [(of_holder, MAX_PER_HOLDER), (of_kind, MAX_PER_KIND)].into_iter();
+        let full = groups.find(|(group, limit)| group.len() >= *limit);
+        obsolete
+            .extend(full.and_then(|(group, _limit)| group.into_iter().min()).map(|(_expires, first)| first));
+        for hash in &obsolete {
+            self.0.remove(hash);
+        }
+        self.0.insert(hash, new);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn at(ms: u64) -> WallMs {
+        WallMs::from_millis(ms)
+    }
+
+    fn hash(number: u64) -> KeyHash {
+        let mut bytes = [0; 32];
+        bytes[..8].copy_from_slice(&number.to_be_bytes());
+        KeyHash(bytes)
+    }
+
+    fn operator(name: &str) -> Principal {
+        Principal::Certificate(name.parse().unwrap())
+    }
+
+    /// A credential that expires `number` ms after 1,000 ms.
+    fn credential(number: u64, principal: Principal, is_link: bool) -> ConsoleCredential {
+        ConsoleCredential { principal, source: None, is_link, expires: at(1_000 + number) }
+    }
+
+    fn add(number: u64, principal: Principal, is_link: bool) -> ConsoleCommand {
+        ConsoleCommand::Add(hash(number), Box::new(credential(number, principal, is_link)))
+    }
+
+    fn redeem(link: u64, session: u64) -> ConsoleCommand {
+        ConsoleCommand::Redeem { link: hash(link), session: hash(session), expires: at(9_000) }
+    }
+
+    #[test]
+    fn a_link_is_redeemed_once_and_only_in_time() {
+        let mut sessions = ConsoleSessions::default();
+        for command in
+            [add(0, operator("ann"), true), add(1, operator("ann"), true), redeem(0, 10), redeem(0, 11)]
+        {
+            sessions.apply(at(1), &command);
+        }
+        sessions.apply(at(1_001), &redeem(1, 12));
+        sessions.apply(at(1_001), &redeem(10, 13));
+        let valid = [0, 1, 10, 11, 12, 13].map(|number| sessions.get(&hash(number), at(1_001)).is_some());
+        assert_eq!(valid, [false, false, true, false, false, false]);
+        assert_eq!(sessions.get(&hash(10), at(9_000)), None);
+
+        sessions.apply(at(1_002), &ConsoleCommand::Remove(hash(10)));
+        sessions.apply(at(1_002), &redeem(0, 10));
+        assert_eq!(sessions.get(&hash(10), at(1_002)), None, "a repetition revives nothing");
+    }
+
+    #[test]
+    fn a_holder_at_the_limit_replaces_only_its_own_sessions() {
+        let mut sessions = ConsoleSessions::default();
+        sessions.apply(at(1), &add(0, operator("bob"), false));
+        for number in 1..=100 {
+            sessions.apply(at(1), &add(number, operator("ann"), false));
+        }
+        assert_eq!(sessions.0.iter().count(), MAX_PER_HOLDER + 1);
+        assert_eq!(
+            [0, 36, 37].map(|number| sessions.get(&hash(number), at(1)).is_some()),
+            [true, false, true]
+        );
+        sessions.apply(at(5_000), &add(5_000, operator("ann"), false));
+        assert_eq!(sessions.0.iter().count(), 1, "expired sessions are removed");
+    }
+
+    #[test]
+    fn holders_of_keys_replace_no_operator() {
+        let mut sessions = ConsoleSessions::default();
+        let key = |number: u64| Principal::Key(format!("k{number}").parse().unwrap());
+        for number in (1..).take(MAX_PER_KIND) {
+            sessions.0.insert(hash(number), credential(number, key(number), false));
+        }
+        sessions.apply(at(1), &add(0, operator("ann"), false));
+        sessions.apply(at(1), &add(9_000, key(9_000), false));
+        let valid = [0, 1, 2, 9_000].map(|number| sessions.get(&hash(number), at(1)).is_some());
+        assert_eq!(valid, [true, false, true, true]);
+    }
+}

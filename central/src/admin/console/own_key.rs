@@ -1,0 +1,121 @@
+//! `GET /v1/me/key`: all that the holder of an API key sees in the console. It works also when a budget is used up.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use base::{ModelName, WallMs};
+use central_core::access::{Grant, Permission, Principal, Reach, is_visible_id};
+use time::OffsetDateTime;
+use wire::catalog::{AdminRole, Catalog, Key, ObjectId};
+
+use crate::admin::actor::Actor;
+use crate::admin::error::AdminError;
+use crate::admin::extract::QueryParams;
+use crate::admin::paging::QueryReader;
+use crate::admin::routes::Routes;
+use crate::admin::{ActorExtension, AdminState, ApiResult, SharedState, budgets, keys, usage};
+use crate::api;
+
+const DEFAULT_DAYS: u64 = 30;
+const MAX_DAYS: u64 = 366;
+const DAY_MS: u64 = 86_400_000;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .get("/v1/me/key", own_key, Permission::Authenticated)
+        .describe(
+            "get_own_key",
+            "Returns the budgets and the usage of the API key that signed in to the console.",
+        )
+        .query::<u64>(
+            "days",
+            "The number of days of usage, including today: 30 by default, and at most 366.",
+        );
+}
+
+async fn own_key(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    QueryParams(pairs): QueryParams,
+) -> ApiResult<api::OwnKey> {
+    let mut query = QueryReader::new(pairs)?;
+    let days = query.take::<u64>("days")?.unwrap_or(DEFAULT_DAYS);
+    query.finish()?;
+    if !(1..=MAX_DAYS).contains(&days) {
+        return Err(AdminError::bad_request(format!("days: must be between 1 and {MAX_DAYS}")));
+    }
+    let no_key = || AdminError::not_found("the caller did not sign in with an API key");
+    let Principal::Key(name) = &by.principal else { return Err(no_key()) };
+    admin.consensus.read_index().await?;
+    let (catalog, records) =
+        admin.consensus.read(|state| (state.shared_catalog(), state.key_records().clone()));
+    let (key, now) = (catalog.keys.get(name).ok_or_else(no_key)?, admin.consensus.wall());
+    let since = WallMs::from_millis((now.as_millis() / DAY_MS + 1).saturating_sub(days) * DAY_MS);
+    let by_day = key_usage(&admin, &by, key, since, "day").await?;
+    let by_model = key_usage(&admin, &by, key, since, "model").await?;
+    let mut accounts = budgets::of_key(&admin, name).await?;
+    for account in &mut accounts {
+        account.holders.clear();
+    }
+    let row = keys::list::row(&catalog, &records, key, now);
+    Ok(Json(api::OwnKey {
+        key: api::ApiKeyRow { created_by: None, labels: BTreeMap::new(), ..row },
+        budgets: accounts,
+        since,
+        partial: by_day.missing_entries > 0 || by_model.missing_entries > 0,
+        days: by_day.rows,
+        models: by_model.rows,
+        allowed_models: allowed_models(&catalog, key),
+    }))
+}
+
+/// The key's totals by `dimension`, as a member of its tenant would get them.
+async fn key_usage(
+    admin: &Arc<AdminState>,
+    by: &Actor,
+    key: &Key,
+    since: WallMs,
+    dimension: &str,
+) -> Result<api::UsageReport, AdminError> {
+    let grants = [Grant { role: AdminRole::Member, tenant: Some(key.tenant.clone()) }].into_iter().collect();
+    let start = OffsetDateTime::from_unix_timestamp((since.as_millis() / 1_000).cast_signed());
+    let day = start.map_err(|error| AdminError::internal(error.to_string()))?.date().to_string();
+    let query = [("by", dimension), ("key", key.name.as_str()), ("since", day.as_str()), ("partial", "true")];
+    let query = QueryParams(query.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+    let member = Extension(Actor { grants, ..by.clone() });
+    match Box::pin(usage::totals(State(Arc::clone(admin)), member, query)).await?.0 {
+        api::UsageResponse::Report(report) => Ok(report),
+        api::UsageResponse::Lifetime(_) => {
+            Err(AdminError::internal("a query with parameters yielded no report"))
+        }
+    }
+}
+
+/// The models, groups, routes and aliases that the tenant is offered and the key may request.
+fn allowed_models(catalog: &Catalog, key: &Key) -> Vec<ModelName> {
+    let reach = Reach::Tenants([key.tenant.clone()].into());
+    let is_offered = |id: ObjectId| is_visible_id(&reach, catalog, &id);
+    let models = catalog.models.keys().filter(|name| is_offered(ObjectId::Model(ModelName::clone(name))));
+    let groups = catalog.groups.keys().filter(|name| is_offered(ObjectId::Group(ModelName::clone(name))));
+    let routes = catalog.routes.values().filter(|route| is_offered(ObjectId::Route(route.name.clone())));
+    let offered: Vec<&ModelName> = models
+        .chain(groups)
+        .chain(routes.flat_map(|route| route.aliases.iter().chain([&route.name])))
+        .collect();
+    let is_covered = |name: &ModelName, by: &ModelName| by.covers(name.as_str());
+    let mut allowed: Vec<ModelName> = match &key.models {
+        None => offered.into_iter().cloned().collect(),
+        // Either list may have patterns that cover names of the other.
+        Some(listed) => {
+            let of_key = listed.iter().filter(|name| offered.iter().any(|offer| is_covered(name, offer)));
+            let of_tenant =
+                offered.iter().copied().filter(|offer| listed.iter().any(|name| is_covered(offer, name)));
+            of_key.chain(of_tenant).cloned().collect()
+        }
+    };
+    allowed.sort_unstable();
+    allowed.dedup();
+    allowed
+}

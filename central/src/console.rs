@@ -1,0 +1,173 @@
+//! The console's listener as it is configured and bound: its address, its certificate, its public URL and its files. The
+//! admin API's server handles its requests.
+
+pub(crate) mod assets;
+pub(crate) mod site;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use runtime::{Host, StreamListener};
+use rustls::ServerConfig;
+use settings::{FieldReader, SettingValue, address, flag, path, text, whole};
+
+use crate::listener_certificate::{CertificateFiles, ListenerCertificate};
+use assets::Assets;
+use site::ConsoleSite;
+pub use site::ConsoleUrl;
+
+/// The environment variable that replaces `console.directory`.
+const DIRECTORY_VARIABLE: &str = "PORTOLAN_CONSOLE_DIR";
+
+const DEFAULT_SESSION_S: u32 = 12 * 3_600;
+const SESSION_RANGE_S: (u32, u32) = (60, 7 * 86_400);
+
+/// The table `[console]` of a central node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsoleConfig {
+    /// Address to bind.
+    pub listen: SocketAddr,
+    /// The address that browsers use; `None` for cleartext at `listen`, which is then a loopback address.
+    pub url: Option<ConsoleUrl>,
+    /// The certificate; `None` serves cleartext.
+    pub tls: Option<CertificateFiles>,
+    /// A directory whose files replace the embedded ones.
+    pub directory: Option<PathBuf>,
+    /// The lifetime of a session.
+    pub session: Duration,
+    /// Whether the holder of an API key may sign in with it.
+    pub key_sign_in: bool,
+    /// The base URL at which clients reach the gateway, for the console's examples of code.
+    pub gateway_url: Option<String>,
+}
+
+impl ConsoleConfig {
+    /// A console in cleartext at a loopback address.
+    #[must_use]
+    pub fn local(listen: SocketAddr) -> Self {
+        let session = Duration::from_secs(DEFAULT_SESSION_S.into());
+        Self { listen, url: None, tls: None, directory: None, session, key_sign_in: true, gateway_url: None }
+    }
+
+    pub(crate) fn read(fields: &mut FieldReader<'_, '_>) -> Option<Self> {
+        let listen = fields.required("listen", address);
+        let url = fields.optional("url", |value| text(value)?.parse::<ConsoleUrl>());
+        let tls = fields.mapping("tls", |tls| {
+            let (certificate, key) = (tls.required("certificate", path), tls.required("key", path));
+            Some(CertificateFiles { certificate: certificate?, key: key? })
+        });
+        let directory = fields.optional("directory", path);
+        let session_s = fields.or("session_s", whole::<u32>, DEFAULT_SESSION_S);
+        let key_sign_in = fields.or("key_sign_in", flag, true);
+        let gateway_url = fields.optional("gateway_url", gateway_url);
+        let (min, max) = SESSION_RANGE_S;
+        if session_s.is_some_and(|seconds| !(min..=max).contains(&seconds)) {
+            fields.invalid("session_s", format!("must be between {min} and {max}"));
+        }
+        let (listen, url, tls) = (listen?, url?, tls?);
+        if url.is_none() && (tls.is_some() || !listen.ip().is_loopback()) {
+            fields.missing("url", "is required with `tls`, and unless `listen` is a loopback address: the URL that browsers use");
+        }
+        if tls.is_some() && url.as_ref().is_some_and(|url| !url.is_secure()) {
+            fields.invalid("url", "must begin with https://, because the listener has `tls`");
+        }
+        let session = Duration::from_secs(session_s?.into());
+        Some(Self {
+            listen,
+            url,
+            tls,
+            directory: directory?,
+            session,
+            key_sign_in: key_sign_in?,
+            gateway_url: gateway_url?,
+        })
+    }
+}
+
+fn gateway_url(value: &SettingValue) -> Result<String, String> {
+    let url = text(value)?;
+    jwt::check_url(&url, true)?;
+    Ok(url.trim_end_matches('/').to_owned())
+}
+
+/// The bound listener of the console.
+#[derive(Debug)]
+pub(crate) struct ConsoleListener {
+    pub(crate) socket: Box<dyn StreamListener>,
+    pub(crate) tls: Option<(Arc<ServerConfig>, Arc<ListenerCertificate>)>,
+    pub(crate) site: Arc<ConsoleSite>,
+    pub(crate) assets: Assets,
+}
+
+impl ConsoleListener {
+    /// Loads the certificate, and checks the directory. The error is a message for the operator.
+    pub(crate) async fn new(
+        host: &Host,
+        config: &ConsoleConfig,
+        socket: Box<dyn StreamListener>,
+    ) -> Result<Self, String> {
+        let bound = socket.local_addr().map_err(|error| error.to_string())?;
+        let url = config.url.clone().unwrap_or_else(|| ConsoleUrl::local(bound));
+        let tls = match &config.tls {
+            Some(files) => {
+                let certificate = ListenerCertificate::load(host, files.clone()).await?;
+                Some((
+                    server_config(Arc::clone(&certificate)).map_err(|error| error.to_string())?,
+                    certificate,
+                ))
+            }
+            None => None,
+        };
+        let from_environment = host.environment().get(DIRECTORY_VARIABLE).map(PathBuf::from);
+        let assets = Assets::open(host, from_environment.or_else(|| config.directory.clone())).await?;
+        let site = ConsoleSite {
+            url,
+            bound,
+            session: config.session,
+            key_sign_in: config.key_sign_in,
+            gateway_url: config.gateway_url.clone(),
+        };
+        Ok(Self { socket, tls, site: Arc::new(site), assets })
+    }
+}
+
+fn server_config(certificate: Arc<ListenerCertificate>) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_cert_resolver(certificate);
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(Arc::new(config))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::CentralConfig;
+
+    fn errors(table: &str) -> String {
+        let node = "data = 'd'\nid = 1\nmesh = {listen = '127.0.0.1:1', credentials = 'c'}\nadmin.listen = '127.0.0.1:2'";
+        let parsed = CentralConfig::parse("f", &format!("{node}\n[console]\n{table}\n"));
+        parsed.err().map(|error| error.to_string()).unwrap_or_default()
+    }
+
+    #[test]
+    fn only_a_loopback_url_may_be_in_cleartext() {
+        const TLS: &str = "tls = {certificate = 'c', key = 'k'}";
+        assert_eq!(errors("listen = '127.0.0.1:3'"), "");
+        assert_eq!(errors("listen = '0.0.0.0:3'\nurl = 'https://example.com/a/b'"), "");
+        for (table, expected) in [
+            ("listen = '0.0.0.0:3'".to_owned(), "console.url: is required"),
+            (format!("listen = '127.0.0.1:3'\n{TLS}"), "console.url: is required"),
+            (
+                format!("listen = '127.0.0.1:3'\n{TLS}\nurl = 'http://localhost'"),
+                "because the listener has `tls`",
+            ),
+            ("listen = '0.0.0.0:3'\nurl = 'http://example.com'".to_owned(), "unless its host is loopback"),
+            ("listen = '127.0.0.1:3'\nsession_s = 1".to_owned(), "console.session_s: must be between 60"),
+        ] {
+            assert!(errors(&table).contains(expected), "{table}: {}", errors(&table));
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! The console as browsers address it: its URL, and the checks of `Host` and `Origin` and the cookies that follow from it.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::str::FromStr;
+use std::time::Duration;
+
+use http::header::COOKIE;
+use http::uri::Authority;
+use http::{HeaderMap, Uri};
+
+/// The public URL of the console. It has HTTPS, unless its host is loopback.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsoleUrl {
+    /// As browsers send it: in lower case, and without a default port.
+    origin: String,
+    /// The path without its final slash; empty at the root.
+    prefix: String,
+}
+
+impl ConsoleUrl {
+    pub(super) fn local(address: SocketAddr) -> Self {
+        Self { origin: format!("http://{address}"), prefix: String::new() }
+    }
+
+    /// Whether browsers use HTTPS.
+    #[must_use]
+    pub fn is_secure(&self) -> bool {
+        self.origin.starts_with("https://")
+    }
+}
+
+impl FromStr for ConsoleUrl {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let invalid = || {
+            "must be a URL such as https://console.example.com/, without a user, a query or a fragment"
+                .to_owned()
+        };
+        let uri =
+            text.parse::<Uri>().ok().filter(|_uri| !text.contains(['@', '?', '#'])).ok_or_else(invalid)?;
+        let authority =
+            uri.authority().filter(|authority| !authority.host().is_empty()).ok_or_else(invalid)?;
+        let (scheme, default_port) = match uri.scheme_str() {
+            Some("https") => ("https", ":443"),
+            Some("http") if is_loopback(authority) => ("http", ":80"),
+            Some("http") => return Err("must begin with https://, unless its host is loopback".to_owned()),
+            _other => return Err(invalid()),
+        };
+        let host = authority.as_str().trim_end_matches(default_port).to_ascii_lowercase();
+        Ok(Self { origin: format!("{scheme}://{host}"), prefix: uri.path().trim_end_matches('/').to_owned() })
+    }
+}
+
+impl fmt::Display for ConsoleUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}/", self.origin, self.prefix)
+    }
+}
+
+/// The settings of a bound console that its requests need.
+#[derive(Debug)]
+pub(crate) struct ConsoleSite {
+    pub(crate) url: ConsoleUrl,
+    pub(crate) bound: SocketAddr,
+    pub(crate) session: Duration,
+    pub(crate) key_sign_in: bool,
+    pub(crate) gateway_url: Option<String>,
+}
+
+impl ConsoleSite {
+    /// The URL under which a request with this `Host` sees the console; `None` if the request must be refused.
+    ///
+    /// With HTTPS, the browser has checked the name, and a proxy may have replaced it. In cleartext, only loopback names
+    /// pass, which defeats DNS rebinding. The port may be that of a tunnel.
+    pub(crate) fn url_for(&self, host: Option<&str>) -> Option<ConsoleUrl> {
+        if self.url.is_secure() {
+            return Some(self.url.clone());
+        }
+        let authority = host?.parse::<Authority>().ok().filter(is_loopback)?;
+        Some(ConsoleUrl { origin: format!("http://{authority}"), prefix: self.url.prefix.clone() })
+    }
+
+    /// Whether `origin` is that of the console's own pages. `seen` comes from [`Self::url_for`].
+    pub(crate) fn is_own_origin(&self, seen: &ConsoleUrl, origin: &[u8]) -> bool {
+        origin == seen.origin.as_bytes() || origin == self.url.origin.as_bytes()
+    }
+
+    /// The rest of a path or target after the URL's prefix, if a proxy has left that in place.
+    pub(crate) fn strip_prefix<'a>(&self, target: &'a str) -> Option<&'a str> {
+        let rest = target.strip_prefix(&self.url.prefix).filter(|_rest| !self.url.prefix.is_empty())?;
+        (rest.is_empty() || rest.starts_with('/')).then_some(rest)
+    }
+
+    /// The value of a cookie. Two of the same name count as none, because another site has set one of them.
+    pub(crate) fn cookie<'a>(&self, headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+        let start = format!("{}=", self.cookie_name(name));
+        let pairs = headers
+            .get_all(COOKIE)
+            .into_iter()
+            .flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+        let mut values = pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(start.as_bytes()));
+        let only = values.next().filter(|_first| values.next().is_none())?;
+        str::from_utf8(only).ok()
+    }
+
+    /// The value of a `Set-Cookie` header. A zero `lifetime` deletes the cookie.
+    pub(crate) fn set_cookie(&self, name: &str, value: &str, lifetime: Duration) -> String {
+        // Not all browsers keep a `Secure` cookie of a loopback address.
+        let secure = if self.url.is_secure() { "; Secure" } else { "" };
+        let (name, seconds) = (self.cookie_name(name), lifetime.as_secs());
+        format!("{name}={value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Lax{secure}")
+    }
+
+    /// With the prefix `__Host-`, no other host of the domain can set the cookie.
+    fn cookie_name(&self, name: &str) -> String {
+        format!("{}portolan-{name}", if self.url.is_secure() { "__Host-" } else { "" })
+    }
+}
+
+fn is_loopback(authority: &Authority) -> bool {
+    let host = authority.host();
+    let is_local = host.eq_ignore_ascii_case("localhost")
+        || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    is_local && !authority.as_str().contains('@')
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    fn site(url: &str) -> ConsoleSite {
+        let bound = "127.0.0.1:1".parse().unwrap();
+        ConsoleSite {
+            url: url.parse().unwrap(),
+            bound,
+            session: Duration::ZERO,
+            key_sign_in: true,
+            gateway_url: None,
+        }
+    }
+
+    #[test]
+    fn a_url_is_written_as_browsers_write_it() {
+        for (given, shown) in [
+            ("https://Example.com:443", "https://example.com/"),
+            ("https://example.com:8443/a/b", "https://example.com:8443/a/b/"),
+            ("http://[::1]:8080/", "http://[::1]:8080/"),
+        ] {
+            assert_eq!(site(given).url.to_string(), shown);
+        }
+        for bad in
+            ["", "example.com", "/a", "ftp://localhost", "http://example.com", "https://a@b", "https://a/?b"]
+        {
+            assert!(bad.parse::<ConsoleUrl>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn cleartext_is_served_only_under_loopback_names() {
+        let local = site("http://127.0.0.1:7401");
+        for good in ["127.0.0.1:7401", "localhost:9000", "[::1]:7401"] {
+            let seen = local.url_for(Some(good)).unwrap();
+            assert!(local.is_own_origin(&seen, format!("http://{good}").as_bytes()), "{good}");
+            assert!(!local.is_own_origin(&seen, b"http://127.0.0.1:1"), "{good}");
+        }
+        for bad in [None, Some("example.com"), Some("127.0.0.1.example.com"), Some("a@localhost"), Some("")] {
+            assert_eq!(local.url_for(bad), None, "{bad:?}");
+        }
+        let public = site("https://example.com/a");
+        assert_eq!(public.url_for(Some("upstream:80")), Some(public.url.clone()));
+    }
+
+    #[test]
+    fn a_prefix_is_whole_segments() {
+        let stripped =
+            ["/a/b/v1/me?x", "/a/b", "/a/bc", "/v1/me"].map(|path| site("https://h/a/b/").strip_prefix(path));
+        assert_eq!(stripped, [Some("/v1/me?x"), Some(""), None, None]);
+        assert_eq!(site("https://h/").strip_prefix("/v1/me"), None);
+    }
+
+    #[test]
+    fn a_cookie_counts_only_under_its_own_name_and_once() {
+        let public = site("https://example.com");
+        let read = |values: &[&str]| {
+            let headers: HeaderMap = values.iter().map(|value| (COOKIE, value.parse().unwrap())).collect();
+            public.cookie(&headers, "session").map(str::to_owned)
+        };
+        assert_eq!(read(&["a=é", "b=2; __Host-portolan-session=s"]).as_deref(), Some("s"));
+        assert_eq!(read(&["portolan-session=s"]), None);
+        assert_eq!(read(&["__Host-portolan-session=s; __Host-portolan-session=t"]), None);
+        assert_eq!(
+            public.set_cookie("session", "s", Duration::from_secs(9)),
+            "__Host-portolan-session=s; Max-Age=9; Path=/; HttpOnly; SameSite=Lax; Secure"
+        );
+    }
+
+    #[test]
+    fn mutated_headers_yield_no_foreign_host_and_no_second_cookie() {
+        let local = site("http://localhost");
+        fuzzing::check(&["localhost:80", "[::1]:1", "a=b; portolan-session=abc"], |given| {
+            let Ok(value) = HeaderValue::from_bytes(given) else { return };
+            if let Some(seen) = local.url_for(value.to_str().ok()) {
+                assert!(seen.to_string().parse::<ConsoleUrl>().is_ok(), "{seen}");
+            }
+            let headers = HeaderMap::from_iter([(COOKIE, value)]);
+            assert!(local.cookie(&headers, "session").is_none_or(|cookie| !cookie.contains(';')));
+        });
+    }
+}

@@ -1,0 +1,147 @@
+//! Serves the requests of the console's playground, which central relays. Each is an ordinary call of the key that central
+//! names.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{RequestId, Role};
+use dialect::ClientFormat;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, Uri};
+use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::sync::OwnedSemaphorePermit;
+use wire::frame::FrameKind;
+use wire::playground::{RelayedHead, RelayedReply, RelayedRequest};
+
+use crate::ingress::{
+    self, CallKind, CallTarget, ClientLocation, ClientPeer, ConnectionInfo, PathError, PathMatch,
+    RequestBody, ResponseBody, headers,
+};
+use crate::pipeline;
+use crate::pipeline::arrival::{self, Arrival};
+use crate::pipeline::observe::failures;
+use crate::pipeline::services::Edge;
+use crate::rejection::Rejection;
+
+/// The longest wait for the key and the configuration that central had.
+const CONFIGURATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Serves one request on a mesh stream, or declines it if this node is draining and so has no `permit`.
+pub(crate) async fn serve(
+    edge: Arc<Edge>,
+    origin: MeshConnection,
+    (mut sender, mut receiver): (FrameSender, FrameReceiver),
+    permit: Option<OwnedSemaphorePermit>,
+) {
+    if origin.peer().role != Role::Central {
+        return tracing::warn!(peer = %origin.peer(), "rejected a playground request from a node that is not central");
+    }
+    let cancelled = sender.stopped();
+    let exchange = async {
+        let request: RelayedRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
+        if permit.is_none() {
+            sender.send(FrameKind::RPC_REPLY, &RelayedReply::None).await?;
+            return sender.finish();
+        }
+        let response = Box::pin(respond(&edge, request)).await;
+        send(&mut sender, response).await
+    };
+    // Dropping the exchange cancels the call, as a client's disconnect does.
+    let ended: Result<(), MeshError> = tokio::select! {
+        biased;
+        ended = Box::pin(exchange) => ended,
+        () = cancelled => Ok(()),
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "failed to serve a playground request");
+    }
+}
+
+async fn send(sender: &mut FrameSender, response: Response<ResponseBody>) -> Result<(), MeshError> {
+    let (head, mut body) = response.into_parts();
+    let headers =
+        head.headers.iter().map(|(name, value)| (name.to_string(), value.as_bytes().to_vec())).collect();
+    let reply: RelayedReply = Some(RelayedHead { status: head.status.as_u16(), headers });
+    sender.send(FrameKind::RPC_REPLY, &reply).await?;
+    loop {
+        match body.next_chunk().await {
+            Ok(Some(chunk)) => sender.send_data(chunk).await?,
+            Ok(None) => return sender.finish(),
+            Err(_aborted) => {
+                sender.reset();
+                return Ok(());
+            }
+        }
+    }
+}
+
+async fn respond(edge: &Arc<Edge>, request: RelayedRequest) -> Response<ResponseBody> {
+    wait_for_configuration(edge, &request).await;
+    let id = RequestId::new(edge.host.wall(), edge.rng.next_u128());
+    let connection = Arc::new(ConnectionInfo {
+        http: "playground",
+        alt_svc: None,
+        metrics: false,
+        connections: Gauge::default(),
+        // Central does not know the browser's country, so the strictest residency applies.
+        location: ClientLocation::Stored,
+        share: None,
+        peer: Some(ClientPeer { address: Some(request.client), certificate: None }),
+    });
+    let (mut uri, headers) = (request.path.parse::<Uri>().unwrap_or_default(), header_map(&request.headers));
+    let deployment = ingress::resolve_alias(&mut uri);
+    let (form, debug) = (ingress::form(&uri, &headers), headers::requests_debug(&headers, &uri));
+    let arrived = call_target(&uri, form, &connection).map_err(Rejection::from).and_then(|mut target| {
+        target.model = deployment.unwrap_or(target.model);
+        arrival::arrive(edge, id, Ok(request.key), target, &connection, headers)
+    });
+    let handled = match arrived {
+        Ok(arrival) => {
+            let arrival = Arrival { uri, debug, client_sees_headers: true, ..arrival };
+            pipeline::call(edge, arrival, RequestBody::Buffered(Some(request.body))).await
+        }
+        Err(rejection) => {
+            failures::rejected(edge, id, &rejection);
+            Err(rejection)
+        }
+    };
+    let mut response = handled.unwrap_or_else(|rejection| {
+        edge.metrics.rejected(rejection.code());
+        rejection.response(form.api)
+    });
+    if let Ok(id) = HeaderValue::try_from(id.to_string()) {
+        response.headers_mut().insert("x-request-id", id);
+    }
+    response
+}
+
+/// A key or a model may have been added a moment ago. After the timeout, the pipeline refuses what is still unknown.
+async fn wait_for_configuration(edge: &Edge, request: &RelayedRequest) {
+    let mut configurations = edge.snapshots.watch();
+    let is_current = || {
+        let snapshot = edge.snapshots.load();
+        snapshot.epoch() >= request.epoch && snapshot.principal(&request.key).is_some()
+    };
+    let current = async {
+        while !is_current() {
+            configurations.next().await;
+        }
+    };
+    let _current_or_late = edge.host.timeout(CONFIGURATION_TIMEOUT, current).await;
+}
+
+/// Central has refused every header that is not valid.
+fn header_map(pairs: &[(String, String)]) -> HeaderMap {
+    let parse = |(name, value): &(String, String)| {
+        Some((name.parse::<HeaderName>().ok()?, value.parse::<HeaderValue>().ok()?))
+    };
+    pairs.iter().filter_map(parse).collect()
+}
+
+/// Only calls to models are relayed.
+fn call_target(uri: &Uri, form: ClientFormat, connection: &ConnectionInfo) -> Result<CallTarget, PathError> {
+    match ingress::match_path(&Method::POST, uri, form, connection)? {
+        PathMatch::Call(target) if target.verb != CallKind::CountTokens => Ok(target),
+        _other => Err(PathError::NotFound),
+    }
+}
