@@ -24,6 +24,7 @@ mod inspect;
 mod json;
 mod keys;
 mod listener;
+mod live;
 mod members;
 mod objects;
 mod openapi;
@@ -58,6 +59,7 @@ use runtime::Host;
 use crate::allowed_hosts::AllowedHosts;
 use crate::audit::AuditLog;
 use crate::consensus::Consensus;
+use crate::live::LiveView;
 use crate::metrics::NodeMetrics;
 use crate::regions::RegionScheduler;
 use crate::seal::SealKeys;
@@ -94,6 +96,7 @@ pub(crate) struct AdminState {
     pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) usage: UsageService,
     pub(crate) regions: Arc<RegionScheduler>,
+    pub(crate) live: Arc<LiveView>,
     /// Held while large files are parsed, which takes about thirty times their size in memory, and during
     /// `delete` and `set`.
     pub(crate) large_files: tokio::sync::Mutex<()>,
@@ -128,6 +131,7 @@ fn route_table() -> Routes {
     rollouts::routes(&mut routes);
     registration::routes(&mut routes);
     audit::routes(&mut routes);
+    live::routes(&mut routes);
     openapi::routes(&mut routes);
     routes
 }

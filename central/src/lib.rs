@@ -20,6 +20,7 @@ mod identities;
 mod key_sets;
 mod ledger_scan;
 pub mod listener_certificate;
+mod live;
 mod metrics;
 pub mod node;
 mod publish;

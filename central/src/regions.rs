@@ -9,6 +9,7 @@ mod observations;
 mod placer;
 mod problem;
 mod registrations;
+mod reports;
 mod views;
 
 use std::path::{Path, PathBuf};
@@ -31,6 +32,7 @@ use crate::consensus::Consensus;
 use crate::seal::SealKeys;
 use crate::sessions::EdgeSessions;
 use observations::MeshObservations;
+pub(crate) use reports::{EdgeReports, RecentReports};
 
 const TICK: Duration = Duration::from_millis(250);
 /// Interval between plans, and between confirmations of an unchanged plan.
@@ -44,6 +46,8 @@ pub(crate) struct RegionScheduler {
     sessions: EdgeSessions,
     metrics: PlanMetrics,
     observations: Lock<MeshObservations>,
+    /// The edges' reports, for the live view.
+    pub(crate) reports: Lock<EdgeReports>,
     /// The committed state that is pushed to edges.
     agreed: watch::Sender<Arc<RegionsState>>,
     /// Held while a change of registered replicas is proposed, because a log entry can hold only one.
@@ -69,6 +73,7 @@ impl RegionScheduler {
             sessions: sessions.clone(),
             metrics,
             observations,
+            reports: Lock::default(),
             agreed: watch::Sender::default(),
             registration_turn: tokio::sync::Mutex::default(),
             allowed_hosts: Arc::clone(allowed_hosts),
@@ -97,7 +102,8 @@ impl RegionScheduler {
     ) -> Result<(), MeshError> {
         let receiving = async {
             loop {
-                let digest = receiver.expect(FrameKind::RPC_REQUEST).await?;
+                let mut digest = receiver.expect(FrameKind::RPC_REQUEST).await?;
+                self.reports.lock().record(&edge.node, &mut digest, self.host.now());
                 let agreed = Arc::clone(&self.agreed.borrow());
                 self.observations.lock().record_digest(edge, digest, &agreed.ids, self.host.now());
             }

@@ -207,6 +207,12 @@ impl StatusCollector {
         api::MembersResponse { leader: raft_status.leader, members }
     }
 
+    /// The members, and the state of the provider keys at those that answer.
+    pub(crate) async fn members_and_keys(&self) -> (Vec<api::MemberRow>, Vec<api::KeyRow>) {
+        let (members, views) = self.gather(&self.consensus.status()).await;
+        (members, views.into_iter().flat_map(|(_central, view)| view.keys).map(key_row).collect())
+    }
+
     /// The status of the whole mesh.
     pub(crate) async fn status(&self) -> api::StatusResponse {
         let raft_status = self.consensus.status();

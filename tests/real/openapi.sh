@@ -78,11 +78,12 @@ check "the documented commands create, change and delete a tenant" \
 
 phases=fuzzing examples=5
 if [ "${2:-}" = full ]; then phases=coverage,fuzzing,stateful examples=100; fi
+# The event stream is left out, because it does not end.
 # With a certificate, schemathesis could not check that a request without credentials is refused.
 token=$(admin /v1/admin-tokens -d '{"name": "schemathesis", "role": "admin"}' | jq -r .secret)
 check "schemathesis finds nothing" isolated "$tools/schemathesis" --config-file "$root/tests/real/schemathesis.toml" run served.json \
     --url "$url" --tls-verify false --header "Authorization: Bearer $token" \
-    --phases "$phases" --max-examples "$examples" --request-timeout 30
+    --exclude-path /v1/live/events --phases "$phases" --max-examples "$examples" --request-timeout 30
 is_admin() {
     curl -sS --noproxy '*' --insecure -H "Authorization: Bearer $token" "$url/v1/me" |
         jq -e '.permissions | index("administer")' >/dev/null

@@ -18,6 +18,7 @@ use crate::console::ConsoleListener;
 use crate::identities::NodeIssuer;
 use crate::key_sets::KeySetFetcher;
 use crate::listener_certificate::ListenerCertificate;
+use crate::live::LiveView;
 use crate::metrics::{MetricSources, NodeMetrics};
 use crate::publish::{self, EffectPublisher};
 use crate::regions::RegionScheduler;
@@ -92,6 +93,7 @@ impl NodeTasks {
         let heartbeats =
             publish::send_heartbeats(host.clone(), consensus.clone(), sessions.clone(), published, until);
         let admin_state = Arc::new(AdminState {
+            live: LiveView::new(&overview, &regions, &usage, stop),
             host: host.clone(),
             consensus: consensus.clone(),
             overview,
@@ -175,6 +177,7 @@ fn start_services(admin: &AdminState, config: &CentralConfig, stop: &StopToken) 
         host.spawn("key-pauses", pauses).abort_on_drop(),
     ];
     tasks.extend(admin.regions.tasks(&config.data));
+    tasks.push(host.spawn("live-history", Arc::clone(&admin.live).record_history()).abort_on_drop());
     let judge = crate::rollouts::run(host.clone(), consensus.clone(), admin.metrics.rollout_aborts());
     tasks.push(host.spawn("rollouts", judge).abort_on_drop());
     tasks.extend(start_upstream_tasks(admin));

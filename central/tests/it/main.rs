@@ -9,6 +9,7 @@ mod audit;
 mod configuration;
 mod inspect;
 mod levels;
+mod live;
 mod objects;
 mod roles;
 mod sign_in;

@@ -88,6 +88,11 @@ impl<'a> Caller<'a> {
             self.sender = Some(sender);
         }
         let (head, body) = response.unwrap().into_parts();
+        // An event stream does not end, and its connection serves no further request.
+        if head.headers.get("content-type").is_some_and(|media_type| media_type == "text/event-stream") {
+            self.sender = None;
+            return (head.status.as_u16(), String::new());
+        }
         (
             head.status.as_u16(),
             String::from_utf8_lossy(&body.collect().await.unwrap().to_bytes()).into_owned(),

@@ -27,7 +27,7 @@ const EDGE: Layers = &[
 const CENTRAL: Layers = &[
     &["node"],
     &["admin", "publish"],
-    &["audit"],
+    &["live", "audit"],
     &["status", "regions", "rollouts", "metrics", "config", "backup"],
     &[
         "sessions",

@@ -20,6 +20,7 @@ keys:
 providers: [{name: p, base_url: 'http://127.0.0.1:9', limits: {requests_per_min: 5}}]
 models: [{name: meta/llama, price: {input: 1, output: 2}, provider: p}]
 budgets: [{name: of-key, key: ci-2, unit: requests, window: total, limit: 10}]
+regions: [{name: sa, at: [-23.55, -46.6]}]
 ";
 
 fn applied(current: &Catalog, file: SourceFile) -> Catalog {

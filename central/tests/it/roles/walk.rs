@@ -24,7 +24,7 @@ const OF_EVERY_ROLE: [&str; 3] = ["authenticated", "read_config", "read_usage"];
 const READS_WITH_A_BODY: [&str; 1] = ["/v1/route/explain"];
 
 /// The permission of each route below a path, for reads and for writes. These have no tenant filter, or issue credentials.
-const BY_PREFIX: [(&str, &str, &str); 12] = [
+const BY_PREFIX: [(&str, &str, &str); 13] = [
     ("/v1/backup", "administer", "administer"),
     ("/v1/tokens", "administer", "administer"),
     ("/v1/replica-tokens", "administer", "administer"),
@@ -36,6 +36,7 @@ const BY_PREFIX: [(&str, &str, &str); 12] = [
     ("/v1/placement", "read_mesh", "operate"),
     ("/v1/verify", "operate", "operate"),
     ("/v1/edges", "read_mesh", "correct_ledger"),
+    ("/v1/live", "read_mesh", "read_mesh"),
     ("/metrics", "read_mesh", "read_mesh"),
 ];
 

@@ -1,0 +1,167 @@
+//! The live view of the mesh (`docs/live.md`): summaries, their event stream, and a day of history.
+//!
+//! Every node gets every edge's reports, so any node answers alone, and nothing here is replicated. A `snapshot` is a
+//! copy of the inputs, from which pure code computes `traffic`, `topology`, `models` and `attention`. Slower `checks`
+//! and the `feeds` of the event stream run only while somebody watches.
+
+mod attention;
+mod checks;
+mod feeds;
+mod history;
+mod models;
+mod snapshot;
+mod summary;
+#[cfg(test)]
+mod tests;
+mod topology;
+mod traffic;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{ModelName, Mono, TenantName, WallMs};
+use runtime::{Host, JoinError, Lock, StopToken};
+
+use crate::api;
+use crate::regions::RegionScheduler;
+use crate::status::StatusCollector;
+use crate::usage::UsageService;
+use checks::{CheckCache, SpendSample};
+use feeds::Feeds;
+pub(crate) use feeds::SubscribeError;
+use history::History;
+pub(crate) use history::SeriesRange;
+use snapshot::{MeshSnapshot, RunningEdge};
+
+/// Interval at which the history looks for changes to mark.
+const MARK_INTERVAL: Duration = Duration::from_secs(1);
+/// A node that was paused for this long has missed reports, and judges no edge until it has listened again.
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
+/// How long a single summary waits for the usage store.
+const SPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that edges have to apply an epoch before they count as lagging.
+const EPOCH_GRACE: Duration = Duration::from_secs(5);
+
+/// Limits a summary's traffic and spend.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LiveFilter {
+    pub(crate) model: Option<ModelName>,
+    pub(crate) tenant: Option<TenantName>,
+}
+
+/// This node's live view.
+#[derive(Debug)]
+pub(crate) struct LiveView {
+    host: Host,
+    status: StatusCollector,
+    regions: Arc<RegionScheduler>,
+    usage: UsageService,
+    /// The node's start, or the end of its last pause.
+    listening_since: Lock<Mono>,
+    checks: CheckCache,
+    feeds: Feeds,
+    history: Lock<History>,
+    stop: StopToken,
+}
+
+impl LiveView {
+    /// `stop` ends all event streams.
+    pub(crate) fn new(
+        status: &StatusCollector,
+        regions: &Arc<RegionScheduler>,
+        usage: &UsageService,
+        stop: &StopToken,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            host: status.host.clone(),
+            status: status.clone(),
+            regions: Arc::clone(regions),
+            usage: usage.clone(),
+            listening_since: Lock::new(status.host.now()),
+            checks: CheckCache::default(),
+            feeds: Feeds::default(),
+            history: Lock::default(),
+            stop: stop.clone(),
+        })
+    }
+
+    /// One summary, with current checks.
+    pub(crate) async fn summary(&self, filter: LiveFilter) -> Result<api::LiveSummary, JoinError> {
+        let spend = self.host.timeout(SPEND_TIMEOUT, self.spend_today(&filter));
+        let (spend, ()) = futures_util::future::join(spend, self.refresh_checks()).await;
+        let snapshot = self.snapshot();
+        let spend: Option<SpendSample> = spend.ok().flatten();
+        self.host.compute(move || summary::build(&snapshot, &filter, spend)).await
+    }
+
+    /// The points and marks after `since`.
+    pub(crate) fn series(&self, range: SeriesRange, since: WallMs) -> api::LiveSeries {
+        let (at, node) = (self.status.consensus.wall(), self.status.links.endpoint().identity().node);
+        let (points, marks) = self.history.lock().read(range, since, at);
+        api::LiveSeries { at, node, step_ms: millis(range.step()), points, marks }
+    }
+
+    /// Records the history, until the task is aborted.
+    pub(crate) async fn record_history(self: Arc<Self>) {
+        let mut next_point = self.host.now() + SeriesRange::Hour.step();
+        loop {
+            let asleep = self.host.now();
+            self.host.sleep(MARK_INTERVAL).await;
+            let now = self.host.now();
+            if now.since(asleep) >= PAUSE_THRESHOLD {
+                *self.listening_since.lock() = now;
+            }
+            let snapshot = self.snapshot();
+            self.regions.reports.lock().prune(|edge| snapshot.edges.contains_key(edge), now);
+            self.status.consensus.read(|state| self.history.lock().mark_epochs(state.history().records()));
+            self.history.lock().mark_changes(&snapshot);
+            if now >= next_point {
+                next_point = now + SeriesRange::Hour.step().saturating_sub(MARK_INTERVAL / 2);
+                if let Ok(sample) = self.host.compute(move || history::sample(&snapshot)).await {
+                    self.history.lock().add(sample);
+                }
+            }
+        }
+    }
+
+    fn snapshot(&self) -> MeshSnapshot {
+        let (consensus, now) = (&self.status.consensus, self.host.now());
+        let (at, raft, identity) =
+            (consensus.wall(), consensus.status(), self.status.links.endpoint().identity());
+        let (catalog, agreed, edges, due_epoch) = consensus.read(|state| {
+            let running = state.registry().edges.iter().filter(|(_name, edge)| !edge.left);
+            let edges = running.map(|(name, edge)| {
+                (name.clone(), RunningEdge { region: edge.region.clone(), registered: edge.registered })
+            });
+            let due = state.history().records().rfind(|record| at.since(record.at) >= EPOCH_GRACE);
+            (state.shared_catalog(), state.regions(), edges.collect(), due.map(|record| record.epoch))
+        });
+        let listening = now.since(*self.listening_since.lock());
+        let reports = self.regions.reports.lock().clone();
+        MeshSnapshot {
+            now,
+            at,
+            mesh: identity.mesh,
+            node: identity.node,
+            has_majority: self.status.sessions.has_quorum(),
+            leader: raft.leader,
+            members: raft.members,
+            catalog,
+            agreed,
+            due_epoch,
+            edges,
+            reports,
+            listening,
+            checks: self.checks.latest(),
+        }
+    }
+}
+
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Rounds a figure to three decimals, which keeps its JSON short.
+fn rounded(figure: f64) -> f64 {
+    (figure * 1_000.0).round() / 1_000.0
+}

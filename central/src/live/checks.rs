@@ -1,0 +1,143 @@
+//! The parts of a summary that take a request or a scan. They are refreshed only for viewers, who share the results.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Mono, Name, NanoUsd, WallMs};
+use central_core::ReplicatedState;
+use central_core::ledger::LedgerRow;
+use runtime::Lock;
+use usage_store::{Dimension, UsageFilter, UsageQuery};
+use wire::catalog::{BudgetScope, Catalog, Window};
+
+use super::{LiveFilter, LiveView};
+use crate::usage::missing_entries;
+use crate::{api, ledger_scan};
+
+const MEMBERS_TTL: Duration = Duration::from_secs(2);
+const BUDGETS_TTL: Duration = Duration::from_secs(5);
+/// A budget is low once this share of it is spent.
+const LOW_PERCENT: u64 = 90;
+/// Maximum number of low budgets that are named.
+const MAX_LOW_BUDGETS: usize = 10;
+const DAY_MS: u64 = 86_400_000;
+
+/// The latest results, and a lock per check so that only one task repeats it.
+#[derive(Debug, Default)]
+pub(super) struct CheckCache {
+    results: Lock<CheckResults>,
+    members_turn: tokio::sync::Mutex<()>,
+    budgets_turn: tokio::sync::Mutex<()>,
+}
+
+/// The results of the checks that have run. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(super) struct CheckResults {
+    pub(super) members: Option<Arc<MemberCheck>>,
+    pub(super) budgets: Option<Arc<BudgetCheck>>,
+}
+
+/// The central nodes' responses to a status request.
+#[derive(Debug)]
+pub(super) struct MemberCheck {
+    pub(super) at: Mono,
+    pub(super) reachable: BTreeMap<Name, bool>,
+    /// Provider keys that a node has suspended, wholly or for some model.
+    pub(super) suspended_keys: Vec<api::KeyRow>,
+}
+
+/// The budgets that are nearly or wholly spent.
+#[derive(Debug)]
+pub(super) struct BudgetCheck {
+    pub(super) at: Mono,
+    /// Names and the percentage spent, highest first.
+    pub(super) low: Vec<(Name, u64)>,
+    /// The number of further low budgets.
+    pub(super) omitted: usize,
+}
+
+/// The cost of the requests since midnight UTC.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SpendSample {
+    pub(super) at: Mono,
+    pub(super) cost: NanoUsd,
+    pub(super) is_partial: bool,
+}
+
+impl CheckCache {
+    pub(super) fn latest(&self) -> CheckResults {
+        self.results.lock().clone()
+    }
+}
+
+impl LiveView {
+    /// Repeats the checks whose results have expired. Takes a second if a central node does not answer.
+    pub(super) async fn refresh_checks(&self) {
+        futures_util::future::join(Box::pin(self.check_members()), self.check_budgets()).await;
+    }
+
+    async fn check_members(&self) {
+        let _turn = self.checks.members_turn.lock().await;
+        if self.checks.latest().members.is_some_and(|check| self.host.now() < check.at + MEMBERS_TTL) {
+            return;
+        }
+        let (members, mut suspended_keys) = self.status.members_and_keys().await;
+        suspended_keys.retain(|key| {
+            key.suspended_ms.is_some() || key.models.iter().any(|model| model.suspended_ms.is_some())
+        });
+        let reachable = members.into_iter().map(|member| (member.name, member.reachable)).collect();
+        let check = MemberCheck { at: self.host.now(), reachable, suspended_keys };
+        self.checks.results.lock().members = Some(Arc::new(check));
+    }
+
+    async fn check_budgets(&self) {
+        let _turn = self.checks.budgets_turn.lock().await;
+        if self.checks.latest().budgets.is_some_and(|check| self.host.now() < check.at + BUDGETS_TTL) {
+            return;
+        }
+        let rows = ledger_scan::rows(&self.status.consensus).await;
+        let (catalog, at) = (self.status.consensus.read(ReplicatedState::shared_catalog), self.host.now());
+        if let Ok(check) = self.host.compute(move || BudgetCheck::of(&catalog, &rows, at)).await {
+            self.checks.results.lock().budgets = Some(Arc::new(check));
+        }
+    }
+
+    /// Reads this node's own usage store, which needs no majority. `None` if the store fails.
+    pub(super) async fn spend_today(&self, filter: &LiveFilter) -> Option<SpendSample> {
+        let midnight = WallMs::from_millis(self.status.consensus.wall().as_millis() / DAY_MS * DAY_MS);
+        let model = filter.model.as_ref().map(|model| (Dimension::Model, model.to_string()));
+        let tenant = filter.tenant.as_ref().map(|tenant| (Dimension::Tenant, tenant.to_string()));
+        let equal = model.into_iter().chain(tenant).collect();
+        let filter = UsageFilter { since: Some(midnight), equal, ..UsageFilter::default() };
+        let (query, at) = (UsageQuery { filter, limit: 1, ..UsageQuery::default() }, self.host.now());
+        let totals = self.usage.query_now(move |view| view.totals(&query)).await;
+        let totals = totals.inspect_err(|error| tracing::debug!(%error, "cannot read today's spend")).ok()?;
+        let cost = NanoUsd(totals.groups.first().map_or(0, |group| group.total.cost));
+        Some(SpendSample { at, cost, is_partial: missing_entries(&self.usage.status()) > 0 })
+    }
+}
+
+impl BudgetCheck {
+    fn of(catalog: &Catalog, rows: &[LedgerRow], at: Mono) -> Self {
+        let mut low: Vec<_> = rows.iter().filter_map(|row| low_budget(catalog, row)).collect();
+        low.sort_by_key(|(_name, percent)| Reverse(*percent));
+        let omitted = low.len().saturating_sub(MAX_LOW_BUDGETS);
+        low.truncate(MAX_LOW_BUDGETS);
+        Self { at, low, omitted }
+    }
+}
+
+/// Budgets per user and budgets that act as rate limits are exhausted routinely, so they are left out.
+fn low_budget(catalog: &Catalog, row: &LedgerRow) -> Option<(Name, u64)> {
+    let percent = (u128::from(row.spent.0) * 100).checked_div(row.limit.0.into())?;
+    let percent = u64::try_from(percent).unwrap_or(u64::MAX);
+    if !row.open || percent < LOW_PERCENT {
+        return None;
+    }
+    let budget = catalog.budgets.get(&row.name).filter(|budget| budget.id == row.budget)?;
+    let is_routine = matches!(budget.scope, BudgetScope::EachUser(..))
+        || matches!(budget.window, Window::Minute | Window::Rolling { .. });
+    (!is_routine).then(|| (row.name.clone(), percent))
+}

@@ -1,0 +1,125 @@
+//! The inputs of a summary at one instant, and the state of a region that follows from them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Epoch, Mono, Name, NodeId, RegionName, WallMs};
+use central_core::regions::RegionsState;
+use wire::catalog::Catalog;
+
+use super::checks::CheckResults;
+use super::millis;
+use crate::api::LiveRegionState;
+use crate::consensus::MemberStatus;
+use crate::regions::{EdgeReports, RecentReports};
+
+/// The time that an edge has for its first report after its own start, or after this node's.
+const FIRST_REPORT_GRACE: Duration = Duration::from_secs(5);
+
+/// What this node knows about the mesh.
+#[derive(Debug)]
+pub(super) struct MeshSnapshot {
+    pub(super) now: Mono,
+    pub(super) at: WallMs,
+    pub(super) mesh: Name,
+    pub(super) node: Name,
+    pub(super) has_majority: bool,
+    pub(super) leader: Option<NodeId>,
+    pub(super) members: Vec<MemberStatus>,
+    pub(super) catalog: Arc<Catalog>,
+    pub(super) agreed: Arc<RegionsState>,
+    /// The newest epoch that every edge should have applied by now.
+    pub(super) due_epoch: Option<Epoch>,
+    pub(super) edges: BTreeMap<Name, RunningEdge>,
+    pub(super) reports: EdgeReports,
+    /// How long this node has run without a pause.
+    pub(super) listening: Duration,
+    pub(super) checks: CheckResults,
+}
+
+/// An edge that has registered and not shut down.
+#[derive(Debug)]
+pub(super) struct RunningEdge {
+    pub(super) region: RegionName,
+    pub(super) registered: WallMs,
+}
+
+impl MeshSnapshot {
+    pub(super) fn age_ms(&self, at: Mono) -> u64 {
+        millis(self.now.since(at))
+    }
+
+    /// Whether this node has run long enough for silence to mean a fault.
+    pub(super) fn has_listened(&self) -> bool {
+        self.listening >= FIRST_REPORT_GRACE
+    }
+
+    /// The leader. A node without a majority cannot know it.
+    pub(super) fn leader(&self) -> Option<&MemberStatus> {
+        self.members.iter().find(|member| self.has_majority && Some(member.id) == self.leader)
+    }
+
+    /// Every region that has nodes, replicas or coordinates.
+    pub(super) fn region_names(&self) -> BTreeSet<&RegionName> {
+        let of_members = self.members.iter().map(|member| &member.node.region);
+        let of_edges = self.edges.values().map(|edge| &edge.region);
+        let replicas = self.catalog.models.values().flat_map(|model| &model.replicas);
+        let of_replicas = replicas.map(|replica| &replica.region);
+        of_members.chain(of_edges).chain(of_replicas).chain(self.catalog.regions.0.keys()).collect()
+    }
+
+    pub(super) fn edges_in(&self, region: &RegionName) -> Vec<&Name> {
+        self.edges.iter().filter(|(_name, edge)| edge.region == *region).map(|(name, _edge)| name).collect()
+    }
+
+    /// The reports of an edge that is not silent.
+    pub(super) fn current(&self, edge: &Name) -> Option<&RecentReports> {
+        self.reports.get(edge).filter(|reports| reports.is_current(self.now))
+    }
+
+    /// The reports of a region's edges that are not silent.
+    pub(super) fn current_in(&self, region: &RegionName) -> Vec<&RecentReports> {
+        self.edges_in(region).into_iter().filter_map(|edge| self.current(edge)).collect()
+    }
+
+    /// The newest report of a region, however old.
+    pub(super) fn newest_in(&self, region: &RegionName) -> Option<&RecentReports> {
+        let reports = self.edges_in(region).into_iter().filter_map(|edge| self.reports.get(edge));
+        reports.max_by_key(|reports| reports.at)
+    }
+
+    /// Whether an edge should have reported by now, and has not.
+    pub(super) fn is_overdue(&self, edge: &Name) -> bool {
+        let is_new = |running: &RunningEdge| self.at.since(running.registered) < FIRST_REPORT_GRACE;
+        let is_starting = self.reports.get(edge).is_none() && self.edges.get(edge).is_some_and(is_new);
+        self.has_listened() && !is_starting && self.current(edge).is_none()
+    }
+
+    pub(super) fn state(&self, region: &RegionName) -> LiveRegionState {
+        let (edges, site) = (self.edges_in(region), self.agreed.ids.region(region));
+        if edges.is_empty() {
+            return LiveRegionState::NoEdges;
+        }
+        let is_heard = edges.iter().any(|edge| self.current(edge).is_some());
+        let is_overdue = edges.iter().any(|edge| self.is_overdue(edge));
+        // Without a majority the leader's verdict cannot be revoked, so the region's own reports overrule it.
+        let is_down =
+            site.is_some_and(|site| self.agreed.plan.down.contains(site)) && (self.has_majority || !is_heard);
+        match site.and_then(|site| self.agreed.orders.in_force(self.at).remove(&site)) {
+            _ if is_down => LiveRegionState::Down,
+            _ if !is_heard && is_overdue => LiveRegionState::Unreachable,
+            _ if !is_heard => LiveRegionState::Unknown,
+            Some(order) if self.at >= order.end() => LiveRegionState::Returning,
+            Some(order) if order.share(self.at) > 0.0 => LiveRegionState::Draining,
+            Some(_) => LiveRegionState::Out,
+            None if is_overdue => LiveRegionState::Degraded,
+            None => LiveRegionState::Up,
+        }
+    }
+}
+
+/// Whether a region in this state has failed.
+pub(super) const fn is_lost(state: LiveRegionState) -> bool {
+    matches!(state, LiveRegionState::Down | LiveRegionState::Unreachable)
+}

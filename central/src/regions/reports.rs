@@ -1,0 +1,62 @@
+//! The recent reports of every edge, for the live view. Unlike the planner's observations, they outlast an edge's silence.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Mono, Name};
+use wire::regions::EdgeObservations;
+use wire::traffic::TrafficReport;
+
+/// An edge reports each second, and counts as silent after this long.
+const SILENCE: Duration = Duration::from_secs(2);
+/// Traffic reports kept per edge. They cover the longest window, ten seconds.
+const KEPT_REPORTS: usize = 12;
+
+/// The reports of all edges. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EdgeReports(BTreeMap<Name, Arc<RecentReports>>);
+
+/// The reports of one edge.
+#[derive(Debug)]
+pub(crate) struct RecentReports {
+    /// When `latest` arrived.
+    pub(crate) at: Mono,
+    /// Without its traffic.
+    pub(crate) latest: EdgeObservations,
+    /// With their times of arrival, oldest first.
+    pub(crate) traffic: VecDeque<(Mono, Arc<TrafficReport>)>,
+}
+
+impl EdgeReports {
+    /// Stores a report, and takes its traffic out of it.
+    pub(crate) fn record(&mut self, edge: &Name, report: &mut EdgeObservations, now: Mono) {
+        let mut traffic = self.0.get(edge).map(|known| known.traffic.clone()).unwrap_or_default();
+        traffic.extend(report.traffic.0.take().map(|taken| (now, Arc::new(taken))));
+        if traffic.len() > KEPT_REPORTS {
+            traffic.pop_front();
+        }
+        self.0.insert(edge.clone(), Arc::new(RecentReports { at: now, latest: report.clone(), traffic }));
+    }
+
+    pub(crate) fn get(&self, edge: &Name) -> Option<&RecentReports> {
+        self.0.get(edge).map(Arc::as_ref)
+    }
+
+    /// The number of edges that are not silent.
+    pub(crate) fn reporting(&self, now: Mono) -> usize {
+        self.0.values().filter(|reports| reports.is_current(now)).count()
+    }
+
+    /// Removes the silent edges that no longer belong to the mesh.
+    pub(crate) fn prune(&mut self, is_running: impl Fn(&Name) -> bool, now: Mono) {
+        self.0.retain(|edge, reports| reports.is_current(now) || is_running(edge));
+    }
+}
+
+impl RecentReports {
+    /// Whether the edge is not silent.
+    pub(crate) fn is_current(&self, now: Mono) -> bool {
+        now < self.at + SILENCE
+    }
+}
