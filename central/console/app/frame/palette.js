@@ -48,7 +48,7 @@ function useResults(text) {
   }, [prefix]);
   const pages = visiblePages().filter(({ title }) => title.toLowerCase().startsWith(text.toLowerCase()));
   const results = [...pages.map(({ name, title }) => ({ title, kind: "Page", icon: name, href: href(name) })), ...(found.prefix === text ? found.results : [])];
-  if (/^(req_)?[0-9a-z-]{26,40}$/i.test(text) && /\d/.test(text)) results.push({ title: text, kind: "Request", icon: "requests", href: href(["requests", text]) });
+  if (/^req_[0-9a-f]{32}$/i.test(text)) results.push({ title: text, kind: "Request", icon: "requests", href: href(["requests", text]) });
   else if (text && found.prefix === text) results.push({ title: text, kind: "Search requests", icon: "search", href: href("requests", { q: text }) });
   return { results, error: found.error };
 }
