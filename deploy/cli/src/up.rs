@@ -87,11 +87,11 @@ async fn serve(
     };
     let console = ready?;
     summary::mesh_info(setup.layout, setup.mesh, children, &console)?;
-    summary::print_next_steps(setup.layout, setup.mesh, children, setup.upstream, host.now().since(started));
     let _traffic = setup.traffic_rate.map(|rate| {
         out::line(format_args!("Sending about {rate} requests per second from four demo customers."));
         traffic::start(host, setup.layout, &setup.mesh.key, rate)
     });
+    summary::print_next_steps(setup.layout, setup.mesh, children, setup.upstream, host.now().since(started));
     summary::print_console(setup.layout, children, &console);
     loop {
         tokio::select! {

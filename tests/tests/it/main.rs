@@ -19,6 +19,7 @@ mod keys;
 mod layers;
 mod lifecycle;
 mod lines;
+mod live;
 mod lost;
 mod members;
 mod metrics;
