@@ -1,0 +1,34 @@
+// The problems that need an operator, each with its fix.
+import { html } from "../../vendor.js";
+import { fmt, href } from "../../lib.js";
+import { Button, CopyCommand, Icon, Section, Status } from "../../ui.js";
+import { siteHref } from "./scene.js";
+
+/** The page on which a problem is fixed. @param {Api.AttentionItem} item */
+function target({ kind, subject }) {
+  if (kind === "budget") return { label: "Open the budget", href: href(["budgets", subject]) };
+  if (kind === "key_suspended") return { label: "Open the provider", href: siteHref(`provider:${subject}`) };
+  if (kind === "edge_lagging") return { label: "Open changes", href: href("changes") };
+  if (kind === "region_down" || kind === "link_cut" || kind === "latch") return { label: `Open ${subject}`, href: href(["regions", subject]) };
+  return { label: "Open regions", href: href("regions") };
+}
+
+/** @param {{summary: Api.LiveSummary, stale: boolean}} props */
+export function Attention({ summary: { attention, attention_omitted }, stale }) {
+  const items = attention.map((item) => {
+    const tone = item.severity === "critical" ? "bad" : "warn";
+    const link = target(item);
+    return html`<li key="${item.kind} ${item.subject}" class=${tone}>
+      <span role="img" aria-label=${item.severity}><${Icon} name=${tone} /></span>
+      <div class="grow">
+        <p>${item.message}</p>
+        <p class="muted small">${item.fix}${item.age_ms > 30_000 && ` Seen ${fmt.duration(item.age_ms)} ago.`}</p>
+        <div class="row"><${Button} small href=${link.href}><span class="clip">${link.label}</span><//>${item.command && html`<${CopyCommand} command=${item.command} />`}</div>
+      </div>
+    </li>`;
+  });
+  const calm = stale ? html`<${Status} tone="idle">Unknown without live data<//>` : html`<${Status} tone="ok">Nothing needs attention<//>`;
+  return html`<${Section} title="Needs attention" hint=${attention_omitted ? `${fmt.count(attention_omitted)} more are not listed` : ""}>
+    ${items.length ? html`<ul class="attention">${items}</ul>` : html`<div class="attention calm">${calm}</div>`}
+  <//>`;
+}
