@@ -10,4 +10,5 @@ pub mod names;
 pub mod recent;
 pub mod record;
 pub mod redact;
+pub mod sampling;
 pub mod trace;

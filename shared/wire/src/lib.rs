@@ -7,6 +7,7 @@
 pub mod acme;
 pub mod calendar;
 pub mod call;
+pub mod capture;
 pub mod catalog;
 pub mod codec;
 pub mod control;

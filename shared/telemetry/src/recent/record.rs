@@ -1,9 +1,9 @@
 //! The record of a recent request. Edges send it to central as JSON, and the admin API returns the same JSON, so fields
 //! are only ever added. Times that end in `_us` are microseconds since the request arrived, unless stated otherwise.
 
-use base::{Amount, ModelName, Name, NanoUsd, RegionName, TenantName, Tokens, Unit, WallMs};
+use base::{Amount, ModelName, Name, NanoUsd, RegionName, RequestId, TenantName, Tokens, Unit, WallMs};
 use serde::{Deserialize, Serialize};
-use wire::ledger::Outcome;
+use wire::ledger::{Outcome, Receipt, ReceiptKind};
 
 /// The searchable fields of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -205,4 +205,75 @@ pub struct HistogramBucket {
     pub refused: u64,
     /// All others.
     pub failed: u64,
+}
+
+impl RequestRow {
+    /// The row of a failed request about which nothing else is known.
+    #[must_use]
+    pub fn new(request: RequestId, at: WallMs, edge: Name, region: RegionName) -> Self {
+        Self {
+            request: request.to_string(),
+            at,
+            ended: at,
+            edge,
+            region,
+            tenant: None,
+            app: None,
+            key: None,
+            user: None,
+            scenario: None,
+            country: None,
+            operation: None,
+            requested_model: None,
+            model: None,
+            served_by: None,
+            provider: None,
+            rule: None,
+            status: None,
+            outcome: Outcome::Failed,
+            code: None,
+            marks: Vec::new(),
+            attempts: 0,
+            first_byte_us: None,
+            total_us: None,
+            input: Tokens(0),
+            cached_input: Tokens(0),
+            output: Tokens(0),
+            cost: None,
+            weight: 1,
+        }
+    }
+
+    /// The row with the facts of a request's receipt, and the marks that follow from them.
+    #[must_use]
+    pub fn from_receipt(receipt: &Receipt, at: WallMs, edge: Name) -> Self {
+        let marks = [
+            (receipt.attempts > 1, RequestMark::Retry),
+            (receipt.usage.cached_input.0 > 0, RequestMark::Cache),
+            (receipt.kind == ReceiptKind::Shadow, RequestMark::Shadow),
+        ];
+        Self {
+            ended: receipt.at,
+            tenant: Some(receipt.tenant.clone()),
+            app: Some(receipt.app.clone()),
+            key: Some(receipt.key.clone()),
+            user: receipt.user.map(|user| user.to_string()),
+            scenario: receipt.scenario.clone(),
+            operation: receipt.operation.map(|operation| operation.as_str().to_owned()),
+            requested_model: receipt.requested_model.0.clone(),
+            model: receipt.model.clone(),
+            served_by: receipt.served_by.clone(),
+            provider: receipt.provider.clone(),
+            rule: receipt.routing.rule.clone(),
+            outcome: receipt.outcome,
+            code: receipt.code.map(|code| code.as_str().to_owned()),
+            marks: marks.into_iter().filter_map(|(applies, mark)| applies.then_some(mark)).collect(),
+            attempts: receipt.attempts,
+            input: receipt.usage.input,
+            cached_input: receipt.usage.cached_input,
+            output: receipt.usage.output,
+            cost: Some(receipt.cost),
+            ..Self::new(receipt.request, at, edge, receipt.region.clone())
+        }
+    }
 }
