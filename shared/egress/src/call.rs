@@ -24,6 +24,7 @@ use wire::call::{CallHead, Hop};
 use crate::call::events::UpstreamEvents;
 use crate::call::opaque::OpaqueStream;
 use crate::call::source::{AttemptTimeouts, BodySource, BodySourceParts, DeadlineTimer};
+use crate::capture::ExchangeRecorder;
 use crate::credential::{AccessTokenError, RequestAuth};
 use crate::forward::errors::{error_message, fault_message};
 use crate::pool::EgressState;
@@ -66,6 +67,8 @@ pub(crate) struct AttemptProgress {
     pub(crate) usage: Option<Box<Usage>>,
     /// Set if the call is traced.
     pub(crate) trace: Option<Box<AttemptTrace>>,
+    /// Set if a capture records the attempt.
+    pub(crate) capture: Option<ExchangeRecorder>,
 }
 
 /// A successful response that has started.
@@ -126,6 +129,7 @@ impl AttemptProgress {
             request_id: None,
             usage: None,
             trace,
+            capture: None,
         }
     }
 
@@ -330,6 +334,8 @@ impl UpstreamAttempt<'_> {
             }
         };
         let (mut parts, feed) = response.into_parts();
+        let capture = progress.capture.clone();
+        capture.iter().for_each(|capture| capture.on_response_head(parts.status.as_u16(), &parts.headers));
         permit.observe_headers(&mut parts.headers);
         let has_no_secret =
             |id: &&str| auth.as_ref().is_none_or(|auth| auth.mask_secrets(id.as_bytes()) == id.as_bytes());
@@ -338,7 +344,7 @@ impl UpstreamAttempt<'_> {
         let instance = Arc::clone(permit.instance());
         // The first-byte timeout covers both the headers and the start of the body: headers alone are not a response.
         let (timeouts, keep_alive) = (self.timeouts, self.shared.keep_alive);
-        let source = BodySource::new(BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent });
+        let source = BodySource::new(BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent, capture });
         let status = parts.status.as_u16();
         if !parts.status.is_success() {
             return Err(self

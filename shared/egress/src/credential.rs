@@ -158,7 +158,7 @@ impl RequestAuth {
     }
 
     /// Yields each secret in raw, URL-encoded and JSON slash-escaped form.
-    fn secrets(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn secrets(&self) -> impl Iterator<Item = String> {
         let shown = self.token.as_deref().unwrap_or(&self.credential.0.secret);
         let parts = shown.split(':').filter(move |part| *part != shown).chain([shown]);
         parts.filter(|part| part.len() >= MIN_SECRET_LEN).flat_map(|part| {

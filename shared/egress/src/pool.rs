@@ -73,6 +73,8 @@ pub struct EgressOptions {
     pub keys: KeyMetrics,
     /// Exports spans.
     pub tracer: Tracer,
+    /// The captures of raw exchanges.
+    pub captures: crate::CaptureStore,
 }
 
 impl EgressOptions {
@@ -98,6 +100,7 @@ impl EgressOptions {
             queue: QueueMetrics::default(),
             keys: KeyMetrics::default(),
             tracer: Tracer::default(),
+            captures: crate::CaptureStore::default(),
         }
     }
 }

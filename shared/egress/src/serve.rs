@@ -12,6 +12,7 @@ use wire::ledger::Outcome;
 
 use crate::call::source::AttemptTimeouts;
 use crate::call::{AttemptError, AttemptProgress, AttemptResponse, UpstreamAttempt};
+use crate::capture::ExchangeRecorder;
 use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
 use crate::pool::waiting::{SlotRequest, TriedTargets};
@@ -45,13 +46,26 @@ impl Egress {
     ///
     /// # Errors
     /// [`CallError`] if no response started.
-    pub async fn serve(
+    pub fn serve(
         &self,
         call: CallHead,
         body: Payload,
         progress: Option<&mut CallProgress>,
+    ) -> impl Future<Output = CallResult> {
+        self.serve_request(call, body, progress, false)
+    }
+
+    /// As [`Self::serve`]. A request that `is_merged` has the inputs of several calls, so no capture may record it.
+    pub(crate) async fn serve_request(
+        &self,
+        call: CallHead,
+        body: Payload,
+        progress: Option<&mut CallProgress>,
+        is_merged: bool,
     ) -> CallResult {
-        if let Some(terms) = call.batch.0 {
+        if let Some(terms) = call.batch.0
+            && !self.shared.options.captures.wants(&call, &self.shared.host)
+        {
             return self.serve_batched((call, terms), body, progress).await;
         }
         let shared = &self.shared;
@@ -88,6 +102,9 @@ impl Egress {
             };
             let (instance, attempt_progress) =
                 (Arc::clone(permit.instance()), history.begin(&call, &permit, now));
+            if !is_merged {
+                attempt_progress.capture = ExchangeRecorder::begin(shared, &call, &instance.spec, now);
+            }
             let error = match attempt.run(permit, attempt_progress).await {
                 Ok(response) => return Ok(self.reply(response, history.into_attempts())),
                 Err(error) => error,
@@ -193,6 +210,7 @@ impl<'a> AttemptHistory<'a> {
         let (options, now) = (&self.shared.options, self.shared.host.now());
         attempt_progress
             .finish(&options.tracer, &AttemptOutcome { ended: now, status, error: Some(code), usage });
+        attempt_progress.capture.iter().for_each(|capture| capture.on_failure(code));
         self.hops.push(attempt_progress.hop(&options.node, Err(code), now));
     }
 

@@ -4,6 +4,7 @@ mod auth;
 mod batching;
 mod cancelling;
 mod collector;
+mod capture;
 mod content;
 mod dialects;
 mod failing;

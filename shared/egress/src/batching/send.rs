@@ -34,7 +34,7 @@ pub(super) async fn send(egress: Egress, mut members: Vec<BatchMember>, slot: La
             });
             let result = tokio::select! {
                 biased;
-                result = egress.serve(call, Payload::concat(body.pieces), None) => result,
+                result = egress.serve_request(call, Payload::concat(body.pieces), None, true) => result,
                 () = all_gone => return,
             };
             slot.finish(result.is_ok());

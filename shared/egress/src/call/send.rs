@@ -49,6 +49,7 @@ impl UpstreamAttempt<'_> {
             && self.call.operation != Operation::Realtime;
         loop {
             let proof = self.authenticate(permit).await?;
+            attempt.capture.iter().for_each(|capture| capture.on_request(&body, proof.as_ref()));
             let outgoing = OutgoingRequest { permit, auth: proof.as_ref(), body: &body };
             let (response, sent) = if is_pooled {
                 self.send(outgoing, timer, attempt).await?
@@ -316,8 +317,10 @@ impl UpstreamAttempt<'_> {
             outgoing.body.as_bytes().map(Bytes::as_ref).unwrap_or_default(),
         );
         let recipient = request::Recipient { upstream, auth: outgoing.auth };
-        request::build(&self.shared.host, recipient, self.call, body, absolute, attempt.span())
-            .ok_or(UpstreamFault::Malformed)
+        let head = request::build(&self.shared.host, recipient, self.call, body, absolute, attempt.span())
+            .ok_or(UpstreamFault::Malformed)?;
+        attempt.capture.iter().for_each(|capture| capture.on_request_head(&head, outgoing.auth));
+        Ok(head)
     }
 
     /// The first-byte timeout runs from the start of the request, or from the upload's last progress.

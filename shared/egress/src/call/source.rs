@@ -19,6 +19,7 @@ use wire::call::CallHead;
 use wire::catalog::Transport;
 use wire::catalog::policy::overrides::ShortenedTimeouts;
 
+use crate::capture::ExchangeRecorder;
 use crate::pool::connections::KeepAliveOptions;
 use crate::pool::instance::InstancePermit;
 use crate::transport::connection::UpstreamConnection;
@@ -160,6 +161,7 @@ pub(crate) struct BodySource {
     is_content_reported: bool,
     /// Whether the latest poll found nothing to read.
     is_waiting: bool,
+    capture: Option<ExchangeRecorder>,
 }
 
 impl fmt::Debug for BodySource {
@@ -176,11 +178,12 @@ pub(crate) struct BodySourceParts {
     pub(crate) timeouts: AttemptTimeouts,
     pub(crate) keep_alive: KeepAliveOptions,
     pub(crate) sent: Mono,
+    pub(crate) capture: Option<ExchangeRecorder>,
 }
 
 impl BodySource {
     pub(crate) fn new(opened: BodySourceParts) -> Self {
-        let BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent } = opened;
+        let BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent, capture } = opened;
         Self {
             feed,
             permit,
@@ -194,6 +197,7 @@ impl BodySource {
             content_timeout: timeouts.idle * CONTENT_TIMEOUT_FACTOR,
             is_content_reported: false,
             is_waiting: false,
+            capture,
         }
     }
 
@@ -254,6 +258,7 @@ impl BodySource {
 
     fn on_read(&mut self, data: &[u8]) {
         let now = self.now();
+        self.capture.iter().for_each(|capture| capture.on_response_data(data));
         self.first = self.first.or(Some(now));
         let previous = self.last.replace(now);
         if !self.is_content_reported && !is_keep_alive(data) {

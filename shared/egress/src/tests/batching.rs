@@ -224,3 +224,23 @@ async fn batches_grow_at_a_server_that_queues_but_never_wait_longer_at_one_that_
     let (_took, longest) = staggered_clients(&parallel).await;
     assert!(longest <= cost + Duration::from_millis(52), "{longest:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_capture_never_holds_the_input_of_another_tenant() {
+    let setup = Setup::start(COST, |_server| {}).await;
+    let of = |tenant: &str| CallHead { tenant: tenant.parse().unwrap(), ..batched() };
+    // The capture starts while a call of its tenant already waits in a batch.
+    let start = async {
+        setup.host.sleep(COST / 20).await;
+        capture::run(&setup.egress, &wire::capture::CaptureCommand::Start(capture::spec("acme")));
+        setup.embed_all([(of("acme"), 3), (of("globex"), 4)]).await
+    };
+    let (early, late) =
+        tokio::join!(setup.embed_all([(of("globex"), 0), (of("globex"), 1), (of("acme"), 2)]), start);
+    join_all(early.into_iter().chain(late).map(result)).await;
+
+    assert!(setup.requests().iter().any(|texts| texts.starts_with(&[1, 2])), "{:?}", setup.requests());
+    let captured = capture::exchanges(&setup.egress);
+    let inputs: Vec<_> = captured.iter().map(|one| texts(&format!("\r\n\r\n{}", one.request.body))).collect();
+    assert_eq!(inputs, [vec![3]]);
+}
