@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use settings::{HostPort, SettingError};
+use telemetry::recent::RecentLimits;
 use telemetry::record::{RecordSampling, RecordSink};
 use wire::catalog::{Limits, Model};
 
@@ -266,11 +267,17 @@ pub struct RecordConfig {
     pub sampling: RecordSampling,
     /// Size limit of the failure log in the data directory; 0 disables it.
     pub failure_bytes: usize,
+    pub recent: RecentLimits,
 }
 
 impl Default for RecordConfig {
     fn default() -> Self {
-        Self { sink: RecordSink::Off, sampling: RecordSampling::default(), failure_bytes: 256 << 20 }
+        Self {
+            sink: RecordSink::Off,
+            sampling: RecordSampling::default(),
+            failure_bytes: 256 << 20,
+            recent: RecentLimits::default(),
+        }
     }
 }
 

@@ -27,7 +27,8 @@ use mesh::{CredentialsError, MeshEndpoint, MeshError, NodeCredentials, NodeIdent
 use runtime::{Host, JoinError, Lock, StopHandle, StopToken, Task};
 use telemetry::failures::FailureLog;
 use telemetry::metrics::EdgeMetrics;
-use telemetry::record::CallRecorder;
+use telemetry::recent::RecentRequests;
+use telemetry::record::{CallRecorder, RecordSampler};
 use tokio::sync::oneshot;
 use wal::WalError;
 
@@ -259,13 +260,14 @@ impl BoundEdge {
             recorder,
             refusals: RefusalLog::default(),
             failures,
+            recent: RecentRequests::new(config.record.recent, host.wall()),
             idempotency: IdempotencyStore::start(&host, remote, background.clone()),
             responses,
             stale_cache: ResponseCache::default(),
             uploads: Uploads::new(&host, &config),
             scenarios: ScenarioLimiter::default(),
             model_names: ModelNameLimiter::default(),
-            sampling: config.record.sampling,
+            sampling: RecordSampler::new(config.record.sampling),
             tracer,
             trace_sampler,
             rng: Rng::new(&host),

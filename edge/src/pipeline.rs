@@ -73,7 +73,6 @@ use idempotency::ClaimOutcome;
 use observe::{RequestDetails, refusals};
 use overrides::Overrides;
 use respond::continuer::StreamContinuer;
-use routing::trace::RouteTrace;
 use routing::{CallRoute, RoutingContext};
 use services::Edge;
 use settle::{CallState, CallTimes};
@@ -106,9 +105,7 @@ pub(crate) async fn call(
     if let Some(user) = caller.external().and_then(|external| external.user) {
         arrival.attribution.user = user.0;
     }
-    if observe::debug::is_requested(edge, &arrival, &caller) {
-        arrival.route_trace = RouteTrace::recording();
-    }
+    observe::recent::sample(edge, &mut arrival, &caller);
     let identified = Some(host.now());
     let details = RequestDetails { identified, ..RequestDetails::default() };
     let mut guard =
@@ -207,7 +204,9 @@ impl AdmissionGuard<'_> {
             .inspect_err(|no_route| details.budget = no_route.budget().cloned())?;
         arrival.tap.as_ref().map_or(Ok(()), |tap| tap.authorize(&route))?;
         // Admission: rate and concurrency limits, then budgets.
-        let admitted = match arrival.overrides.time_left(host.now().since(arrival.started)) {
+        let routed = host.now();
+        arrival.routed = Some(routed);
+        let admitted = match arrival.overrides.time_left(routed.since(arrival.started)) {
             None => admission::admit(edge, arrival, caller, &mut call, &mut route).await,
             Some(left) => host
                 .timeout(left, Box::pin(admission::admit(edge, arrival, caller, &mut call, &mut route)))

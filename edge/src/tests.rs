@@ -34,6 +34,7 @@ mod peering;
 mod pressure;
 mod prices;
 mod private_models;
+mod recent;
 mod refusals;
 mod registration;
 mod registry;

@@ -146,6 +146,9 @@ impl MeshAcceptor {
             StreamPurpose::Identity(_) => self.issuer.serve(connection, sender, receiver).await,
             StreamPurpose::Registration(_) => self.regions.serve_registration(peer, sender, receiver).await,
             StreamPurpose::Spend(_) => spend::serve(&self.consensus, &self.sessions, sender, receiver).await,
+            StreamPurpose::Capture(_) => {
+                self.relay.egress().serve_capture_command(connection, (sender, receiver)).await
+            }
             StreamPurpose::Ping(_) => MeshConnection::pong(sender).await,
             StreamPurpose::Rpc => self.consensus.serve_rpc(connection, sender, receiver).await,
             StreamPurpose::Status => self.overview.serve(connection, sender).await,
@@ -154,6 +157,7 @@ impl MeshAcceptor {
             }
             StreamPurpose::Refusal
             | StreamPurpose::Replay
+            | StreamPurpose::Requests(_)
             | StreamPurpose::RouteQuery(_)
             | StreamPurpose::Stored
             | StreamPurpose::Responses(_)
@@ -212,12 +216,14 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Spend(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
         StreamPurpose::KeyPauses(_)
+        | StreamPurpose::Capture(_)
         | StreamPurpose::Ping(_)
         | StreamPurpose::Rpc
         | StreamPurpose::Status
         | StreamPurpose::Usage => true,
         StreamPurpose::Refusal
         | StreamPurpose::Replay
+        | StreamPurpose::Requests(_)
         | StreamPurpose::RouteQuery(_)
         | StreamPurpose::Stored
         | StreamPurpose::Responses(_)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use settings::{FieldReader, SettingNode, SettingValue, address, flag, host_port, path, whole};
+use telemetry::recent::RecentLimits;
 use telemetry::record::{RecordSampling, RecordSink};
 use wire::catalog::Limits;
 
@@ -295,9 +296,12 @@ fn record(fields: &mut FieldReader<'_, '_>) -> Option<RecordConfig> {
     let to_stdout = fields.or("stdout", flag, false);
     let directory = fields.optional("directory", path);
     let keep = fields.or("keep", positive, DEFAULT_RECORD_FILES);
-    let success = fields.or("success_per_mille", per_mille, defaults.success_per_mille);
+    let success = fields.optional("success_per_mille", per_mille);
+    let max_successes = fields.optional("max_successes_per_s", positive);
     let slow = fields.or("slow_ms", millis, defaults.slow);
     let failure_bytes = fields.or("failure_bytes", failure_bytes, RecordConfig::default().failure_bytes);
+    let recent_bytes = fields.or("recent_bytes", recent_bytes, RecentLimits::default().bytes);
+    let recent_per_s = fields.or("recent_per_s", positive, RecentLimits::default().per_second);
     let sink = match (to_stdout?, directory?) {
         (true, Some(_)) => {
             fields.invalid("directory", "and `stdout = true` exclude each other; remove one");
@@ -307,8 +311,21 @@ fn record(fields: &mut FieldReader<'_, '_>) -> Option<RecordConfig> {
         (false, Some(path)) => Some(RecordSink::Directory { path, keep: keep? }),
         (false, None) => Some(RecordSink::Off),
     };
-    let sampling = RecordSampling { success_per_mille: success?, slow: slow? };
-    Some(RecordConfig { sink: sink?, sampling, failure_bytes: failure_bytes? })
+    let success = success?;
+    let sampling = RecordSampling {
+        success_per_mille: success.unwrap_or(defaults.success_per_mille),
+        // A share that is set explicitly holds at any load, unless a limit is set too.
+        max_successes_per_s: max_successes?
+            .or_else(|| defaults.max_successes_per_s.filter(|_| success.is_none())),
+        slow: slow?,
+    };
+    let recent = RecentLimits { bytes: recent_bytes?, per_second: recent_per_s? };
+    Some(RecordConfig { sink: sink?, sampling, failure_bytes: failure_bytes?, recent })
+}
+
+/// Zero, or 1 to 256 MiB: a search reads every record.
+fn recent_bytes(value: &SettingValue) -> Result<usize, String> {
+    if whole::<u64>(value) == Ok(0) { Ok(0) } else { ranged(value, 1 << 20, 1 << 28).and_then(narrow) }
 }
 
 /// Zero, or 1 MiB to 1 GiB: a look-up may read the whole log.

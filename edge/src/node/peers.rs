@@ -16,7 +16,7 @@ use crate::api::stored::{self, StoredObjects};
 use crate::api::{playground, verification};
 use crate::node::dns;
 use crate::pipeline::explain;
-use crate::pipeline::observe::refusals;
+use crate::pipeline::observe::{recent, refusals};
 use crate::pipeline::services::{Edge, WaitGroup};
 use crate::pipeline::store;
 
@@ -107,6 +107,17 @@ async fn serve_refusal(
     }
 }
 
+async fn serve_capture(
+    edge: Arc<Edge>,
+    origin: MeshConnection,
+    sender: FrameSender,
+    receiver: FrameReceiver,
+) {
+    if let Err(error) = edge.dispatcher.egress().serve_capture_command(&origin, (sender, receiver)).await {
+        tracing::debug!(%error, "failed to serve a capture command");
+    }
+}
+
 async fn serve_replay(edge: Arc<Edge>, origin: MeshConnection, sender: FrameSender, receiver: FrameReceiver) {
     if let Err(error) = edge.idempotency.serve_replay(&origin, sender, receiver).await {
         tracing::debug!(%error, "failed to serve a cached response");
@@ -135,36 +146,34 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
     let _listening =
         host.spawn("beacons", async move { regions.receive_load_reports(&link).await }).abort_on_drop();
     while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
+        let (edge, origin) = (Arc::clone(&server.edge), connection.clone());
         match opening {
             StreamPurpose::Call => {
                 let permit = server.calls.enter_unless_draining(&server.edge.draining).await;
-                let (edge, streams) = (Arc::clone(&server.edge), (sender, receiver));
-                drop(host.spawn("peer-call", peer_call(edge, connection.clone(), streams, permit)));
+                drop(host.spawn("peer-call", peer_call(edge, origin, (sender, receiver), permit)));
             }
             StreamPurpose::Detour(_) if connection.peer().role == Role::Edge => {
                 let permit = server.calls.enter_unless_draining(&server.edge.draining).await;
-                let edge = Arc::clone(&server.edge);
-                drop(host.spawn("detour", detour(edge, connection.clone(), (sender, receiver), permit)));
+                drop(host.spawn("detour", detour(edge, origin, (sender, receiver), permit)));
             }
             StreamPurpose::Verification(_) => {
-                let serving =
-                    verification::serve(Arc::clone(&server.edge), connection.clone(), sender, receiver);
-                drop(host.spawn("verification", serving));
+                drop(host.spawn("verification", verification::serve(edge, origin, sender, receiver)));
+            }
+            StreamPurpose::Requests(_) => {
+                drop(host.spawn("requests", recent::serve(edge, origin, sender, receiver)));
+            }
+            StreamPurpose::Capture(_) => {
+                drop(host.spawn("capture", serve_capture(edge, origin, sender, receiver)));
             }
             StreamPurpose::Playground(_) => server.spawn_playground(&connection, (sender, receiver)).await,
             StreamPurpose::Ping(_) => drop(host.spawn("ping", MeshConnection::pong(sender))),
             StreamPurpose::Refusal => {
-                let serving = serve_refusal(Arc::clone(&server.edge), connection.clone(), sender, receiver);
-                drop(host.spawn("refusal", serving));
+                drop(host.spawn("refusal", serve_refusal(edge, origin, sender, receiver)));
             }
             StreamPurpose::RouteQuery(_) => {
-                let serving = explain::serve(Arc::clone(&server.edge), connection.clone(), sender, receiver);
-                drop(host.spawn("explain", serving));
+                drop(host.spawn("explain", explain::serve(edge, origin, sender, receiver)));
             }
-            StreamPurpose::Replay => {
-                let serving = serve_replay(Arc::clone(&server.edge), connection.clone(), sender, receiver);
-                drop(host.spawn("replay", serving));
-            }
+            StreamPurpose::Replay => drop(host.spawn("replay", serve_replay(edge, origin, sender, receiver))),
             StreamPurpose::Stored => {
                 let (objects, peer, permit) =
                     (Arc::clone(&server.objects), connection.peer().clone(), server.calls.try_enter());
@@ -176,12 +185,10 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 }));
             }
             StreamPurpose::Responses(_) => {
-                let serving = serve_store(Arc::clone(&server.edge), connection.clone(), sender, receiver);
-                drop(host.spawn("responses", serving));
+                drop(host.spawn("responses", serve_store(edge, origin, sender, receiver)));
             }
             StreamPurpose::Feedback(_) => {
-                let serving = serve_feedback(Arc::clone(&server.edge), connection.clone(), sender, receiver);
-                drop(host.spawn("feedback", serving));
+                drop(host.spawn("feedback", serve_feedback(edge, origin, sender, receiver)));
             }
             StreamPurpose::Health => {
                 let reporting = dns::report_health(

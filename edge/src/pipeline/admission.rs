@@ -107,6 +107,7 @@ pub(crate) struct AdmissionPermit {
     pub(crate) notices: Vec<HeaderValue>,
     /// The output cap, if it was lowered to fit a budget.
     pub(crate) lowered_cap: Option<LoweredCap>,
+    pub(crate) downgrade: thresholds::DowngradeKinds,
     /// The client's tightest rate limits at the time of admission.
     pub(crate) rate_limits: RateLimitStatus,
     /// Slots in the node, tenant, app and key limiters.
@@ -161,6 +162,7 @@ impl AdmissionPermit {
         if is_held {
             (self.hold_amounts, self.payers, self.notices) =
                 (amounts, route.payers().to_vec(), reached.notices);
+            self.downgrade = route.downgrade;
         }
         is_held
     }
@@ -206,6 +208,7 @@ pub(crate) async fn admit(
         payers,
         notices,
         lowered_cap,
+        downgrade: route.downgrade,
         rate_limits,
         caller_limits,
         model_limits,

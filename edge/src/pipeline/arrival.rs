@@ -61,7 +61,11 @@ pub(crate) struct Arrival {
     pub(crate) tap: Option<Arc<super::tap::CallTap>>,
     /// Whether the client requested debug output.
     pub(crate) debug: bool,
-    /// The routing decision; recorded only if debug output is requested and allowed.
+    /// The end of routing and the start of admission.
+    pub(crate) routed: Option<Mono>,
+    /// Set if the call is kept among the recent requests when it succeeds: the number of calls that it stands for.
+    pub(crate) recent_weight: Option<u32>,
+    /// The routing decision; recorded only for debug output and for a call with a `recent_weight`.
     pub(crate) route_trace: RouteTrace,
     /// Whether the call is only explained. It must then change no counter, assignment or metric.
     pub(crate) is_dry_run: bool,
@@ -149,6 +153,8 @@ pub(crate) fn from_head(
         tap: None,
         has_stored_state: false,
         debug: false,
+        routed: None,
+        recent_weight: None,
         route_trace: RouteTrace::default(),
         is_dry_run: false,
         central_balances: Vec::new(),

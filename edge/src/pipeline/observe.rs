@@ -3,6 +3,7 @@
 pub(crate) mod debug;
 pub(crate) mod failures;
 pub(crate) mod metrics;
+pub(crate) mod recent;
 pub(crate) mod refusals;
 pub(crate) mod spans;
 pub(crate) mod traffic;
@@ -17,6 +18,7 @@ use wire::ledger::{Outcome, Usage};
 use wire::refusal::BudgetAtRefusal;
 
 use crate::identity::Caller;
+use crate::ingress::ClientLocation;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::cache::CachedResponse;
 use crate::pipeline::convert::losses;
@@ -38,15 +40,19 @@ pub(crate) fn served_by(path: &UpstreamPath) -> String {
 pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
     edge.metrics.charged_at_provider(closed.receipt);
     failures::settled(edge, closed);
+    recent::settled(edge, closed);
     traffic::settled(edge, closed);
     if let Some(tap) = &closed.open.arrival.tap {
         tap.record(closed);
     }
     let (open, receipt) = (closed.open, closed.receipt);
     let total = closed.ended.since(open.arrival.started);
-    if !edge.recorder.is_enabled() || !edge.sampling.should_record(receipt.request, receipt.outcome, total) {
+    if !edge.recorder.is_enabled() {
         return;
     }
+    let Some(weight) = edge.sampling.weight(receipt.request, receipt.outcome, total, closed.ended) else {
+        return;
+    };
     let since = |at: Option<Mono>| at.map(|at| micros(at.since(open.arrival.started)));
     edge.recorder.record(CallRecord {
         replay_of: open.stale.as_ref().map(|stale| stale.cached.request.to_string()),
@@ -68,6 +74,7 @@ pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
         status: open.status,
         outcome: receipt.outcome,
         code: receipt.code,
+        downgrade: open.permit.downgrade.names().collect(),
         features_off: open.disabled_features.clone(),
         lowered_output_cap: open.permit.lowered_cap.as_ref().map(|lowered| lowered.cap.0),
         lost: losses::describe(&open.losses),
@@ -87,6 +94,7 @@ pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
         overhead: open.overhead.clone(),
         waited_for_credit: open.times.waited_for_credit,
         hops: open.hop_reports(open.hops.iter()),
+        weight,
         ..blank(edge, &open.arrival, Some(&open.caller))
     });
 }
@@ -149,6 +157,7 @@ pub(crate) fn replayed(
     replayed: &CachedResponse,
 ) {
     failures::replayed(edge, arrival, (caller, details), replayed);
+    recent::replayed(edge, arrival, (caller, details), replayed);
     if !edge.recorder.is_enabled() {
         return;
     }
@@ -170,6 +179,14 @@ pub(crate) fn outcome(code: Code) -> Outcome {
     if code == Code::CallerGone { Outcome::CallerGone } else { Outcome::Failed }
 }
 
+/// The client's country code, if it is known.
+fn country(arrival: &Arrival) -> Option<String> {
+    match arrival.connection.location {
+        ClientLocation::Country(country) => Some(country.as_str().to_owned()),
+        ClientLocation::Unknown | ClientLocation::Stored => None,
+    }
+}
+
 fn blank(edge: &Edge, arrival: &Arrival, caller: Option<&Caller>) -> CallRecord {
     let caller = caller.map(|caller| {
         let principal = caller.principal();
@@ -186,6 +203,7 @@ fn blank(edge: &Edge, arrival: &Arrival, caller: Option<&Caller>) -> CallRecord 
         region: edge.region.clone(),
         trace: Some(format!("{:032x}", arrival.trace.trace)),
         caller,
+        country: country(arrival),
         http: arrival.connection.http,
         operation: Some(arrival.operation),
         asked: None,
@@ -208,6 +226,7 @@ fn blank(edge: &Edge, arrival: &Arrival, caller: Option<&Caller>) -> CallRecord 
         status: 0,
         outcome: Outcome::Failed,
         code: None,
+        downgrade: Vec::new(),
         features_off: Vec::new(),
         lowered_output_cap: None,
         lost: Vec::new(),
@@ -228,6 +247,7 @@ fn blank(edge: &Edge, arrival: &Arrival, caller: Option<&Caller>) -> CallRecord 
         overhead: Vec::new(),
         waited_for_credit: false,
         hops: Vec::new(),
+        weight: 1.0,
     }
 }
 

@@ -36,6 +36,7 @@ use edge_core::score::learned::LearningContext;
 use wire::catalog::{Operation, Residency};
 
 use crate::identity::Caller;
+use crate::pipeline::admission::thresholds::DowngradeKinds;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::services::Edge;
@@ -223,6 +224,7 @@ pub(crate) fn route_over(
         offer,
         stream: call.stream(),
         is_downgraded: false,
+        downgrade: DowngradeKinds::default(),
         is_last_resort: false,
         learning,
         region: edge.region.clone(),

@@ -7,7 +7,8 @@ use base::{KeyHash, Name, RegionName};
 use egress::MemoryBudget;
 use runtime::{Host, StopToken};
 use telemetry::failures::FailureLog;
-use telemetry::record::{CallRecorder, RecordSampling};
+use telemetry::recent::RecentRequests;
+use telemetry::record::{CallRecorder, RecordSampler};
 use telemetry::trace::{TraceSampler, Tracer};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -54,6 +55,7 @@ pub(crate) struct Edge {
     pub(crate) recorder: CallRecorder,
     pub(crate) refusals: RefusalLog,
     pub(crate) failures: FailureLog,
+    pub(crate) recent: RecentRequests,
     pub(crate) idempotency: Arc<IdempotencyStore>,
     /// Stored responses of the Responses API, and the ids that providers have given to tenants.
     pub(crate) responses: Arc<ResponseStore>,
@@ -65,7 +67,7 @@ pub(crate) struct Edge {
     /// Bounds the number of scenario names in receipts.
     pub(crate) scenarios: ScenarioLimiter,
     pub(crate) model_names: ModelNameLimiter,
-    pub(crate) sampling: RecordSampling,
+    pub(crate) sampling: RecordSampler,
     pub(crate) tracer: Tracer,
     pub(crate) trace_sampler: TraceSampler,
     pub(crate) rng: Rng,

@@ -44,7 +44,7 @@ use edge_core::bound::CostBound;
 use edge_core::plan::{ModelCandidate, TargetAttempt};
 use egress::{CallError, CallProgress};
 use http::{HeaderMap, HeaderValue};
-use telemetry::record::{AttemptRecord, OverheadRecord};
+use telemetry::record::OverheadRecord;
 use wire::call::{AttemptNote, CallTail, Hop};
 use wire::ledger::{Outcome, Receipt, ReceiptKind, ReceiptRouting};
 
@@ -62,7 +62,8 @@ use crate::pipeline::services::Edge;
 use crate::pipeline::shadow::ShadowRole;
 use crate::regions::InFlightGuard;
 use crate::snapshot::budgets::PayingBudget;
-use attempt::AttemptTimer;
+pub(crate) use attempt::AttemptTimes;
+use attempt::{AttemptLog, AttemptTimer};
 use bill::CallBill;
 use charge::CallCharge;
 pub(crate) use metered::BudgetStop;
@@ -92,6 +93,7 @@ pub(crate) struct OpenCall {
     pub(crate) attempt: Option<(TargetAttempt, CostBound)>,
     /// Timing of the attempt in progress.
     current_attempt: Option<AttemptTimer>,
+    attempt_log: AttemptLog,
     /// Counts the winning attempt as in flight at its site.
     in_flight: Option<InFlightGuard>,
     /// Counts the last attempt at its model, for strategies.
@@ -195,6 +197,7 @@ impl CallState {
             times,
             attempt: None,
             current_attempt: None,
+            attempt_log: AttemptLog::default(),
             in_flight: None,
             outstanding: None,
             progress: CallProgress::not_started(),
@@ -249,6 +252,7 @@ impl CallState {
     /// Records the start of an attempt.
     pub(crate) fn begin_attempt(&mut self, attempt: &TargetAttempt, bound: CostBound, losses: LossReport) {
         if let Some(open) = &mut self.0 {
+            open.archive_attempt();
             if open.attempt.is_none() || !base::mutant!(FirstModelBilled) {
                 open.attempt = Some((attempt.clone(), open.attempt_bound(bound)));
             }
@@ -536,12 +540,6 @@ impl OpenCall {
     pub(crate) fn may_have_sent_headers(&self) -> bool {
         let admitted = self.times.admitted.unwrap_or(self.arrival.started);
         self.stream && self.edge.host.now() >= admitted + self.edge.node_limits.keep_alive
-    }
-
-    /// The hops with their upstreams' notes, for records and debug output.
-    pub(crate) fn hop_reports<'a>(&self, hops: impl Iterator<Item = &'a Hop>) -> Vec<AttemptRecord> {
-        let note = |at: usize| self.notes.iter().find(|(hop, _note)| *hop == at).map(|(_hop, note)| note);
-        hops.enumerate().map(|(at, hop)| AttemptRecord::new(hop, note(at))).collect()
     }
 
     fn receipt(&self, bill: &CallBill, outcome: Outcome, code: Option<Code>) -> Receipt {

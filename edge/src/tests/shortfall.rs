@@ -66,7 +66,9 @@ async fn a_budget_smaller_than_one_hold_lowers_the_cap_and_says_so() {
         (200, Some("all; did=lower_cap; output_cap=16666"))
     );
     assert_eq!(server.asked()[0]["max_tokens"], 16_666);
-    assert_eq!(world.records(1).await[0]["lowered_output_cap"], 16_666);
+    let record = world.records(1).await.remove(0);
+    assert_eq!(record["lowered_output_cap"], 16_666);
+    assert_eq!(record["downgrade"], serde_json::json!(["output_cap"]));
 }
 
 #[tokio::test]

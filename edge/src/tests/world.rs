@@ -222,7 +222,7 @@ fn config(dir: &Path) -> Config {
         node_limits: NodeLimits { body_bytes: 64 * 1024, ..NodeLimits::default() },
         record: RecordConfig {
             sink: RecordSink::Directory { path: dir.join("calls"), keep: 1 },
-            sampling: RecordSampling { success_per_mille: 1_000, slow: HOUR },
+            sampling: RecordSampling { success_per_mille: 1_000, max_successes_per_s: None, slow: HOUR },
             ..RecordConfig::default()
         },
         files: FilesConfig::default(),

@@ -344,7 +344,8 @@ impl UpstreamAttempt<'_> {
         let instance = Arc::clone(permit.instance());
         // The first-byte timeout covers both the headers and the start of the body: headers alone are not a response.
         let (timeouts, keep_alive) = (self.timeouts, self.shared.keep_alive);
-        let source = BodySource::new(BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent, capture });
+        let source =
+            BodySource::new(BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent, capture });
         let status = parts.status.as_u16();
         if !parts.status.is_success() {
             return Err(self

@@ -15,7 +15,8 @@ use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::{AbortOnDrop, Host, Lock};
 use wire::call::CallHead;
 use wire::capture::{
-    CaptureCommand, CaptureProgress, CaptureReply, CaptureSpec, CapturedExchange, MAX_DURATION_S, MAX_EXCHANGES,
+    CaptureCommand, CaptureProgress, CaptureReply, CaptureSpec, CapturedExchange, MAX_DURATION_S,
+    MAX_EXCHANGES,
 };
 use wire::catalog::Residency;
 use wire::frame::FrameKind;

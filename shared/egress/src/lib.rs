@@ -15,8 +15,8 @@
 mod batching;
 mod body;
 pub mod call;
-mod collector;
 mod capture;
+mod collector;
 mod credential;
 mod detour;
 mod exchange;
@@ -31,8 +31,8 @@ pub mod transport;
 
 pub use body::UpstreamBody;
 pub use call::api::target_of;
-pub use collector::{CollectorError, collector_transport};
 pub use capture::CaptureStore;
+pub use collector::{CollectorError, collector_transport};
 pub use credential::Credential;
 pub use detour::forward_detour;
 pub use dialect::ApiAdapter;

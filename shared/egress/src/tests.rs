@@ -3,8 +3,8 @@
 mod auth;
 mod batching;
 mod cancelling;
-mod collector;
 mod capture;
+mod collector;
 mod content;
 mod dialects;
 mod failing;

@@ -128,7 +128,8 @@ impl RecentRequests {
                 state: Lock::new(RingState { entries: VecDeque::new(), bytes: 0, kept_from: now }),
             }
         };
-        let classes = [RecentClass::Success, RecentClass::Trouble, RecentClass::Refused, RecentClass::Anonymous];
+        let classes =
+            [RecentClass::Success, RecentClass::Trouble, RecentClass::Refused, RecentClass::Anonymous];
         Self((limits.bytes > 0).then(|| Arc::new(classes.map(ring))))
     }
 
@@ -145,7 +146,13 @@ impl RecentRequests {
     }
 
     /// Adds a record, and evicts the oldest of its class to make room.
-    pub fn record(&self, class: RecentClass, row: RequestRow, timeline: RequestTimeline, residency: Residency) {
+    pub fn record(
+        &self,
+        class: RecentClass,
+        row: RequestRow,
+        timeline: RequestTimeline,
+        residency: Residency,
+    ) {
         let (Some(ring), Ok(id)) = (self.ring(class), row.request.parse::<RequestId>()) else { return };
         // A timeline has only strings, numbers and lists, so serialization cannot fail.
         let mut json = serde_json::to_string(&timeline).unwrap_or_default();

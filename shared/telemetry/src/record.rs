@@ -1,5 +1,5 @@
 //! The access log: one JSON record per call, with its timeline (REQ OBS-1). Failures and slow calls are always
-//! recorded, and successes are sampled. Records pass through a bounded queue, and are dropped and counted if the sink
+//! recorded, and successes are sampled, at a lower rate under load. Records pass through a bounded queue, and are dropped and counted if the sink
 //! cannot keep up.
 
 mod attempt;
@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use base::{Code, ModelName, Name, NanoUsd, RegionName, RequestId, TenantName, Tokens, WallMs};
+use base::{Code, ModelName, Mono, Name, NanoUsd, RegionName, RequestId, TenantName, Tokens, WallMs};
 use bytes::{Bytes, BytesMut};
 use prometheus_client::metrics::counter::Counter;
 use runtime::{Host, OpenMode, StopToken};
@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
+use crate::sampling::AdaptiveSampler;
 pub use attempt::AttemptRecord;
 
 /// Maximum records queued for the sink.
@@ -40,6 +41,8 @@ pub struct CallRecord {
     /// The authenticated caller. Absent if the key was rejected.
     #[serde(flatten)]
     pub caller: Option<CallerRecord>,
+    /// The client's country code, if its address is in the edge's database.
+    pub country: Option<String>,
     /// The request's HTTP version.
     pub http: &'static str,
     /// Absent if the path was unknown.
@@ -85,6 +88,8 @@ pub struct CallRecord {
     /// The error code, if the call did not succeed.
     #[serde(serialize_with = "attempt::stable")]
     pub code: Option<Code>,
+    /// How budgets made the call cheaper.
+    pub downgrade: Vec<&'static str>,
     /// Features that budget thresholds disabled.
     pub features_off: Vec<&'static str>,
     /// The output cap in tokens, if it was lowered to fit a budget.
@@ -126,6 +131,8 @@ pub struct CallRecord {
     pub waited_for_credit: bool,
     /// Every attempt at every hop, in order.
     pub hops: Vec<AttemptRecord>,
+    /// The number of calls that the record stands for under sampling.
+    pub weight: f64,
 }
 
 /// The amount that an attempt was charged to its provider's budgets.
@@ -174,23 +181,53 @@ pub enum RecordSink {
 pub struct RecordSampling {
     /// Successful calls recorded per thousand.
     pub success_per_mille: u16,
+    /// The rate of records of successes above which their share is lowered further.
+    pub max_successes_per_s: Option<u32>,
     /// Calls that take at least this long are always recorded.
     pub slow: Duration,
 }
 
 impl Default for RecordSampling {
-    /// Records a tenth of successes, and every call that takes 10 s or more.
+    /// Records a tenth of successes, up to about 1,000 a second, and every call that takes 10 s or more.
     fn default() -> Self {
-        Self { success_per_mille: 100, slow: Duration::from_secs(10) }
+        Self { success_per_mille: 100, max_successes_per_s: Some(1_000), slow: Duration::from_secs(10) }
     }
 }
 
-impl RecordSampling {
-    /// Whether to record a call. Sampling uses the request id, so that all nodes agree.
+/// Selects the calls that are recorded.
+#[derive(Debug)]
+pub struct RecordSampler {
+    policy: RecordSampling,
+    limiter: Option<AdaptiveSampler>,
+}
+
+impl RecordSampler {
+    /// A sampler that has seen no load yet.
     #[must_use]
-    pub fn should_record(&self, request: RequestId, outcome: Outcome, total: Duration) -> bool {
-        let bucket = u16::try_from(request.0 % 1_000).unwrap_or_default();
-        outcome != Outcome::Complete || total >= self.slow || bucket < self.success_per_mille
+    pub fn new(policy: RecordSampling) -> Self {
+        Self { policy, limiter: policy.max_successes_per_s.map(AdaptiveSampler::new) }
+    }
+
+    /// Whether a call of this duration is always recorded.
+    #[must_use]
+    pub fn is_slow(&self, total: Duration) -> bool {
+        total >= self.policy.slow
+    }
+
+    /// The number of calls that this one's record stands for; `None` if it gets none. The choice depends on the random
+    /// part of the request id.
+    #[must_use]
+    pub fn weight(&self, request: RequestId, outcome: Outcome, total: Duration, now: Mono) -> Option<f64> {
+        if outcome != Outcome::Complete || self.is_slow(total) {
+            return Some(1.0);
+        }
+        let per_mille = self.policy.success_per_mille;
+        if request.0 % 1_000 >= u128::from(per_mille) {
+            return None;
+        }
+        let one_in =
+            self.limiter.as_ref().map_or(Some(1), |limiter| limiter.sample(request.0 / 1_000, now))?;
+        Some(f64::from(one_in) * 1_000.0 / f64::from(per_mille))
     }
 }
 
@@ -382,16 +419,29 @@ mod tests {
 
     #[test]
     fn failures_and_slow_calls_are_always_kept() {
-        let none = RecordSampling { success_per_mille: 0, slow: Duration::from_secs(1) };
+        let none = RecordSampler::new(RecordSampling {
+            success_per_mille: 0,
+            max_successes_per_s: None,
+            slow: Duration::from_secs(1),
+        });
         let id = RequestId(7);
-        assert!(!none.should_record(id, Outcome::Complete, Duration::ZERO));
-        assert!(none.should_record(id, Outcome::Complete, Duration::from_secs(1)));
-        assert!(none.should_record(id, Outcome::Cut, Duration::ZERO));
-        let tenth = RecordSampling::default();
-        let kept = (0..10_000)
-            .filter(|n| tenth.should_record(RequestId(*n), Outcome::Complete, Duration::ZERO))
-            .count();
-        assert_eq!(kept, 1_000);
+        assert_eq!(none.weight(id, Outcome::Complete, Duration::ZERO, Mono::ZERO), None);
+        assert_eq!(none.weight(id, Outcome::Complete, Duration::from_secs(1), Mono::ZERO), Some(1.0));
+        assert_eq!(none.weight(id, Outcome::Cut, Duration::ZERO, Mono::ZERO), Some(1.0));
+    }
+
+    #[test]
+    fn the_share_of_successes_drops_under_load_and_their_weight_rises() {
+        let tenth = RecordSampler::new(RecordSampling::default());
+        let weights = |second, calls: u128| -> Vec<f64> {
+            let now = Mono::ZERO + Duration::from_secs(second);
+            (0..calls)
+                .filter_map(|n| tenth.weight(RequestId(n), Outcome::Complete, Duration::ZERO, now))
+                .collect()
+        };
+        assert_eq!(weights(1, 10_000), [10.0; 1_000]);
+        weights(2, 40_000);
+        assert_eq!(weights(3, 40_000), [40.0; 1_000]);
     }
 
     #[test]
@@ -442,6 +492,7 @@ mod tests {
             region: "eu".parse().unwrap(),
             trace: None,
             caller: Some(principal),
+            country: None,
             http: "1.1",
             operation: Some(Operation::Chat),
             asked: None,
@@ -465,6 +516,7 @@ mod tests {
             outcome: Outcome::Complete,
             code: None,
             budget: None,
+            downgrade: Vec::new(),
             features_off: Vec::new(),
             lowered_output_cap: None,
             lost: Vec::new(),
@@ -484,6 +536,7 @@ mod tests {
             overhead: Vec::new(),
             waited_for_credit: false,
             hops: Vec::new(),
+            weight: 1.0,
         }
     }
 }

@@ -61,6 +61,10 @@ pub enum StreamPurpose {
     Spend(Only<2, ()>),
     /// A central node sends an edge a [`crate::playground::RelayedRequest`].
     Playground(Only<2, ()>),
+    /// A central node searches an edge's recent requests. Query and reply are JSON, defined in `telemetry::recent`.
+    Requests(Only<2, ()>),
+    /// A central node sends another node a [`crate::capture::CaptureCommand`].
+    Capture(Only<2, ()>),
 }
 
 /// A provider's request not to use a key for a while.

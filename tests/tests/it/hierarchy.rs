@@ -303,6 +303,7 @@ async fn a_threshold_turns_features_off_and_refuses_what_cannot_do_without() {
     assert_eq!(left, [json!(1), json!("low"), Value::Null, Value::Null, json!(1.5)], "{asked}");
     let record = recorded(&mesh, &answer).await;
     assert_eq!(record["features_off"], json!(["tools", "n", "reasoning"]), "{record}");
+    assert_eq!(record["downgrade"], json!(["features_off"]), "{record}");
 
     let demands = json!({"tools": [{"type": "function"}], "tool_choice": "required"});
     let image = json!({"messages": [{"role": "user", "content": [{"type": "image_url", "image_url": {"url": "data:"}}]}]});

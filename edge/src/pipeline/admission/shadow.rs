@@ -41,6 +41,7 @@ pub(crate) async fn admit(
         payers: route.payers().to_vec(),
         notices: Vec::new(),
         lowered_cap: None,
+        downgrade: thresholds::DowngradeKinds::default(),
         rate_limits: RateLimitStatus::default(),
         caller_limits: LimitPermits::empty(&edge.limit_queue),
         model_limits: Some(model_limits),

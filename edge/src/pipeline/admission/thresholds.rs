@@ -23,6 +23,29 @@ pub(crate) struct Downgrade {
     pub(crate) disabled_features: BTreeSet<CallFeature>,
 }
 
+/// The ways in which budgets made a call cheaper.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DowngradeKinds {
+    pub(crate) output_cap: bool,
+    pub(crate) cheapest_model: bool,
+    pub(crate) features_off: bool,
+    /// A budget could not pay for a model that the call would have used.
+    pub(crate) substitute: bool,
+}
+
+impl DowngradeKinds {
+    /// The names in records.
+    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> {
+        let kinds = [
+            (self.output_cap, "output_cap"),
+            (self.cheapest_model, "cheapest_model"),
+            (self.features_off, "features_off"),
+            (self.substitute, "substitute"),
+        ];
+        kinds.into_iter().filter_map(|(applies, name)| applies.then_some(name))
+    }
+}
+
 /// A rejection by a threshold, although the budget may not be exhausted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ThresholdRefusal {

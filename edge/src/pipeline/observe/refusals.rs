@@ -15,7 +15,7 @@ use wire::refusal::RefusalRecord;
 
 use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
-use crate::pipeline::observe::{self, RequestDetails, debug, failures, spans};
+use crate::pipeline::observe::{self, RequestDetails, debug, failures, recent, spans};
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::CallTimes;
 use crate::rejection::Rejection;
@@ -58,7 +58,7 @@ impl RefusalLog {
         entries.push_back(refusal);
     }
 
-    fn find(&self, request: RequestId) -> Option<RefusalRecord> {
+    pub(super) fn find(&self, request: RequestId) -> Option<RefusalRecord> {
         self.entries.lock().iter().rev().find(|refusal| refusal.request == request).cloned()
     }
 }
@@ -141,6 +141,7 @@ pub(crate) fn observe_rejection(
     details: &RequestDetails,
     end: (Code, u16),
 ) {
+    recent::rejected(edge, arrival, caller, details, end);
     if caller.is_some() || edge.refusals.admits_anonymous(arrival.started) {
         observe::record_rejected(edge, arrival, caller, details, end);
         spans::refused(edge, arrival, details, end);

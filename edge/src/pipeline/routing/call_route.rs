@@ -15,7 +15,7 @@ use super::filters::ExclusionReason;
 use super::region_pin::serving_region;
 use super::scores::ScoreContext;
 use super::trace::RouteTrace;
-use crate::pipeline::admission::thresholds::Downgrade;
+use crate::pipeline::admission::thresholds::{Downgrade, DowngradeKinds};
 use crate::pipeline::convert::ParsedCall;
 use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::snapshot::budgets::PayingBudget;
@@ -43,6 +43,7 @@ pub(crate) struct CallRoute {
     pub(super) offer: Arc<ResolvedRoute>,
     pub(super) stream: bool,
     pub(super) is_downgraded: bool,
+    pub(crate) downgrade: DowngradeKinds,
     pub(super) is_last_resort: bool,
     /// Set if one of the call's groups learns.
     pub(super) learning: Option<LearningContext>,
@@ -127,6 +128,7 @@ impl CallRoute {
             return false;
         }
         let reason = ExclusionReason::Budget(payer.budget.name.clone());
+        self.downgrade.substitute |= paid.iter().any(|model| self.gate.admits(*model, None));
         self.exclude_models(&paid, &reason);
         self.payers.retain(|payer| payer.id() != budget);
         true
@@ -136,6 +138,9 @@ impl CallRoute {
     pub(crate) fn apply_downgrade(&mut self, call: &ParsedCall, downgrade: &Downgrade) {
         self.is_downgraded |= *downgrade != Downgrade::default();
         let cap = downgrade.output_cap.filter(|_| call.accepts_cap());
+        self.downgrade.output_cap |= cap.is_some();
+        self.downgrade.cheapest_model |= downgrade.cheapest;
+        self.downgrade.features_off |= !downgrade.disabled_features.is_empty();
         if cap.is_some() || !downgrade.disabled_features.is_empty() {
             self.recompute_bounds(call, cap);
         }

@@ -116,6 +116,7 @@ impl CallRoute {
         if is_possible {
             let reason = ExclusionReason::Budget(payer.budget.name.clone());
             self.exclude_models(&dearest, &reason);
+            self.downgrade.substitute |= !is_unused;
         }
         is_possible
     }

@@ -1,4 +1,4 @@
-//! The record of one routing decision, for the debug header and `portolan route explain`.
+//! The record of one routing decision, for the debug header, recent requests and `portolan route explain`.
 //!
 //! Every routing step reports here through closures, which run only if a trace was requested.
 

@@ -2,7 +2,8 @@
 //! unreachable, disconnected or had no slot, or the client disconnected first.
 
 use base::{Code, Mono, Name};
-use edge_core::plan::UpstreamPath;
+use edge_core::plan::{TargetAttempt, UpstreamPath};
+use telemetry::record::AttemptRecord;
 use telemetry::trace::TraceContext;
 use wire::call::{CallTail, Hop};
 use wire::ledger::Outcome;
@@ -18,6 +19,24 @@ pub(super) struct AttemptTimer {
     connected: Option<Mono>,
     /// The number of hops of earlier attempts.
     earlier_hops: usize,
+}
+
+/// Timing and result of a finished attempt.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AttemptTimes {
+    pub(crate) started: Mono,
+    pub(crate) ended: Mono,
+    pub(crate) code: Option<Code>,
+    /// The number of hops that it added to the call's.
+    pub(crate) hops: usize,
+}
+
+/// A call's finished attempts. The last is kept apart, so that a call with one attempt allocates nothing.
+#[derive(Debug, Default)]
+pub(super) struct AttemptLog {
+    earlier: Vec<(TargetAttempt, AttemptTimes)>,
+    /// Of the call's current target.
+    last: Option<AttemptTimes>,
 }
 
 impl AttemptTimer {
@@ -44,6 +63,9 @@ impl OpenCall {
         self.hops.extend_from_slice(&tail.hops);
         self.hops.extend(local_hop);
         if let Some(timer) = self.current_attempt.take() {
+            let hops = self.hops.len().saturating_sub(timer.earlier_hops);
+            self.attempt_log.last =
+                Some(AttemptTimes { started: timer.started, ended: now, code: tail.code, hops });
             spans::attempt(&self.edge, self, timer.started, tail.code, now);
             self.count_at_provider(timer, now);
         }
@@ -66,6 +88,25 @@ impl OpenCall {
         if let Some(head) = self.times.head.filter(|head| *head >= timer.started) {
             provider.record_first_byte(head.since(timer.started), self.stream);
         }
+    }
+
+    /// Keeps the finished attempt with its target, before the next replaces that.
+    pub(super) fn archive_attempt(&mut self) {
+        if let (Some(times), Some((target, _bound))) = (self.attempt_log.last.take(), &self.attempt) {
+            self.attempt_log.earlier.push((target.clone(), times));
+        }
+    }
+
+    /// The finished attempts, in order.
+    pub(crate) fn finished_attempts(&self) -> impl Iterator<Item = (&TargetAttempt, AttemptTimes)> {
+        let last = self.attempt.as_ref().map(|(target, _bound)| target).zip(self.attempt_log.last);
+        self.attempt_log.earlier.iter().map(|(target, times)| (target, *times)).chain(last)
+    }
+
+    /// The hops with their upstreams' notes, for records and debug output.
+    pub(crate) fn hop_reports<'a>(&self, hops: impl Iterator<Item = &'a Hop>) -> Vec<AttemptRecord> {
+        let note = |at: usize| self.notes.iter().find(|(hop, _note)| *hop == at).map(|(_hop, note)| note);
+        hops.enumerate().map(|(at, hop)| AttemptRecord::new(hop, note(at))).collect()
     }
 
     /// The trace context of the attempt with this number.

@@ -37,7 +37,8 @@ const REDACTED: &str = "[redacted]";
 /// Request headers that are shown besides those of the client.
 const SHOWN_REQUEST_HEADERS: [&str; 4] = ["accept-encoding", "host", "traceparent", "x-client-request-id"];
 /// A response header whose name contains one of these is redacted.
-const SECRET_NAME_PARTS: [&str; 7] = ["auth", "cookie", "credential", "key", "secret", "session", "signature"];
+const SECRET_NAME_PARTS: [&str; 7] =
+    ["auth", "cookie", "credential", "key", "secret", "session", "signature"];
 
 /// A handle to an attempt's record. The exchange is stored when the last clone is dropped.
 #[derive(Clone)]
@@ -71,7 +72,12 @@ impl fmt::Debug for ExchangeRecorder {
 
 impl ExchangeRecorder {
     /// Begins to record an attempt of `call`, if a capture selects it and has room.
-    pub(crate) fn begin(shared: &EgressState, call: &CallHead, upstream: &Upstream, now: Mono) -> Option<Self> {
+    pub(crate) fn begin(
+        shared: &EgressState,
+        call: &CallHead,
+        upstream: &Upstream,
+        now: Mono,
+    ) -> Option<Self> {
         let store = &shared.options.captures;
         let capture = store.reserve(call, now)?;
         let summary = ExchangeSummary {
@@ -125,8 +131,9 @@ impl ExchangeRecorder {
 
     pub(crate) fn on_response_head(&self, status: u16, headers: &HeaderMap) {
         // Rate limits are reported in headers such as `x-ratelimit-remaining-tokens`.
-        let is_shown =
-            |name: &str| !name.ends_with("token") && !SECRET_NAME_PARTS.iter().any(|part| name.contains(part));
+        let is_shown = |name: &str| {
+            !name.ends_with("token") && !SECRET_NAME_PARTS.iter().any(|part| name.contains(part))
+        };
         let mut draft = self.0.lock();
         draft.summary.status = Some(status);
         draft.response.headers = list_headers(headers, is_shown);
@@ -160,7 +167,8 @@ impl Drop for ExchangeDraft {
             response: self.response.finish(&self.secrets),
         };
         let size = |message: &CapturedMessage| {
-            message.body.len() + message.headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+            message.body.len()
+                + message.headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
         };
         let bytes = size(&exchange.request) + size(&exchange.response) + OVERHEAD_BYTES;
         self.store.complete(&self.capture, self.residency.clone(), exchange, bytes);
@@ -178,13 +186,20 @@ impl MessageDraft {
         body.truncate(MAX_BODY_BYTES);
         let truncated = (body.len() as u64) < self.bytes;
         // The limit may have split a character.
-        if let Some(error) = str::from_utf8(&body).err().filter(|error| truncated && error.error_len().is_none()) {
+        if let Some(error) =
+            str::from_utf8(&body).err().filter(|error| truncated && error.error_len().is_none())
+        {
             body.truncate(error.valid_up_to());
         }
-        let is_text = |text: &&str| !text.contains(|c: char| c.is_ascii_control() && !c.is_ascii_whitespace());
+        let is_text =
+            |text: &&str| !text.contains(|c: char| c.is_ascii_control() && !c.is_ascii_whitespace());
         let text = str::from_utf8(&body).ok().filter(is_text);
         CapturedMessage {
-            headers: self.headers.iter().map(|(name, value)| (name.clone(), mask_text(value, secrets))).collect(),
+            headers: self
+                .headers
+                .iter()
+                .map(|(name, value)| (name.clone(), mask_text(value, secrets)))
+                .collect(),
             base64: text.is_none(),
             body: text.map_or_else(|| STANDARD.encode(&body), str::to_owned),
             bytes: self.bytes,

@@ -83,7 +83,8 @@ async fn no_scheme_leaves_a_credential_in_a_capture_even_if_the_upstream_repeats
 async fn a_long_body_is_cut_without_exposing_the_start_of_a_secret() {
     let net = MemoryNetwork::new();
     let prefix = ANSWER.split_once("hello").unwrap().0.len();
-    let answer = ANSWER.replace("hello", &format!("{}{SECRET} and more", "x".repeat(256 * 1024 - prefix - 6)));
+    let answer =
+        ANSWER.replace("hello", &format!("{}{SECRET} and more", "x".repeat(256 * 1024 - prefix - 6)));
     let size = answer.len() as u64;
     let fake = FakeUpstream::start(&net, move |_nth| vec![ok(&answer)]).await;
     let egress = Egress::new(&net.host(), options());

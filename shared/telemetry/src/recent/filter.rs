@@ -133,7 +133,9 @@ impl Condition {
     fn holds(&self, row: &RequestRow) -> bool {
         match self {
             Self::Text(field, value) => field.values(row).contains(&Some(value.as_str())),
-            Self::Status(lowest, highest) => row.status.is_some_and(|sent| (*lowest..=*highest).contains(&sent)),
+            Self::Status(lowest, highest) => {
+                row.status.is_some_and(|sent| (*lowest..=*highest).contains(&sent))
+            }
             Self::Outcome(outcome) => row.outcome == *outcome,
             Self::Mark(mark) => row.marks.contains(mark),
             Self::SlowerThanUs(limit) => row.total_us.is_some_and(|total| total > *limit),
@@ -158,7 +160,9 @@ impl FilterField {
     /// The texts of `row` that a value is compared with.
     fn values(self, row: &RequestRow) -> [Option<&str>; 2] {
         let only = match self {
-            Self::Model => return [&row.model, &row.requested_model].map(|name| name.as_ref().map(ModelName::as_str)),
+            Self::Model => {
+                return [&row.model, &row.requested_model].map(|name| name.as_ref().map(ModelName::as_str));
+            }
             Self::ServedBy => {
                 let path = row.served_by.as_deref();
                 return [path, path.and_then(|path| path.split(':').next())];

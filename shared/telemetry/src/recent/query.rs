@@ -122,7 +122,10 @@ impl SearchQuery {
     pub fn empty_histogram(&self) -> Vec<HistogramBucket> {
         let length = self.bucket_ms();
         (self.from.as_millis() / length..=self.to.as_millis() / length)
-            .map(|index| HistogramBucket { from: WallMs::from_millis(index * length), ..HistogramBucket::default() })
+            .map(|index| HistogramBucket {
+                from: WallMs::from_millis(index * length),
+                ..HistogramBucket::default()
+            })
             .collect()
     }
 

@@ -121,7 +121,7 @@ pub struct RequestTimeline {
     pub decision: Option<serde_json::Map<String, serde_json::Value>>,
     /// Request fields that were lost in translation, each with a reason.
     pub lost: Vec<String>,
-    /// How budgets made the request cheaper: `output_cap`, `cheapest_model`, `features_off`.
+    /// How budgets made the request cheaper: `output_cap`, `cheapest_model`, `features_off`, `substitute`.
     pub downgrade: Vec<String>,
     /// The hold and the charge of each budget.
     pub holds: Vec<TimelineHold>,

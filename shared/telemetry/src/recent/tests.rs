@@ -65,7 +65,11 @@ fn terms_select_by_every_kind_of_field() {
     };
     add(&store, RecentClass::Success, served);
     add(&store, RecentClass::Refused, refused);
-    add(&store, RecentClass::Trouble, RequestRow { outcome: Outcome::Failed, status: Some(502), ..row(3, "globex") });
+    add(
+        &store,
+        RecentClass::Trouble,
+        RequestRow { outcome: Outcome::Failed, status: Some(502), ..row(3, "globex") },
+    );
     let cases: [(&str, &[u64]); 14] = [
         ("", &[3, 2, 1]),
         ("tenant:acme", &[2, 1]),
@@ -111,7 +115,10 @@ fn a_mutated_query_is_refused_or_reaches_the_edge_unchanged() {
     fuzzing::check_text(&["tenant:acme,b -status:4xx slower:20ms is:retry user:ann country:de"], |text| {
         if let Ok(filter) = RequestFilter::parse(text, hash_user) {
             let sent = RecentQuery::Search(SearchQuery { filter, ..SearchQuery::default() });
-            assert_eq!(serde_json::from_str::<RecentQuery>(&serde_json::to_string(&sent).unwrap()).unwrap(), sent);
+            assert_eq!(
+                serde_json::from_str::<RecentQuery>(&serde_json::to_string(&sent).unwrap()).unwrap(),
+                sent
+            );
         }
     });
 }

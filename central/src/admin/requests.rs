@@ -1,0 +1,231 @@
+//! The admin handler that searches the recent requests of all edges, and merges their replies.
+
+mod lookup;
+mod summary;
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use base::{Only, WallMs};
+use central_core::access::{Permission, Reach};
+use futures_util::StreamExt as _;
+use http::StatusCode;
+use telemetry::recent::{
+    FilterField, RecentQuery, RequestFilter, SearchCursor, SearchQuery, SearchReply, TenantScope,
+};
+use wire::control::{NodeAddr, StreamPurpose};
+
+use super::error::AdminError;
+use super::extract::QueryParams;
+use super::paging::{PAGE_LIMITS, QueryReader};
+use super::routes::Routes;
+use super::signature::SchemaSource;
+use super::{ActorExtension, ApiResult, SharedState, usage};
+use crate::api;
+
+/// The time for an edge to answer a search, including a new connection.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The range of a search without `from`, in milliseconds.
+const DEFAULT_RANGE_MS: u64 = 3_600_000;
+
+const FEATURE: &str = "the request search";
+
+pub(super) fn routes(routes: &mut Routes) {
+    const TIME: &str = "Unix milliseconds, an RFC 3339 time, or an age such as `15m`";
+    routes
+        .get("/v1/requests", search, Permission::ReadUsage)
+        .describe("search_requests", "Searches the edges' recent requests, newest first; needs no majority.")
+        .query::<String>("q", "Terms that must all match, such as `tenant:acme outcome:failed`.")
+        .query::<String>("from", &format!("The earliest end of a request: {TIME}. Default: an hour before `to`."))
+        .query::<String>("to", &format!("The latest end of a request: {TIME}. Default: now."))
+        .query::<String>("cursor", "The `next` of the previous page.")
+        .page_limit(PAGE_LIMITS)
+        .status(StatusCode::CONFLICT);
+    for (path, id, summary) in [
+        ("/v1/requests/{request}", "get_request", "Returns one request's timeline, refusal and receipts."),
+        ("/v1/calls/{request}", "get_call", "Returns the same as `get_request`."),
+    ] {
+        routes
+            .get(path, lookup::show, Permission::ReadUsage)
+            .describe(id, summary)
+            .status(StatusCode::CONFLICT)
+            .path_params = vec![request_id_schema()];
+    }
+}
+
+pub(super) fn request_id_schema() -> SchemaSource {
+    SchemaSource::Literal(serde_json::json!({"type": "string", "pattern": "^req_[0-9a-fA-F]{32}$"}))
+}
+
+async fn search(
+    State(admin): SharedState,
+    Extension(by): ActorExtension,
+    QueryParams(pairs): QueryParams,
+) -> ApiResult<api::RequestsResponse> {
+    let reach = by.grants.reach(Permission::ReadUsage);
+    let query = parse_query(pairs, &reach, admin.host.wall())?;
+    let _permit = admin.begin_fan_out(FEATURE)?;
+    // One more row shows whether there is another page.
+    let sent = RecentQuery::Search(SearchQuery { limit: query.limit + 1, ..query.clone() });
+    let mut replies =
+        admin.fan_out::<SearchReply>(admin.edge_nodes(), StreamPurpose::Requests(Only(())), &sent, SEARCH_TIMEOUT);
+    let mut response = empty_response(&query);
+    while let Some((edge, reply)) = replies.next().await {
+        merge(&mut response, edge, reply, query.limit);
+    }
+    finish(&mut response, &reach, query.limit);
+    Ok(Json(response))
+}
+
+fn parse_query(pairs: Vec<(String, String)>, reach: &Reach, now: WallMs) -> Result<SearchQuery, AdminError> {
+    let mut params = QueryReader::new(pairs)?;
+    let text = params.take::<String>("q")?.unwrap_or_default();
+    let filter = RequestFilter::parse(&text, |name| usage::user(name).map(|hash| hash.to_string()))
+        .map_err(|why| AdminError::bad_request(format!("q: {why}")))?;
+    let (from, to) = (take_time(&mut params, "from", now)?, take_time(&mut params, "to", now)?.unwrap_or(now));
+    let from = from.unwrap_or_else(|| WallMs::from_millis(to.as_millis().saturating_sub(DEFAULT_RANGE_MS)));
+    let (limit, before) = (params.page_limit()?, params.take::<SearchCursor>("cursor")?);
+    params.finish()?;
+    if from > to {
+        return Err(AdminError::bad_request("from: must not be after `to`"));
+    }
+    if *reach != Reach::Mesh && filter.uses(FilterField::Provider) {
+        return Err(AdminError::forbidden("a search by provider needs a role for the whole mesh"));
+    }
+    Ok(SearchQuery { filter, tenants: tenant_scope(reach), from, to, before, limit })
+}
+
+fn take_time(params: &mut QueryReader, name: &'static str, now: WallMs) -> Result<Option<WallMs>, AdminError> {
+    let parse = |text: String| match text.parse::<u64>() {
+        Ok(ms) => Ok(WallMs::from_millis(ms)),
+        Err(_not_a_number) => usage::parse_time(&text, now),
+    };
+    let parsed = params.take::<String>(name)?.map(parse).transpose();
+    parsed.map_err(|why| AdminError::bad_request(format!("{name}: {why}; or Unix milliseconds")))
+}
+
+fn tenant_scope(reach: &Reach) -> TenantScope {
+    match reach {
+        Reach::Mesh => TenantScope(None),
+        Reach::Tenants(tenants) => TenantScope(Some(tenants.clone())),
+    }
+}
+
+fn empty_response(query: &SearchQuery) -> api::RequestsResponse {
+    api::RequestsResponse {
+        from: query.from,
+        to: query.to,
+        histogram: query.empty_histogram(),
+        bucket_ms: query.bucket_ms(),
+        ..api::RequestsResponse::default()
+    }
+}
+
+/// Adds one edge's reply, and keeps the newest `limit` rows and one more.
+fn merge(response: &mut api::RequestsResponse, edge: NodeAddr, reply: Option<SearchReply>, limit: usize) {
+    let Some(reply) = reply else {
+        response.unresponsive.push(edge.name);
+        return;
+    };
+    response.requests.extend(reply.rows);
+    // Request ids have a fixed width, so their text sorts as the edges' numbers do.
+    response.requests.sort_by_cached_key(|row| Reverse((row.ended, row.request.clone())));
+    response.requests.truncate(limit + 1);
+    for (sum, bucket) in response.histogram.iter_mut().zip(reply.histogram) {
+        sum.complete = sum.complete.saturating_add(bucket.complete);
+        sum.refused = sum.refused.saturating_add(bucket.refused);
+        sum.failed = sum.failed.saturating_add(bucket.failed);
+    }
+    response.sampled |= reply.sampled;
+    if reply.kept_from > response.from {
+        response.kept_from = response.kept_from.max(Some(reply.kept_from));
+    }
+    if reply.withheld > 0 {
+        response.withheld.push(api::WithheldRequests { node: edge.name, region: edge.region, count: reply.withheld });
+    }
+}
+
+/// Cuts the page, and removes what a tenant's members may not see.
+fn finish(response: &mut api::RequestsResponse, reach: &Reach, limit: usize) {
+    if response.requests.len() > limit {
+        response.requests.truncate(limit);
+        let last = response.requests.last();
+        let cursor = last.and_then(|row| Some(SearchCursor { ended: row.ended, request: row.request.parse().ok()? }));
+        response.next = cursor.map(|cursor| cursor.to_string());
+    }
+    if *reach != Reach::Mesh {
+        response.requests.iter_mut().for_each(|row| row.provider = None);
+    }
+    response.unresponsive.sort();
+    response.withheld.sort_by(|one, other| one.node.cmp(&other.node));
+}
+
+#[cfg(test)]
+mod tests {
+    use base::{RequestId, Role};
+    use telemetry::recent::RequestRow;
+
+    use super::*;
+
+    const NOW: WallMs = WallMs::from_millis(1_700_000_000_000);
+
+    fn acme() -> Reach {
+        Reach::Tenants(["acme".parse().unwrap()].into())
+    }
+
+    fn parse(pairs: &[(&str, &str)], reach: &Reach) -> Result<SearchQuery, String> {
+        let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        parse_query(pairs, reach, NOW).map_err(|error| error.message())
+    }
+
+    fn edge(name: &str) -> NodeAddr {
+        let (name, region) = (name.parse().unwrap(), "eu".parse().unwrap());
+        NodeAddr { name, role: Role::Edge, region, mesh: ([127, 0, 0, 1], 1).into() }
+    }
+
+    #[test]
+    fn a_range_is_given_in_milliseconds_or_as_an_age_and_a_mistake_is_named() {
+        let range = |pairs| parse(pairs, &Reach::Mesh).map(|query| query.to.since(query.from).as_secs());
+        assert_eq!(range(&[]), Ok(3_600));
+        assert_eq!(range(&[("from", "15m"), ("to", "1699999940000")]), Ok(14 * 60));
+        for (name, value) in [("from", "soon"), ("from", "1700000000001"), ("cursor", "7"), ("q", "colour:red")] {
+            let error = parse(&[(name, value)], &Reach::Mesh).unwrap_err();
+            assert!(error.starts_with(&format!("{name}: ")), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_tenant_searches_only_its_own_requests_and_not_by_provider() {
+        let scope = parse(&[("q", "tenant:globex")], &acme()).unwrap().tenants;
+        assert!(!scope.includes("globex".parse().ok().as_ref()) && !scope.includes(None));
+        assert!(parse(&[("q", "-provider:p")], &acme()).unwrap_err().contains("whole mesh"));
+        assert!(parse(&[("q", "-provider:p")], &Reach::Mesh).is_ok());
+    }
+
+    #[test]
+    fn replies_are_merged_into_one_page_that_names_what_is_missing() {
+        let query = parse(&[("limit", "3")], &acme()).unwrap();
+        let reply = |ends: &[u64], withheld| {
+            let row = |end: &u64| RequestRow {
+                provider: "p".parse().ok(),
+                ..RequestRow::new(RequestId((*end).into()), WallMs::from_millis(*end), edge("e").name, edge("e").region)
+            };
+            let mut histogram = query.empty_histogram();
+            histogram[0].failed = ends.len() as u64;
+            Some(SearchReply { rows: ends.iter().map(row).collect(), histogram, withheld, ..SearchReply::default() })
+        };
+        let mut response = empty_response(&query);
+        merge(&mut response, edge("a"), reply(&[9, 4, 1], 0), 3);
+        merge(&mut response, edge("b"), None, 3);
+        merge(&mut response, edge("c"), reply(&[7, 2], 5), 3);
+        finish(&mut response, &acme(), 3);
+
+        let rows: Vec<_> = response.requests.iter().map(|row| (row.ended.as_millis(), row.provider.is_some())).collect();
+        assert_eq!(rows, [(9, false), (7, false), (4, false)]);
+        assert_eq!(response.next, Some(format!("4.{}", RequestId(4))));
+        assert_eq!((response.histogram[0].failed, response.unresponsive), (5, vec![edge("b").name]));
+        assert_eq!((response.withheld[0].node.as_str(), response.withheld[0].count), ("c", 5));
+    }
+}

@@ -1,0 +1,97 @@
+//! Options of `portolan requests` and `portolan capture`.
+
+use base::{ModelName, Name, RequestId, TenantName};
+use clap::{Args, Subcommand};
+
+use super::ReportArgs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RequestsCommand {
+    /// Search the recent requests of all edges, newest first
+    #[command(
+        after_help = "Examples:\n  portolan requests search tenant:acme outcome:failed\n  portolan requests search --since 15m -- slower:2s -is:stream"
+    )]
+    Search(SearchArgs),
+    /// Show one request: its stages, attempts and holds
+    #[command(after_help = "Examples:\n  portolan requests show req_019b5a0c3e7f4d21a8c96b0e51f7d342")]
+    Show {
+        /// Request ID, from the x-request-id response header
+        request: RequestId,
+        #[command(flatten)]
+        report: ReportArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SearchArgs {
+    /// Terms that must all match, such as tenant:acme or status:5xx; put -- before a term that starts with -
+    #[arg(value_name = "TERM")]
+    pub(crate) terms: Vec<String>,
+    /// Earliest end of a request: an RFC 3339 time, or an age such as 15m [default: 1h]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<String>,
+    /// Latest end of a request [default: now]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<String>,
+    /// Maximum number of requests
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    pub(crate) limit: u16,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CaptureCommand {
+    /// Start to record a tenant's raw upstream exchanges, including prompts and completions
+    #[command(after_help = "Examples:\n  portolan capture start acme --for 10m --reason 'ticket 4711'")]
+    Start(StartCaptureArgs),
+    /// Stop a capture; its exchanges stay until they expire
+    #[command(after_help = "Examples:\n  portolan capture stop cap-5f3a9c01b27e --delete")]
+    Stop {
+        /// The capture's ID, from `portolan capture list`
+        id: Name,
+        /// Also delete its exchanges
+        #[arg(long)]
+        delete: bool,
+        #[command(flatten)]
+        report: ReportArgs,
+    },
+    /// List the captures that the nodes keep
+    #[command(after_help = "Examples:\n  portolan capture list")]
+    List(ReportArgs),
+    /// List a capture's exchanges, or print those of one request
+    #[command(
+        after_help = "Examples:\n  portolan capture show cap-5f3a9c01b27e\n  portolan capture show cap-5f3a9c01b27e req_019b5a0c3e7f4d21a8c96b0e51f7d342"
+    )]
+    Show {
+        /// The capture's ID, from `portolan capture list`
+        id: Name,
+        /// Request ID whose headers and bodies are printed; this is audited
+        request: Option<RequestId>,
+        #[command(flatten)]
+        report: ReportArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StartCaptureArgs {
+    /// The tenant
+    pub(crate) tenant: TenantName,
+    /// Reason for the audit log, which the tenant's admins can read
+    #[arg(long)]
+    pub(crate) reason: String,
+    /// Time to record, at most 1h [default: 10m]
+    #[arg(long = "for", value_name = "DURATION", value_parser = super::regions::seconds)]
+    pub(crate) duration_s: Option<u64>,
+    /// Only requests of the key with this name
+    #[arg(long)]
+    pub(crate) key: Option<Name>,
+    /// Only attempts at this model
+    #[arg(long)]
+    pub(crate) model: Option<ModelName>,
+    /// Maximum number of exchanges at each node, at most 1000 [default: 100]
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) max_exchanges: Option<u32>,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}

@@ -1,0 +1,150 @@
+//! `portolan requests`: the search of recent requests, and one request's timeline.
+
+use base::Name;
+use central::api::{RequestResponse, RequestsResponse, WithheldRequests};
+use telemetry::recent::{RequestRow, RequestTimeline};
+
+use super::status::amount;
+use super::usage::QueryString;
+use super::{explain, print_json, refusal, with_admin};
+use crate::args::requests::{RequestsCommand, SearchArgs};
+use crate::client::AdminClient;
+use crate::failure::CliResult;
+use crate::out::{self, Table, utc};
+
+pub(crate) fn run(command: &RequestsCommand) -> CliResult {
+    match command {
+        RequestsCommand::Search(options) => {
+            with_admin(&options.report.reach, |admin| async move { search(&admin, options).await })
+        }
+        RequestsCommand::Show { request, report } => with_admin(&report.reach, |admin| async move {
+            let found: RequestResponse = admin.get(&format!("/v1/requests/{request}")).await?;
+            if report.json {
+                return print_json(&found);
+            }
+            print_request(&found);
+            Ok(())
+        }),
+    }
+}
+
+async fn search(admin: &AdminClient, options: &SearchArgs) -> CliResult {
+    let mut query = QueryString::default();
+    query.put("q", &options.terms.join(" "));
+    query.put("limit", &options.limit.to_string());
+    for (name, time) in [("from", &options.since), ("to", &options.until)] {
+        time.iter().for_each(|time| query.put(name, time));
+    }
+    let found: RequestsResponse = admin.get(&query.path("/v1/requests")).await?;
+    warn_of_gaps(&found.unresponsive, &found.withheld);
+    if options.report.json {
+        return print_json(&found);
+    }
+    match found.requests.is_empty() {
+        true => out::line("no requests"),
+        false => requests_table(&found.requests).print(0),
+    }
+    if found.next.is_some() {
+        out::stderr_line("hint: more requests match; raise --limit or narrow the search");
+    }
+    if found.sampled {
+        out::stderr_line("hint: edges sampled some of these requests; `portolan receipts` lists all that were admitted");
+    }
+    if let Some(from) = found.kept_from {
+        out::stderr_line(format_args!("hint: not every edge keeps requests from before {}", utc(from.as_millis())));
+    }
+    Ok(())
+}
+
+/// Names the nodes whose records are missing from a result.
+pub(super) fn warn_of_gaps(unresponsive: &[Name], withheld: &[WithheldRequests]) {
+    for node in unresponsive {
+        out::stderr_line(format_args!("warning: {node} did not respond"));
+    }
+    for WithheldRequests { node, region, count } in withheld {
+        out::stderr_line(format_args!(
+            "warning: data residency keeps {count} of the records at {node}; use --admin with a central node in {region}"
+        ));
+    }
+}
+
+fn requests_table(rows: &[RequestRow]) -> Table {
+    let heading =
+        ["ended", "request", "edge", "tenant", "key", "model", "status", "code", "attempts", "total", "cost"];
+    let mut table = Table::new(&heading).text_columns(8);
+    for row in rows {
+        table.row(vec![
+            utc(row.ended.as_millis()),
+            row.request.clone(),
+            row.edge.to_string(),
+            text(row.tenant.as_ref()),
+            text(row.key.as_ref()),
+            text(row.model.as_ref().or(row.requested_model.as_ref())),
+            text(row.status),
+            text(row.code.as_ref()),
+            row.attempts.to_string(),
+            text(row.total_us.map(millis)),
+            text(row.cost),
+        ]);
+    }
+    table
+}
+
+fn print_request(found: &RequestResponse) {
+    out::line(&found.summary);
+    found.notice.iter().for_each(out::line);
+    out::raw(&format!("\n{}", requests_table(std::slice::from_ref(&found.request)).text(0)));
+    if let Some(timeline) = &found.timeline {
+        out::raw(&format!("\n{}", stages_table(&found.request, timeline).text(0)));
+        for hold in &timeline.holds {
+            let [held, charged] = [hold.held, hold.charged].map(|value| amount(hold.unit, value.0.into()));
+            out::line(format_args!("budget {}: held {held}, charged {charged}", hold.budget));
+        }
+        timeline.downgrade.iter().for_each(|kind| out::line(format_args!("downgrade: {kind}")));
+        timeline.lost.iter().for_each(|field| out::line(format_args!("lost in translation: {field}")));
+    } else if !found.logged_attempts.is_empty() {
+        out::raw(&format!("\n{}", explain::attempts_table(&found.logged_attempts).text(0)));
+    }
+    match (&found.refusal, &found.message) {
+        (Some(refused), _) => {
+            out::line("");
+            refusal::print(refused);
+        }
+        (None, Some(message)) => out::line(format_args!("\n{message}")),
+        (None, None) => {}
+    }
+}
+
+fn stages_table(row: &RequestRow, timeline: &RequestTimeline) -> Table {
+    let mut table = Table::new(&["stage", "result", "start", "duration"]).text_columns(2);
+    let mut add = |stage: String, result: String, (start, end): (Option<u64>, Option<u64>)| {
+        if let Some((start, end)) = start.zip(end) {
+            table.row(vec![stage, result, millis(start), millis(end.saturating_sub(start))]);
+        }
+    };
+    let waited = if timeline.waited_for_credit { "waited for credit" } else { "" };
+    add("identity".to_owned(), String::new(), (Some(0), timeline.identified_us));
+    add("body and routing".to_owned(), text(row.rule.as_ref()), (timeline.identified_us, timeline.routed_us));
+    add("admission".to_owned(), waited.to_owned(), (timeline.routed_us, timeline.admitted_us.or(row.total_us)));
+    for (attempt, number) in timeline.attempts.iter().zip(1..) {
+        let stage = format!("attempt {number}: {} ({})", attempt.model, attempt.served_by);
+        add(stage, text(attempt.code.as_ref()), (Some(attempt.start_us), Some(attempt.end_us)));
+        for hop in &attempt.hops {
+            let stage = format!("  {} to {}", hop.node, hop.upstream.as_deref().unwrap_or("an upstream"));
+            let result = [hop.status.map(|status| status.to_string()), hop.code.clone(), hop.message.clone()];
+            let result: Vec<_> = result.into_iter().flatten().collect();
+            add(stage, result.join(" "), (Some(hop.start_us), Some(hop.end_us)));
+        }
+    }
+    add("response".to_owned(), format!("{} bytes", timeline.bytes_out), (row.first_byte_us, row.total_us));
+    table
+}
+
+/// A table cell, which is empty if the value is unknown.
+pub(super) fn text(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
+}
+
+fn millis(us: u64) -> String {
+    format!("{}.{} ms", us / 1_000, us % 1_000 / 100)
+}
