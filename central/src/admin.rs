@@ -11,6 +11,7 @@ mod audit;
 mod backup;
 mod bearer;
 mod budgets;
+mod captures;
 mod catalog;
 mod connections;
 mod console;
@@ -19,6 +20,7 @@ mod edit;
 mod epoch_limit;
 mod error;
 mod extract;
+mod fan_out;
 mod identities;
 mod inspect;
 mod json;
@@ -36,6 +38,7 @@ mod reads;
 mod refusals;
 mod regions;
 mod registration;
+mod requests;
 mod rollback;
 mod rollouts;
 mod route;
@@ -70,6 +73,7 @@ use actor::Actor;
 pub(crate) use bearer::BearerState;
 pub(crate) use console::{ConsoleState, serve as serve_console};
 use error::AdminError;
+pub(crate) use fan_out::MAX_FAN_OUTS;
 use json::parse_json;
 pub(crate) use listener::serve;
 pub use openapi::openapi;
@@ -102,6 +106,8 @@ pub(crate) struct AdminState {
     pub(crate) large_files: tokio::sync::Mutex<()>,
     /// Held while a backup is sent, which keeps the encoded state in memory.
     pub(crate) backup_turn: Arc<tokio::sync::Mutex<()>>,
+    /// One permit for each request that queries other nodes.
+    pub(crate) fan_outs: tokio::sync::Semaphore,
     pub(crate) rate_limiter: RateLimiter,
     pub(crate) bearers: BearerState,
     pub(crate) console: ConsoleState,
@@ -130,6 +136,8 @@ fn route_table() -> Routes {
     budgets::routes(&mut routes);
     rollouts::routes(&mut routes);
     registration::routes(&mut routes);
+    requests::routes(&mut routes);
+    captures::routes(&mut routes);
     audit::routes(&mut routes);
     live::routes(&mut routes);
     openapi::routes(&mut routes);

@@ -3,6 +3,7 @@
 
 mod acme;
 mod audit;
+mod captures;
 mod console;
 mod credit;
 mod diagnostics;
@@ -27,6 +28,7 @@ mod verification;
 
 pub use acme::CertificateRow;
 pub use audit::{AuditFormat, AuditPage};
+pub use captures::{CaptureNodeRow, CaptureResponse, CaptureRow, CapturesResponse, StartCaptureRequest};
 pub use console::{
     ConsoleLink, ConsoleLinkRequest, ConsoleSession, ConsoleSessionRequest, ConsoleSignIn, OwnKey,
     PlaygroundRequest, SignedOut,

@@ -43,9 +43,10 @@ struct NodeReplies {
 }
 
 pub(super) fn routes(routes: &mut Routes) {
-    routes
-        .post("/v1/captures", start, Administer)
-        .describe("start_capture", "Starts to record one tenant's raw upstream exchanges for a limited time.");
+    routes.post("/v1/captures", start, Administer).describe(
+        "start_capture",
+        "Starts to record one tenant's raw upstream exchanges for a limited time.",
+    );
     routes
         .get("/v1/captures", list, Administer)
         .describe("list_captures", "Lists the captures that the nodes keep, newest first.")
@@ -73,7 +74,8 @@ async fn start(
     JsonBody(request): JsonBody<api::StartCaptureRequest>,
 ) -> ApiResult<api::CaptureResponse> {
     admin.consensus.read_index().await?;
-    check(&request, &admin.consensus.read(ReplicatedState::shared_catalog)).map_err(AdminError::unprocessable)?;
+    check(&request, &admin.consensus.read(ReplicatedState::shared_catalog))
+        .map_err(AdminError::unprocessable)?;
     let _permit = admin.begin_fan_out("a capture")?;
     let id = format!("cap-{:012x}", admin.host.random_u64() >> 16);
     let spec = CaptureSpec {
@@ -130,7 +132,10 @@ async fn list(State(admin): SharedState) -> ApiResult<api::CapturesResponse> {
     Ok(Json(api::CapturesResponse { captures, unresponsive }))
 }
 
-async fn show(State(admin): SharedState, PathParams(id): PathParams<Name>) -> ApiResult<api::CaptureResponse> {
+async fn show(
+    State(admin): SharedState,
+    PathParams(id): PathParams<Name>,
+) -> ApiResult<api::CaptureResponse> {
     admin.run_on_capture(&id, CaptureCommand::Show(id.clone())).await.map(Json)
 }
 
@@ -147,13 +152,19 @@ async fn read(
     Ok(Json(response))
 }
 
-async fn stop(State(admin): SharedState, PathParams(id): PathParams<Name>) -> ApiResult<api::CaptureResponse> {
+async fn stop(
+    State(admin): SharedState,
+    PathParams(id): PathParams<Name>,
+) -> ApiResult<api::CaptureResponse> {
     let response = admin.run_on_capture(&id, CaptureCommand::Stop(id.clone())).await?;
     admin.audit.record(audit_event(AuditCategory::Change, "capture.stop", &response.capture.spec)?);
     Ok(Json(response))
 }
 
-async fn delete(State(admin): SharedState, PathParams(id): PathParams<Name>) -> ApiResult<api::CaptureResponse> {
+async fn delete(
+    State(admin): SharedState,
+    PathParams(id): PathParams<Name>,
+) -> ApiResult<api::CaptureResponse> {
     let response = admin.run_on_capture(&id, CaptureCommand::Delete(id.clone())).await?;
     admin.audit.record(audit_event(AuditCategory::Change, "capture.delete", &response.capture.spec)?);
     Ok(Json(response))
@@ -161,13 +172,18 @@ async fn delete(State(admin): SharedState, PathParams(id): PathParams<Name>) -> 
 
 /// An event of the running request, which the captured tenant's admins can read too.
 fn audit_event(category: AuditCategory, action: &str, spec: &CaptureSpec) -> Result<AuditEvent, AdminError> {
-    let scope = AuditScope::current().ok_or_else(|| AdminError::internal("the request has no audit scope"))?;
+    let scope =
+        AuditScope::current().ok_or_else(|| AdminError::internal("the request has no audit scope"))?;
     let event = AuditEvent::new(category, scope.actor().clone(), scope.request(), action);
     Ok(AuditEvent { tenant: Some(spec.tenant.to_string()), ..event.with_target(spec.id.as_str()) })
 }
 
 impl AdminState {
-    async fn run_on_capture(&self, id: &Name, command: CaptureCommand) -> Result<api::CaptureResponse, AdminError> {
+    async fn run_on_capture(
+        &self,
+        id: &Name,
+        command: CaptureCommand,
+    ) -> Result<api::CaptureResponse, AdminError> {
         let _permit = self.begin_fan_out("a capture")?;
         self.send_capture_command(&command).await.into_response(id.as_str())
     }
@@ -179,7 +195,8 @@ impl AdminState {
         let mut others = self.consensus.read(ReplicatedState::nodes);
         others.retain(|node| node.role != Role::Central || node.name != own.node);
         all.add(own.node, own.region, reply);
-        let mut replies = self.fan_out::<CaptureReply>(others, StreamPurpose::Capture(Only(())), command, COMMAND_TIMEOUT);
+        let mut replies =
+            self.fan_out::<CaptureReply>(others, StreamPurpose::Capture(Only(())), command, COMMAND_TIMEOUT);
         while let Some((node, reply)) = replies.next().await {
             match reply {
                 Some(reply) => all.add(node.name, node.region, reply),
@@ -198,7 +215,10 @@ impl NodeReplies {
             self.absent.push(node.clone());
         }
         for (spec, progress) in reply.captures {
-            let row = self.captures.entry(spec.id.clone()).or_insert_with(|| api::CaptureRow { spec, nodes: Vec::new() });
+            let row = self
+                .captures
+                .entry(spec.id.clone())
+                .or_insert_with(|| api::CaptureRow { spec, nodes: Vec::new() });
             row.nodes.push(api::CaptureNodeRow { node: node.clone(), region: region.clone(), progress });
             row.nodes.sort_by(|one, other| one.node.cmp(&other.node));
         }
@@ -210,8 +230,13 @@ impl NodeReplies {
     }
 
     fn into_response(self, id: &str) -> Result<api::CaptureResponse, AdminError> {
-        let Self { mut captures, merged: CaptureReply { mut summaries, mut exchanges, .. }, withheld, unresponsive, absent } =
-            self;
+        let Self {
+            mut captures,
+            merged: CaptureReply { mut summaries, mut exchanges, .. },
+            withheld,
+            unresponsive,
+            absent,
+        } = self;
         let Some(capture) = captures.remove(id) else {
             let names: Vec<_> = unresponsive.iter().map(Name::as_str).collect();
             return Err(match names.is_empty() {

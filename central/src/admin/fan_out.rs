@@ -70,7 +70,12 @@ impl AdminState {
         queries.buffer_unordered(MAX_CONCURRENT_NODES).boxed()
     }
 
-    async fn ask_node(&self, node: &NodeAddr, purpose: StreamPurpose, json: String) -> Result<String, MeshError> {
+    async fn ask_node(
+        &self,
+        node: &NodeAddr,
+        purpose: StreamPurpose,
+        json: String,
+    ) -> Result<String, MeshError> {
         let connection = self.overview.links.connect(node).await?;
         let (mut sender, mut receiver) = connection.open(purpose).await?;
         sender.send(FrameKind::RPC_REQUEST, &json).await?;

@@ -66,11 +66,15 @@ async fn search(admin: &AdminState, by: &Actor, request: RequestId) -> RefusalSe
     filter_search(&by.grants.reach(Permission::ReadUsage), &catalog, search)
 }
 
-fn parse_request(text: &str) -> Result<RequestId, AdminError> {
+pub(super) fn parse_request(text: &str) -> Result<RequestId, AdminError> {
     text.parse().map_err(|error| AdminError::bad_request(format!("{text:?}: {error}")))
 }
 
-fn to_response(state: &ReplicatedState, edge: &NodeAddr, refusal: RefusalRecord) -> api::RefusalResponse {
+pub(super) fn to_response(
+    state: &ReplicatedState,
+    edge: &NodeAddr,
+    refusal: RefusalRecord,
+) -> api::RefusalResponse {
     api::RefusalResponse {
         request: refusal.request.to_string(),
         at: refusal.at,

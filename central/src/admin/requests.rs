@@ -38,7 +38,10 @@ pub(super) fn routes(routes: &mut Routes) {
         .get("/v1/requests", search, Permission::ReadUsage)
         .describe("search_requests", "Searches the edges' recent requests, newest first; needs no majority.")
         .query::<String>("q", "Terms that must all match, such as `tenant:acme outcome:failed`.")
-        .query::<String>("from", &format!("The earliest end of a request: {TIME}. Default: an hour before `to`."))
+        .query::<String>(
+            "from",
+            &format!("The earliest end of a request: {TIME}. Default: an hour before `to`."),
+        )
         .query::<String>("to", &format!("The latest end of a request: {TIME}. Default: now."))
         .query::<String>("cursor", "The `next` of the previous page.")
         .page_limit(PAGE_LIMITS)
@@ -69,8 +72,12 @@ async fn search(
     let _permit = admin.begin_fan_out(FEATURE)?;
     // One more row shows whether there is another page.
     let sent = RecentQuery::Search(SearchQuery { limit: query.limit + 1, ..query.clone() });
-    let mut replies =
-        admin.fan_out::<SearchReply>(admin.edge_nodes(), StreamPurpose::Requests(Only(())), &sent, SEARCH_TIMEOUT);
+    let mut replies = admin.fan_out::<SearchReply>(
+        admin.edge_nodes(),
+        StreamPurpose::Requests(Only(())),
+        &sent,
+        SEARCH_TIMEOUT,
+    );
     let mut response = empty_response(&query);
     while let Some((edge, reply)) = replies.next().await {
         merge(&mut response, edge, reply, query.limit);
@@ -84,7 +91,8 @@ fn parse_query(pairs: Vec<(String, String)>, reach: &Reach, now: WallMs) -> Resu
     let text = params.take::<String>("q")?.unwrap_or_default();
     let filter = RequestFilter::parse(&text, |name| usage::user(name).map(|hash| hash.to_string()))
         .map_err(|why| AdminError::bad_request(format!("q: {why}")))?;
-    let (from, to) = (take_time(&mut params, "from", now)?, take_time(&mut params, "to", now)?.unwrap_or(now));
+    let (from, to) =
+        (take_time(&mut params, "from", now)?, take_time(&mut params, "to", now)?.unwrap_or(now));
     let from = from.unwrap_or_else(|| WallMs::from_millis(to.as_millis().saturating_sub(DEFAULT_RANGE_MS)));
     let (limit, before) = (params.page_limit()?, params.take::<SearchCursor>("cursor")?);
     params.finish()?;
@@ -97,7 +105,11 @@ fn parse_query(pairs: Vec<(String, String)>, reach: &Reach, now: WallMs) -> Resu
     Ok(SearchQuery { filter, tenants: tenant_scope(reach), from, to, before, limit })
 }
 
-fn take_time(params: &mut QueryReader, name: &'static str, now: WallMs) -> Result<Option<WallMs>, AdminError> {
+fn take_time(
+    params: &mut QueryReader,
+    name: &'static str,
+    now: WallMs,
+) -> Result<Option<WallMs>, AdminError> {
     let parse = |text: String| match text.parse::<u64>() {
         Ok(ms) => Ok(WallMs::from_millis(ms)),
         Err(_not_a_number) => usage::parse_time(&text, now),
@@ -143,7 +155,11 @@ fn merge(response: &mut api::RequestsResponse, edge: NodeAddr, reply: Option<Sea
         response.kept_from = response.kept_from.max(Some(reply.kept_from));
     }
     if reply.withheld > 0 {
-        response.withheld.push(api::WithheldRequests { node: edge.name, region: edge.region, count: reply.withheld });
+        response.withheld.push(api::WithheldRequests {
+            node: edge.name,
+            region: edge.region,
+            count: reply.withheld,
+        });
     }
 }
 
@@ -152,7 +168,8 @@ fn finish(response: &mut api::RequestsResponse, reach: &Reach, limit: usize) {
     if response.requests.len() > limit {
         response.requests.truncate(limit);
         let last = response.requests.last();
-        let cursor = last.and_then(|row| Some(SearchCursor { ended: row.ended, request: row.request.parse().ok()? }));
+        let cursor =
+            last.and_then(|row| Some(SearchCursor { ended: row.ended, request: row.request.parse().ok()? }));
         response.next = cursor.map(|cursor| cursor.to_string());
     }
     if *reach != Reach::Mesh {
@@ -190,7 +207,9 @@ mod tests {
         let range = |pairs| parse(pairs, &Reach::Mesh).map(|query| query.to.since(query.from).as_secs());
         assert_eq!(range(&[]), Ok(3_600));
         assert_eq!(range(&[("from", "15m"), ("to", "1699999940000")]), Ok(14 * 60));
-        for (name, value) in [("from", "soon"), ("from", "1700000000001"), ("cursor", "7"), ("q", "colour:red")] {
+        for (name, value) in
+            [("from", "soon"), ("from", "1700000000001"), ("cursor", "7"), ("q", "colour:red")]
+        {
             let error = parse(&[(name, value)], &Reach::Mesh).unwrap_err();
             assert!(error.starts_with(&format!("{name}: ")), "{error}");
         }
@@ -210,11 +229,21 @@ mod tests {
         let reply = |ends: &[u64], withheld| {
             let row = |end: &u64| RequestRow {
                 provider: "p".parse().ok(),
-                ..RequestRow::new(RequestId((*end).into()), WallMs::from_millis(*end), edge("e").name, edge("e").region)
+                ..RequestRow::new(
+                    RequestId((*end).into()),
+                    WallMs::from_millis(*end),
+                    edge("e").name,
+                    edge("e").region,
+                )
             };
             let mut histogram = query.empty_histogram();
             histogram[0].failed = ends.len() as u64;
-            Some(SearchReply { rows: ends.iter().map(row).collect(), histogram, withheld, ..SearchReply::default() })
+            Some(SearchReply {
+                rows: ends.iter().map(row).collect(),
+                histogram,
+                withheld,
+                ..SearchReply::default()
+            })
         };
         let mut response = empty_response(&query);
         merge(&mut response, edge("a"), reply(&[9, 4, 1], 0), 3);
@@ -222,7 +251,8 @@ mod tests {
         merge(&mut response, edge("c"), reply(&[7, 2], 5), 3);
         finish(&mut response, &acme(), 3);
 
-        let rows: Vec<_> = response.requests.iter().map(|row| (row.ended.as_millis(), row.provider.is_some())).collect();
+        let rows: Vec<_> =
+            response.requests.iter().map(|row| (row.ended.as_millis(), row.provider.is_some())).collect();
         assert_eq!(rows, [(9, false), (7, false), (4, false)]);
         assert_eq!(response.next, Some(format!("4.{}", RequestId(4))));
         assert_eq!((response.histogram[0].failed, response.unresponsive), (5, vec![edge("b").name]));

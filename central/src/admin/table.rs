@@ -4,8 +4,8 @@ use central_core::access::Permission::{
     Administer, ChangeConfig, CorrectLedger, Operate, ReadConfig, ReadMesh, ReadUsage,
 };
 
+use super::requests::request_id_schema;
 use super::routes::Routes;
-use super::signature::SchemaSource;
 use super::{
     MAX_FILES_BODY_BYTES, backup, catalog, credit, edit, members, reads, refusals, regions, route,
     verification,
@@ -124,16 +124,14 @@ fn ledger_routes(routes: &mut Routes) {
 }
 
 fn diagnostic_routes(routes: &mut Routes) {
-    let request_id =
-        || SchemaSource::Literal(serde_json::json!({"type": "string", "pattern": "^req_[0-9a-fA-F]{32}$"}));
     routes
         .get("/v1/refusals/{request}", refusals::refusal, ReadUsage)
         .describe("get_refusal", "Explains why an edge refused a request; 404 if no edge remembers it.")
-        .path_params = vec![request_id()];
+        .path_params = vec![request_id_schema()];
     routes
         .get("/v1/failures/{request}", refusals::failure, ReadUsage)
         .describe("get_failure", "Returns a request's record in the edges' failure logs; needs no majority.")
-        .path_params = vec![request_id()];
+        .path_params = vec![request_id_schema()];
     routes
         .post(route::EXPLAIN_PATH, route::explain, ReadConfig)
         .describe("explain_route", "Explains how an edge would route a request; 409 below format level 2.");

@@ -1,7 +1,9 @@
-//! The tenant filter of the records that edges keep: refusals, failures and explanations of routing.
+//! The tenant filter of the records that edges keep: recent requests, refusals, failures and explanations of routing.
 
 use central_core::access::{Reach, is_visible_id, is_visible_name};
 use serde_json::{Map, Value};
+use telemetry::failures::FailureRecord;
+use telemetry::recent::FindReply;
 use wire::catalog::{Catalog, ObjectId};
 use wire::refusal::RefusalRecord;
 
@@ -33,25 +35,43 @@ pub(super) fn filter_search(reach: &Reach, catalog: &Catalog, mut search: Refusa
     if *reach == Reach::Mesh {
         return search;
     }
-    let hide_budgets = |refusal: &mut RefusalRecord| {
-        refusal
-            .budgets
-            .retain(|budget| is_visible_id(reach, catalog, &ObjectId::Budget(budget.name.clone())));
-    };
     search.found = search.found.filter(|(_edge, refusal)| reach.includes(&refusal.tenant));
     search.failure =
         search.failure.filter(|failure| failure.tenant.as_ref().is_some_and(|of| reach.includes(of)));
     if let Some((_edge, refusal)) = &mut search.found {
-        hide_budgets(refusal);
+        filter_refusal(reach, catalog, refusal);
     }
     if let Some(failure) = &mut search.failure {
-        failure.refusal.iter_mut().for_each(hide_budgets);
-        for attempt in &mut failure.attempts {
-            attempt.upstream.clear();
-            (attempt.provider_key, attempt.message, attempt.request_id) = (None, None, None);
-        }
+        filter_failure(reach, catalog, failure);
     }
     search
+}
+
+/// Removes the same from an edge's reply about one request. The edge has left out other tenants' requests.
+pub(super) fn filter_found(reach: &Reach, catalog: &Catalog, reply: &mut FindReply) {
+    if *reach == Reach::Mesh {
+        return;
+    }
+    reply.refusal.iter_mut().for_each(|refusal| filter_refusal(reach, catalog, refusal));
+    reply.failure.iter_mut().for_each(|failure| filter_failure(reach, catalog, failure));
+    let Some((_row, timeline)) = &mut reply.recent else { return };
+    timeline.holds.retain(|hold| is_visible_id(reach, catalog, &ObjectId::Budget(hold.budget.clone())));
+    timeline.decision.iter_mut().for_each(|decision| filter_explanation(reach, catalog, decision));
+    for hop in timeline.attempts.iter_mut().flat_map(|attempt| &mut attempt.hops) {
+        (hop.upstream, hop.provider_key, hop.message, hop.request_id) = (None, None, None, None);
+    }
+}
+
+fn filter_refusal(reach: &Reach, catalog: &Catalog, refusal: &mut RefusalRecord) {
+    refusal.budgets.retain(|budget| is_visible_id(reach, catalog, &ObjectId::Budget(budget.name.clone())));
+}
+
+fn filter_failure(reach: &Reach, catalog: &Catalog, failure: &mut FailureRecord) {
+    failure.refusal.iter_mut().for_each(|refusal| filter_refusal(reach, catalog, refusal));
+    for attempt in &mut failure.attempts {
+        attempt.upstream.clear();
+        (attempt.provider_key, attempt.message, attempt.request_id) = (None, None, None);
+    }
 }
 
 /// Removes from an explanation what a tenant's members may not see.
@@ -85,7 +105,8 @@ mod tests {
     use base::{KeyHash, RequestId, WallMs};
     use central_core::yaml::{self, SourceFile};
     use serde_json::json;
-    use telemetry::failures::{FailureAttempt, FailureRecord};
+    use telemetry::failures::FailureAttempt;
+    use telemetry::recent::RequestRow;
     use wire::catalog::Change;
 
     use super::*;
@@ -140,6 +161,35 @@ budgets:
             (own.status, own.upstream.as_str(), own.provider_key, own.message),
             (Some(429), "", None, None)
         );
+    }
+
+    #[test]
+    fn a_timeline_shows_a_tenant_no_upstream_and_no_budget_of_the_mesh() {
+        let hold = |budget| json!({"budget": budget, "unit": "tokens", "held": 2, "charged": 1});
+        let hop = json!({
+            "node": "c1", "upstream": "hidden", "provider_key": "hidden", "message": "hidden", "request_id": "hidden",
+            "status": 429, "start_us": 0, "connected_us": 0, "end_us": 1,
+        });
+        let timeline = json!({
+            "attempts": [{"model": "m", "served_by": "relay:c1", "start_us": 0, "end_us": 1, "hops": [hop]}],
+            "decision": {"route": "m", "choices": [{"provider": "hidden"}], "budgets": [{"budget": "shared"}]},
+            "holds": [hold("own"), hold("shared")],
+        });
+        let row =
+            RequestRow::new(RequestId(1), WallMs::default(), "e1".parse().unwrap(), "eu".parse().unwrap());
+        let whole = FindReply {
+            recent: Some((row, serde_json::from_value(timeline).unwrap())),
+            ..FindReply::default()
+        };
+        let shown = |reach: &Reach| {
+            let mut reply = whole.clone();
+            filter_found(reach, &catalog(), &mut reply);
+            reply
+        };
+        assert_eq!(shown(&Reach::Mesh), whole);
+        let own = serde_json::to_string(&shown(&of("acme"))).unwrap();
+        assert!(own.contains("429") && own.contains("own"), "{own}");
+        assert!(!own.contains("hidden") && !own.contains("shared"), "{own}");
     }
 
     #[test]

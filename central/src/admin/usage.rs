@@ -308,14 +308,14 @@ fn start(number: &str, ms: u64) -> String {
 }
 
 /// Removes from a receipt what a tenant's members may not see.
-fn visible(reach: &Reach, mut row: api::ReceiptRow) -> api::ReceiptRow {
+pub(super) fn visible(reach: &Reach, mut row: api::ReceiptRow) -> api::ReceiptRow {
     if *reach != Reach::Mesh {
         row.values.extend(MESH_DIMENSIONS.map(|hidden| (hidden, None)));
     }
     row
 }
 
-fn receipt_row(edge: Name, receipt: Receipt) -> api::ReceiptRow {
+pub(super) fn receipt_row(edge: Name, receipt: Receipt) -> api::ReceiptRow {
     let dimensions = Dimensions::of(&receipt);
     let own_fields =
         [Dimension::RequestedModel, Dimension::User, Dimension::Rule, Dimension::Rollout, Dimension::Arm];

@@ -23,6 +23,7 @@ mod prices;
 mod probe;
 pub(crate) mod regions;
 pub(crate) mod registration;
+pub(crate) mod requests;
 pub(crate) mod rollout;
 pub(crate) mod route;
 mod serve;
@@ -226,6 +227,16 @@ pub(crate) enum Command {
     Route {
         #[command(subcommand)]
         command: route::RouteCommand,
+    },
+    /// Search the edges' recent requests, and show one request's timeline
+    Requests {
+        #[command(subcommand)]
+        command: requests::RequestsCommand,
+    },
+    /// Record one tenant's raw upstream exchanges for a limited time
+    Capture {
+        #[command(subcommand)]
+        command: requests::CaptureCommand,
     },
     /// Show what happened to a request: its receipt, its refusal or its failed attempts
     Explain(Explain),

@@ -41,7 +41,18 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Usage and budgets", &["usage", "receipts", "budgets", "leases", "ledger", "bills", "prices"]),
     (
         "Troubleshooting",
-        &["doctor", "probe", "explain", "explain-refusal", "route", "config", "models", "dialects"],
+        &[
+            "doctor",
+            "probe",
+            "requests",
+            "explain",
+            "explain-refusal",
+            "capture",
+            "route",
+            "config",
+            "models",
+            "dialects",
+        ],
     ),
     (
         "Regions and traffic",

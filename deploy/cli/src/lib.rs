@@ -106,6 +106,8 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Bills { command } => commands::bills(&command),
         Command::Receipts(options) => commands::receipts(&options),
         Command::Route { command } => commands::route::run(command),
+        Command::Requests { command } => commands::requests::run(&command),
+        Command::Capture { command } => commands::capture::run(&command),
         Command::Explain(arguments) => commands::explain::run(&arguments),
         Command::ExplainRefusal { request, report } => commands::explain_refusal(request, &report),
         Command::Audit { command } => commands::audit::run(&command),

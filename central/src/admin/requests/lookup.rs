@@ -59,7 +59,8 @@ pub(super) async fn show(
     let (logged_message, logged_attempts) =
         failure.map(|failure| (failure.message, failure.attempts)).unwrap_or_default();
     let timeline = recent.map(|(_row, timeline)| timeline);
-    let receipt_row = |(edge, receipt): (Name, Receipt)| usage::visible(&reach, usage::receipt_row(edge, receipt));
+    let receipt_row =
+        |(edge, receipt): (Name, Receipt)| usage::visible(&reach, usage::receipt_row(edge, receipt));
     Ok(Json(api::RequestResponse {
         summary: summary::sentence(&row, timeline.as_ref()),
         source,
@@ -75,10 +76,15 @@ pub(super) async fn show(
 }
 
 /// The receipts in this node's store, without asking a majority; `None` if the store cannot be read.
-async fn read_receipts(admin: &AdminState, request: RequestId, reach: &Reach) -> Option<Vec<(Name, Receipt)>> {
+async fn read_receipts(
+    admin: &AdminState,
+    request: RequestId,
+    reach: &Reach,
+) -> Option<Vec<(Name, Receipt)>> {
     // A store that cannot be written can still have the receipts.
     drop(admin.usage.flush(None).await);
-    let mut receipts = admin.usage.query_now(move |view| view.receipts_of(request, MAX_RECEIPTS)).await.ok()?;
+    let mut receipts =
+        admin.usage.query_now(move |view| view.receipts_of(request, MAX_RECEIPTS)).await.ok()?;
     receipts.retain(|(_edge, receipt)| reach.includes(&receipt.tenant));
     Some(receipts)
 }
@@ -95,7 +101,8 @@ async fn ask_edges(
     let reads_failure_log =
         own.is_none_or(|(_edge, receipt)| receipt.outcome != Outcome::Complete || receipt.attempts > 1);
     let query = RecentQuery::Find(FindQuery { request, tenants: tenant_scope(reach), reads_failure_log });
-    let mut replies = admin.fan_out::<FindReply>(edges, StreamPurpose::Requests(Only(())), &query, FIND_TIMEOUT);
+    let mut replies =
+        admin.fan_out::<FindReply>(edges, StreamPurpose::Requests(Only(())), &query, FIND_TIMEOUT);
     let mut search = EdgeSearch::default();
     while let Some((edge, reply)) = replies.next().await {
         match reply {
@@ -136,7 +143,12 @@ fn logged_row(failure: &FailureRecord, billed: Option<RequestRow>) -> Option<Req
             code: failure.code.clone(),
             attempts: u16::try_from(failure.attempts.len()).unwrap_or(u16::MAX),
             marks: Vec::from_iter(failure.message.is_some().then_some(RequestMark::Refused)),
-            ..RequestRow::new(failure.request.parse().ok()?, failure.at, failure.edge.clone(), failure.region.clone())
+            ..RequestRow::new(
+                failure.request.parse().ok()?,
+                failure.at,
+                failure.edge.clone(),
+                failure.region.clone(),
+            )
         },
     };
     row.status = Some(failure.status).filter(|status| *status != 0);
@@ -150,20 +162,26 @@ fn notice(source: RequestSource, search: &EdgeSearch, has_receipts: bool) -> Opt
         (RequestSource::FailureLog, ..) => {
             Some("The edge has no timeline of this request, so this comes from its failure log.".to_owned())
         }
-        (RequestSource::Receipt, Some(edge), _) => Some(format!("Only the receipt is shown: {}.", withheld(edge))),
+        (RequestSource::Receipt, Some(edge), _) => {
+            Some(format!("Only the receipt is shown: {}.", withheld(edge)))
+        }
         (RequestSource::Receipt, None, Some(edge)) => {
             Some(format!("Only the receipt is shown, because {edge} did not respond."))
         }
-        (RequestSource::Receipt, None, None) => {
-            Some("Only the receipt is shown: this request was not sampled, or its edge no longer keeps it.".to_owned())
-        }
+        (RequestSource::Receipt, None, None) => Some(
+            "Only the receipt is shown: this request was not sampled, or its edge no longer keeps it."
+                .to_owned(),
+        ),
     };
     let unread = (!has_receipts).then(|| "The receipts cannot be read at this node.".to_owned());
     missing.into_iter().chain(unread).reduce(|one, other| format!("{one} {other}"))
 }
 
 fn withheld(edge: &NodeAddr) -> String {
-    format!("data residency keeps the request's record from this node's region; ask a central node in {}", edge.region)
+    format!(
+        "data residency keeps the request's record from this node's region; ask a central node in {}",
+        edge.region
+    )
 }
 
 fn not_found(request: RequestId, search: &EdgeSearch, has_receipts: bool) -> AdminError {
@@ -173,7 +191,9 @@ fn not_found(request: RequestId, search: &EdgeSearch, has_receipts: bool) -> Adm
     if !search.unresponsive.is_empty() {
         let names: Vec<_> = search.unresponsive.iter().map(Name::as_str).collect();
         let names = names.join(", ");
-        return AdminError::unavailable(format!("{request} was not found, but these edges did not respond: {names}"));
+        return AdminError::unavailable(format!(
+            "{request} was not found, but these edges did not respond: {names}"
+        ));
     }
     if !has_receipts {
         return AdminError::unavailable(format!("no edge knows {request}, and the receipts cannot be read"));

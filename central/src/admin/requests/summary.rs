@@ -17,8 +17,10 @@ fn outcome(row: &RequestRow, timeline: Option<&RequestTimeline>) -> String {
             format!("Answered in {} with a stored response{code}", row.region)
         }
         _any if row.marks.contains(&RequestMark::Refused) => {
-            let budget = timeline.and_then(|one| one.budget.as_ref()).map(|name| format!(" by the budget {name}"));
-            let limit = timeline.and_then(|one| one.limit.as_ref()).map(|name| format!(" by the limit {name}"));
+            let budget =
+                timeline.and_then(|one| one.budget.as_ref()).map(|name| format!(" by the budget {name}"));
+            let limit =
+                timeline.and_then(|one| one.limit.as_ref()).map(|name| format!(" by the limit {name}"));
             format!("Refused in {}{}{code}", row.region, budget.or(limit).unwrap_or_default())
         }
         Outcome::Complete => format!("Served {}{}", place(row), earlier_failures(row, timeline)),
@@ -42,7 +44,8 @@ fn place(row: &RequestRow) -> String {
 
 fn earlier_failures(row: &RequestRow, timeline: Option<&RequestTimeline>) -> String {
     let mut hops = timeline.into_iter().flat_map(|one| &one.attempts).flat_map(|attempt| &attempt.hops);
-    let cause = hops.find_map(|hop| Some(format!(" ({} at {})", hop.code.as_ref()?, hop.node))).unwrap_or_default();
+    let cause =
+        hops.find_map(|hop| Some(format!(" ({} at {})", hop.code.as_ref()?, hop.node))).unwrap_or_default();
     match row.attempts.saturating_sub(1) {
         0 => String::new(),
         1 => format!(" after a failed attempt{cause}"),
@@ -66,7 +69,8 @@ mod tests {
 
     #[test]
     fn the_sentence_gives_the_place_the_cause_the_first_byte_and_the_cost() {
-        let blank = RequestRow::new(RequestId(1), WallMs::default(), "e".parse().unwrap(), "eu".parse().unwrap());
+        let blank =
+            RequestRow::new(RequestId(1), WallMs::default(), "e".parse().unwrap(), "eu".parse().unwrap());
         let served = RequestRow {
             outcome: Outcome::Complete,
             served_by: Some("peer:us".to_owned()),
@@ -75,7 +79,10 @@ mod tests {
             cost: Some(NanoUsd(3_100_000)),
             ..blank.clone()
         };
-        assert_eq!(sentence(&served, None), "Served in us after a failed attempt; 412 ms to first byte; $0.0031");
+        assert_eq!(
+            sentence(&served, None),
+            "Served in us after a failed attempt; 412 ms to first byte; $0.0031"
+        );
 
         let code = Some("budget_exceeded".to_owned());
         let refused = RequestRow { marks: vec![RequestMark::Refused], code, cost: Some(NanoUsd(0)), ..blank };

@@ -50,7 +50,9 @@ pub(crate) fn run(command: &CaptureCommand) -> CliResult {
                 print(&response, report, || response.exchanges.iter().for_each(print_exchange))?;
                 if response.exchanges.is_empty() {
                     let why = format!("no exchange of {request} can be read from capture {id}");
-                    return Err(CliError::new(ExitReason::Refused, why).hint("an exchange appears once it has ended"));
+                    return Err(
+                        CliError::new(ExitReason::Refused, why).hint("an exchange appears once it has ended")
+                    );
                 }
                 Ok(())
             })
@@ -74,7 +76,12 @@ async fn start(admin: &AdminClient, options: &StartCaptureArgs) -> CliResult {
     let CaptureRow { spec, nodes } = &response.capture;
     print(&response, &options.report, || {
         out::line(&spec.id);
-        out::stderr_line(format_args!("Recording {} for {} s at {} nodes.", spec.tenant, spec.duration_s, nodes.len()));
+        out::stderr_line(format_args!(
+            "Recording {} for {} s at {} nodes.",
+            spec.tenant,
+            spec.duration_s,
+            nodes.len()
+        ));
     })
 }
 
@@ -106,7 +113,12 @@ fn print_captures(captures: &[CaptureRow]) {
             spec.reason.clone(),
             progress().map(|one| u64::from(one.exchanges)).sum::<u64>().to_string(),
             progress().map(|one| one.skipped).sum::<u64>().to_string(),
-            text(progress().map(|one| one.expires_in_s.div_ceil(60)).max().map(|minutes| format!("{minutes} min"))),
+            text(
+                progress()
+                    .map(|one| one.expires_in_s.div_ceil(60))
+                    .max()
+                    .map(|minutes| format!("{minutes} min")),
+            ),
         ]);
     }
     table.print(0);

@@ -168,7 +168,7 @@ fn receipt_summary(receipt: &ReceiptRow) -> Option<String> {
         .then(|| format!("{at}: at {edge} ({region}), a request from {tenant}/{app}, key {key}, {ended}"))
 }
 
-fn attempts_table(attempts: &[FailureAttempt]) -> out::Table {
+pub(super) fn attempts_table(attempts: &[FailureAttempt]) -> out::Table {
     let mut table = out::Table::new(&[
         "attempt",
         "node",

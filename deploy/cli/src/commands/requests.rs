@@ -48,10 +48,15 @@ async fn search(admin: &AdminClient, options: &SearchArgs) -> CliResult {
         out::stderr_line("hint: more requests match; raise --limit or narrow the search");
     }
     if found.sampled {
-        out::stderr_line("hint: edges sampled some of these requests; `portolan receipts` lists all that were admitted");
+        out::stderr_line(
+            "hint: edges sampled some of these requests; `portolan receipts` lists all that were admitted",
+        );
     }
     if let Some(from) = found.kept_from {
-        out::stderr_line(format_args!("hint: not every edge keeps requests from before {}", utc(from.as_millis())));
+        out::stderr_line(format_args!(
+            "hint: not every edge keeps requests from before {}",
+            utc(from.as_millis())
+        ));
     }
     Ok(())
 }
@@ -125,7 +130,11 @@ fn stages_table(row: &RequestRow, timeline: &RequestTimeline) -> Table {
     let waited = if timeline.waited_for_credit { "waited for credit" } else { "" };
     add("identity".to_owned(), String::new(), (Some(0), timeline.identified_us));
     add("body and routing".to_owned(), text(row.rule.as_ref()), (timeline.identified_us, timeline.routed_us));
-    add("admission".to_owned(), waited.to_owned(), (timeline.routed_us, timeline.admitted_us.or(row.total_us)));
+    add(
+        "admission".to_owned(),
+        waited.to_owned(),
+        (timeline.routed_us, timeline.admitted_us.or(row.total_us)),
+    );
     for (attempt, number) in timeline.attempts.iter().zip(1..) {
         let stage = format!("attempt {number}: {} ({})", attempt.model, attempt.served_by);
         add(stage, text(attempt.code.as_ref()), (Some(attempt.start_us), Some(attempt.end_us)));
