@@ -17,8 +17,11 @@ class Stream {
   async follow(url, stop) {
     while (!stop.aborted) {
       // A hidden tab gives its connection back: a browser has only six for a cleartext origin.
+      const started = Date.now();
       const error = document.hidden ? undefined : await this.read(url, stop).catch(ApiError.from);
       if (stop.aborted) return;
+      // Central ends each stream after some minutes, to check the session again.
+      if (!error && Date.now() - started > RETRY_MS) continue;
       this.state.value = { ...this.state.peek(), connected: false, error };
       await new Promise((resolve) => setTimeout(resolve, error && error.status >= 400 && error.status < 500 ? 10 * RETRY_MS : RETRY_MS));
     }

@@ -100,7 +100,7 @@ function link(a, b, points, clearance, height) {
   const [from, to] = a.x < b.x ? [a, b] : [b, a];
   const straight = { from, to, control: { x: (a.x + b.x) / 2, y: (a.y + b.y) / 2 } };
   const others = points.filter((point) => point !== a && point !== b);
-  const curves = [0.11, -0.07, 0.17, -0.13].map((bend) => shift(straight, bend * distance(a, b)));
+  const curves = [0.11, -0.07, -0.04, -0.13, 0.17].map((bend) => shift(straight, bend * distance(a, b)));
   /** @param {Point} point */
   const cost = (point) => others.reduce((sum, other) => sum + Math.max(0, clearance - distance(point, other)), Math.max(0, 20 - point.y, point.y - height + 20));
   return cheapest(curves, (curve) => samples(curve).reduce((sum, point) => sum + cost(point), 0));
@@ -115,10 +115,13 @@ function overlap(a, b) {
 /** @param {Point} point @param {number} radius @returns {Box} */
 const around = ({ x, y }, radius) => ({ x: x - radius, y: y - radius, width: 2 * radius, height: 2 * radius });
 
-/** Puts each label at the side of its disc where it covers least. @param {Point[]} points @param {Curve[]} curves @param {number} radius @param {Box} frame @param {{width: number, height: number}} size */
-function placeLabels(points, curves, radius, frame, size) {
-  const taken = points.map((point) => around(point, radius));
-  const lines = curves.flatMap(samples).map((point) => around(point, 3));
+/**
+ * Puts each label at the side of its disc where it covers least.
+ * @param {Point[]} points @param {Curve[]} curves @param {number} radius @param {Box} frame @param {{width: number, height: number}} size @param {Box[]} reserved
+ */
+function placeLabels(points, curves, radius, frame, size, reserved) {
+  const taken = [...reserved, ...points.map((point) => around(point, radius))];
+  const lines = curves.flatMap(samples).map((point) => around(point, 6));
   const sides = [[0, -1], [0, 1], [-1, 0], [1, 0], [-0.8, -0.9], [0.8, -0.9], [-0.8, 0.9], [0.8, 0.9]];
   return points.map(({ x, y }) => {
     const boxes = sides.map(([dx, dy]) => ({
@@ -128,7 +131,7 @@ function placeLabels(points, curves, radius, frame, size) {
     }));
     /** @param {Box} box @param {Box[]} others */
     const covered = (box, others) => others.reduce((sum, other) => sum + overlap(box, other), 0);
-    const best = cheapest(boxes, (box) => 10 * covered(box, taken) + covered(box, lines) + 12 * boxes.indexOf(box));
+    const best = cheapest(boxes, (box) => 10 * covered(box, taken) + 3 * covered(box, lines) + 12 * boxes.indexOf(box));
     taken.push(best);
     return best;
   });
@@ -153,14 +156,20 @@ export function layOut(places, providerCount, width, height) {
   const providers = placeProviders(providerCount, width, height);
   const [right, bottom] = !providers.length ? [0, 0] : narrow ? [0, 56] : [PROVIDER_COLUMN - 24, 0];
   const frame = { x: 6, y: 6, width: width - right - 12, height: height - bottom - 12 };
-  const [sideways, above, below] = narrow ? [34, 74, 34] : [118, 100, 70];
+  const [sideways, above, below] = narrow ? [34, 74, 44] : [118, 98, 62];
   const box = { x: frame.x + sideways, y: frame.y + above, width: frame.width - 2 * sideways, height: frame.height - above - below };
   const { projection, points } = placeRegions(places, box);
   separate(points, 2 * radius + 6, box);
   /** @type {Map<string, Curve>} */
   const curves = new Map();
-  points.forEach((a, i) => points.slice(0, i).forEach((b, j) => curves.set(pairKey(places[i].name, places[j].name), link(a, b, points, radius * 1.8, height))));
-  const labels = placeLabels(points, [...curves.values()], radius, frame, narrow ? { width: 92, height: 38 } : { width: 148, height: 48 });
-  const regions = new Map(places.map(({ name }, index) => [name, { centre: points[index], label: labels[index] }]));
-  return { width, height, narrow, radius, projection, regions, curves, providers };
+  points.forEach((a, i) => points.slice(0, i).forEach((b, j) => curves.set(pairKey(places[i].name, places[j].name), link(a, b, points, radius * 1.5, height))));
+  // Requests to providers meet at a junction, so that there is one line for each region and one for each provider.
+  const middle = providers.reduce((sum, one) => sum + one.y + one.height / 2, 0) / (providers.length || 1);
+  const junction = narrow ? { x: width / 2, y: height - 84 } : { x: width - PROVIDER_COLUMN - 64, y: middle };
+  const trunks = points.map((from) => ({ from, to: junction, control: narrow ? { x: junction.x, y: from.y * 0.4 + junction.y * 0.6 } : { x: from.x + (junction.x - from.x) * 0.12, y: junction.y } }));
+  const legend = narrow ? [] : [{ x: 0, y: height - 44, width: 520, height: 44 }];
+  const size = narrow ? { width: 98, height: 38 } : { width: 144, height: 48 };
+  const labels = placeLabels(points, [...curves.values(), ...(providers.length ? trunks : [])], radius, frame, size, legend);
+  const regions = new Map(places.map(({ name }, index) => [name, { centre: points[index], label: labels[index], trunk: trunks[index] }]));
+  return { width, height, narrow, radius, projection, regions, curves, providers, junction };
 }

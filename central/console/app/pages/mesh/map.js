@@ -53,40 +53,58 @@ function Links(view) {
   return view.scene.links.map((link) => {
     const key = pairKey(link.from, link.to);
     const curve = view.layout.curves.get(key);
-    const classes = ["map-link", link.cut && "cut", view.focus && (touches(view.focus, link) ? "focused" : "faded")].filter(Boolean).join(" ");
+    const classes = ["map-link", view.scene.links.length > LABELLED_LINKS && "quiet", link.cut && "cut", view.focus && (touches(view.focus, link) ? "focused" : "faded")].filter(Boolean).join(" ");
     return curve && html`<g key=${key} class=${classes} ...${focusOn(view, key)}><path d=${arc(curve)} /><path class="target" d=${arc(curve)} /></g>`;
   });
 }
 
-/** The path of a flow, from its source. Opposite flows run side by side. @param {View} view @param {Api.LiveFlow} flow @param {number} width */
-function flowPath({ layout, providers, scene }, flow, width) {
-  const from = layout.regions.get(flow.from)?.centre;
-  const box = providers.get(flow.to);
-  if (from && box) {
-    const [x, y] = layout.narrow ? [box.x + box.width / 2, box.y] : [box.x, box.y + box.height / 2];
-    const [dx, dy] = [x - from.x, y - from.y];
-    const controls = layout.narrow ? [from.x, from.y + dy * 0.6, x, y - dy * 0.5] : [from.x + dx * 0.08, from.y + dy * 0.8, x - dx * 0.6, y];
-    return `M${from.x},${from.y}C${controls} ${x},${y}`;
-  }
-  const curve = layout.curves.get(pairKey(flow.from, flow.to));
-  if (!curve) return null;
-  const directed = curve.from === from ? curve : { ...curve, from: curve.to, to: curve.from };
-  return arc(scene.flows.some((other) => other.from === flow.to && other.to === flow.from) ? shift(directed, width / 2 + 2) : directed);
+/** @typedef {{key: string, path: string, rate: number, failure_rate: number, faded: boolean, toProvider?: boolean}} Line */
+
+/** A line for each flow between regions, from its source. Opposite flows run side by side. @param {View} view @returns {Line[]} */
+function regionLines({ scene: { flows }, layout, focus }) {
+  return flows.flatMap((flow) => {
+    const curve = layout.curves.get(pairKey(flow.from, flow.to));
+    if (!curve) return [];
+    const directed = curve.from === layout.regions.get(flow.from)?.centre ? curve : { ...curve, from: curve.to, to: curve.from };
+    const path = arc(flows.some((other) => other.from === flow.to && other.to === flow.from) ? shift(directed, layout.narrow ? 3 : 7) : directed);
+    return [{ ...flow, key: `${flow.from} ${flow.to}`, path, faded: !!focus && !touches(focus, flow) }];
+  });
+}
+
+/** Lines from the regions to the junction, and from there to the providers. With a focus, they carry only its requests. @param {View} view @returns {Line[]} */
+function providerLines({ scene, layout: { regions, junction, narrow }, providers, focus }) {
+  const flows = scene.flows.filter((flow) => !regions.has(flow.to));
+  /** @param {string} key @param {string} path @returns {Line} */
+  const line = (key, path) => {
+    const own = flows.filter((flow) => touches(key, flow));
+    const focused = own.filter((flow) => touches(focus, flow));
+    /** @param {"rate" | "failure_rate"} figure */
+    const sum = (figure) => (focused.length ? focused : own).reduce((total, flow) => total + flow[figure], 0);
+    return { key, path, rate: sum("rate"), failure_rate: sum("failure_rate"), faded: !!focus && !focused.length, toProvider: true };
+  };
+  const { x, y } = junction;
+  /** @param {Box} box */
+  const branch = (box) => {
+    const end = narrow ? { x: box.x + box.width / 2, y: box.y } : { x: box.x, y: box.y + box.height / 2 };
+    const controls = narrow ? [x, (y + end.y) / 2, end.x, (y + end.y) / 2] : [(x + end.x) / 2, y, (x + end.x) / 2, end.y];
+    return `M${x},${y}C${controls} ${end.x},${end.y}`;
+  };
+  return [...[...regions].map(([name, { trunk }]) => line(name, arc(trunk))), ...[...providers].map(([site, box]) => line(site, branch(box)))];
 }
 
 /** @param {View} view */
 function Flows(view) {
-  const flows = view.scene.flows.filter((flow) => flow.from !== flow.to && flow.rate > 0).sort((a, b) => (a.to + a.from < b.to + b.from ? 1 : -1));
-  const top = Math.max(...flows.map((flow) => flow.rate));
-  return flows.map((flow) => {
-    const width = 1 + (view.layout.narrow ? 4 : 8) * (flow.rate / top);
-    const path = flowPath(view, flow, width);
-    const failing = (failureShare(flow) ?? 0) >= FAILING;
-    const classes = ["map-flow", view.providers.has(flow.to) && "to-provider", failing && "failing", view.focus && !touches(view.focus, flow) && "faded"];
-    return path && html`<g key="${flow.from} ${flow.to}" class=${classes.filter(Boolean).join(" ")} style=${{ "--width": `${width.toFixed(1)}px` }}>
-      <path class="band" d=${path} /><path class="dots" d=${path} />
+  const lines = [...providerLines(view), ...regionLines(view)].filter((line) => line.rate > 0);
+  const top = Math.max(...lines.map((line) => line.rate));
+  const { x, y } = view.layout.junction;
+  const drawn = lines.map((line) => {
+    const width = 1 + (view.layout.narrow ? 4 : 8) * (line.rate / top);
+    const classes = ["map-flow", line.toProvider && "to-provider", (failureShare(line) ?? 0) >= FAILING && "failing", line.faded && "faded"];
+    return html`<g key=${line.key} class=${classes.filter(Boolean).join(" ")} style=${{ "--width": `${width.toFixed(1)}px` }} data-flow=${line.key}>
+      <path class="band" d=${line.path} /><path class="dots" d=${line.path} />
     </g>`;
   });
+  return [drawn, lines.some((line) => line.toProvider) && html`<circle class="map-junction" cx=${x} cy=${y} r=${view.layout.narrow ? 4 : 6} />`];
 }
 
 /** A disc's area follows its rate, and its ring shows the load. @param {View} view */

@@ -57,7 +57,7 @@ export function FlowTable({ scene: { flows, totals } }) {
     { title: "Served by", cell: ({ from, to }) => html`${siteName(to)} <span class="muted small">${to === from ? "local" : to === siteName(to) ? "" : "provider"}</span>` },
     { title: "Relative rate", wide: true, width: "30%", cell: (flow) => html`<${Meter} value=${flow.rate / top} label="Relative to the busiest flow" />` },
     { title: "Requests/s", align: "right", cell: (flow) => fmt.rate(flow.rate) },
-    { title: "Failures", align: "right", cell: (flow) => fmt.percent(failureShare(flow)) },
+    { title: "Failures", align: "right", wide: true, cell: (flow) => fmt.percent(failureShare(flow)) },
   ];
   // In the order of names, so that rows keep their places while rates change.
   const rows = flows.slice(0, MAX_FLOWS).sort((a, b) => a.from.localeCompare(b.from) || Number(a.to.includes(":")) - Number(b.to.includes(":")) || a.to.localeCompare(b.to));
