@@ -41,6 +41,8 @@ pub struct MeshInfo {
     pub operator: PathBuf,
     /// The admin API of each central node.
     pub admin: Vec<String>,
+    /// The console's one-time link.
+    pub console: Option<String>,
     /// Every node.
     pub nodes: Vec<NodeInfo>,
     /// The demo model servers.
@@ -62,6 +64,8 @@ pub struct NodeInfo {
     pub url: Option<String>,
     /// Where callers reach it without TLS; edges only.
     pub plain: Option<String>,
+    /// The URL of its console; central nodes only.
+    pub console: Option<String>,
     /// Its log.
     pub log: PathBuf,
     /// Its configuration file.

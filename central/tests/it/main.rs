@@ -7,6 +7,7 @@
 mod acme;
 mod audit;
 mod configuration;
+mod console;
 mod inspect;
 mod levels;
 mod live;

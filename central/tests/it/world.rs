@@ -9,6 +9,7 @@ use bytes::Bytes;
 use central::acme::config::AcmeConfig;
 use central::api::ErrorResponse;
 use central::config::{CentralConfig, CentralMeshConfig, InitialMember};
+use central::console::ConsoleConfig;
 use central::node::{CentralNode, CentralNodeError};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
@@ -40,6 +41,7 @@ pub(crate) struct TestMesh {
     authority: IssuedCertificate,
     mesh: SocketAddr,
     admin: SocketAddr,
+    console: Option<SocketAddr>,
     stopper: StopHandle,
     running: Task<Result<(), CentralNodeError>>,
 }
@@ -124,10 +126,11 @@ impl TestMesh {
             }
         });
         let node = host.timeout(TEST_TIMEOUT, starting).await.unwrap();
-        let (mesh, admin) = (node.mesh_addr().unwrap(), node.admin_addr().unwrap());
+        let (mesh, admin, console) =
+            (node.mesh_addr().unwrap(), node.admin_addr().unwrap(), node.console_addr());
         let (stopper, stop) = StopHandle::new();
         let running = host.spawn("node", Box::pin(node.run_until(stop)));
-        Self { host, dir, authority, mesh, admin, stopper, running }
+        Self { host, dir, authority, mesh, admin, console, stopper, running }
     }
 
     pub(crate) async fn restart(self) -> Self {
@@ -135,6 +138,14 @@ impl TestMesh {
         stopper.stop();
         running.await.unwrap().unwrap();
         Self::run(host, dir, authority).await
+    }
+
+    pub(crate) async fn restart_with_console(self) -> Self {
+        let Self { host, dir, authority, stopper, running, .. } = self;
+        stopper.stop();
+        running.await.unwrap().unwrap();
+        Self::run_with(host, dir, authority, &|config| config.console = Some(ConsoleConfig::local(LOOPBACK)))
+            .await
     }
 
     pub(crate) async fn restart_with_acme(self, acme: AcmeConfig) -> Self {
@@ -261,6 +272,11 @@ impl TestMesh {
     /// Opens a TCP connection to the admin listener.
     pub(crate) async fn dial_admin(&self) -> ByteStream {
         self.host.connect("127.0.0.1", self.admin.port()).await.unwrap()
+    }
+
+    /// Opens a TCP connection to the console's listener.
+    pub(crate) async fn dial_console(&self) -> ByteStream {
+        self.host.connect("127.0.0.1", self.console.unwrap().port()).await.unwrap()
     }
 
     /// The certificate of the mesh's CA, in PEM.

@@ -86,13 +86,18 @@ async fn serve(
         ready = Box::pin(ready::wait(host, setup.layout, setup.mesh)) => ready,
     };
     let console = ready?;
-    summary::mesh_info(setup.layout, setup.mesh, children, &console)?;
+    summary::mesh_info(setup.layout, setup.mesh, children, console.as_deref())?;
     let _traffic = setup.traffic_rate.map(|rate| {
         out::line(format_args!("Sending about {rate} requests per second from four demo customers."));
         traffic::start(host, setup.layout, &setup.mesh.key, rate)
     });
     summary::print_next_steps(setup.layout, setup.mesh, children, setup.upstream, host.now().since(started));
-    summary::print_console(setup.layout, children, &console);
+    summary::print_console(setup.layout, children, console.as_deref());
+    // Scripts wait for this line, so it is the last.
+    out::line(format_args!(
+        "Logs and call records are in {}. Ctrl-C stops the mesh.",
+        setup.layout.home().display()
+    ));
     loop {
         tokio::select! {
             biased;

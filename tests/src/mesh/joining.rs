@@ -41,6 +41,7 @@ impl Mesh {
             pid: child.id(),
             url: None,
             plain: None,
+            console: None,
             log,
             config,
         });

@@ -5,6 +5,7 @@ mod budget;
 mod changes;
 mod compat;
 mod configuration;
+mod console;
 mod crashes;
 mod dialects;
 mod direct;

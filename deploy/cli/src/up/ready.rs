@@ -33,7 +33,7 @@ pub(super) async fn wait(
     host: &Host,
     layout: &LocalMeshLayout,
     generated: &GeneratedFiles,
-) -> Result<String, CliError> {
+) -> Result<Option<String>, CliError> {
     let credentials = NodeCredentials::load(host, &generated.operator).await.map_err(CliError::local)?;
     let nodes: Vec<String> = layout.centrals.iter().map(|central| central.admin.to_string()).collect();
     let admin = AdminClient::new(host, &nodes, &credentials)?;
@@ -49,7 +49,7 @@ pub(super) async fn wait(
             })
             .await;
         }
-        console_link(host, &admin).await
+        Ok(console_link(host, &admin).await)
     };
     host.timeout(READY_TIMEOUT, ready).await.unwrap_or_else(|_elapsed| {
         let message = format!("the mesh did not become ready within {} s", READY_TIMEOUT.as_secs());
@@ -93,11 +93,12 @@ async fn apply(
     }
 }
 
-async fn console_link(host: &Host, admin: &AdminClient) -> Result<String, CliError> {
+/// `None` for a saved mesh that is still at format level 1.
+async fn console_link(host: &Host, admin: &AdminClient) -> Option<String> {
     loop {
         match console::startup_link(admin).await {
             Err(failure) if failure.has_reason(ExitReason::Unreachable) => host.sleep(POLL_INTERVAL).await,
-            done => return done?.url.ok_or_else(|| CliError::local("central serves no console")),
+            done => return done.ok()?.url,
         }
     }
 }

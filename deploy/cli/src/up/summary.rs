@@ -18,7 +18,7 @@ pub(super) fn mesh_info(
     layout: &LocalMeshLayout,
     generated: &GeneratedFiles,
     children: &ChildProcesses,
-    console: &str,
+    console: Option<&str>,
 ) -> CliResult {
     let admin: Vec<String> = layout.centrals.iter().map(|central| central.admin.to_string()).collect();
     let mesh_info = json!({
@@ -133,15 +133,17 @@ pub(super) fn print_next_steps(
          {portolan} get --mesh {mesh}\n  {portolan} ledger check --mesh {mesh}\n"
     ));
     out::line(format_args!("Simulate a region outage:\n\n{}", outage_commands(layout, children).text(2)));
-    let home = layout.home().display();
-    out::line(format_args!("Logs and call records are in {home}. Ctrl-C stops the mesh."));
 }
 
-pub(super) fn print_console(layout: &LocalMeshLayout, children: &ChildProcesses, link: &str) {
+pub(super) fn print_console(layout: &LocalMeshLayout, children: &ChildProcesses, link: Option<&str>) {
     let (portolan, mesh) = (shell_quote(children.executable()), shell_quote(layout.home()));
-    out::line(format_args!(
-        "\nOpen the console:\n\n  {link}\n\nThe link {STARTUP_LINK_NOTE}. For another, run `{portolan} console --mesh {mesh}`."
-    ));
+    let command = format!("`{portolan} console --mesh {mesh}`");
+    match link {
+        Some(link) => out::line(format_args!(
+            "Open the console:\n\n  {link}\n\nThe link {STARTUP_LINK_NOTE}. For another, run {command}."
+        )),
+        None => out::line(format_args!("For a link to the console, run {command}.")),
+    }
 }
 
 /// For each region, the commands that pause and resume all its processes.
