@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the configuration and the commands of docs/sign-in.md against oidc-provider; only the addresses and the group differ.
-# It also renews a session, rotates the provider's signing key, and stops the provider.
+# It also signs in to the console, renews a session, rotates the provider's signing key, and stops the provider.
 # shellcheck source=tests/real/peers/lib.sh
 source "$(dirname "$0")/peers/lib.sh"
 # shellcheck source=tests/real/peers/oidc.sh
@@ -72,6 +72,7 @@ is_refused() { fails_with 5 'missing or not valid' with_token "$1" whoami; }
 provider() { isolated curl -sS --noproxy '*' "$issuer/token" "$@"; }
 refresh() { provider -d "client_id=portolan-cli&grant_type=refresh_token&refresh_token=$1"; }
 is_audited() { [[ $(portolan audit list --category sign_in --mesh data --json) == *"$1"* ]]; }
+at_console() { isolated python3 "$PEERS/oidc/approve.py" "$(jq -r '.console | split("#")[0]' data/mesh.json)v1/console/oidc/start" "$1"; }
 key_id() { jq -rR 'split(".")[0] | gsub("-"; "+") | gsub("_"; "/") | @base64d | fromjson | .kid' <<<"$1"; }
 
 start_oidc "$oidc_port"
@@ -88,6 +89,8 @@ check "the page's commands sign in" sign_in ann run_block 'portolan login prod'
 check "the user's group makes it an admin" is_user ann '["admin"]'
 check "only the user can read the session" test "$(stat -c %a "$contexts")" = 600
 check "a streamed response works with a session" portolan backup signed-in.backup
+check "the user signs in to the console" test "$(at_console ann | jq -r .name)" = user:corp:ann
+check "a user without a role does not" fails_with 1 'has%20no%20role' at_console bob
 check "the page's token commands work" run_block 'admin-tokens create'
 check "the revoked token is refused" is_refused "$(cat dashboards.token)"
 check "a client's token is refused" is_refused \

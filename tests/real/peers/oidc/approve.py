@@ -1,4 +1,7 @@
-"""Plays the user of a device flow at provider.mjs: approve.py LINK NAME submits each page's form until none is left."""
+"""Plays the user of a sign-in at provider.mjs: approve.py LINK NAME submits each page's form until none is left.
+
+If the sign-in ends at a console, it prints the response to `GET /v1/me` there.
+"""
 
 import sys
 from html.parser import HTMLParser
@@ -32,6 +35,10 @@ def main() -> None:
         with browser.open(url, body, timeout=10) as response:
             page, location = response.read().decode(), response.url
         if "Sign-in Success" in page:
+            return
+        if location.endswith("#/"):
+            with browser.open(urljoin(location, "v1/me"), timeout=10) as response:
+                sys.stdout.write(response.read().decode())
             return
         form = FirstForm()
         form.feed(page)

@@ -3,7 +3,7 @@
 // Each start signs with the first key of KEYS_FILE and publishes all of them. A missing file gets a new key.
 // `node provider.mjs --rotate KEYS_FILE` puts a new key first. Every request is logged as a line.
 //
-// Clients: `search` (secret `search-secret`; client credentials) and `portolan-cli` (public; device flow).
+// Clients: `search` (secret `search-secret`; client credentials) and `portolan-cli` (public; device flow, and the code flow for a console on loopback).
 // Any login name and password are accepted. The user NAME is in the groups `staff` and `NAME-team`.
 import { generateKeyPairSync, randomUUID } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
@@ -35,9 +35,11 @@ const provider = new Provider(`http://127.0.0.1:${port}`, {
     {
       client_id: "portolan-cli",
       token_endpoint_auth_method: "none",
-      grant_types: ["urn:ietf:params:oauth:grant-type:device_code", "refresh_token"],
-      response_types: [],
-      redirect_uris: [],
+      // A native client's redirect to loopback may have any port.
+      application_type: "native",
+      grant_types: ["urn:ietf:params:oauth:grant-type:device_code", "refresh_token", "authorization_code"],
+      response_types: ["code"],
+      redirect_uris: ["http://127.0.0.1/v1/console/oidc/callback"],
     },
   ],
   findAccount: (_context, name) => ({ accountId: name, claims: () => ({ sub: name }) }),
