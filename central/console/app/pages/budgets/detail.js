@@ -1,0 +1,101 @@
+// One budget: its window, the credit at each edge, and its actions.
+import { html, useState } from "../../vendor.js";
+import { fmt, href, isOperator, path, useApi } from "../../lib.js";
+import { Age, Button, Drawer, Facts, Loaded, Notice, Section, Status, Table } from "../../ui.js";
+import { DeleteDialog, FilesNotice, isInFiles } from "../tenants/objects.js";
+import { amount, figure } from "./amounts.js";
+import { BudgetBar, BudgetLegend, Outlook, Reset, limitText } from "./bar.js";
+import { ChangeLimit, Correction, isChangeable } from "./forms.js";
+
+const WEEK_MS = 7 * 86_400_000;
+
+/** The filters of the usage that a budget pays for; undefined if none select exactly that. @param {Api.ConfigBudget} budget */
+function usageFilters({ tenant, app, key, scenario, model, provider }) {
+  return model || provider ? undefined : { tenant, app, key, scenario };
+}
+
+/** A lifetime budget has no window to average over, so its rate is that of the last week. @param {Api.ConfigBudget} budget */
+function useWeeklyRate(budget) {
+  const filters = usageFilters(budget);
+  /** @type {Resource<Api.SpendReport>} */
+  const week = useApi(filters && budget.window === "total" ? "/v1/spend" : null, { ...filters, since: "7d", limit: 1 });
+  if (!week.data) return undefined;
+  const { cost, calls, input, output } = week.data.total;
+  return Number({ usd: cost, requests: calls, tokens: Number(input) + Number(output), input_tokens: input, output_tokens: output }[budget.unit]) / WEEK_MS;
+}
+
+/** @param {{account: Api.BudgetAccount}} props */
+function Holders({ account: { holders, unit } }) {
+  /** @type {Column<Api.BudgetHolder>[]} */
+  const columns = [
+    { title: "Edge", cell: (holder) => holder.edge },
+    { title: "Lease", cell: ({ lives, life }) => html`<${Status} tone=${lives ? "ok" : "warn"}>${lives ? "Active" : `Incarnation ${life} has ended`}<//>` },
+    { title: "Granted", align: "right", cell: (holder) => figure(holder.granted, unit) },
+    { title: "Held", align: "right", cell: (holder) => figure(holder.held, unit) },
+  ];
+  return html`<${Section} title="Credit at edges" hint="Leased ahead, so that edges admit requests without asking central.">
+    <${Table} label="Credit at edges" columns=${columns} rows=${holders} empty="No edge holds credit now" />
+  <//>`;
+}
+
+/** @param {{account: Api.BudgetAccount, budget: Api.ConfigBudget, perMs?: number}} props */
+function Balance({ account, budget, perMs }) {
+  const { unit, tenant } = account;
+  const filters = usageFilters(budget);
+  const period = account.since ? { from: account.since, to: account.until } : { range: "30d" };
+  const basis = perMs === undefined ? account.since > 0 && "at this window's average rate" : "at the last 7 days' rate";
+  const thresholds = budget.thresholds?.map((threshold) => `${threshold.do} at ${fmt.percent(Number(threshold.at))}`).join(", ");
+  return html`<div class="stack tight">
+      <div class="budget-headline"><b>${figure(account.spent, unit)}</b> <span class="muted">of ${limitText(account)}</span></div>
+      <${BudgetBar} account=${account} large /><${BudgetLegend} />
+    </div>
+    <${Facts}
+      items=${[
+        ["Outlook", html`<${Outlook} account=${account} perMs=${perMs} /> ${basis && html`<span class="muted small">${basis}</span>`}`],
+        ["Free", amount(account.remaining, unit)],
+        ["Held by edges", amount(account.held, unit)],
+        account.debt > 0 && ["Debt", `${amount(account.debt, unit)}, included in the spending`],
+        account.written_off > 0 && ["Written off", amount(account.written_off, unit)],
+        Number(account.corrected) !== 0 && ["Corrections", amount(account.corrected, unit)],
+        ["Resets", html`<${Reset} account=${account} />${account.until && html` <span class="muted small">${fmt.dateTime(account.until)}</span>`}`],
+        ["When it is spent", account.soft ? "Requests are served, and recorded as debt" : "Requests are refused"],
+        thresholds && ["Thresholds", thresholds],
+        tenant && ["Tenant", html`<a href=${href(["tenants", tenant])}>${tenant}</a>`],
+        filters && ["Usage", html`<a href=${href("spend", { ...filters, ...period, by: "model" })}>Spend by model</a>`],
+      ]}
+    />`;
+}
+
+/** @param {{budget: Api.ConfigBudget, onClose: () => void}} props */
+function Budget({ budget, onClose }) {
+  /** @type {Resource<Api.BudgetsResponse>} */
+  const page = useApi("/v1/budgets", { prefix: budget.name, limit: 1 }, { every: 2000 });
+  const [dialog, setDialog] = useState("");
+  const perMs = useWeeklyRate(budget);
+  const close = () => setDialog("");
+  const editable = !isInFiles(budget) && isChangeable(budget);
+  /** @param {Api.BudgetAccount} account */
+  const content = (account) =>
+    html`<${Balance} account=${account} budget=${budget} perMs=${perMs} />
+      <div class="row">
+        ${editable && html`<${Button} kind="primary" needs="change_config" onClick=${() => setDialog("limit")}>Change limit<//>`}
+        ${isOperator() && typeof account.window === "string" && html`<${Button} needs="correct_ledger" onClick=${() => setDialog("correct")}>Correct spending<//>`}
+        ${editable && html`<${Button} needs="change_config" onClick=${() => setDialog("delete")}>Delete<//>`}
+      </div>
+      ${!isChangeable(budget) ? html`<${Notice}>This budget bounds the tenant. Ask an operator to change it.<//>` : !editable && html`<${FilesNotice} kind="budget" object=${budget} />`}
+      <${Holders} account=${account} /><${Age} at=${page.at} staleAfter=${15_000} />
+      ${dialog === "limit" && html`<${ChangeLimit} account=${account} onClose=${close} />`}
+      ${dialog === "correct" && html`<${Correction} account=${account} onClose=${close} />`}
+      ${dialog === "delete" &&
+      html`<${DeleteDialog} kind="budget" object=${budget} onClose=${close} onDeleted=${onClose}>This budget will no longer limit ${account.scope}.<//>`}`;
+  return html`<${Loaded} source=${page}>${(/** @type {Api.BudgetsResponse} */ { budgets }) => budgets.filter((account) => account.budget === budget.name).map(content)}<//>`;
+}
+
+/** @param {{name: string, scope?: string, onClose: () => void}} props */
+export function BudgetDrawer({ name, scope, onClose }) {
+  /** @type {Resource<Api.ConfigBudget>} */
+  const budget = useApi(path`/v1/catalog/budgets/${name}`);
+  return html`<${Drawer} title=${name} subtitle=${scope && `Pays for ${scope}`} onClose=${onClose}>
+    <${Loaded} source=${budget}>${(/** @type {Api.ConfigBudget} */ data) => html`<${Budget} key=${name} budget=${data} onClose=${onClose} />`}<//>
+  <//>`;
+}

@@ -1,0 +1,39 @@
+// The models that a tenant's members may request, with their prices.
+import { html } from "../../vendor.js";
+import { fmt, useApi, usePaged } from "../../lib.js";
+import { Badge, Table } from "../../ui.js";
+
+/** @typedef {{from?: string, input?: string | number, cached_input?: string | number, output?: string | number, tiers?: unknown[]}} Price */
+
+const dollars = new Intl.NumberFormat("en-US", { style: "currency", currency: "USD", maximumFractionDigits: 6 }).format;
+
+/** The version of a model's price that is in force. @param {Api.ConfigModel} model */
+function priceOf(model) {
+  const versions = /** @type {Price[]} */ ([model.price ?? []].flat());
+  return versions.findLast(({ from }) => !from || Date.parse(from) <= Date.now());
+}
+
+/** @param {(price: Price) => string | number | undefined} rate @returns {(model: Api.ConfigModel) => string} */
+const rateCell = (rate) => (model) => {
+  const price = priceOf(model);
+  const value = price && rate(price);
+  return value == null ? fmt.UNKNOWN : `${price?.tiers?.length ? "from " : ""}${dollars(Number(value))}`;
+};
+
+/** @type {Column<Api.ConfigModel>[]} */
+const COLUMNS = [
+  { title: "Model", cell: ({ name, status }) => html`${name} ${(status === "deprecated" || status === "retired") && html`<${Badge} tone="warn">${status}<//>`}` },
+  { title: "Context", align: "right", wide: true, cell: ({ context }) => fmt.compact(context == null ? null : Number(context)) },
+  { title: "Input", align: "right", cell: rateCell((price) => price.input) },
+  { title: "Cached", align: "right", wide: true, cell: rateCell((price) => price.cached_input ?? price.input) },
+  { title: "Output", align: "right", cell: rateCell((price) => price.output) },
+];
+
+export function Prices() {
+  const models = usePaged("/v1/catalog/models", {}, { limit: 10 });
+  /** @type {Resource<Api.ConfigRoutePage>} */
+  const routes = useApi("/v1/catalog/routes", { limit: 30 });
+  const names = routes.data?.items.map(({ name }) => name).join(", ");
+  return html`<${Table} label="Models" source=${models} columns=${COLUMNS} empty="No model is offered yet" />
+    ${names && html`<p class="muted small">Routes, which cost what the model that serves them does: ${names}${routes.data?.next && ", and more"}.</p>`}`;
+}

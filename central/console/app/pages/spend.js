@@ -1,0 +1,123 @@
+// The Spend page: cost by any dimension against the period before. A click on a row narrows it, down to receipts.
+import { html, useState } from "../vendor.js";
+import { apiUrl, command, fmt, href, isOperator, ownTenants, route, setQuery, timeRange, usePaged } from "../lib.js";
+import { Button, Chip, CopyCommand, Empty, Filters, Meter, Page, SelectChip, Table, Tabs, TimeRange } from "../ui.js";
+import { BillCheck, CurrencyDialog } from "./spend/dialogs.js";
+import { Receipts } from "./spend/receipts.js";
+import { CHARTED_ROWS, SpendChart, SpendGaps, SpendStats, changeText, moneyIn } from "./spend/report.js";
+
+const HOUR = 3_600_000;
+const DEFAULT_RANGE = "7d";
+
+/** @type {Record<string, string>} */
+const DIMENSIONS = {
+  tenant: "Tenant",
+  app: "App",
+  key: "Key",
+  model: "Model",
+  requested_model: "Requested model",
+  provider: "Provider",
+  provider_key: "Provider key",
+  region: "Region",
+  served_by: "Path",
+  user: "End user",
+  scenario: "Scenario",
+  operation: "Operation",
+  outcome: "Outcome",
+  code: "Error code",
+  kind: "Receipt kind",
+  rule: "Rule",
+  rollout: "Rollout",
+  arm: "Rollout arm",
+};
+const VIEWS = [
+  { value: "", label: "Breakdown" },
+  { value: "receipts", label: "Receipts" },
+];
+
+/** The next dimension to narrow by; undefined when only receipts are left. @param {Query} filters */
+function nextDimension(filters) {
+  const callers = isOperator() || ownTenants().length > 1 ? ["tenant", "app", "key"] : ["app", "key"];
+  const narrower = callers.slice(callers.findLastIndex((name) => filters[name]) + 1);
+  return [...narrower, "model"].find((name) => !filters[name]);
+}
+
+/** @param {{source: Paged<Api.SpendRow, Api.SpendReport>, filters: Query}} props */
+function Breakdown({ source, filters }) {
+  const { by = "", total, currency } = source.data ?? {};
+  const money = moneyIn(currency);
+  /** @param {Api.SpendRow} row */
+  const share = (row) => (total?.cost ? Number(row.total.cost) / Number(total.cost) : 0);
+  /** @param {Api.SpendRow} row */
+  const name = (row) => {
+    const place = source.rows?.indexOf(row) ?? 0;
+    const background = `var(${place < CHARTED_ROWS ? `--series-${place + 1}` : "--line-strong"})`;
+    return html`<span class="spend-name"><i class="swatch" style=${{ background }} /><span class="clip">${row.value ?? html`<span class="muted">None</span>`}</span></span>`;
+  };
+  /** @param {Api.SpendRow} row */
+  const rowHref = ({ value }) => {
+    const narrowed = { ...filters, [by]: value };
+    const next = nextDimension(narrowed);
+    return value && href("spend", { ...narrowed, by: next ?? by, view: next ? "" : "receipts" });
+  };
+  /** @type {Column<Api.SpendRow>[]} */
+  const columns = [
+    { title: DIMENSIONS[by] ?? by, cell: name },
+    { title: "Spend", align: "right", cell: (row) => money(row.total.cost) },
+    { title: "Share", wide: true, width: "20%", cell: (row) => html`<span class="spend-share"><${Meter} value=${share(row)} label="Share of spend" />${fmt.percent(share(row))}</span>` },
+    { title: "Change", align: "right", cell: (row) => html`<span title="Before: ${money(row.previous?.cost)}">${changeText(row.total.cost, row.previous?.cost)}</span>` },
+    { title: "Requests", align: "right", wide: true, cell: (row) => fmt.count(row.total.calls) },
+    { title: "Input", align: "right", wide: true, cell: (row) => fmt.compact(row.total.input) },
+    { title: "Cached", align: "right", wide: true, cell: (row) => fmt.percent(row.total.cached_share) },
+    { title: "Output", align: "right", wide: true, cell: (row) => fmt.compact(row.total.output) },
+  ];
+  const empty = html`<${Empty} icon="spend" title="No spend in this period">Widen the time or remove a filter. A request appears seconds after it ends.<//>`;
+  return html`<${Table} label="Spend" source=${source} rowKey=${(/** @type {Api.SpendRow} */ row) => row.value ?? ""} ...${{ columns, rowHref, empty }} />`;
+}
+
+/** @param {{query: Query, currency?: Api.Currency | null}} props */
+function Actions({ query, currency }) {
+  const [dialog, setDialog] = useState("");
+  const close = () => setDialog("");
+  return html`${isOperator() &&
+    html`<${Button} kind="quiet" needs="correct_ledger" onClick=${() => setDialog("currency")}>Currency: ${currency?.code ?? "USD"}<//>
+      <${Button} onClick=${() => setDialog("bill")}>Check a bill<//>`}
+    <${Button} icon="download" href=${apiUrl("/v1/spend", { ...query, format: "csv" })} download="spend.csv">CSV<//>
+    ${dialog === "bill" && html`<${BillCheck} provider=${query.provider} onClose=${close} />`}
+    ${dialog === "currency" && html`<${CurrencyDialog} currency=${currency} onClose=${close} />`}`;
+}
+
+/** @param {Api.SpendReport} report */
+function periodText({ since, until, currency }) {
+  const period = `${fmt.day(since)}, ${fmt.minute(since)} to ${until > Date.now() ? "now" : `${fmt.day(until)}, ${fmt.minute(until)}`}`;
+  return currency ? `${period}, at ${currency.per_usd} ${currency.code} to the dollar, set on ${fmt.date(currency.set_at)}` : period;
+}
+
+export default function Spend() {
+  const { query } = route.value;
+  const dimensions = Object.keys(DIMENSIONS).filter((name) => isOperator() || !name.startsWith("provider"));
+  const filters = Object.fromEntries(dimensions.filter((name) => query[name]).map((name) => [name, query[name]]));
+  const { by = nextDimension(filters) ?? "model", view = "" } = query;
+  // Totals cover whole hours. Receipts get the same bounds, so that they add up to the totals.
+  const { from, to } = timeRange(DEFAULT_RANGE);
+  const [since, until] = [Math.floor(from / HOUR), Math.floor((to - 1) / HOUR) + 1].map((hours) => new Date(hours * HOUR).toISOString());
+  const { user: user_hash, ...named } = filters;
+  const selection = { ...named, user_hash, since, until, partial: true };
+  /** @type {Paged<Api.SpendRow, Api.SpendReport>} */
+  const source = usePaged("/v1/spend", { ...selection, by }, { items: "rows", every: 15_000 });
+  const report = source.data;
+  const options = Object.entries({ ...named, user_hash, by, since, until }).flatMap(([name, value]) => (value ? [`--${name.replace("_", "-")}`, value] : []));
+  return html`<${Page} title="Spend" subtitle=${report ? periodText(report) : "Cost by any dimension"} actions=${html`<${Actions} query=${{ ...selection, by }} currency=${report?.currency} />`}>
+    <${Filters}>
+      <${SelectChip} label="By" all=${null} value=${by} options=${dimensions.map((value) => ({ value, label: DIMENSIONS[value] }))} onValue=${(/** @type {string} */ by) => setQuery({ by, view: "" })} />
+      ${Object.entries(filters).map(([name, value]) => html`<${Chip} label=${DIMENSIONS[name]} value=${value} onRemove=${() => setQuery({ [name]: undefined })} />`)}
+      <span class="grow" /><${TimeRange} fallback=${DEFAULT_RANGE} ranges=${["6h", "24h", "7d", "30d", "90d"]} />
+    <//>
+    ${report && html`<${SpendGaps} report=${report} /><${SpendStats} report=${report} />`}
+    ${!!report?.rows.length && html`<${SpendChart} report=${report} height=${220} onSelect=${(/** @type {number} */ from, /** @type {number} */ to) => setQuery({ from, to, range: undefined })} />`}
+    <${Tabs} label="Views" value=${view} options=${VIEWS} onValue=${(/** @type {string} */ view) => setQuery({ view, request: undefined })} />
+    ${view === "receipts"
+      ? html`<${Receipts} query=${selection} currency=${report?.currency} onClose=${() => setQuery({ request: undefined })} />`
+      : html`<${Breakdown} source=${source} filters=${filters} /><div><${CopyCommand} command=${command("portolan", "usage", ...options)} /></div>`}
+  <//>`;
+}

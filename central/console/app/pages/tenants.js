@@ -1,0 +1,75 @@
+// The Tenants page: all tenants with their spend, all keys, or one tenant.
+import { html, useState } from "../vendor.js";
+import { fmt, go, href, isOperator, ownTenants, route, setQuery, useApi, useDebounced, usePaged } from "../lib.js";
+import { Badge, Button, Empty, Filters, LoadError, Meter, Page, SearchBox, Table, Tabs } from "../ui.js";
+import { SpendGaps, changeText, moneyIn } from "./spend/report.js";
+import { Keys } from "./tenants/keys.js";
+import { MintKey } from "./tenants/mint.js";
+import { limitsText } from "./tenants/objects.js";
+import { TenantDialog } from "./tenants/settings.js";
+import { Tenant } from "./tenants/tenant.js";
+
+const TABS = [
+  { value: "", label: "Tenants" },
+  { value: "keys", label: "All keys" },
+];
+
+function TenantList() {
+  const { q } = route.value.query;
+  /** @type {Paged<Api.ConfigTenant>} */
+  const tenants = usePaged("/v1/catalog/tenants", { prefix: useDebounced(q) });
+  /** @type {Resource<Api.SpendReport>} */
+  const spend = useApi("/v1/spend", { by: "tenant", since: "30d", limit: 1000, partial: true });
+  const report = spend.data;
+  const rows = new Map(report?.rows.map((row) => [row.value, row]));
+  // A tenant without a row spent nothing only if the report has all rows.
+  const none = report && !report.next ? { cost: 0, calls: 0 } : undefined;
+  /** @param {Api.ConfigTenant} tenant */
+  const total = ({ name }) => rows.get(String(name))?.total ?? none;
+  /** @param {Api.ConfigTenant} tenant */
+  const share = (tenant) => {
+    const part = report?.total.cost ? Number(total(tenant)?.cost) / Number(report.total.cost) : NaN;
+    return html`<span class="spend-share"><${Meter} value=${part} label="Share of spend" />${fmt.percent(part)}</span>`;
+  };
+  /** @param {Api.ConfigTenant} tenant */
+  const change = ({ name }) => {
+    const row = rows.get(String(name));
+    return row ? changeText(row.total.cost, row.previous?.cost) : fmt.UNKNOWN;
+  };
+  const money = moneyIn(report?.currency);
+  /** @type {Column<Api.ConfigTenant>[]} */
+  const columns = [
+    { title: "Tenant", cell: (tenant) => String(tenant.name) },
+    { title: "Residency", cell: (tenant) => tenant.residency?.map((region) => html`<${Badge}>${region}<//> `) ?? html`<span class="muted">Any region</span>` },
+    { title: "Rate limits", wide: true, cell: (tenant) => limitsText(tenant.limits) || html`<span class="muted">None</span>` },
+    { title: "Requests", align: "right", wide: true, cell: (tenant) => fmt.count(total(tenant)?.calls) },
+    { title: "Spend in 30 days", align: "right", cell: (tenant) => money(total(tenant)?.cost) },
+    { title: "Share", wide: true, width: "20%", cell: share },
+    { title: "Change", align: "right", wide: true, cell: change },
+  ];
+  const empty = q
+    ? html`<${Empty} icon="search" title="No tenant matches">The search finds names by their beginning.<//>`
+    : html`<${Empty} icon="tenants" title="No tenants yet">A tenant is a customer or a team. Choose “New tenant” to add the first.<//>`;
+  const rowHref = (/** @type {Api.ConfigTenant} */ tenant) => href(["tenants", tenant.name]);
+  return html`<${Filters}><${SearchBox} label="Find a tenant" value=${q} onValue=${(/** @type {string} */ q) => setQuery({ q })} /><//>
+    <${LoadError} source=${spend} />${report && html`<${SpendGaps} report=${report} />`}
+    <${Table} label="Tenants" source=${tenants} rowKey=${(/** @type {Api.ConfigTenant} */ tenant) => tenant.name} ...${{ columns, rowHref, empty }} />`;
+}
+
+function AllTenants() {
+  const { tab = "" } = route.value.query;
+  const [dialog, setDialog] = useState("");
+  const close = () => setDialog("");
+  const actions = html`${isOperator() && html`<${Button} icon="plus" needs="change_config" onClick=${() => setDialog("tenant")}>New tenant<//>`}
+    <${Button} kind="primary" icon="key" needs="change_config" onClick=${() => setDialog("key")}>Mint key<//>`;
+  return html`<${Page} title="Tenants" subtitle="Customers and teams, with their apps and keys" actions=${actions}>
+    <${Tabs} label="Views" value=${tab} options=${TABS} onValue=${(/** @type {string} */ tab) => go("tenants", { tab })} />
+    ${tab === "keys" ? html`<${Keys} />` : html`<${TenantList} />`}
+    ${dialog === "tenant" && html`<${TenantDialog} onClose=${close} />`}${dialog === "key" && html`<${MintKey} onClose=${close} />`}
+  <//>`;
+}
+
+export default function Tenants() {
+  const [name = !isOperator() && ownTenants().length === 1 ? ownTenants()[0] : undefined] = route.value.parts;
+  return name ? html`<${Tenant} key=${name} name=${name} />` : html`<${AllTenants} />`;
+}

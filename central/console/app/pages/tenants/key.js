@@ -1,0 +1,109 @@
+// One key: its state, budgets and limits, and its rotation, expiry and revocation.
+import { html, useState } from "../../vendor.js";
+import { api, command, fmt, href, path, useApi } from "../../lib.js";
+import { Age, Button, ChangeDialog, Drawer, Empty, Facts, Field, FormDialog, Input, Loaded, Section, Status, toast } from "../../ui.js";
+import { BudgetList } from "../budgets/bar.js";
+import { RotateKey } from "./mint.js";
+import { DeleteDialog, FilesNotice, LimitFields, changedLimits, changedList, isInFiles, limitValues, limitsText, patchChange, useForm } from "./objects.js";
+
+const EXPIRY_WARNING_MS = 7 * 86_400_000;
+
+/** @param {{row: Api.ApiKeyRow}} props */
+export function KeyState({ row: { state, expires } }) {
+  if (state !== "active") return html`<${Status} tone="idle">${state === "revoked" ? "Revoked" : "Expired"}<//>`;
+  const endsSoon = expires != null && Number(expires) - Date.now() < EXPIRY_WARNING_MS;
+  return html`<${Status} tone=${endsSoon ? "warn" : "ok"}>${endsSoon ? `Expires ${fmt.ago(expires)}` : "Active"}<//>`;
+}
+
+/** Central records a key's use to the minute. @param {Api.ApiKeyRow} row */
+export function lastUse({ last_used }) {
+  if (last_used == null) return "Never";
+  return Date.now() - Number(last_used) < 120_000 ? "Just now" : fmt.ago(last_used);
+}
+
+/** A time as the value of a `datetime-local` field. @param {number} ms */
+const localTime = (ms) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+
+/** @param {{row: Api.ApiKeyRow, onClose: () => void}} props */
+function EditKey({ row, onClose }) {
+  const expiry = row.expires == null ? "" : localTime(Number(row.expires));
+  const [values, bind] = useForm({ expires: expiry, models: row.models?.join(", ") ?? "", ...limitValues(row.limits) });
+  const change = () => {
+    const expires = values.expires === expiry ? undefined : values.expires ? new Date(values.expires).toISOString() : null;
+    return patchChange("key", row, { expires, models: changedList(values.models, row.models), limits: changedLimits(values, row.limits) });
+  };
+  return html`<${ChangeDialog} title="Edit ${row.name}" change=${change} onClose=${onClose}>
+    <${Field} label="Expires" name="expires" hint="In your time zone. Empty means never."><${Input} type="datetime-local" ...${bind("expires")} /><//>
+    <${Field} label="Models" name="models" hint="Names or patterns, separated by commas."><${Input} placeholder="All" ...${bind("models")} /><//>
+    <${LimitFields} bind=${bind} />
+  <//>`;
+}
+
+/** @param {{row: Api.ApiKeyRow, onClose: () => void}} props */
+function RevokeKey({ row, onClose }) {
+  const submit = async () => {
+    await api.post(path`/v1/keys/${row.name}/revoke`);
+    toast(`Revoked ${row.name}.`);
+    onClose();
+  };
+  const line = command("portolan", "keys", "revoke", row.name);
+  return html`<${FormDialog} title="Revoke ${row.name}" submit="Revoke key" needs="change_config" confirmName=${row.name} command=${line} onSubmit=${submit} onClose=${onClose}>
+    <p>Every client with this key gets 401 within a second. This cannot be undone. Last use: ${lastUse(row).toLowerCase()}.</p>
+  <//>`;
+}
+
+/** @param {{row: Api.ApiKeyRow}} props */
+export function KeyFacts({ row }) {
+  const labels = Object.entries(row.labels).map(([name, value]) => `${name}=${value}`);
+  return html`<${Facts}
+    items=${[
+      ["State", html`<${KeyState} row=${row} />`],
+      row.hint && ["Secret", html`<span class="mono">sk-portolan-…${row.hint}</span>`],
+      ["Last use", lastUse(row)],
+      row.created && ["Created", `${fmt.date(row.created)}${row.created_by ? ` by ${row.created_by}` : ""}`],
+      ["Expires", row.expires == null ? "Never" : `${fmt.date(row.expires)}, ${fmt.minute(row.expires)}`],
+      row.previous_secret_until && ["Previous secret", `Works until ${fmt.dateTime(row.previous_secret_until)}`],
+      ["Models", row.models?.join(", ") ?? "All of the tenant"],
+      ["Rate limits", limitsText(row.limits) || "None of its own"],
+      labels.length && ["Labels", labels.join(", ")],
+    ]}
+  />`;
+}
+
+/** @param {{row: Api.ApiKeyRow, onClose: () => void}} props */
+function Key({ row, onClose }) {
+  const { name, state } = row;
+  const [dialog, setDialog] = useState("");
+  /** @type {Resource<Api.BudgetsResponse>} */
+  const budgets = useApi("/v1/budgets", { key: name }, { every: 5000 });
+  /** @type {Resource<Api.ConfigKey>} */
+  const definition = useApi(isInFiles(row) ? path`/v1/catalog/keys/${name}` : null);
+  const close = () => setDialog("");
+  /** @param {string} label */
+  const action = (label) => html`<${Button} needs="change_config" onClick=${() => setDialog(label)}>${label}<//>`;
+  /** @param {Api.BudgetsResponse} page */
+  const list = (page) => (page.budgets.length ? html`<${BudgetList} accounts=${page.budgets} linked />` : html`<p class="muted">No budget of the key, its app or its tenant limits it.</p>`);
+  return html`<${KeyFacts} row=${row} />
+    <div class="row">
+      ${!isInFiles(row) && state !== "revoked" && [action("Rotate"), action("Edit")]}${state !== "revoked" && action("Revoke")}${!isInFiles(row) && action("Delete")}
+    </div>
+    ${definition.data && html`<${FilesNotice} kind="key" object=${definition.data} />`}
+    <${Section} title="Budgets"><${Loaded} source=${budgets}>${list}<//><//>
+    <div class="row">
+      <${Button} small icon="requests" href=${href("requests", { q: `key:${name}` })}>Its requests<//>
+      <${Button} small icon="spend" href=${href("spend", { key: name })}>Its spend<//>
+    </div>
+    ${dialog === "Rotate" && html`<${RotateKey} row=${row} onClose=${close} />`} ${dialog === "Edit" && html`<${EditKey} row=${row} onClose=${close} />`}
+    ${dialog === "Revoke" && html`<${RevokeKey} row=${row} onClose=${close} />`}
+    ${dialog === "Delete" &&
+    html`<${DeleteDialog} kind="key" object=${row} onClose=${close} onDeleted=${onClose}>The key stops working, and the budget that was minted with it is removed. Its usage stays.<//>`}`;
+}
+
+/** @param {{name: string, tenant?: string, onClose: () => void}} props */
+export function KeyDrawer({ name, tenant, onClose }) {
+  /** @type {Resource<Api.KeyPage>} */
+  const page = useApi("/v1/keys", { prefix: name, tenant, limit: 1 });
+  const row = page.data?.items.find((key) => key.name === name);
+  const content = () => (row ? html`<${Key} key=${name} row=${row} onClose=${onClose} /><${Age} at=${page.at} />` : html`<${Empty} icon="key" title="No such key" />`);
+  return html`<${Drawer} title=${name} subtitle=${row && `Key of ${row.tenant} / ${row.app}`} onClose=${onClose}><${Loaded} source=${page}>${content}<//><//>`;
+}
