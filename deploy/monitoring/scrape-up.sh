@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Prints a Prometheus configuration, with the rules of this directory, for the mesh that `portolan up --data DIR` runs.
+# Its central nodes serve metrics only on their admin listeners, so Prometheus uses the operator's certificate.
+set -euo pipefail
+if [ "$#" -lt 1 ] || [ ! -f "$1/mesh.json" ]; then
+    echo "usage: $0 DIR [ALERTMANAGER_HOST:PORT], while \`portolan up --data DIR\` runs" >&2
+    exit 2
+fi
+jq --arg rules "$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)" --arg alertmanager "${2:-}" '
+    def targets(role; address): [.nodes[] | select(.role == role) | {targets: [address], labels: {region, instance: .name}}];
+    {
+        global: {scrape_interval: "5s", evaluation_interval: "5s"},
+        rule_files: ["\($rules)/recording.rules.yml", "\($rules)/alerts.rules.yml"],
+        alerting: {alertmanagers: [$alertmanager | select(. != "") | {static_configs: [{targets: [.]}]}]},
+        scrape_configs: [
+            {job_name: "portolan-edge", static_configs: targets("edge"; .plain | ltrimstr("http://"))},
+            {
+                job_name: "portolan-central",
+                scheme: "https",
+                tls_config: {
+                    ca_file: "\(.credentials)/ca.pem",
+                    cert_file: "\(.credentials)/node.pem",
+                    key_file: "\(.credentials)/node.key",
+                    server_name: "SERVER_NAME"
+                },
+                static_configs: targets("central"; .admin)
+            }
+        ]
+    }' "$1/mesh.json"
