@@ -11,6 +11,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use telemetry::metrics::CertificateMetrics;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -45,10 +46,13 @@ impl ListenerCertificate {
         Ok(Arc::new(Self { host: host.clone(), files, current }))
     }
 
-    /// Follows the files. While they are unusable, the last certificate stays.
-    pub(crate) async fn watch(self: Arc<Self>) {
+    /// Follows the files and reports the certificate's expiry. While they are unusable, the last certificate stays.
+    pub(crate) async fn watch(self: Arc<Self>, metrics: CertificateMetrics) {
         let mut last_error = None;
         loop {
+            if let Some(Ok(leaf)) = self.current.load().cert.first().map(|der| mesh::pki::describe(der)) {
+                metrics.set_expiry(&self.files.certificate, leaf.expires);
+            }
             self.host.sleep(RELOAD_INTERVAL).await;
             let error =
                 read(&self.host, &self.files).await.map(|new| self.current.store(Arc::new(new))).err();

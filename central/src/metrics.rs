@@ -67,6 +67,10 @@ impl NodeMetrics {
         self.handles.traces.clone()
     }
 
+    pub(crate) fn certificates(&self) -> telemetry::metrics::CertificateMetrics {
+        self.handles.certificates.clone()
+    }
+
     pub(crate) fn vault(&self) -> telemetry::metrics::VaultMetrics {
         self.handles.vault.clone()
     }

@@ -56,8 +56,10 @@ pub(crate) async fn serve(
         admin,
         stop: stop.clone(),
     });
-    let _reloading =
-        certificate.map(|certificate| host.spawn("admin-certificate", certificate.watch()).abort_on_drop());
+    let _reloading = certificate.map(|certificate| {
+        host.spawn("admin-certificate", certificate.watch(server.admin.metrics.certificates()))
+            .abort_on_drop()
+    });
     let (table, (running, mut ended)) = (ConnectionTable::default(), mpsc::channel::<()>(1));
     while let Some((stream, peer)) = accept_next(&host, &*listener, &stop).await {
         let ((slot, evicted), server, running) =

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use base::Mono;
@@ -23,6 +24,9 @@ use super::problem::DemoError;
 /// Maximum request body size, in bytes.
 const MAX_BODY: usize = 16 * 1024 * 1024;
 
+/// The number of streams at which the server reports its imitated KV cache as full.
+const CACHE_STREAMS: f64 = 64.0;
+
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Request handler, shared by all connections.
@@ -30,6 +34,8 @@ type Body = UnsyncBoxBody<Bytes, Infallible>;
 pub(super) struct DemoHandler {
     host: Host,
     options: DemoOptions,
+    /// Streaming responses in progress.
+    streams: AtomicU32,
 }
 
 /// State of a streaming response.
@@ -51,7 +57,7 @@ enum StreamStep {
 
 impl DemoHandler {
     pub(super) const fn new(host: Host, options: DemoOptions) -> Self {
-        Self { host, options }
+        Self { host, options, streams: AtomicU32::new(0) }
     }
 
     pub(super) async fn handle(
@@ -67,7 +73,7 @@ impl DemoHandler {
     async fn dispatch(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Body>, DemoError> {
         let path = request.uri().path().to_owned();
         let method = match path.as_str() {
-            "/healthz" | "/v1/models" => Method::GET,
+            "/healthz" | "/metrics" | "/v1/models" => Method::GET,
             "/v1/chat/completions" | "/v1/embeddings" => Method::POST,
             _ => return Err(DemoError::not_found(&path)),
         };
@@ -76,6 +82,11 @@ impl DemoHandler {
         }
         if path == "/healthz" {
             return Ok(json_response(StatusCode::OK, &json!({"status": "ok"})));
+        }
+        if path == "/metrics" {
+            let usage = (f64::from(self.streams.load(Ordering::Relaxed)) / CACHE_STREAMS).min(1.0);
+            let page = Bytes::from(format!("demo:kv_cache_usage_perc {usage}\n"));
+            return Ok(Response::new(Full::new(page).boxed_unsync()));
         }
         self.check_key(&request)?;
         match path.as_str() {
@@ -115,6 +126,7 @@ impl DemoHandler {
             return Ok(json_response(StatusCode::OK, &reply.completion()));
         }
         let host = self.host.clone();
+        self.streams.fetch_add(1, Ordering::Relaxed);
         let paced = PacedStream { host, handler: self, reply, start, next: StreamStep::Opening };
         let events = stream::unfold(paced, |mut paced| async move {
             let event = paced.next().await?;
@@ -132,6 +144,12 @@ impl DemoHandler {
         let at = u64::try_from(at).unwrap_or(u64::MAX);
         let paced = at.saturating_mul(1_000_000_000).checked_div(per_s).unwrap_or(0);
         self.options.first_token + Duration::from_nanos(paced)
+    }
+}
+
+impl Drop for PacedStream {
+    fn drop(&mut self) {
+        self.handler.streams.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -55,6 +55,17 @@ impl TestServer {
 }
 
 #[tokio::test]
+async fn the_metrics_need_no_key_and_show_an_empty_cache_after_a_stream() {
+    let stream =
+        json!({"model": "any", "stream": true, "messages": [{"role": "user", "content": "hi"}]}).to_string();
+    let answers = start(Some("k"))
+        .await
+        .exchange(&[("/v1/chat/completions", "k", &stream), ("/metrics", "", "")])
+        .await;
+    assert_eq!((answers[0].0, &answers[1]), (200, &(200, "demo:kv_cache_usage_perc 0\n".to_owned())));
+}
+
+#[tokio::test]
 async fn one_connection_serves_every_kind_of_call_and_the_server_stops() {
     let running = start(None).await;
     let chat = json!({"model": "any", "messages": [{"role": "user", "content": "hi"}]});

@@ -24,6 +24,7 @@ mod live;
 mod lost;
 mod members;
 mod metrics;
+mod monitoring;
 mod northbound;
 mod operating;
 mod overhead;

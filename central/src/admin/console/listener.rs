@@ -76,8 +76,9 @@ pub(crate) async fn serve(admin: Arc<AdminState>, listener: Option<ConsoleListen
     let Some(ConsoleListener { socket, tls, site, assets }) = listener else { return };
     tracing::info!(address = %site.bound, url = %site.url, "serving the console");
     let (host, (config, certificate)) = (admin.host.clone(), tls.unzip());
-    let _reloading =
-        certificate.map(|certificate| host.spawn("console-certificate", certificate.watch()).abort_on_drop());
+    let _reloading = certificate.map(|certificate| {
+        host.spawn("console-certificate", certificate.watch(admin.metrics.certificates())).abort_on_drop()
+    });
     let api =
         crate::admin::routes(Arc::clone(&admin)).layer(from_fn_with_state(admin, session::authenticate));
     let server = Arc::new(ConsoleServer {
