@@ -1,0 +1,77 @@
+// One epoch: its diff, the edges that have it, and its rollback.
+import { html, useState } from "../../vendor.js";
+import { ApiError, api, command, fmt, go, path, useApi } from "../../lib.js";
+import { Checkbox, Drawer, Facts, FormDialog, Loaded, Notice, PlanView, Section, Status, Table, toast } from "../../ui.js";
+
+/** @param {Api.LiveEdge} edge @param {number} epoch */
+const hasEpoch = (edge, epoch) => edge.epoch != null && edge.epoch >= epoch;
+
+/** @param {{epoch: number, edges?: Api.LiveEdge[]}} props */
+export function EdgeCount({ epoch, edges }) {
+  if (!edges) return fmt.UNKNOWN;
+  const reached = edges.filter((edge) => hasEpoch(edge, epoch)).length;
+  return html`<${Status} tone=${reached === edges.length ? "ok" : "warn"}>${reached} of ${edges.length}<//>`;
+}
+
+/** @param {{diff: Api.CatalogDiff, empty: string}} props */
+function Diff({ diff, empty }) {
+  if (!diff.steps.length) return html`<p class="muted">${empty}</p>`;
+  return html`<${PlanView} plan=${diff} />
+    ${diff.steps.some((step) => !step.fields.length) && html`<p class="muted small">A change without fields is of a rollout, a verification, an outage or an automatic replica.</p>`}
+    ${diff.omitted > 0 && html`<p class="muted">And ${fmt.plural(diff.omitted, "more object")}.</p>`}`;
+}
+
+/** @param {{epoch: string, row?: Api.EpochRow, edges?: Api.LiveEdge[], actions?: Children}} props */
+export function EpochDrawer({ epoch, row, edges, actions }) {
+  const detail = useApi(path`/v1/epochs/${epoch}`);
+  /** @param {Api.LiveEdge} edge @returns {[Tone, string]} */
+  const state = (edge) => (hasEpoch(edge, Number(epoch)) ? ["ok", "Has it"] : edge.reporting ? ["warn", "Behind"] : ["warn", "Not reporting"]);
+  /** @type {Column<Api.LiveEdge>[]} */
+  const columns = [
+    { title: "Edge", cell: (edge) => edge.name },
+    { title: "State", cell: (edge) => html`<${Status} tone=${state(edge)[0]}>${state(edge)[1]}<//>` },
+    { title: "At epoch", align: "right", cell: (edge) => edge.epoch ?? fmt.UNKNOWN },
+    { title: "Report's age", align: "right", cell: (edge) => fmt.duration(edge.age_ms) },
+  ];
+  /** @param {Api.EpochResponse} response */
+  const diff = ({ changes }) => html`<${Diff} diff=${changes} empty="It changed only credentials or minted keys." />`;
+  return html`<${Drawer} title="Epoch ${epoch}" subtitle=${row && fmt.dateTime(row.at)} actions=${actions} onClose=${() => go("changes")}>
+    ${row && html`<${Facts} items=${[["Who", row.by], ["Why", row.note || "No note"]]} />`}
+    <${Section} title="What changed"><${Loaded} source=${detail} children=${diff} /><//>
+    ${row && html`<${Section} title="Edges"><${Table} label="Edges" columns=${columns} rows=${edges} /><//>`}
+  <//>`;
+}
+
+/** Shows what undoing `epoch` changes, and does it only if nothing has changed since. @param {{epoch: number, onClose: () => void}} props */
+export function RollbackDialog({ epoch, onClose }) {
+  /** @type {Resource<Api.EpochResponse>} */
+  const detail = useApi(path`/v1/epochs/${epoch}`);
+  const [asksAccess, setAsksAccess] = useState(false);
+  const [restoreAccess, setRestoreAccess] = useState(false);
+  const to = epoch - 1;
+  const submit = async () => {
+    if (!detail.data) throw new Error("The rollback's plan has not loaded.");
+    try {
+      const result = await api.post("/v1/rollback", { to, base: detail.data.current, restore_access: restoreAccess });
+      toast(result.changed ? `Epoch ${result.epoch}: ${result.text}.` : `Nothing changed: ${result.text}.`);
+      onClose();
+    } catch (error) {
+      const { message } = ApiError.from(error);
+      detail.reload();
+      if (message.includes("restore_access")) setAsksAccess(true);
+      throw message.startsWith("planned on epoch") ? new Error("The configuration changed meanwhile, so nothing was rolled back. Review the new plan above.") : error;
+    }
+  };
+  /** @param {Api.EpochResponse} response */
+  const plan = ({ current, undo }) =>
+    html`${current > epoch && html`<${Notice} tone="warn">This also undoes ${fmt.plural(current - epoch, "later epoch")}.<//>`}
+      <${Diff} diff=${undo} empty="No setting differs from that epoch." />`;
+  const words = command("portolan", "rollback", to, restoreAccess && "--restore-access");
+  return html`<${FormDialog} wide danger title="Roll back to epoch ${to}" submit="Roll back" needs="change_config" command=${words} onSubmit=${submit} onClose=${onClose}>
+    <p class="muted">
+      A new epoch gets the configuration from before epoch ${epoch}. Minted keys, revocations, credentials and roles stay as they are. Rollouts that began since are aborted.
+    </p>
+    <${Loaded} source=${detail} children=${plan} />
+    ${asksAccess && html`<${Checkbox} label="Give back the access that is listed below" value=${restoreAccess} onValue=${setRestoreAccess} />`}
+  <//>`;
+}

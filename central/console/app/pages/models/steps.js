@@ -1,0 +1,135 @@
+// The forms of the wizard.
+import { html } from "../../vendor.js";
+import { useApi, useLive } from "../../lib.js";
+import { Button, Checkbox, Field, Input, Loaded, Select } from "../../ui.js";
+import { CredentialField } from "./credential.js";
+import { emptyModel, publicName } from "./draft.js";
+
+/** @typedef {import("./draft.js").Draft} Draft @typedef {import("./draft.js").ModelDraft} ModelDraft */
+/** @typedef {{draft: Draft, update: (changes: Partial<Draft>) => void, presets: Resource<{presets: Record<string, any>}>}} StepProps */
+
+/** The names of presets, in the order in which they are offered. A preset that is missing here follows under its own name. @type {Record<string, string>} */
+const LABELS = {
+  openai: "OpenAI", anthropic: "Anthropic", gemini: "Google Gemini", azure: "Azure OpenAI", bedrock: "Amazon Bedrock", vertex: "Vertex AI",
+  mistral: "Mistral", deepseek: "DeepSeek", groq: "Groq", openrouter: "OpenRouter", together: "Together AI", fireworks: "Fireworks AI",
+  cohere: "Cohere", jina: "Jina AI", moonshot: "Moonshot AI", zhipu: "Zhipu AI", ark: "Volcengine Ark", dashscope: "DashScope",
+  "dashscope-intl": "DashScope International", "vertex-anthropic": "Claude on Vertex AI", "openai-responses": "OpenAI Responses",
+  "azure-responses": "Azure Responses", "azure-deployments": "Azure deployments",
+};
+/** @type {Record<string, string>} */
+const SERVERS = { vllm: "vLLM", sglang: "SGLang", "llama.cpp": "llama.cpp", ollama: "Ollama", tgi: "Text Generation Inference" };
+/** The form of the address for the presets that have none, by the first word of their name. @type {Record<string, string>} */
+const ADDRESSES = {
+  azure: "https://RESOURCE.openai.azure.com",
+  bedrock: "https://bedrock-runtime.REGION.amazonaws.com",
+  vertex: "https://REGION-aiplatform.googleapis.com/v1/projects/PROJECT/locations/REGION",
+};
+const OPERATIONS = [{ value: "chat", label: "Chat" }, { value: "embeddings", label: "Embeddings" }, { value: "rerank", label: "Rerank" }];
+
+/** The properties that tie a control to a field. @template T @param {T} object @param {keyof T} field @param {(changes: any) => void} update */
+const bind = (object, field, update) => ({ value: object[field], onValue: (/** @type {unknown} */ value) => update({ [field]: value }) });
+
+/** @param {StepProps & {next: () => void}} props */
+export function PresetStep({ draft, update, presets, next }) {
+  /** @param {Draft["kind"]} kind @param {string} preset @param {string} label @param {string} hint */
+  const tile = (kind, preset, label, hint) => {
+    const url = presets.data?.presets[preset]?.base_url ?? "";
+    const choose = () => {
+      // A credential must not follow the user to another service.
+      if (draft.kind !== kind || draft.preset !== preset) update({ kind, preset, url, name: preset.replace(".", "-"), credential: "", authRegion: "", account: "" });
+      next();
+    };
+    return html`<button type="button" class="models-preset" onClick=${choose}>
+      <span class="models-initial" aria-hidden="true">${label[0]}</span>
+      <span><strong class="clip">${label}</strong><span class="muted small clip">${url ? new URL(url).host : hint}</span></span>
+    </button>`;
+  };
+  /** @param {{presets: Record<string, any>}} known */
+  const tiles = ({ presets: all }) => {
+    const hosted = [...new Set([...Object.keys(LABELS), ...Object.keys(all)])].filter((name) => all[name] && !all[name].mapping && !SERVERS[name]);
+    return html`<h3>Hosted providers</h3>
+      <div class="models-presets">
+        ${hosted.map((name) => tile("provider", name, LABELS[name] ?? name, "Your account's address"))}${tile("provider", "", "Other provider", "OpenAI-compatible")}
+      </div>
+      <h3>Your own servers</h3>
+      <div class="models-presets">${Object.entries(SERVERS).map(([name, label]) => tile("server", name, label, "A replica in a region"))}</div>`;
+  };
+  return html`<${Loaded} source=${presets} children=${tiles} />`;
+}
+
+/** @param {StepProps} props */
+export function ExistingStep({ draft, update }) {
+  const source = useApi("/v1/catalog/providers", { limit: 1000 });
+  /** @param {Api.ConfigProviderPage} page */
+  const choice = ({ items }) =>
+    html`<${Field} label="Provider" hint=${html`For another provider or a server of your own, <a href="#/models?add=provider">add a provider</a>.`}>
+      <${Select} required options=${[{ value: "", label: "Choose a provider" }, ...items.map(({ name }) => String(name))]} ...${bind(draft, "name", update)} />
+    <//>`;
+  return html`<div class="stack models-narrow"><${Loaded} source=${source} children=${choice} /></div>`;
+}
+
+/** @param {StepProps} props */
+export function CredentialStep({ draft, update, presets }) {
+  const preset = presets.data?.presets[draft.preset];
+  const scheme = preset?.auth?.scheme;
+  const server = draft.kind === "server";
+  const regions = /** @type {Api.LiveSummary | undefined} */ (useLive().summary)?.regions.map(({ name }) => name) ?? [];
+  const address = ADDRESSES[draft.preset.split("-")[0]];
+  return html`<div class="stack models-narrow">
+    <${Field} label="Name" name=${server ? "replicas[0].name" : "providers[0].name"} hint="How receipts, metrics and the map name it.">
+      <${Input} required ...${bind(draft, "name", update)} />
+    <//>
+    <${Field} label="Address" name=${server ? "url" : "base_url"} hint=${address ? `Such as ${address}` : "The base URL, without /v1."}>
+      <${Input} required type="url" ...${bind(draft, "url", update)} />
+    <//>
+    ${scheme === "sigv4" && html`<${Field} label="AWS region" name="auth.region"><${Input} required ...${bind(draft, "authRegion", update)} /><//>`}
+    ${scheme === "jwt" && html`<${Field} label="Service account" name="iss"><${Input} required ...${bind(draft, "account", update)} /><//>`}
+    <${CredentialField} required=${!server} scheme=${scheme} ...${bind(draft, "credential", update)} />
+    <${Field} label="Region" name="region" hint=${server ? "Its edges send requests to the server." : "Where it processes requests. Tenants with a residency need this."}>
+      <${Select} required=${server} options=${[{ value: "", label: server ? "Choose a region" : "Not stated" }, ...regions]} ...${bind(draft, "region", update)} />
+    <//>
+  </div>`;
+}
+
+/** The fields of each model in a group. @param {StepProps} props @param {(model: ModelDraft, field: FieldOf, change: (changes: any) => void) => Children} fields */
+function eachModel({ draft, update }, fields) {
+  return draft.models.map((model, index) => {
+    /** @param {Partial<ModelDraft>} changes */
+    const change = (changes) => update({ models: draft.models.map((one) => (one === model ? { ...model, ...changes } : one)) });
+    /** @type {FieldOf} */
+    const field = (label, key, path, attributes) =>
+      html`<${Field} label=${label} name="models[${index}].${path}"><${Input} ...${attributes} ...${bind(model, key, change)} /><//>`;
+    return html`<fieldset key=${model.id} class="models-draft"><legend class="clip">${publicName(model) || "New model"}</legend>${fields(model, field, change)}</fieldset>`;
+  });
+}
+/** @typedef {(label: string, key: keyof ModelDraft, path: string, attributes?: object) => Children} FieldOf */
+
+/** @param {StepProps} props */
+export function ModelsStep(props) {
+  const { draft, update } = props;
+  /** @param {ModelDraft} model */
+  const remove = (model) => update({ models: draft.models.filter((one) => one !== model) });
+  const tokens = { inputmode: "numeric", required: true };
+  return html`${eachModel(
+      props,
+      (model, field, change) => html`${field("Upstream name", "upstream", "upstream_model", { required: true })}
+        ${field("Name for clients", "name", "name", { placeholder: model.upstream || "The same" })}
+        <${Field} label="Operation"><${Select} options=${OPERATIONS} ...${bind(model, "operation", change)} /><//>
+        ${field("Context in tokens", "context", "context", tokens)}${model.operation === "chat" && field("Output cap in tokens", "cap", "output_cap", tokens)}
+        <div class="models-draft-foot">
+          ${model.operation === "chat" && html`<${Checkbox} label="Supports tool calls" ...${bind(model, "tools", change)} />`}<span class="grow" />
+          ${draft.models.length > 1 && html`<${Button} small kind="quiet" icon="trash" onClick=${() => remove(model)}>Remove<//>`}
+        </div>`,
+    )}
+    <div><${Button} icon="plus" onClick=${() => update({ models: [...draft.models, emptyModel()] })}>Another model<//></div>`;
+}
+
+/** @param {StepProps} props */
+export function PricesStep(props) {
+  const rate = { inputmode: "decimal", required: true };
+  return eachModel(props, (model, field) => [
+    field("Input", "input", "price.input", rate),
+    model.operation === "chat" && field("Cached input", "cached", "price.cached_input", { inputmode: "decimal", placeholder: "As input" }),
+    model.operation === "chat" && field("Output", "output", "price.output", rate),
+  ]);
+}

@@ -1,0 +1,136 @@
+// Adds a provider or models. They are saved as drafts, and become active only after a trial with real requests has passed.
+import { html, useLayoutEffect, useRef, useState } from "../../vendor.js";
+import { api, fmt, go, href, useAction, useApi } from "../../lib.js";
+import { Button, ChangeFlow, ErrorNotice, FormFaults, Icon, Loading, Notice, Page, submitWith } from "../../ui.js";
+import { discard, draftChange, emptyModel, publicName, saveDraft } from "./draft.js";
+import { CheckStatus, Checks } from "./parts.js";
+import { CredentialStep, ExistingStep, ModelsStep, PresetStep, PricesStep } from "./steps.js";
+
+/** @typedef {import("./draft.js").Draft} Draft */
+/** @typedef {{label: string, title: string, hint: string, form?: (props: any) => Children}} Step */
+
+/** @type {Record<string, Step>} */
+const STEPS = {
+  preset: { label: "Provider", title: "Choose a provider", hint: "A preset knows the provider's API, paths and authentication.", form: PresetStep },
+  existing: { label: "Provider", title: "Choose a provider", hint: "The models use its address and its credential.", form: ExistingStep },
+  credential: { label: "Credential", title: "Connect to it", hint: "Clients never see the address or the credential.", form: CredentialStep },
+  models: { label: "Models", title: "Name the models", hint: "The context and the output cap bound the cost of a request.", form: ModelsStep },
+  prices: {
+    label: "Prices",
+    title: "Set the prices",
+    hint: "US dollars per million tokens. The trial then saves the models as drafts, which take no traffic, and spends at most $0.05 on each.",
+    form: PricesStep,
+  },
+  trial: { label: "Trial", title: "Trial with real requests", hint: "Every model must pass before it can take traffic." },
+  apply: { label: "Apply", title: "Review and apply", hint: "This makes the drafts available to clients." },
+};
+
+/** The step whose form has the field of a fault. @param {Api.SettingError} fault @param {string[]} steps */
+function stepOf({ field }, steps) {
+  if (field.includes(".price")) return "prices";
+  return /^providers|\.replicas|\.provider$/.test(field) ? steps[steps.indexOf("models") - 1] : "models";
+}
+
+/** `existing` is the provider to which models are added: "" to choose one, undefined for a new one. @param {{existing?: string}} props */
+export function Wizard({ existing }) {
+  const isNew = existing === undefined;
+  const steps = [...(isNew ? ["preset", "credential"] : ["existing"]), "models", "prices", "trial", "apply"];
+  const [step, setStep] = useState(steps[0]);
+  const blank = { preset: "", name: existing ?? "", url: "", region: "", credential: "", authRegion: "", account: "" };
+  const [draft, setDraft] = useState(() => /** @type {Draft} */ ({ ...blank, kind: isNew ? "provider" : "existing", models: [emptyModel()] }));
+  const saved = useRef(/** @type {Set<string>} */ (new Set())).current;
+  const presets = useApi("/v1/presets");
+  const trial = useTrial(draft, saved, (faults) => setStep(faults ? (steps.find((one) => faults.some((fault) => stepOf(fault, steps) === one)) ?? step) : "trial"));
+  const cancel = useAction(() => discard(saved).then(() => go("models")));
+  const heading = useRef(/** @type {HTMLElement | null} */ (null));
+  useLayoutEffect(() => heading.current?.focus(), [step]);
+  const place = steps.indexOf(step);
+  const next = () => (step === "prices" ? trial.run() : setStep(steps[place + 1]));
+  const { title, hint, form } = STEPS[step];
+  /** @param {Partial<Draft>} changes */
+  const update = (changes) => trial.busy || setDraft((old) => ({ ...old, ...changes }));
+  const leave = html`<${Button} busy=${cancel.busy} disabled=${trial.busy} onClick=${cancel.run}>${saved.size ? "Discard drafts" : "Cancel"}<//>`;
+  return html`<${Page} title=${isNew ? "Add a provider" : "Add models"} back=${{ href: href("models"), label: "Models" }} actions=${leave}>
+    <div class="models-wizard">
+      <${Progress} steps=${steps} place=${place} onStep=${(/** @type {string} */ to) => trial.busy || setStep(to)} />
+      <div class="stack">
+        <div><h2 tabindex="-1" ref=${heading}>${title}</h2><p class="muted">${hint}</p></div>
+        <${ErrorNotice} error=${cancel.error} />
+        ${step === "apply"
+          ? html`<${Apply} draft=${draft} onBack=${() => setStep("trial")} />`
+          : html`<form class="stack" onSubmit=${submitWith(next)}>
+              <${FormFaults.Provider} value=${trial.error?.faults ?? []}>
+                ${form ? html`<${form} ...${{ draft, update, presets, next }} />` : html`<${Results} draft=${draft} trial=${trial} />`}
+              <//>
+              <${ErrorNotice} error=${trial.error} />
+              ${step !== "preset" && html`<${Buttons} step=${step} trial=${trial} onBack=${place ? () => setStep(steps[place - 1]) : undefined} />`}
+            </form>`}
+      </div>
+    </div>
+  <//>`;
+}
+
+/** Saves the drafts and verifies each. @param {Draft} draft @param {Set<string>} saved @param {(faults?: Api.SettingError[]) => void} onSaved */
+function useTrial(draft, saved, onSaved) {
+  const [results, setResults] = useState(/** @type {Api.VerifyResponse[]} */ ([]));
+  const action = useAction(async () => {
+    setResults([]);
+    await saveDraft(draft, saved).catch((error) => (onSaved(error.faults ?? []), Promise.reject(error)));
+    onSaved();
+    for (const model of draft.models) {
+      const result = await api.post("/v1/verify", { model: publicName(model) });
+      setResults((old) => [...old, result]);
+    }
+  });
+  return { ...action, results, passed: results.length === draft.models.length && results.every((result) => result.passed) };
+}
+/** @typedef {ReturnType<typeof useTrial>} Trial */
+
+/** @param {{steps: string[], place: number, onStep: (step: string) => void}} props */
+function Progress({ steps, place, onStep }) {
+  return html`<ol class="models-steps" aria-label="Steps">
+    ${steps.map(
+      (step, index) => html`<li aria-current=${index === place ? "step" : undefined}>
+        <button type="button" disabled=${index >= place} onClick=${() => onStep(step)}>
+          <i aria-hidden="true">${index < place ? html`<${Icon} name="check" size=${12} />` : index + 1}</i><span>${STEPS[step].label}</span>
+        </button>
+      </li>`,
+    )}
+  </ol>`;
+}
+
+/** @param {{step: string, trial: Trial, onBack?: () => void}} props */
+function Buttons({ step, trial, onBack }) {
+  const tries = step === "prices";
+  return html`<div class="form-actions">
+    ${onBack && html`<${Button} disabled=${trial.busy} onClick=${onBack}>Back<//>`}<span class="grow" />
+    ${step === "trial" && html`<${Button} icon="refresh" needs="operate" busy=${trial.busy} onClick=${trial.run}>Run again<//>`}
+    <${Button} type="submit" kind="primary" needs=${tries ? "change_config" : undefined} busy=${tries && trial.busy} disabled=${step === "trial" && !trial.passed}>
+      ${tries ? "Run trial" : step === "trial" ? "Review plan" : "Continue"}
+    <//>
+  </div>`;
+}
+
+/** @param {{draft: Draft, trial: Trial}} props */
+function Results({ draft, trial: { results, busy, passed } }) {
+  const blocked = !busy && results.some((result) => !result.passed);
+  return html`${passed && html`<${Notice} tone="ok">Every check passed.<//>`}
+    ${blocked && html`<${Notice} tone="bad" title="A check did not pass">Go back and correct the input, or run the trial again. The drafts take no traffic.<//>`}
+    ${draft.models.map((model, index) => {
+      const result = results.at(index);
+      return html`<div class="models-result" key=${model.id}>
+        <div class="row">
+          <h3 class="clip">${publicName(model)}</h3>
+          ${result && html`<${CheckStatus} status=${result.status} />`}<span class="grow" />
+          <span class="muted small">${result ? `${fmt.plural(result.calls, "request")} from ${result.edge}, ${fmt.money(result.cost)}` : busy ? "Checking" : "Not checked"}</span>
+        </div>
+        ${result ? html`<${Checks} checks=${result.checks} />` : busy && index === results.length && html`<${Loading} />`}
+      </div>`;
+    })}`;
+}
+
+/** @param {{draft: Draft, onBack: () => void}} props */
+function Apply({ draft, onBack }) {
+  const show = () => go(["models", publicName(draft.models[0])]);
+  return html`<${ChangeFlow} change=${() => draftChange(draft, "active")} onClose=${onBack} onApplied=${show} />`;
+}
