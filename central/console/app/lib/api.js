@@ -50,10 +50,10 @@ export function apiUrl(route, query) {
   return new URL(`.${route}${queryString(query)}`, document.baseURI).href;
 }
 
-/** @typedef {{body?: unknown, query?: Query, headers?: Record<string, string>, signal?: AbortSignal}} Options */
+/** @typedef {{body?: unknown, query?: Query, headers?: Record<string, string>, signal?: AbortSignal, accepts?: (response: Response) => boolean}} Options */
 
-/** Sends a request, and throws an ApiError unless it succeeds. @param {string} method @param {string} route @param {Options} [options] */
-async function send(method, route, { body, query, headers, signal } = {}) {
+/** Sends a request, and throws an ApiError unless it succeeds or `accepts` takes its response. @param {string} method @param {string} route @param {Options} [options] */
+async function send(method, route, { body, query, headers, signal, accepts } = {}) {
   const json = body === undefined ? undefined : { "content-type": "application/json" };
   const request = { method, signal, headers: { "x-portolan-console": "1", ...json, ...headers }, body: json && writeJson(body) };
   const response = await fetch(apiUrl(route, query), request).catch((error) => {
@@ -61,7 +61,7 @@ async function send(method, route, { body, query, headers, signal } = {}) {
     const effect = method === "GET" ? "" : " Check whether the action took effect before you repeat it.";
     throw new ApiError(0, "unreachable", `Central did not answer.${effect}`);
   });
-  if (response.ok) return response;
+  if (response.ok || accepts?.(response)) return response;
   if (response.status === 401) unauthenticated.value = unauthenticated.peek() + 1;
   const error = await response.json().catch(() => null);
   throw new ApiError(response.status, error?.code ?? "http", error?.message ?? `Central answered with status ${response.status}.`, error?.faults);

@@ -1,6 +1,6 @@
 // The Routes page: each route's rules in order, a test of where a request would go, groups and rollouts.
 import { html, useState } from "../vendor.js";
-import { go, href, isOperator, loadStyles, path, route, setQuery, toYaml, useApi, useDebounced, usePaged } from "../lib.js";
+import { go, href, loadStyles, path, route, setQuery, toYaml, useApi, useDebounced, usePaged } from "../lib.js";
 import { Button, Empty, Filters, Loaded, Page, SearchBox, Section, Table, Tabs } from "../ui.js";
 import { ObjectActions, YamlDialog } from "./models/object.js";
 import { Rollouts } from "./routes/rollouts.js";
@@ -19,12 +19,11 @@ const NEW_ROUTE = toYaml({
 });
 
 export default function Routes() {
-  const tabs = isOperator() ? TABS : TABS.slice(0, 2);
-  const { value, view } = tabs.find((tab) => tab.value === route.value.query.tab) ?? TABS[0];
+  const { value, view } = TABS.find((tab) => tab.value === route.value.query.tab) ?? TABS[0];
   const [adding, setAdding] = useState(false);
-  const add = isOperator() && value === "routes" && html`<${Button} icon="plus" needs="change_config" onClick=${() => setAdding(true)}>New route<//>`;
+  const add = value === "routes" && html`<${Button} icon="plus" needs="change_config" onClick=${() => setAdding(true)}>New route<//>`;
   return html`<${Page} title="Routes" subtitle="How a requested name becomes a model and a region." actions=${add}>
-    <${Tabs} label="View" value=${value} options=${tabs} onValue=${(/** @type {string} */ tab) => go("routes", { tab })} />
+    <${Tabs} label="View" value=${value} options=${TABS} onValue=${(/** @type {string} */ tab) => go("routes", { tab })} />
     <${view} />
     ${adding && html`<${YamlDialog} title="New route" initial=${NEW_ROUTE} onClose=${() => setAdding(false)} />`}
   <//>`;
@@ -40,7 +39,7 @@ function RouteList() {
   const columns = [
     { title: "Route", cell: (row) => String(row.name) },
     { title: "Default targets", cell: (row) => html`<${Targets} plain targets=${row.targets} strategy=${row.strategy} />` },
-    { title: "Rules", align: "right", wide: true, cell: (row) => (isOperator() ? countRules(row.rules) : "Hidden") },
+    { title: "Rules", align: "right", wide: true, cell: (row) => countRules(row.rules) },
   ];
   const empty = html`<${Empty} icon="routes" title="No routes yet">A route gives clients one name for several models, with fallbacks and rules.<//>`;
   return html`<div class="routes-layout">
@@ -68,9 +67,9 @@ function RouteDetail({ name, answer }) {
   const body = (found) =>
     html`<div class="stack">
       <${Rules} route=${found} matched=${answer && (answer.rule ?? "")} />
-      ${isOperator() && html`<${ObjectActions} kind="route" object=${found} effect="requests for it will fail" onDeleted=${() => go("routes")} />`}
+      <${ObjectActions} kind="route" object=${found} effect="requests for it will fail" onDeleted=${() => go("routes")} />
     </div>`;
-  return html`<${Section} title=${name} hint=${isOperator() && "The first rule that matches applies"}><${Loaded} source=${source} children=${body} /><//>`;
+  return html`<${Section} title=${name} hint="The first rule that matches applies"><${Loaded} source=${source} children=${body} /><//>`;
 }
 
 function Groups() {

@@ -1,6 +1,6 @@
 // One model: its settings, prices, replicas and verification.
 import { html, useState } from "../../vendor.js";
-import { api, command, fmt, go, href, isOperator, objectChange, path, route, useAction, useApi, useLive } from "../../lib.js";
+import { api, can, command, fmt, go, href, isOperator, objectChange, path, route, useAction, useApi, useLive } from "../../lib.js";
 import { Age, Button, ChangeDialog, CopyCommand, Drawer, ErrorNotice, Facts, Field, Input, Loaded, Notice, Section, Table } from "../../ui.js";
 import { LatchDialog, ReturnDialog } from "../regions/orders.js";
 import { ObjectActions } from "./object.js";
@@ -15,7 +15,7 @@ export function ModelDrawer({ name }) {
   /** @type {Resource<Api.ConfigModel>} */
   const source = useApi(path`/v1/catalog/models/${name}`);
   const close = () => go("models", route.value.query);
-  const chats = source.data && (source.data.operations ?? ["chat"]).includes("chat");
+  const chats = can("change_config") && source.data && (source.data.operations ?? ["chat"]).includes("chat");
   const actions = chats && html`<${Button} small icon="playground" href=${href("playground", { model: name })}>Try it<//>`;
   /** @param {Api.ConfigModel} model */
   const body = (model) =>

@@ -34,7 +34,7 @@ export function Health({ health }) {
 /** A share of capacity in use, as a bar and a figure. @param {{load?: number | null, label: string}} props */
 export function Load({ load, label }) {
   if (load == null) return fmt.UNKNOWN;
-  return html`<span class="row nowrap"><${Meter} value=${load} label=${label} tone=${load > 0.9 ? "warn" : undefined} /><span class="num">${fmt.percent(load)}</span></span>`;
+  return html`<span class="row"><${Meter} value=${load} label=${label} tone=${load > 0.9 ? "warn" : undefined} /><span class="num">${fmt.percent(load)}</span></span>`;
 }
 
 /** @param {{status: string}} props */

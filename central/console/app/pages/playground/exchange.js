@@ -8,6 +8,9 @@ import { api, readEvents } from "../../lib.js";
  *   lost?: string, status?: number, firstMs?: number, totalMs?: number, streamed?: boolean}} Exchange Times count from the start, in the browser.
  */
 
+/** The header of every response that an edge gave, as opposed to an error of the admin API. */
+const EDGE_HEADER = "x-portolan-playground-edge";
+
 /** @param {Response} response @param {Exchange} exchange @param {(json: any) => void} read */
 async function readBody(response, exchange, read) {
   exchange.streamed = response.headers.get("content-type")?.startsWith("text/event-stream");
@@ -41,11 +44,11 @@ export async function send(dialect, prompt, { key, edge, signal, onChange }) {
   onChange({ ...exchange });
   try {
     const body = { key, edge: edge || undefined, path: sent.path, headers: dialect.headers, body: sent.body };
-    const response = await api.send("POST", "/v1/playground", { body, signal, anyStatus: true });
+    const response = await api.send("POST", "/v1/playground", { body, signal, accepts: ({ headers }) => headers.has(EDGE_HEADER) });
     /** @param {string} name */
     const header = (name) => response.headers.get(name) ?? undefined;
-    exchange.edge = header("x-portolan-playground-edge");
-    Object.assign(exchange, { status: response.status, request: exchange.edge && header("x-request-id"), lost: header("x-portolan-lost") });
+    exchange.edge = header(EDGE_HEADER);
+    Object.assign(exchange, { status: response.status, request: header("x-request-id"), lost: header("x-portolan-lost") });
     exchange.model = header("x-portolan-model") ?? exchange.model;
     await readBody(response, exchange, read);
   } catch (error) {

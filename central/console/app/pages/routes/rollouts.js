@@ -16,7 +16,7 @@ const COLUMNS = [
   { title: "State", cell: phase },
   { title: "Baseline", wide: true, cell: (row) => row.baseline },
   { title: "Canary", wide: true, cell: (row) => row.canary },
-  { title: "Canary's share", cell: (row) => html`<span class="row nowrap"><${Meter} value=${row.share / 100} label="Share of ${row.canary}" />${row.share}%</span>` },
+  { title: "Canary's share", cell: (row) => html`<span class="row"><${Meter} value=${row.share / 100} label="Share of ${row.canary}" />${row.share}%</span>` },
   { title: "Started", align: "right", wide: true, cell: (row) => fmt.ago(row.started) },
 ];
 

@@ -1,6 +1,6 @@
 // Asks an edge where it would send a request. No model is called, and nothing is charged.
 import { html, useState } from "../../vendor.js";
-import { api, command, fmt, isOperator, route, setQuery, useAction } from "../../lib.js";
+import { api, command, fmt, route, setQuery, useAction } from "../../lib.js";
 import { Button, CopyCommand, ErrorNotice, Field, Input, Notice, Status, Table, TextArea, submitWith } from "../../ui.js";
 import { EdgeSelect, KeyInput, useKey } from "../playground/pickers.js";
 
@@ -46,7 +46,7 @@ export function Tester({ fallback, answer, onAnswer }) {
     <${Field} label="Requested name"><${Input} required value=${model} onValue=${(/** @type {string} */ name) => setTyped({ over: chosen, name })} /><//>
     <div class="routes-pair">
       <${Field} label="Key"><${KeyInput} choice=${key} /><//>
-      ${isOperator() && html`<${Field} label="Edge"><${EdgeSelect} value=${edge} onValue=${(/** @type {string} */ name) => setQuery({ edge: name })} /><//>`}
+      <${Field} label="Edge"><${EdgeSelect} value=${edge} onValue=${(/** @type {string} */ name) => setQuery({ edge: name })} /><//>
     </div>
     <details>
       <summary>Headers, body and country</summary>
