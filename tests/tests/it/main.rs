@@ -29,6 +29,7 @@ mod northbound;
 mod operating;
 mod overhead;
 mod regions;
+mod requests;
 mod rotation;
 mod serves;
 mod tidy;

@@ -28,9 +28,10 @@ use crate::pipeline::settle::{AttemptTimes, OpenCall, SettledCall};
 use crate::pipeline::shadow::ShadowRole;
 
 /// Decides whether an authenticated call is kept if it succeeds, and whether its routing decision is recorded. A call
-/// with debug output is always kept.
+/// with debug output is always kept, and so is one of the playground, which links to its timeline.
 pub(crate) fn sample(edge: &Edge, arrival: &mut Arrival, caller: &Caller) {
-    arrival.recent_weight = match debug::is_requested(edge, arrival, caller) {
+    let is_watched = arrival.connection.http == "playground" || debug::is_requested(edge, arrival, caller);
+    arrival.recent_weight = match is_watched {
         true => Some(1),
         false => edge.recent.sample(RecentClass::Success, arrival.request, arrival.started),
     };
