@@ -6,6 +6,7 @@
 use geo::testing::{country, database};
 use runtime::Host;
 use serde_json::{Value, json};
+use tests::client::{TestResponse, post};
 use tests::configure::TenantConfig;
 use tests::mesh::{self, Mesh};
 use tests::recording::RecordingServer;
@@ -19,9 +20,12 @@ const PROMPT: &str = "my plan for Monday";
 async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let file = mesh.dir().join("places.mmdb");
-    let places = database(&[("127.0.0.0/8", country("JP"))]);
+    let places = database(&[("12.0.0.0/8", country("JP"))]);
     runtime::write_atomic(&**Host::real().disk(), &file, places.into()).await.unwrap();
-    mesh.reconfigure("ap", |text| format!("{text}\n[geo]\ndatabases = [{file:?}]\n"));
+    mesh.reconfigure("ap", |text| {
+        let text = text.replace("[[ingress]]\n", "[[ingress]]\ntrusted_proxies = [\"127.0.0.0/8\"]\n");
+        format!("{text}\n[geo]\ndatabases = [{file:?}]\n")
+    });
     let (_upstream, key) = configure(&mesh).await;
 
     let far = served(&mesh, "ap", &key, "near").await;
@@ -105,8 +109,10 @@ async fn configure(mesh: &Mesh) -> (RecordingServer, String) {
 /// The status and the id of a chat request.
 async fn ask(mesh: &Mesh, region: &str, key: &str, model: &str) -> (u16, String) {
     let body = json!({"model": model, "messages": [{"role": "user", "content": PROMPT}]}).to_string();
-    let answer = mesh.client().post(&mesh.plain(region), "/v1/chat/completions", key, body).await;
-    let id = |answer: tests::client::TestResponse| {
+    let mut request = post("/v1/chat/completions", key, body);
+    request.headers_mut().insert("x-forwarded-for", "12.0.0.1".parse().unwrap());
+    let answer = mesh.client().ask(&mesh.plain(region), request).await;
+    let id = |answer: TestResponse| {
         (answer.status.as_u16(), answer.headers["x-request-id"].to_str().unwrap().to_owned())
     };
     answer.map(id).unwrap_or_default()
